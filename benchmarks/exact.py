@@ -15,7 +15,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from kingslayer.harness.exact.machine import Machine
+from kingslayer.harness.exact.machine import GuestTraits
 
 TINY = {"seconds": 2, "rounds": 1}
 REAL = True
@@ -52,7 +52,7 @@ def main(seconds: int = 10, rounds: int = 3) -> None:
     found = []
     for seed in range(1, rounds + 1):
         found.append(measure(seconds, seed))
-        print(f"seed {seed}: {found[-1][0]:.1f} s and {found[-1][1]:.1f} s; {Machine.of_seed(seed)}", flush=True)
+        print(f"seed {seed}: {found[-1][0]:.1f} s and {found[-1][1]:.1f} s; {GuestTraits.of_seed(seed)}", flush=True)
     names = ("to the first operation", f"a virtual second at {RATE} operations a second")
     for name, costs in zip(names, zip(*found, strict=True), strict=True):
         print(f"{name}: {statistics.median(costs):.1f} s ({min(costs):.1f} to {max(costs):.1f})")

@@ -28,7 +28,7 @@ from typing import Any
 import numpy as np
 from msgspec import UNSET
 
-from kingslayer.checkers.linearizability.forward import Budget
+from kingslayer.checkers.linearizability.forward import SearchBudget
 from kingslayer.checkers.linearizability.operations import Operations
 from kingslayer.checkers.linearizability.search import decide
 from kingslayer.checkers.linearizability.witness import minimal_witness
@@ -165,8 +165,8 @@ def measure(shape: Shape, histories: int) -> tuple[str, float, float]:
     return "/".join(sorted(found)), statistics.median(checks), statistics.median(witnesses)
 
 
-def _budget() -> Budget:
-    return Budget(time.monotonic, time.monotonic() + _LIMIT_S, 200_000)
+def _budget() -> SearchBudget:
+    return SearchBudget(time.monotonic, time.monotonic() + _LIMIT_S, 200_000)
 
 
 def joined(keys: Sequence[Operations]) -> Operations:

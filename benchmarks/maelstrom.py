@@ -9,7 +9,7 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
-from kingslayer.harness.plugin.log import Log
+from kingslayer.harness.plugin.log import PytestLog
 from kingslayer.harness.subjects.maelstrom.options import Options
 from kingslayer.harness.subjects.maelstrom.run import run
 
@@ -19,7 +19,7 @@ LOADS = ((1, 0), (100, 0), (400, 10))
 """Messages that each node keeps circling, and the latency in ms."""
 
 
-class _Meter(Log):
+class _Meter(PytestLog):
     """Notes the clocks at the beginning of each phase, by its first word."""
 
     def __init__(self) -> None:

@@ -37,7 +37,7 @@ class Finding(NamedTuple):
     events: Sequence[Op]
     key: Any = None
     cycle: tuple[Link, ...] = ()
-    wrong: Evidence | Op | None = None
+    wrong: FromEvents | Op | None = None
     why: str = ""
     holds: tuple[Held, ...] = ()
     logged: str = ""
@@ -50,14 +50,14 @@ class Finding(NamedTuple):
         return max((event.time for event in self.events if event.type != "info"), default=0)
 
 
-class Evidence(Protocol):
+class FromEvents(Protocol):
     """Anything that was read from events, such as an Operation."""
 
     @property
     def events(self) -> Sequence[Op]: ...
 
 
-def events_of(*evidence: Evidence) -> tuple[Op, ...]:
+def events_of(*evidence: FromEvents) -> tuple[Op, ...]:
     """Return the events of some operations, for a Finding."""
     return tuple(event for operation in evidence for event in operation.events)
 

@@ -1,7 +1,4 @@
-"""The keys of races, reused keys and crowds, and the checker that counts them. Other checkers judge.
-
-A *reuse* takes a key or an id again after it was given back.
-"""
+"""The keys of races, reused keys and crowds, and the checker that counts them. Other checkers judge."""
 
 from __future__ import annotations
 

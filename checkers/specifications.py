@@ -52,7 +52,7 @@ class Rule(NamedTuple):
     unless: str = ""
 
 
-class Step(NamedTuple):
+class AnsweredRequest(NamedTuple):
     """One request and its answer.
 
     Attributes:
@@ -89,7 +89,7 @@ class Step(NamedTuple):
         return self.operation.begin_ns - max(since_ns, self.calm_since_ns)
 
 
-def effects(rules: Iterable[Rule], standing: StrEnum, step: Step) -> set[StrEnum]:
+def effects(rules: Iterable[Rule], standing: StrEnum, step: AnsweredRequest) -> set[StrEnum]:
     """Return the effects that a step may have had. With an unknown outcome, it may have got any allowed answer."""
     return {
         rule.effect
@@ -122,13 +122,13 @@ class Freedoms:
         for grant in sorted(grants, key=BEGIN):
             self._grants[grant.invocation.node].append(grant)
 
-    def applied_to(self, steps: Sequence[Step], take: str) -> list[Step]:
+    def applied_to(self, steps: Sequence[AnsweredRequest], take: str) -> list[AnsweredRequest]:
         """Return the steps of one key, each with the time from which its limits count. `take` asks for a grant."""
         first_ns = min(step.operation.begin_ns for step in steps)
         skews = [fault for fault in self._faults if fault.has(Effect.SKEWS_CLOCKS) and _end_ns(fault) >= first_ns]
         skewed_ns = min((fault.inject_ns for fault in skews), default=NEVER_COMPLETES)
 
-        def calm_since_ns(step: Step) -> int:
+        def calm_since_ns(step: AnsweredRequest) -> int:
             if step.end_ns >= skewed_ns:  # so is each unknown outcome
                 return NEVER_COMPLETES
             if (step.request, step.answer) == (take, NO):
@@ -159,7 +159,7 @@ def _end_ns(fault: FaultWindow) -> int:
     return NEVER_COMPLETES if fault.end_ns is None else fault.end_ns
 
 
-def before(steps: Iterable[Step], end_ns: int) -> Iterator[Step]:
+def before(steps: Iterable[AnsweredRequest], end_ns: int) -> Iterator[AnsweredRequest]:
     """Yield the steps as they were known at a time."""
     for step in steps:
         if step.end_ns < end_ns:
@@ -169,12 +169,16 @@ def before(steps: Iterable[Step], end_ns: int) -> Iterator[Step]:
 
 
 State = TypeVar("State", bound=Hashable)
-Specification = Callable[[State, Step], Iterable[State]]
+Specification = Callable[[State, AnsweredRequest], Iterable[State]]
 
 
 def first_unexplained(
-    specification: Specification[State], initial: State, steps: Sequence[Step], *, repeats_unknown: bool = True
-) -> Step | None:
+    specification: Specification[State],
+    initial: State,
+    steps: Sequence[AnsweredRequest],
+    *,
+    repeats_unknown: bool = True,
+) -> AnsweredRequest | None:
     """Return the first answer that no order of the steps explains; None if there is none.
 
     The search goes through the answers in the order of their arrival. It keeps every state that the service may be in,
@@ -184,8 +188,8 @@ def first_unexplained(
     """
     answered = [number for number, step in enumerate(steps) if step.answer != UNKNOWN]
     unsent = sorted(range(len(steps)), key=lambda number: steps[number].operation.invoke, reverse=True)
-    pending: dict[int, Step] = {}
-    unknown: dict[tuple[str, int], Step] = {}
+    pending: dict[int, AnsweredRequest] = {}
+    unknown: dict[tuple[str, int], AnsweredRequest] = {}
     possible: set[tuple[State, frozenset[int]]] = {(initial, frozenset())}
 
     for returning in sorted(answered, key=lambda number: steps[number].operation.ret):
@@ -214,8 +218,8 @@ def first_unexplained(
 def _reachable(
     specification: Specification[State],
     start: set[tuple[State, frozenset[int]]],
-    pending: dict[int, Step],
-    unknown: Sequence[Step],
+    pending: dict[int, AnsweredRequest],
+    unknown: Sequence[AnsweredRequest],
 ) -> set[tuple[State, frozenset[int]]]:
     """Return what can follow from `start` if any of the open requests take effect, in any order."""
     seen = set(start)
@@ -231,7 +235,9 @@ def _reachable(
     return seen
 
 
-def story_of(steps: Sequence[Step], wrong: Step, faults: Sequence[FaultWindow]) -> tuple[str, list[Operation]]:
+def story_of(
+    steps: Sequence[AnsweredRequest], wrong: AnsweredRequest, faults: Sequence[FaultWindow]
+) -> tuple[str, list[Operation]]:
     """Return a sentence about an unexplained answer and the holders' requests before it, and all these operations."""
     earlier = [step for step in steps if step.grant != NOBODY and step.operation.row < wrong.operation.row]
     earlier.sort(key=lambda step: step.operation.row)

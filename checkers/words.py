@@ -13,7 +13,7 @@ from kingslayer.history.history import History, Operation
 from kingslayer.history.op import INITIAL, Op
 from kingslayer.platforms.signals import Signals
 from kingslayer.text.long_values import Excerpts
-from kingslayer.text.time_format import Clock
+from kingslayer.text.time_format import TimeUnit
 
 NOT_SMALLEST: Final = "these operations prove it, but fewer might: the time for the search was over"
 """The end of a summary, in brackets, if its witness may be larger than necessary."""
@@ -56,7 +56,7 @@ _DID: Final = {
 
 def seconds(*times_ns: int) -> list[str]:
     """Write times of a run in seconds, with as few decimals as are needed to tell different times apart."""
-    return Clock().texts(*times_ns)
+    return TimeUnit().texts(*times_ns)
 
 
 def moments(history: History, *events: Op) -> list[str]:

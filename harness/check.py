@@ -61,7 +61,7 @@ def check(
     time_limit_s: float | None = None,
     warn: Callable[[str], None] = _warn,
     form: str = detect.AUTO,
-    choices: detect.Choices = detect.NO_CHOICES,
+    choices: detect.FormatChoices = detect.NO_CHOICES,
     consistency: str = "",
     **options: Any,
 ) -> tuple[Summary, History]:
@@ -140,7 +140,7 @@ def _existing(paths: Sequence[Path]) -> list[Path]:
     return [*map(_history_or_run, paths)]
 
 
-def _settled(summary: Summary, source: Imported, choices: detect.Choices) -> Summary:
+def _settled(summary: Summary, source: Imported, choices: detect.FormatChoices) -> Summary:
     """Return a verdict that rests on no open question about its file, with the file's own names for clients.
 
     Raises:
@@ -217,7 +217,9 @@ def _of_file(summary: Summary, source: Imported, model: str, has_initial: bool) 
     return msgspec.structs.replace(summary, reasons=(hint, *summary.reasons)) if hint else summary
 
 
-def _for_files(model: str, choices: detect.Choices, limits: dict[str, Any]) -> tuple[detect.Choices, dict[str, Any]]:
+def _for_files(
+    model: str, choices: detect.FormatChoices, limits: dict[str, Any]
+) -> tuple[detect.FormatChoices, dict[str, Any]]:
     """Return how to read a file for a model, and the arguments of its checker."""
     if model in checkers.TRANSACTIONS:
         choices = replace(choices, keyed=choices.keyed or False, nil_is_a_value=True)
@@ -311,7 +313,7 @@ def export(
     output: Path | None,
     form: str,
     warn: Callable[[str], None],
-    choices: detect.Choices = detect.NO_CHOICES,
+    choices: detect.FormatChoices = detect.NO_CHOICES,
 ) -> Path:
     """Write a history in another format, and return the path of the new file.
 
@@ -420,7 +422,7 @@ def load_run(path: Path, warn: Callable[[str], None]) -> Imported:
 
 
 def load(
-    path: Path | list[Path], warn: Callable[[str], None], form: str, choices: detect.Choices = detect.NO_CHOICES
+    path: Path | list[Path], warn: Callable[[str], None], form: str, choices: detect.FormatChoices = detect.NO_CHOICES
 ) -> Imported:
     """Return the history in a file.
 

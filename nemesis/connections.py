@@ -22,7 +22,7 @@ from kingslayer.nemesis.targets import TargetParams, pick
 from kingslayer.nemesis.workers import WorkerGroup
 
 REQUEST_BYTES: Final = 16
-LOOKS_MAX: Final = 10
+POLLS_MAX: Final = 10
 HINT: Final = "the machine may be overloaded, or out of open files"
 
 
@@ -80,7 +80,7 @@ def shows(trouble: Trouble | None, size: int, echo: Echo) -> bool:
             return (echo.answered if of_answers else echo.arrived) == trouble.after and echo.end != "open"
 
 
-class Disturbance:
+class ConnectionFault:
     """A fault that disturbs client connections in TCP proxies. A test request through each proxy verifies it."""
 
     def __init__(self, group: NodeGroup[BasicNode], params: ConnectionParams) -> None:
@@ -127,7 +127,7 @@ class Disturbance:
                 if not shows(trouble, size, echo)
             ]
 
-        await until(find_mismatches, what, HINT, looks_max=LOOKS_MAX)
+        await until(find_mismatches, what, HINT, polls_max=POLLS_MAX)
         return {
             "links": len(echoes),
             "sent": size * len(echoes),
@@ -142,16 +142,16 @@ def connection_family(
     """Build the Family for a fault that a TCP relay injects into client connections.
 
     It leaves the servers alone, so it has no `effects` for which checkers must allow. A relay has one trouble at a
-    time, so `holds` keeps two such faults from overlapping on one link.
+    time, so `resources` keeps two such faults from overlapping on one link.
     """
     return Family(
         name=name,
         summary=summary,
         params=params,
         choose=choose,
-        build=Disturbance,
+        build=ConnectionFault,
         effects=(),
-        holds=("connections",),
+        resources=("connections",),
         why_not_in_all="it puts a relay between clients and nodes; name it, or the group connections",
         uses=(RELAYS,),
     )

@@ -21,10 +21,10 @@ from kingslayer.history.history import FaultWindow
 from kingslayer.nemesis import sentences
 from kingslayer.nemesis.targets import Params, TargetParams
 
-Hold = Literal["links", "packets", "access", "connections", "servers", "flushes", "clocks", "clients"]
+Resource = Literal["links", "packets", "access", "connections", "servers", "flushes", "clocks", "clients"]
 """A resource that a fault uses exclusively while it is active."""
-HEALTH: Final[tuple[Hold, ...]] = ("servers", "flushes", "links", "packets", "access")
-"""What a fault holds if the cluster must be able to work during it, as for a change of members."""
+HEALTH: Final[tuple[Resource, ...]] = ("servers", "flushes", "links", "packets", "access")
+"""What a fault reserves if the cluster must be able to work during it, as for a change of members."""
 _SHARED_WITH: Final = {"links": "packets", "servers": "flushes"}
 
 
@@ -67,9 +67,9 @@ class Family:
         build: returns the fault on running nodes. It gets a Cluster if the family has `needs` or `uses`, and else any
             protocols.NodeGroup.
         effects: every Effect that its faults can have. A single fault may report fewer; see protocols.Fault.
-        holds: the resources that a fault uses exclusively. Faults that share one are never active at once.
-        waives: returns those of `holds` that a fault with these parameters does not need.
-        cluster_wide: whether a fault reserves the resources in `holds` on all nodes, rather than only on its targets.
+        resources: what a fault uses exclusively. Faults that share one are never active at once.
+        waives: returns the resources that a fault with these parameters does not need.
+        cluster_wide: whether a fault reserves its resources on all nodes, rather than only on its targets.
         nodes_min: the smallest cluster for this fault.
         needs: the capability that the system must have. None if every system will do.
         tables: the TOML tables that give a described system this capability.
@@ -91,7 +91,7 @@ class Family:
     choose: Callable[[Random, Sequence[str]], Params]
     build: Callable[[Any, Any], Fault]
     effects: tuple[Effect, ...]
-    holds: tuple[Hold, ...]
+    resources: tuple[Resource, ...]
     waives: Callable[[Mapping[str, Any]], Collection[str]] = shared
     cluster_wide: bool = False
     nodes_min: int = 1
@@ -142,12 +142,13 @@ class Family:
         return self.needs is HasUpgrades
 
     def given(self, params: Mapping[str, Any]) -> Family:
-        """Return a copy of this family that holds only what a fault with these parameters needs.
+        """Return a copy of this family that reserves only what a fault with these parameters needs.
 
         For example, `shares = ["links"]` lets a membership change overlap with a partition.
         """
         waived = self.waives(params)
-        return replace(self, holds=tuple(hold for hold in self.holds if hold not in waived)) if waived else self
+        needed = tuple(resource for resource in self.resources if resource not in waived)
+        return replace(self, resources=needed) if waived else self
 
     def concerns(self, system: System) -> bool:
         """Return False if this family acts on shared services, and the system has none."""

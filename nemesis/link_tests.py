@@ -1,7 +1,4 @@
-"""Verifies link faults by sending numbered test packets, and comparing their loss and delay with the plan.
-
-A *look* is one round of test packets. `until` repeats looks until one finds no mismatch, and returns their number.
-"""
+"""Verifies link faults by sending numbered test packets, and comparing their loss and delay with the plan."""
 
 from __future__ import annotations
 
@@ -70,7 +67,7 @@ class Burst:
 
 
 @dataclass(slots=True)
-class Tally:
+class LinkStatistics:
     """The statistics of the test packets on one directed link. Its checks return a list of mismatches."""
 
     sent: int = 0
@@ -159,7 +156,7 @@ def _check_frequency(what: str, count: int, total: int, probability: float) -> l
 
 
 async def send_bursts(
-    ends: Mapping[str, Endpoint], tallies: Mapping[Link, Tally], burst: Burst, few: Collection[Link] = ()
+    ends: Mapping[str, Endpoint], tallies: Mapping[Link, LinkStatistics], burst: Burst, few: Collection[Link] = ()
 ) -> None:
     """Send test packets on each link, and add the measured losses and delays to that link's statistics.
 
@@ -185,7 +182,7 @@ async def send_bursts(
         tally.add(counts[source, name], arrivals_by_receiver[name].get(ends[source].ip))
 
 
-def objections(tallies: Mapping[Link, Tally], judge: Callable[[Link, Tally], list[str]]) -> list[str]:
+def objections(tallies: Mapping[Link, LinkStatistics], judge: Callable[[Link, LinkStatistics], list[str]]) -> list[str]:
     """Apply `judge` to each link's test packet statistics, and return its error messages, prefixed with the link."""
     return [
         f"{source} to {name}: {objection}"
@@ -210,12 +207,12 @@ async def wait_healed(
     Raises:
         FaultError: a link does not work.
     """
-    tallies: dict[Link, Tally] = {}
+    tallies: dict[Link, LinkStatistics] = {}
 
     async def find_mismatches() -> list[str]:
-        # Packets that were on their way at the heal may still arrive, so each look begins new tallies. A link that has
+        # Packets that were on their way at the heal may still arrive, so each poll begins new tallies. A link that has
         # passed is not tried again: on a busy machine, all of them are seldom fast at the same moment.
-        doubtful = {link: Tally() for link in links if link not in tallies or tallies[link].healed(effects)}
+        doubtful = {link: LinkStatistics() for link in links if link not in tallies or tallies[link].healed(effects)}
         tallies.update(doubtful)
         # After a cut, a few packets show that a link is open. A leftover random effect shows only in a full burst.
         await send_bursts(ends, doubtful, Burst(), () if effects.effects() else doubtful)
@@ -224,7 +221,7 @@ async def wait_healed(
     return evidence(tallies, await until(find_mismatches, "the links are not healed", HINT))
 
 
-def evidence(tallies: Mapping[Link, Tally], looks: int) -> dict[str, Any]:
+def evidence(tallies: Mapping[Link, LinkStatistics], polls: int) -> dict[str, Any]:
     """Return the packet counts and the median delay over all links, as evidence for the history."""
     every_link = tallies.values()
     medians = sorted(median for tally in every_link for median in tally.medians_ms)
@@ -235,7 +232,7 @@ def evidence(tallies: Mapping[Link, Tally], looks: int) -> dict[str, Any]:
         "duplicates": sum(tally.duplicates for tally in every_link),
         "reordered": sum(tally.reordered for tally in every_link),
         "delay_ms": round(medians[len(medians) // 2], 3) if medians else None,
-        "looks": looks,
+        "looks": polls,
     }
 
 

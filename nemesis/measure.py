@@ -11,11 +11,11 @@ from kingslayer.api.nodes import ASSERTIONS, BasicNode, assertions_file, asserti
 from kingslayer.api.protocols import Cluster, NodeGroup
 from kingslayer.platforms.signals import Signals
 
-LOOKS_MAX: Final = 100
+POLLS_MAX: Final = 100
 PAUSE_S: Final = 0.02
-"""The interval between checks whether a fault has taken effect. LOOKS_MAX checks add up to 2 s."""
+"""The interval between checks whether a fault has taken effect. POLLS_MAX checks add up to 2 s."""
 
-STATE_LOOKS_MAX: Final = 500
+STATE_POLLS_MAX: Final = 500
 """The polling limit for process states. A large process on a busy machine may take seconds to stop."""
 
 LOGS: Final = "look at these nodes' logs in the run's folder"
@@ -29,14 +29,16 @@ class FaultLost(FaultError):
     """Raised by a heal if the fault had already ended. The heal is not retried, because that would hide the error."""
 
 
-async def until(look: Callable[[], Awaitable[list[str]]], what: str, hint: str, *, looks_max: int = LOOKS_MAX) -> int:
-    """Poll `look` until it reports no mismatch.
+async def until(
+    find_mismatches: Callable[[], Awaitable[list[str]]], what: str, hint: str, *, polls_max: int = POLLS_MAX
+) -> int:
+    """Poll `find_mismatches` until it reports no mismatch.
 
     Args:
-        look: measures, and returns a message for each mismatch.
+        find_mismatches: measures, and returns a message for each mismatch.
         what: the start of the error message if mismatches remain.
         hint: what the user can do then.
-        looks_max: the maximum number of polls, PAUSE_S apart.
+        polls_max: the maximum number of polls, PAUSE_S apart.
 
     Returns:
         The number of polls.
@@ -45,8 +47,8 @@ async def until(look: Callable[[], Awaitable[list[str]]], what: str, hint: str, 
         FaultError: the last poll still reported mismatches.
     """
     objections: list[str] = []
-    for count in range(1, looks_max + 1):
-        objections = await look()
+    for count in range(1, polls_max + 1):
+        objections = await find_mismatches()
         if not objections:
             return count
         await asyncio.sleep(PAUSE_S)
@@ -86,7 +88,7 @@ async def wait_states(
     wanted: Set[str],
     what: str,
     *,
-    looks_max: int = STATE_LOOKS_MAX,
+    polls_max: int = STATE_POLLS_MAX,
 ) -> dict[str, str]:
     """Wait until each named server is in one of the `wanted` process states, and return the states by node.
 
@@ -94,18 +96,18 @@ async def wait_states(
         names: the nodes to wait for.
         wanted: the acceptable states, such as {"dead"}.
         what: the start of the error message on timeout.
-        looks_max: see `until`.
+        polls_max: see `until`.
 
     Raises:
         FaultError: a server has another state in the end.
     """
     current_states: dict[str, str] = {}
 
-    async def look() -> list[str]:
+    async def find_mismatches() -> list[str]:
         current_states.update(await states(nodes, names))
         return [f"{name} is {state}" for name, state in current_states.items() if state not in wanted]
 
-    await until(look, what, LOGS, looks_max=looks_max)
+    await until(find_mismatches, what, LOGS, polls_max=polls_max)
     return current_states
 
 

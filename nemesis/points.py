@@ -78,9 +78,9 @@ PERIODS: Final = 2
 """How many cycles of a server's periodic work, such as compaction, a fault waits for a failpoint in that work."""
 OTHERS_S: Final = 0.25
 """After the first target node reaches its failpoint, how long to wait for the other targets to reach theirs."""
-DONE_LOOKS: Final = 750
+DONE_POLLS: Final = 750
 """The number of polls (15 s) for a failpoint's action to finish, including the exit of a busy server."""
-START_LOOKS: Final = 500
+START_POLLS: Final = 500
 """The number of polls (10 s) for a restarted server to make its first traced call."""
 During = Literal["work", "start", "compact", "defragment", "snapshot"]
 DURING: Final[Mapping[During, int]] = {"work": 15, "start": 2, "compact": 1, "defragment": 1, "snapshot": 1}
@@ -151,7 +151,7 @@ async def administer(cluster: Cluster, name: str, action: str) -> None:
         await system.actions[action](system, cluster.nodes[name])
 
 
-class Stage(NamedTuple):
+class WaitPhase(NamedTuple):
     """One phase of waiting for a server to reach a failpoint.
 
     Attributes:
@@ -190,7 +190,7 @@ def summed(sites_of_nodes: Iterable[Mapping[str, Site]]) -> dict[str, Site]:
     return {name: total[name] for name in rarest_first}
 
 
-def stages(sites: Mapping[str, Site], action: str, nth: int, salt: str) -> list[Stage]:
+def stages(sites: Mapping[str, Site], action: str, nth: int, salt: str) -> list[WaitPhase]:
     """Plan which failpoints (sites) to arm in turn: the rarely reached ones, the least-tested frequent one, then all.
 
     Args:
@@ -208,16 +208,16 @@ def stages(sites: Mapping[str, Site], action: str, nth: int, salt: str) -> list[
     )
     fewest_hits = sites[least_tested_first[0]].hits if least_tested_first else 0
     already_tested = {name for name, site in sites.items() if site.hits > fewest_hits and action in site.actions}
-    rare = Stage(
+    rare = WaitPhase(
         RARE_STAGE_END,
         but=tuple(name for name in sites if name in steady or name in frequent or name in already_tested),
     )
     # Wait for no more visits than the site was seen to get, so that the stage is likely to end in a hit.
-    chosen = [Stage(STEADY_STAGE_END, min(nth, steady[name]), name) for name in least_tested_first[:1]]
-    return [rare, *chosen, Stage(1.0)]
+    chosen = [WaitPhase(STEADY_STAGE_END, min(nth, steady[name]), name) for name in least_tested_first[:1]]
+    return [rare, *chosen, WaitPhase(1.0)]
 
 
-class Turn(NamedTuple):
+class SweepPosition(NamedTuple):
     """Where to crash in periodic work, such as compaction: just before or after the `nth` system call named `site`."""
 
     site: str
@@ -225,7 +225,9 @@ class Turn(NamedTuple):
     is_after: bool
 
 
-def awaited(sites: Mapping[str, Site], action: str, salt: str, sides: Sequence[bool] = (False,)) -> Turn | None:
+def awaited(
+    sites: Mapping[str, Site], action: str, salt: str, sides: Sequence[bool] = (False,)
+) -> SweepPosition | None:
     """Choose a system call in periodic work, such as compaction, at which a crash has not been tested yet.
 
     Return None if none is worth waiting for.
@@ -239,13 +241,13 @@ def awaited(sites: Mapping[str, Site], action: str, salt: str, sides: Sequence[b
     # While frequent sites offer good untested crashes, a long wait is not worth its time; see SHORT_PERIOD_S.
     is_busy = any(map(_is_commit, frequent)) and not all(site.hits for site in frequent.values())
     period_s_max = SHORT_PERIOD_S if is_busy else PERIOD_S_MAX
-    candidates: list[Turn] = []
+    candidates: list[SweepPosition] = []
     for name, site in sites.items():
         is_worth_waiting = 0 < site.period_s <= period_s_max or (site.recent and _is_commit(name))
         if action in CRASHES and is_worth_waiting:
             candidates += _untested_turns(name, site, sides)
 
-    def rank(turn: Turn) -> tuple[int, ...]:
+    def rank(turn: SweepPosition) -> tuple[int, ...]:
         """Prefer earlier calls, then rare sites, then renames and truncations, then the preferred side."""
         is_steady = sites[turn.site].visits > RARE_VISITS_MAX
         return turn.nth, is_steady, not _is_commit(turn.site), sides.index(turn.is_after), _tie_breaker(turn.site, salt)
@@ -253,7 +255,7 @@ def awaited(sites: Mapping[str, Site], action: str, salt: str, sides: Sequence[b
     return min(candidates, key=rank, default=None)
 
 
-def _untested_turns(name: str, site: Site, sides: Sequence[bool]) -> list[Turn]:
+def _untested_turns(name: str, site: Site, sides: Sequence[bool]) -> list[SweepPosition]:
     """Return the crashes to try next at a site of periodic work, such as compaction.
 
     A crash comes on one side of a call: just before it, or just after it. The result has each allowed side of the
@@ -261,12 +263,12 @@ def _untested_turns(name: str, site: Site, sides: Sequence[bool]) -> list[Turn]:
     next later call that is due, up to call number REPEATS_MAX.
     """
     tested_sides = {action.endswith(AFTER) for action in site.actions if action.removesuffix(AFTER) in DEADLY}
-    turns = [Turn(name, 1, side) for side in sides if side not in tested_sides]
+    turns = [SweepPosition(name, 1, side) for side in sides if side not in tested_sides]
 
     # Each call takes one hit per side. With two sides, 3 hits mean that the next crash comes after the second call.
     tested_calls, next_side = divmod(site.hits, len(sides))
     if 0 < tested_calls < min(site.per_period, REPEATS_MAX):
-        turns.append(Turn(name, tested_calls + 1, sorted(sides)[next_side]))
+        turns.append(SweepPosition(name, tested_calls + 1, sorted(sides)[next_side]))
     return turns
 
 
@@ -435,7 +437,7 @@ class AtPoint:
         """Return whether the fault's `pattern` allows it to choose this site."""
         return bool(re.search(self._params.pattern, site))
 
-    async def _plan_stages(self) -> list[Stage]:
+    async def _plan_stages(self) -> list[WaitPhase]:
         """Start tracing the servers, and return a plan of which failpoints to arm in each phase of the wait."""
         params = self._params
         await every(
@@ -443,7 +445,7 @@ class AtPoint:
             "could not start tracing the servers for failpoints",
         )
         if params.site:
-            return [Stage(1.0, self._nth, "" if params.site == ANY_SITE else params.site)]
+            return [WaitPhase(1.0, self._nth, "" if params.site == ANY_SITE else params.site)]
         # A short fault traces for less time, so that most of its time goes to the wait.
         await asyncio.sleep(min(LOOK_S, params.within_s / 4))
         return self._choose_stages(await self._candidate_sites())
@@ -461,7 +463,7 @@ class AtPoint:
         )
         return {name: site for name, site in summed([*watched, *earlier]).items() if self._may_hit(name)}
 
-    def _choose_stages(self, sites: Mapping[str, Site]) -> list[Stage]:
+    def _choose_stages(self, sites: Mapping[str, Site]) -> list[WaitPhase]:
         """Return the stages of the wait, and decide whether the fault strikes before or after the call."""
         params = self._params
         salt = f"{params.hold_ms}"  # random for each fault, and the same in a replay
@@ -480,7 +482,7 @@ class AtPoint:
         elif turn:  # an extra stage waits for the periodic work, and postpones the others
             site = turn.site
             self._waits_s[site] = round(max(PERIODS * sites[site].period_s, params.within_s), 1)
-            first = Stage(self._waits_s[site] / params.within_s, turn.nth, site)
+            first = WaitPhase(self._waits_s[site] / params.within_s, turn.nth, site)
             return [first, *(stage._replace(until=first.until + stage.until) for stage in (rare, *later))]
         return [rare, *later]
 
@@ -488,7 +490,7 @@ class AtPoint:
         """Return the action as the nodes name it, such as "kill" or "kill-after"."""
         return self._action + AFTER if self._is_after else self._action
 
-    async def _wait_for_hit(self, planned: Iterable[Stage]) -> None:
+    async def _wait_for_hit(self, planned: Iterable[WaitPhase]) -> None:
         """Arm the failpoints of each stage in turn until a node reaches one or time is up, and then disarm them.
 
         To hit a server during its start, the fault kills it first, and starts it once the failpoints are armed.
@@ -534,7 +536,7 @@ class AtPoint:
             self._work = {name: asyncio.create_task(self._do_work(name)) for name in self._params.nodes}
         if self._during != "start":
             return
-        for _ in range(START_LOOKS):
+        for _ in range(START_POLLS):
             if await self._visits() > visits_before:
                 return
             await asyncio.sleep(PAUSE_S)
@@ -581,7 +583,7 @@ class AtPoint:
                 f"{name} is in {hit.site}" for name, hit in (await self._collect_hits()).items() if name not in was_done
             ]
 
-        await until(find_mismatches, "the action at a failpoint did not end", LOGS, looks_max=DONE_LOOKS)
+        await until(find_mismatches, "the action at a failpoint did not end", LOGS, polls_max=DONE_POLLS)
 
     async def _kill(self, names: Sequence[str]) -> None:
         await signal_servers(self._cluster.nodes, names, SIGKILL)

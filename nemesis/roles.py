@@ -31,7 +31,7 @@ from kingslayer.nemesis import sentences
 from kingslayer.nemesis.family import Family, Wording
 from kingslayer.nemesis.measure import PAUSE_S, NothingToHit, require_running, signal_servers, states, until
 from kingslayer.nemesis.targets import Params, Target, TargetParams, pick
-from kingslayer.nemesis.workers import RAREST, Breakpoint, Point, Side, Worker, WorkerGroup
+from kingslayer.nemesis.workers import RAREST, Breakpoint, Point, Side, WorkerGroup, WorkerTarget
 from kingslayer.text.short_forms import plain
 
 SERVER: Final = "server"
@@ -141,12 +141,12 @@ def _point(random: Random, params: dict[str, Any]) -> Point:
 def _worker_family(
     name: str,
     effects: tuple[Effect, ...],
-    build: Callable[[WorkerGroup[Worker], Point], Fault],
+    build: Callable[[WorkerGroup[WorkerTarget], Point], Fault],
     choose: Callable[[Random, Sequence[str]], Point] = lambda random, nodes: _point(random, {}),
 ) -> Family:
     """Build a fault family that targets a worker.
 
-    The worker is chosen only at run time. So the fault reserves the client and server processes (`holds`) on all nodes
+    The worker is chosen only at run time. So the fault reserves the client and server processes on all nodes
     (`cluster_wide`), and never overlaps with another fault on a process. `decides` stores the site that was hit in the
     schedule, so that a replay stops at the same place.
     """
@@ -157,7 +157,7 @@ def _worker_family(
         choose=choose,
         build=build,
         effects=effects,
-        holds=("clients", "servers"),
+        resources=("clients", "servers"),
         cluster_wide=True,
         decides=("site",),
         role=Role.WORKER,
@@ -194,7 +194,7 @@ class _OnWorker:
     If no worker gets there in time, it targets the current holder of the lock or task.
     """
 
-    def __init__(self, family: Family, workers: WorkerGroup[Worker], point: Point) -> None:
+    def __init__(self, family: Family, workers: WorkerGroup[WorkerTarget], point: Point) -> None:
         self._family = family
         self._workers = workers
         self._point = point
@@ -267,7 +267,7 @@ class _Stop:
     A worker that ignores the signal is not killed, because the queue would then be blamed for the lost job.
     """
 
-    def __init__(self, workers: WorkerGroup[Worker], params: TargetParams) -> None:
+    def __init__(self, workers: WorkerGroup[WorkerTarget], params: TargetParams) -> None:
         self._nodes = workers.nodes
         self._targets = params.nodes
         self._grace_s = GRACE_S + workers.reach_s
@@ -289,7 +289,7 @@ class _Stop:
             find_mismatches,
             f"the worker did not exit within {self._grace_s:.0f} s after SIGTERM",
             hint,
-            looks_max=int(self._grace_s / PAUSE_S),
+            polls_max=int(self._grace_s / PAUSE_S),
         )
         return {"states": dict.fromkeys(self._targets, "dead")}
 
@@ -301,7 +301,7 @@ class _Stop:
 class _Cancel:
     """A fault that cancels a worker's async call while the call awaits a response."""
 
-    def __init__(self, workers: WorkerGroup[Worker], point: Point) -> None:
+    def __init__(self, workers: WorkerGroup[WorkerTarget], point: Point) -> None:
         self._workers = workers
         self._point = point
         self._caught: dict[str, Any] = {}
@@ -351,6 +351,6 @@ _STOP: Final = Family(
     choose=lambda random, nodes: TargetParams(*pick(random, nodes)),
     build=_Stop,
     effects=(Effect.RESTARTS, Effect.KILLS),
-    holds=("servers",),
+    resources=("servers",),
 )
 ONLY_OF_WORKERS: Final = {STOP_WORKER: on_role(_STOP, Role.WORKER), CANCEL: _worker_family(CANCEL, (), _Cancel)}

@@ -27,7 +27,7 @@ STEADY_SHARE: Final = 0.25
 """A code location counts as frequently reached if this fraction of its method's successful calls pass through it."""
 
 
-class Aim(NamedTuple):
+class CallAim(NamedTuple):
     """Where one library call of a worker must stop, so that a fault can be injected at that point.
 
     By default the call never stops, and only reports the code locations that it passes.
@@ -69,7 +69,7 @@ def parts_of(site: str) -> tuple[str, str]:
     return method, location
 
 
-class Choice(NamedTuple):
+class SiteChoice(NamedTuple):
     """The code locations at which the next fault waits for a worker: first the rare ones, then a frequent one.
 
     Attributes:
@@ -120,7 +120,7 @@ class Sites:
         method, _ = parts_of(site)
         return visits > RARE_VISITS_MAX or visits >= max(1, STEADY_SHARE * self._successes[method])
 
-    def choose(self, action: str, cancels: bool, salt: str) -> Choice:
+    def choose(self, action: str, cancels: bool, salt: str) -> SiteChoice:
         """Choose the code locations at which the next fault of kind `action` waits, preferring the least tested.
 
         `cancels` says that the fault cancels an async call, and `salt` breaks ties.
@@ -140,7 +140,9 @@ class Sites:
         # any site; it is dropped, because the caller has a fallback of its own.
         rare, *steady, _ = stages(known, action, nth=1, salt=salt)
         due = tuple(name for name in known if name not in rare.but)
-        return Choice(due, tuple(name for name in self._visits if name not in due), steady[0].site if steady else "")
+        return SiteChoice(
+            due, tuple(name for name in self._visits if name not in due), steady[0].site if steady else ""
+        )
 
     def never_hit(self, cancels: Iterable[bool]) -> list[str]:
         """Return the code locations at which a fault could have been injected but never was, the rarest first.

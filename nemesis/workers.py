@@ -18,7 +18,7 @@ import msgspec
 from kingslayer.api.nodes import BasicNode
 from kingslayer.api.relays import Link
 from kingslayer.nemesis.measure import PAUSE_S
-from kingslayer.nemesis.sites import END, Aim, Sites, parts_of, site_of
+from kingslayer.nemesis.sites import END, CallAim, Sites, parts_of, site_of
 from kingslayer.nemesis.targets import Params
 
 Side = Literal["take", "give"]
@@ -55,7 +55,7 @@ class Point(Params, frozen=True, omit_defaults=True):
             )
 
 
-class Worker(BasicNode, Protocol):
+class WorkerTarget(BasicNode, Protocol):
     """A worker process as a fault target. Once a fault has signalled it, nothing restarts it until `heal`."""
 
     async def heal(self) -> None:
@@ -93,20 +93,20 @@ class Breakpoint:
     arrivals: asyncio.Queue[_Arrival] = field(default_factory=asyncio.Queue)
     is_set: bool = True
 
-    def aim(self, method: str, side: Side) -> Aim:
+    def aim(self, method: str, side: Side) -> CallAim:
         """Return where a worker's call of `method` must stop for this breakpoint, if anywhere.
 
         An Aim with an empty location and request 0 never stops. A cancellation needs an await, so it stops only there.
         """
         if self.but is not None:
-            return Aim(
+            return CallAim(
                 but=tuple(location for site_method, location in map(parts_of, self.but) if site_method == method),
                 waits=self.cancels,
             )
         if self.site:
             site_method, location = parts_of(self.site)
-            return Aim(location=location if site_method == method else "")
-        return Aim(self.point.request if side == self.point.call else 0)
+            return CallAim(location=location if site_method == method else "")
+        return CallAim(self.point.request if side == self.point.call else 0)
 
     async def reached(self, worker: str, method: str, location: str) -> bool:
         """Report that a worker has reached this breakpoint, and return whether the fault then hit that worker."""
@@ -118,7 +118,7 @@ class Breakpoint:
         return await asyncio.shield(arrival.was_hit)
 
 
-W = TypeVar("W", bound=Worker)
+W = TypeVar("W", bound=WorkerTarget)
 
 
 @dataclass

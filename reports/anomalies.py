@@ -9,13 +9,13 @@ from kingslayer.history.history import FaultWindow, History
 from kingslayer.history.verdict import Anomaly
 from kingslayer.reports import proof, words
 from kingslayer.reports.clues import LOST, clues, is_alarm
-from kingslayer.reports.cycle import Cycle, draw_cycle
+from kingslayer.reports.cycle import CycleDrawing, draw_cycle
 from kingslayer.reports.drawing import SPANS_MAX, Drawing, Marks, draw
-from kingslayer.reports.kinds import Kind, about
+from kingslayer.reports.kinds import AnomalyKind, about
 from kingslayer.reports.logs import Line
 from kingslayer.reports.messages import Diagram, draw_messages
 from kingslayer.reports.story import naming_lines
-from kingslayer.reports.witness import Events, Span, latest
+from kingslayer.reports.witness import Events, WitnessSpan, latest
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,12 +35,12 @@ class AnomalyView:
     checker: str
     summary: str
     key: str | None
-    spans: tuple[Span, ...]
+    spans: tuple[WitnessSpan, ...]
     left_out: int
-    steps: tuple[proof.Step, ...]
+    steps: tuple[proof.ProofStep, ...]
     circle: tuple[str, ...]
     drawing: Drawing | None
-    cycle: Cycle | None
+    cycle: CycleDrawing | None
     messages: Diagram | None
     clues: tuple[str, ...]
     is_lost: bool
@@ -48,11 +48,11 @@ class AnomalyView:
 
 
 @dataclass(frozen=True, slots=True)
-class Group:
+class AnomalyGroup:
     """The anomalies of one kind, with a title such as "stale read, 9 keys"."""
 
     title: str
-    about: Kind
+    about: AnomalyKind
     anomalies: tuple[AnomalyView, ...]
 
 
@@ -101,12 +101,14 @@ def views(
     return tuple(found)
 
 
-def groups(anomalies: Sequence[AnomalyView], of_workers: bool = False) -> tuple[Group, ...]:
+def groups(anomalies: Sequence[AnomalyView], of_workers: bool = False) -> tuple[AnomalyGroup, ...]:
     """Return one group for each kind, in the order of their first anomalies."""
     by_kind: dict[str, list[AnomalyView]] = {}
     for anomaly in anomalies:
         by_kind.setdefault(anomaly.kind, []).append(anomaly)
-    return tuple(Group(_title(kind, same), about(kind, of_workers), tuple(same)) for kind, same in by_kind.items())
+    return tuple(
+        AnomalyGroup(_title(kind, same), about(kind, of_workers), tuple(same)) for kind, same in by_kind.items()
+    )
 
 
 def _title(kind: str, same: Sequence[AnomalyView]) -> str:

@@ -21,8 +21,8 @@ from kingslayer.primitives import roles
 from kingslayer.reports import proof, words
 from kingslayer.reports.faults import fault_text
 from kingslayer.reports.story import story
-from kingslayer.reports.witness import Events, Span, active_faults
-from kingslayer.text.time_format import Clock
+from kingslayer.reports.witness import Events, WitnessSpan, active_faults
+from kingslayer.text.time_format import TimeUnit
 
 LOST: Final = ": a write is lost"
 """Follows the name of such an anomaly. Its kind stays, because known bugs and regression tests name it."""
@@ -42,7 +42,7 @@ class Clues:
         is_lost: a stale read lacks a write that is gone for good.
     """
 
-    spans: tuple[Span, ...]
+    spans: tuple[WitnessSpan, ...]
     faults: tuple[FaultWindow, ...]
     sentences: tuple[str, ...]
     is_lost: bool = False
@@ -74,7 +74,7 @@ def clues(anomaly: Anomaly, history: History, events: Events, faults: Sequence[F
 
 
 def _by_time(
-    anomaly: Anomaly, history: History, events: Events, faults: Sequence[FaultWindow], spans: tuple[Span, ...]
+    anomaly: Anomaly, history: History, events: Events, faults: Sequence[FaultWindow], spans: tuple[WitnessSpan, ...]
 ) -> Clues:
     """Return the clues that follow from when the operations of the witness happened."""
     timed = [span for span in spans if not span.is_initial]
@@ -109,7 +109,7 @@ def _lines(sentence: str) -> tuple[str, ...]:
     return (sentence,) if sentence else ()
 
 
-def _of_alarm(span: Span, began: Onset, faults: Sequence[FaultWindow], clock: Clock) -> Clues:
+def _of_alarm(span: WitnessSpan, began: Onset, faults: Sequence[FaultWindow], clock: TimeUnit) -> Clues:
     """Its event was recorded at the end of the run, long after the alarm."""
     at_ns = began.wrong_ns
     (text,) = clock.texts(began.wrong_ns)
@@ -124,7 +124,11 @@ def _of_alarm(span: Span, began: Onset, faults: Sequence[FaultWindow], clock: Cl
 
 
 def _of_stuck(
-    spans: tuple[Span, ...], grant: Operation, before: Sequence[Operation], faults: Sequence[FaultWindow], clock: Clock
+    spans: tuple[WitnessSpan, ...],
+    grant: Operation,
+    before: Sequence[Operation],
+    faults: Sequence[FaultWindow],
+    clock: TimeUnit,
 ) -> Clues:
     said = f"The last known grant came at {words.moment(grant.end_ns, clock)}."
     later = [op for op in before if op.row > grant.row and op.invocation.f in roles.CONTESTED_TAKES]
@@ -134,7 +138,9 @@ def _of_stuck(
     return Clues(spans, (*since,), (said, *(_named("Then came", since, clock) if since else ())))
 
 
-def _narrowed(began: Onset, active: Sequence[FaultWindow], clock: Clock) -> tuple[tuple[FaultWindow, ...], list[str]]:
+def _narrowed(
+    began: Onset, active: Sequence[FaultWindow], clock: TimeUnit
+) -> tuple[tuple[FaultWindow, ...], list[str]]:
     """Return the faults between the last right answer and the first wrong one, or the nearest ones, and sentences."""
     wrong = f"the first wrong answer came at {words.moment(began.wrong_ns, clock)}"
     right = (
@@ -153,7 +159,7 @@ def _narrowed(began: Onset, active: Sequence[FaultWindow], clock: Clock) -> tupl
     return (*suspects,), [said, *(_named(title, suspects, clock) if suspects else ())]
 
 
-def _during(spans: Sequence[Span], faults: Sequence[FaultWindow], clock: Clock) -> list[str]:
+def _during(spans: Sequence[WitnessSpan], faults: Sequence[FaultWindow], clock: TimeUnit) -> list[str]:
     """Return which faults were active while the operations of a witness ran, or else which one came last before."""
     if active := active_faults(spans, faults)[-SUSPECTS_MAX:]:
         return _named("Active fault" if len(active) == 1 else "Active faults", active, clock)
@@ -162,7 +168,7 @@ def _during(spans: Sequence[Span], faults: Sequence[FaultWindow], clock: Clock) 
     return ["No fault was active."] if faults else []
 
 
-def _named(title: str, faults: Sequence[FaultWindow], clock: Clock) -> list[str]:
+def _named(title: str, faults: Sequence[FaultWindow], clock: TimeUnit) -> list[str]:
     """Return one line for one fault, and a title with a line for each of several."""
     named = [
         f"#{fault.fault} {fault_text(fault)}{words.period(clock, fault.inject_ns, fault.end_ns)}" for fault in faults
@@ -170,7 +176,7 @@ def _named(title: str, faults: Sequence[FaultWindow], clock: Clock) -> list[str]
     return [f"{title}: {named[0]}."] if len(named) == 1 else [f"{title}:", *(f"- {line}" for line in named)]
 
 
-def _around(anomaly: Anomaly, wrong: Span, history: History) -> tuple[list[Operation], list[Operation]]:
+def _around(anomaly: Anomaly, wrong: WitnessSpan, history: History) -> tuple[list[Operation], list[Operation]]:
     """Return the operations on the anomaly's key that began before the wrong one, and those from it on."""
     if anomaly.kind not in ("stale read", "stuck"):
         return [], []
@@ -228,7 +234,7 @@ def _seen(operations: Sequence[Operation]) -> Iterator[tuple[Operation, Any]]:
             yield operation, completion.observed
 
 
-def _lost(right: Operation, after: Sequence[Operation], faults: Sequence[FaultWindow], clock: Clock) -> str:
+def _lost(right: Operation, after: Sequence[Operation], faults: Sequence[FaultWindow], clock: TimeUnit) -> str:
     """Return a sentence if the value of the last right answer is gone for good; empty if it may only have been late.
 
     A later write may hide a value that was only late. So either the system has built on the old value, or servers

@@ -9,7 +9,7 @@ from typing import Final
 from kingslayer.history.verdict import Link
 from kingslayer.reports import words
 from kingslayer.reports.drawing import CHAR_PX
-from kingslayer.reports.witness import Span
+from kingslayer.reports.witness import WitnessSpan
 
 _TOP_PX: Final = 6.0
 _BOX_PX: Final = 40.0
@@ -39,7 +39,7 @@ class Arrow:
 
 
 @dataclass(frozen=True, slots=True)
-class Cycle:
+class CycleDrawing:
     """A cycle, in pixels. The last arrow leads from the last box back to the first one, below all others.
 
     Attributes:
@@ -61,7 +61,7 @@ class Cycle:
     back_y: float
 
 
-def draw_cycle(links: Sequence[Link], spans: Sequence[Span]) -> Cycle | None:
+def draw_cycle(links: Sequence[Link], spans: Sequence[WitnessSpan]) -> CycleDrawing | None:
     """Draw a cycle.
 
     Args:
@@ -88,4 +88,4 @@ def draw_cycle(links: Sequence[Link], spans: Sequence[Span]) -> Cycle | None:
     bottom = _TOP_PX + _BOX_PX
     back_y = bottom + _RETURN_PX
     right = max(x, CHAR_PX * len(labels[-1]) + boxes[0].width)
-    return Cycle(right + 1, back_y + 6, _TOP_PX, bottom, tuple(boxes), tuple(arrows), labels[-1], back_y)
+    return CycleDrawing(right + 1, back_y + 6, _TOP_PX, bottom, tuple(boxes), tuple(arrows), labels[-1], back_y)

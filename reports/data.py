@@ -26,9 +26,9 @@ from kingslayer.reports.lanes import Lane, Mark, lanes
 from kingslayer.reports.logs import Line, Logs, merge
 from kingslayer.reports.messages import Diagram, draw_messages, figures
 from kingslayer.reports.series import Series, series
-from kingslayer.reports.terms import Term, terms
+from kingslayer.reports.terms import LeaderTerm, terms
 from kingslayer.reports.vocabulary import Vocabulary, vocabulary
-from kingslayer.text.time_format import Clock
+from kingslayer.text.time_format import TimeUnit
 from kingslayer.units import SECOND_NS
 
 TINTS: Final = 6
@@ -103,7 +103,7 @@ class ReportData:
     title: str
     subtitle: str
     nouns: Vocabulary
-    clock: Clock
+    clock: TimeUnit
     origin_ns: int
     plotted: History
     headline: Headline
@@ -114,7 +114,7 @@ class ReportData:
     applied: Applied | None
     clocks: tuple[Offsets, ...]
     messages: Diagram | None
-    terms: tuple[Term, ...]
+    terms: tuple[LeaderTerm, ...]
     faults: tuple[FaultView, ...]
     faults_text: str
     coverage: CoverageView

@@ -16,8 +16,8 @@ from kingslayer.history.history import FaultWindow
 from kingslayer.history.verdict import Held
 from kingslayer.reports import words
 from kingslayer.reports.faults import fault_text
-from kingslayer.reports.witness import Moment, Span, active_faults
-from kingslayer.text.time_format import Clock
+from kingslayer.reports.witness import Moment, WitnessSpan, active_faults
+from kingslayer.text.time_format import TimeUnit
 
 SPANS_MAX: Final = 40
 """A report shows this many operations of a witness. Most have fewer than ten."""
@@ -27,7 +27,7 @@ SPANS_MAX: Final = 40
 class Marks:
     """What a drawing points out: the guilty operation, a few words below it, and who held what."""
 
-    guilty: Span | None = None
+    guilty: WitnessSpan | None = None
     note: str = ""
     holds: Sequence[Held] = ()
 
@@ -62,7 +62,7 @@ class Bar:
 
 
 @dataclass(frozen=True, slots=True)
-class Row:
+class ProcessRow:
     """One process, from the top of its bars to the line below them."""
 
     y: float
@@ -109,7 +109,7 @@ class Drawing:
     top: float
     bottom: float
     left: float
-    rows: tuple[Row, ...]
+    rows: tuple[ProcessRow, ...]
     bars: tuple[Bar, ...]
     bands: tuple[Band, ...]
     ticks: tuple[Tick, ...]
@@ -155,10 +155,10 @@ class Axis:
 
 
 def draw(
-    spans: Sequence[Span],
+    spans: Sequence[WitnessSpan],
     faults: Sequence[FaultWindow],
     tints: Mapping[str, int],
-    clock: Clock,
+    clock: TimeUnit,
     marks: Marks = _UNMARKED,
 ) -> Drawing | None:
     """Draw a witness, with one row for each process.
@@ -187,7 +187,7 @@ def draw(
         bottom += _ROW_PX
         if name in tall:
             bottom += _BELOW_PX
-        rows[name] = Row(y, bottom, *name)
+        rows[name] = ProcessRow(y, bottom, *name)
     ys = {span.index: rows[span.process, span.node].y for span in spans}
     return Drawing(
         width=left + axis.right,
@@ -225,7 +225,7 @@ def _stripes(marks: Marks, ys: Mapping[int, float], axis: Axis, left: float) -> 
                 yield Stripe(left + x, ys[held.event] + BAR_PX + 3, max(axis.x(end) - x, 3), label, not label)
 
 
-def _axis(spans: Sequence[Span], holds: Sequence[Held]) -> Axis:
+def _axis(spans: Sequence[WitnessSpan], holds: Sequence[Held]) -> Axis:
     """Give each interval between two moments the width that labels need, and share the rest by duration."""
     ends = [moment for span in spans for moment in (span.begins, span.ends)]
     moments = sorted({*ends, *(moment for held in holds for moment in _period(held, ends))})
@@ -261,7 +261,7 @@ def _widen(widths: list[float], first: int, last: int, need: float) -> None:
             widths[at] *= need / have
 
 
-def _bar(span: Span, y: float, axis: Axis, left: float, spans: Sequence[Span]) -> Bar:
+def _bar(span: WitnessSpan, y: float, axis: Axis, left: float, spans: Sequence[WitnessSpan]) -> Bar:
     start = axis.x(span.begins)
     fades = span.outcome == "info"
     if fades or span.end_ns is None:
@@ -276,12 +276,12 @@ def _bar(span: Span, y: float, axis: Axis, left: float, spans: Sequence[Span]) -
     return Bar(left + start, y, end - start, span.label, span.outcome, fades, gave_up, title, span.index)
 
 
-def _follows(other: Span, span: Span) -> bool:
+def _follows(other: WitnessSpan, span: WitnessSpan) -> bool:
     return (other.process, other.node) == (span.process, span.node) and other.begins > span.begins
 
 
 def _bands(
-    faults: Sequence[FaultWindow], axis: Axis, left: float, tints: Mapping[str, int], clock: Clock
+    faults: Sequence[FaultWindow], axis: Axis, left: float, tints: Mapping[str, int], clock: TimeUnit
 ) -> tuple[tuple[Band, ...], float]:
     """Return the faults that were active, with their names above the rows, and where the rows start."""
     bands: list[Band] = []
@@ -300,7 +300,7 @@ def _bands(
     return tuple(bands), 6 + _BAND_LABEL_PX * len(line_ends)
 
 
-def _ticks(axis: Axis, left: float, clock: Clock) -> tuple[Tick, ...]:
+def _ticks(axis: Axis, left: float, clock: TimeUnit) -> tuple[Tick, ...]:
     ticks: list[Tick] = []
     free_from = 0.0
     for time, x in zip(clock.texts(*(time_ns for time_ns, _ in axis.moments)), axis.xs, strict=True):

@@ -8,7 +8,7 @@ from importlib import resources
 from typing import NamedTuple
 
 
-class Kind(NamedTuple):
+class AnomalyKind(NamedTuple):
     """A kind of anomaly: its topic, the rule that it breaks, a usual cause, and its words for a library.
 
     `allowed` names the answer that a script had to get in place of the wrong one.
@@ -23,10 +23,10 @@ class Kind(NamedTuple):
 
 
 @cache
-def kinds() -> dict[str, Kind]:
+def kinds() -> dict[str, AnomalyKind]:
     """Return all kinds that kingslayer's own checkers report, by name."""
     topics = tomllib.loads(resources.files("kingslayer.reports").joinpath("kinds.toml").read_text(encoding="utf-8"))
-    return {name: Kind(topic, **texts) for topic, named in topics.items() for name, texts in named.items()}
+    return {name: AnomalyKind(topic, **texts) for topic, named in topics.items() for name, texts in named.items()}
 
 
 def plain_name(kind: str) -> str:
@@ -34,9 +34,11 @@ def plain_name(kind: str) -> str:
     return kind.partition(" (")[0]
 
 
-def about(kind: str, of_workers: bool = False) -> Kind:
+def about(kind: str, of_workers: bool = False) -> AnomalyKind:
     """Return the texts of a kind. They are empty for a kind of a user's own checker."""
-    found = kinds().get(plain_name(kind), Kind("", "", ""))
+    found = kinds().get(plain_name(kind), AnomalyKind("", "", ""))
     return (
-        Kind(found.topic, found.library_rule or found.rule, found.library_cause or found.cause) if of_workers else found
+        AnomalyKind(found.topic, found.library_rule or found.rule, found.library_cause or found.cause)
+        if of_workers
+        else found
     )

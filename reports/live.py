@@ -38,7 +38,7 @@ class RingNode(NamedTuple):
     y: float
 
 
-class Live:
+class LiveRun:
     """A run in progress."""
 
     def __init__(self, record: RunRecord) -> None:

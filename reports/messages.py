@@ -18,7 +18,7 @@ LABEL_WIDTH: Final = 480
 TYPES_SHOWN: Final = 6
 
 
-class Arrow(NamedTuple):
+class MessageArrow(NamedTuple):
     """A message from (x1, y1) to (x2, y2). `style` is "lost", "wrong" or ""; `label` is the beginning of `text`."""
 
     x1: float
@@ -38,7 +38,7 @@ class Diagram(NamedTuple):
     height: int
     label_x: int
     columns: dict[str, int]
-    arrows: tuple[Arrow, ...]
+    arrows: tuple[MessageArrow, ...]
 
 
 def draw_messages(messages: Sequence[Message]) -> Diagram | None:
@@ -66,7 +66,7 @@ def draw_messages(messages: Sequence[Message]) -> Diagram | None:
             style = ""
         text = f"lost on the way to {message.receiver}: {message.text}" if message.lost else message.text
         arrows.append(
-            Arrow(x, y, *end, style, f"{message.sent_ns / SECOND_NS:.4f} s", words.cut(text, LABEL_CHARS), text)
+            MessageArrow(x, y, *end, style, f"{message.sent_ns / SECOND_NS:.4f} s", words.cut(text, LABEL_CHARS), text)
         )
     label_x = max(columns.values()) + COLUMN // 3
     return Diagram(label_x + LABEL_WIDTH, ROW * (len(messages) + 2), label_x, columns, tuple(arrows))

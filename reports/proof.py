@@ -7,12 +7,12 @@ from dataclasses import dataclass
 
 from kingslayer.history.verdict import Anomaly
 from kingslayer.reports import words
-from kingslayer.reports.witness import Moment, Span
-from kingslayer.text.time_format import Clock
+from kingslayer.reports.witness import Moment, WitnessSpan
+from kingslayer.text.time_format import TimeUnit
 
 
 @dataclass(frozen=True, slots=True)
-class Step:
+class ProofStep:
     """One step of a proof.
 
     Attributes:
@@ -28,7 +28,7 @@ class Step:
     objection: str
 
 
-def guilty(anomaly: Anomaly, spans: Sequence[Span]) -> Span | None:
+def guilty(anomaly: Anomaly, spans: Sequence[WitnessSpan]) -> WitnessSpan | None:
     """Return the operation that the checker blames, or else the one whose answer completed the contradiction."""
     witness = {*anomaly.witness}  # clues may have added operations, which are never to blame
     spans = [span for span in spans if not witness.isdisjoint((span.index, span.complete_index))] or spans
@@ -43,7 +43,7 @@ def mismatch(anomaly: Anomaly) -> str:
     return f"got {blame.got}, expected {blame.expected} or newer" if blame and blame.expected else ""
 
 
-def steps(anomaly: Anomaly, spans: Sequence[Span], clock: Clock) -> tuple[Step, ...]:
+def steps(anomaly: Anomaly, spans: Sequence[WitnessSpan], clock: TimeUnit) -> tuple[ProofStep, ...]:
     """Return the steps of a proof.
 
     Args:
@@ -61,11 +61,11 @@ def steps(anomaly: Anomaly, spans: Sequence[Span], clock: Clock) -> tuple[Step, 
             if held.event == span.index and span is not wrong:
                 text += f" It {held.what} until {words.moment(held.end_ns, clock)} at least."
         objection = _objection(anomaly, span, spans) if span is wrong else ""
-        found.append(Step(span.index, _order(span)[0], text, objection))
+        found.append(ProofStep(span.index, _order(span)[0], text, objection))
     return tuple(found)
 
 
-def circle(anomaly: Anomaly, spans: Sequence[Span]) -> tuple[str, ...]:
+def circle(anomaly: Anomaly, spans: Sequence[WitnessSpan]) -> tuple[str, ...]:
     """Return why each transaction of a cycle comes before the next one; nothing if the anomaly is not a cycle."""
     sources = dict.fromkeys(link.source for link in anomaly.cycle or ())
     shown = {span.index for span in spans}
@@ -77,12 +77,12 @@ def circle(anomaly: Anomaly, spans: Sequence[Span]) -> tuple[str, ...]:
     )
 
 
-def _order(span: Span) -> Moment:
+def _order(span: WitnessSpan) -> Moment:
     """Return when an operation told its client something. One of unknown outcome counts from its start."""
     return span.begins if span.outcome == "info" else span.ends
 
 
-def _when(before: Span | None, span: Span, clock: Clock) -> str:
+def _when(before: WitnessSpan | None, span: WitnessSpan, clock: TimeUnit) -> str:
     """Return the first words of a step. "Later" counts from answer to answer, of operations that do not overlap."""
     at = f"At {words.moment(_order(span)[0], clock)}," if clock.unit else ""
     if before is None or before.is_initial:
@@ -93,7 +93,7 @@ def _when(before: Span | None, span: Span, clock: Clock) -> str:
     return f"{words.duration(gap_ns)} later," if clock.unit and gap_ns else "After that,"
 
 
-def _objection(anomaly: Anomaly, span: Span, spans: Sequence[Span]) -> str:
+def _objection(anomaly: Anomaly, span: WitnessSpan, spans: Sequence[WitnessSpan]) -> str:
     if anomaly.blame and anomaly.blame.expected:
         expected = anomaly.blame.expected
         return f"But before it asked, the value had become {expected}. It had to see {expected} or something newer."

@@ -10,7 +10,7 @@ import msgspec
 from kingslayer.reports.pages import page
 
 
-class Entry(NamedTuple):
+class CellEntry(NamedTuple):
     """One or more runs with the same verdict in a cell. `link` leads to them; it is empty if nothing was stored."""
 
     system: str
@@ -27,10 +27,10 @@ class Grid(NamedTuple):
 
     system: str
     columns: list[str]
-    rows: dict[str, dict[str, list[Entry]]]
+    rows: dict[str, dict[str, list[CellEntry]]]
 
 
-def grids(entries: Iterable[Entry]) -> list[Grid]:
+def grids(entries: Iterable[CellEntry]) -> list[Grid]:
     """Return the grids, with rows and columns in the order of their first entries."""
     found: dict[str, Grid] = {}
     for entry in entries:
@@ -41,7 +41,7 @@ def grids(entries: Iterable[Entry]) -> list[Grid]:
     return [*found.values()]
 
 
-class Link(NamedTuple):
+class ReportLink(NamedTuple):
     """A label in the colour of a verdict that opens a run's report. `url` is empty if the report is gone."""
 
     text: str
@@ -66,7 +66,7 @@ class Banner(NamedTuple):
 class PromiseCell(NamedTuple):
     """A promise under one fault. Its label opens the heading and the lines, and `label.url` is their run's report."""
 
-    label: Link
+    label: ReportLink
     heading: str
     lines: Sequence[str] = ()
 
@@ -77,7 +77,7 @@ class PromiseRow(NamedTuple):
     It has one cell for each column. A row without cells shows `detail` in their place.
     """
 
-    standing: Link
+    standing: ReportLink
     sentences: Sequence[str]
     detail: str
     cells: Sequence[PromiseCell] = ()
@@ -94,7 +94,7 @@ class FindingRow(NamedTuple):
     """A bug that occurred in `hits` of `runs` runs. `source` is the file of its case, or its like."""
 
     system: str
-    anomaly: Link
+    anomaly: ReportLink
     trigger: str
     hits: int
     runs: int
@@ -108,7 +108,7 @@ class CaseRow(NamedTuple):
     name: str
     state: str
     why: str
-    runs: list[Link]
+    runs: list[ReportLink]
     deleted: int
 
 
@@ -145,7 +145,7 @@ class ResultsPage(msgspec.Struct, frozen=True, kw_only=True):
     row_title: str = "workload"
     grids: Sequence[Grid] = ()
     tests: Sequence[CaseRow] = ()
-    excuses: Sequence[tuple[str, Link, str]] = ()
+    excuses: Sequence[tuple[str, ReportLink, str]] = ()
     gaps: Sequence[Gap] = ()
     additions: Sequence[tuple[str, str, str]] = ()
 

@@ -12,14 +12,16 @@ from kingslayer.history.verdict import Anomaly
 from kingslayer.reports import words
 from kingslayer.reports.faults import fault_text
 from kingslayer.reports.kinds import about
-from kingslayer.reports.witness import Span
+from kingslayer.reports.witness import WitnessSpan
 
 STEPS_MAX: Final = 12
 ANSWERS_MAX: Final = 4
 """How many steps are shown, and how many different answers in each."""
 
 
-def script_story(anomaly: Anomaly, played: Played, calls: Sequence[Span], wrong: Span, history: History) -> list[str]:
+def script_story(
+    anomaly: Anomaly, played: Played, calls: Sequence[WitnessSpan], wrong: WitnessSpan, history: History
+) -> list[str]:
     """Return a title, and a line for each step up to the wrong answer. `calls` are those on the script's key."""
     end = max(anomaly.witness)
     told = []
@@ -48,7 +50,7 @@ def _faults(played: Played, position: int, history: History) -> Iterator[str]:
         yield fault_text(fault) + words.period(history.clock, fault.inject_ns, fault.end_ns)
 
 
-def _answers(calls: Sequence[Span], wrong: Span, history: History) -> list[str]:
+def _answers(calls: Sequence[WitnessSpan], wrong: WitnessSpan, history: History) -> list[str]:
     """Return the last answers of a step. Equal ones in a row are told once."""
     told = []
     for (did, is_wrong), group in itertools.groupby(calls, lambda call: (call.did, call.index == wrong.index)):

@@ -21,7 +21,7 @@ _IN_BIN_MIN: Final = 5  # a quantile of fewer latencies is noise
 
 
 @dataclass(frozen=True, slots=True)
-class Points:
+class LatencyPoints:
     """The drawn latencies of the operations with one name and one outcome, out of `total`."""
 
     f: str
@@ -50,7 +50,7 @@ class Series:
     middles_s: NDArray[np.float32]
     rates: NDArray[np.float32]
     quantiles_ms: NDArray[np.float32]
-    points: tuple[Points, ...]
+    points: tuple[LatencyPoints, ...]
     unfinished: int
 
 
@@ -101,7 +101,7 @@ def _points(
     end_s: NDArray[np.float64],
     latency_ms: NDArray[np.float64],
     duration_s: float,
-) -> tuple[Points, ...]:
+) -> tuple[LatencyPoints, ...]:
     group = f.astype(np.int64) * len(OUTCOMES) + outcome
     kept = _thin(group, end_s, np.log10(latency_ms), duration_s)
     points = []
@@ -111,7 +111,7 @@ def _points(
         mine = kept[group[kept] == code]
         time_s = end_s[mine].astype(np.float32)
         drawn_ms = latency_ms[mine].astype(np.float32)
-        points.append(Points(name, how, time_s, drawn_ms, int(np.count_nonzero(group == code))))
+        points.append(LatencyPoints(name, how, time_s, drawn_ms, int(np.count_nonzero(group == code))))
     return tuple(points)
 
 

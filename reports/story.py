@@ -22,7 +22,7 @@ from kingslayer.reports import proof, words
 from kingslayer.reports.faults import fault_text
 from kingslayer.reports.logs import Line
 from kingslayer.reports.script_story import script_story
-from kingslayer.reports.witness import Events, Span
+from kingslayer.reports.witness import Events, WitnessSpan
 from kingslayer.units import SECOND_NS
 
 _QUESTIONS: Final = (*ANSWERS, *roles.with_role(Role.READ, (*roles.EXCLUSIVE, TASKS), waits=False))
@@ -41,7 +41,7 @@ class _Entry(NamedTuple):
     text: str
 
 
-def story(anomaly: Anomaly, spans: Sequence[Span], history: History, events: Events) -> list[str]:
+def story(anomaly: Anomaly, spans: Sequence[WitnessSpan], history: History, events: Events) -> list[str]:
     """Return a title and what happened to an anomaly's key, up to the end of its proof, which is `spans`."""
     if anomaly.key is None or not history.clock.unit:
         return []
@@ -71,7 +71,7 @@ def story(anomaly: Anomaly, spans: Sequence[Span], history: History, events: Eve
     return [f"What happened to {words.key_text(anomaly.key)}{left_out}:", *_lines(entries, history)]
 
 
-def naming_lines(anomaly: Anomaly, spans: Sequence[Span], history: History, lines: Sequence[Line]) -> list[str]:
+def naming_lines(anomaly: Anomaly, spans: Sequence[WitnessSpan], history: History, lines: Sequence[Line]) -> list[str]:
     """Return a title and the servers' last log lines that name the key, also in hex, up to the end of the proof."""
     if not (_is_about_a_hold(anomaly, history) and isinstance(anomaly.key, str)):
         return []

@@ -16,7 +16,7 @@ _OBSERVERS_MAX: Final = 8
 
 
 @dataclass(frozen=True, slots=True)
-class Term:
+class LeaderTerm:
     """One leader of one term.
 
     Attributes:
@@ -36,7 +36,7 @@ class Term:
     twice: bool
 
 
-def terms(history: History) -> tuple[Term, ...]:
+def terms(history: History) -> tuple[LeaderTerm, ...]:
     """Return a row for each leader of each term, at most ROWS_MAX. Empty if a status is malformed."""
     try:
         found = term_leaders(history)
@@ -45,7 +45,7 @@ def terms(history: History) -> tuple[Term, ...]:
     names = ["" if term.election is None else words.key_text(term.election) for term in found]
     leaders = Counter((name, term.term) for name, term in zip(names, found, strict=True))
     return tuple(
-        Term(
+        LeaderTerm(
             election=name,
             term=term.term,
             leader=words.cut(term.leader),

@@ -17,7 +17,7 @@ from kingslayer.reports.clues import LOST, clues, is_alarm
 from kingslayer.reports.foreign_faults import faults_of
 from kingslayer.reports.messages import figures
 from kingslayer.reports.vocabulary import vocabulary
-from kingslayer.reports.witness import Events, Span, latest
+from kingslayer.reports.witness import Events, WitnessSpan, latest
 
 COVERAGE: Final = {
     "verified": "verified",
@@ -206,7 +206,7 @@ def _indented(text: str, columns: int) -> list[str]:
     return textwrap.wrap(text, columns, initial_indent="  ", subsequent_indent="  ")
 
 
-def _table(spans: Sequence[Span], columns: int, *, timed: bool, of_workers: bool) -> list[str]:
+def _table(spans: Sequence[WitnessSpan], columns: int, *, timed: bool, of_workers: bool) -> list[str]:
     """Return a table of operations with their times, or with the indexes of their events if there are no times."""
     if not spans:
         return []

@@ -23,7 +23,7 @@ _LABEL_VALUE_CHARS: Final = 24
 
 
 @dataclass(frozen=True, slots=True)
-class Span:
+class WitnessSpan:
     """One operation of a witness, or the initial value of the object.
 
     Attributes:
@@ -89,7 +89,7 @@ class Events:
         is_there = 0 <= index < len(self._events) and self._events[index].index == index
         return index if is_there else self._rows.get(index, -1)
 
-    def spans(self, witness: Iterable[int]) -> tuple[Span, ...]:
+    def spans(self, witness: Iterable[int]) -> tuple[WitnessSpan, ...]:
         """Return the operations of the events in a witness, in the order of their starts."""
         calls: dict[int, tuple[Op, Op | None]] = {}
         for index in witness:
@@ -136,7 +136,7 @@ def _span(
     times: Mapping[int, str],
     row: Callable[[int], int],
     of_workers: bool,
-) -> Span:
+) -> WitnessSpan:
     """Return an operation in words.
 
     Args:
@@ -160,7 +160,7 @@ def _span(
     end = ""
     if not initial:
         end = times[complete.time] if complete else "—"
-    return Span(
+    return WitnessSpan(
         index=invoke.index,
         complete_index=complete.index if complete else None,
         start_ns=invoke.time,
@@ -189,7 +189,7 @@ def _subject(op: Op) -> str:
     return f"node {node}" if node else "the harness"
 
 
-def active_faults(spans: Sequence[Span], faults: Iterable[FaultWindow]) -> list[FaultWindow]:
+def active_faults(spans: Sequence[WitnessSpan], faults: Iterable[FaultWindow]) -> list[FaultWindow]:
     """Return the faults that were active between the first and the last event of some operations."""
     first_ns = min(span.begins[0] for span in spans)
     last_ns = max(span.ends[0] for span in spans)
@@ -198,7 +198,7 @@ def active_faults(spans: Sequence[Span], faults: Iterable[FaultWindow]) -> list[
     ]
 
 
-def latest(spans: Sequence[Span], most: int) -> Sequence[Span]:
+def latest(spans: Sequence[WitnessSpan], most: int) -> Sequence[WitnessSpan]:
     """Return the operations of a witness that ended last, in the order of their starts.
 
     The last one to end contradicts the others in nearly every witness, so a reader must see it.

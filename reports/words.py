@@ -28,7 +28,7 @@ from kingslayer.text.short_forms import cut as cut
 from kingslayer.text.short_forms import offset as offset
 from kingslayer.text.short_forms import one_line as one_line
 from kingslayer.text.short_forms import plain as plain
-from kingslayer.text.time_format import Clock
+from kingslayer.text.time_format import TimeUnit
 from kingslayer.units import SECOND_NS
 
 _ALONE: Final = Excerpts()
@@ -64,12 +64,12 @@ def key_text(key: Any) -> str:
     return cut(key) if isinstance(key, str) else value_text(key)
 
 
-def moment(time_ns: int | None, clock: Clock) -> str:
+def moment(time_ns: int | None, clock: TimeUnit) -> str:
     """Return a time, such as `4.125 s`; a dash for None, and in a history without times."""
     return "—" if time_ns is None or not clock.unit else f"{time_ns / clock.unit_ns:.3f} {clock.unit}"
 
 
-def period(clock: Clock, begin_ns: int, end_ns: int | None) -> str:
+def period(clock: TimeUnit, begin_ns: int, end_ns: int | None) -> str:
     """Return " (4.10 s to 5.20 s)"; " (4.10 s to the end)" for None; nothing in a history without times."""
     begin, end = clock.texts(begin_ns, begin_ns if end_ns is None else end_ns)
     return f" ({begin} to {'the end' if end_ns is None else end})" if begin else ""

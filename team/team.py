@@ -23,7 +23,7 @@ from msgspec.structs import replace
 from kingslayer.api.errors import UsageError
 from kingslayer.platforms.needs import require_posix
 from kingslayer.team.holds.holds import FileHolds, Hold
-from kingslayer.team.leaders.elections import Elections, skip_epochs
+from kingslayer.team.leaders.elections import TeamElections, skip_epochs
 from kingslayer.team.leaders.leader_state import LeaderEvent, LeaderState, wish_of_vote
 from kingslayer.team.leaders.leaderships import SUBTREE, Leaderships
 from kingslayer.team.leaders.leading import Candidate, Leading, require_candidate, write_notes
@@ -36,18 +36,18 @@ from kingslayer.team.service.addresses import without_secret
 from kingslayer.team.service.backups import Backups
 from kingslayer.team.service.engines import FACETS, IN_MEMORY, Facets, facets_at
 from kingslayer.team.service.node_health import Health, Nodes
-from kingslayer.team.storage.calls import Calls, UnreachableError
-from kingslayer.team.storage.records import DEFAULT_PROJECT, Records
+from kingslayer.team.storage.calls import FacetClients, UnreachableError
+from kingslayer.team.storage.records import DEFAULT_PROJECT, ProjectRecords
 from kingslayer.team.storage.store import Store, Transaction, projects_in
 from kingslayer.team.storage.values import Value, Values
-from kingslayer.team.tasks.board import NUMBERED, Board, TaskInfo
+from kingslayer.team.tasks.board import NUMBERED, TaskBoard, TaskInfo
 from kingslayer.team.tasks.card_index import CardIndex
 from kingslayer.team.tasks.cards import PAUSE_S, TRIES, Card
 from kingslayer.team.tasks.claiming import Claimer
 from kingslayer.team.tasks.claims import ClaimedTask, ClaimKeys
 from kingslayer.team.tasks.old_tasks import COUNT, OldTasks
 from kingslayer.team.tasks.plans import blocked
-from kingslayer.team.tasks.working import Worker
+from kingslayer.team.tasks.working import TaskWorker
 from kingslayer.team.threads.background import Background, thread_loop
 
 _REASON_CHARS_MAX: Final = 1000
@@ -107,34 +107,34 @@ class Team:
         self.me = name or f"{socket.gethostname()[:50]}-{secrets.token_hex(3)}"
         self.project = project
         self._now_s = now_s
-        self._calls = {facet: Calls(facets[facet], where, background) for facet in FACETS}
+        self._calls = {facet: FacetClients(facets[facet], where, background) for facet in FACETS}
         leases = self._calls["leases"]
         store = Store(self._calls["keyspace"], project)
         self._nodes = Nodes(facets.get("health", ()), where, leases.background)
-        records = Records(self._calls["register"], project)
+        records = ProjectRecords(self._calls["register"], project)
         self._records = records
         cards = CardIndex(store, time.time if now_s is belief.now_s else now_s)
         self._cards = cards
-        self._elections = Elections(leases, records, now_s)
+        self._elections = TeamElections(leases, records, now_s)
         self._leaderships = Leaderships(self._elections, store, leads)
         old = OldTasks(self.me, self._calls["tasks"], records, cards) if project == DEFAULT_PROJECT else None
-        self._board = Board(self.me, cards, records, old, self._leaderships.fence)
+        self._board = TaskBoard(self.me, cards, records, old, self._leaderships.fence)
         self._values = Values(self.me, store, self._leaderships.fence)
         self._roster = Roster(self.me, leases, records, now_s, worktree, is_nested=is_nested)
         self._holds = FileHolds(self.me, leases, records, now_s, self._roster.wanting)
         self._claimer = Claimer(self.me, cards, ClaimKeys(leases, store, now_s))
-        self._worker = Worker(self._claimer, self._board, self._roster, self._leaderships, now_s)
+        self._worker = TaskWorker(self._claimer, self._board, self._roster, self._leaderships, now_s)
         self._backups = Backups(project, self._board, cards, records, self._elections, self._values)
 
     def _backups_of(self, project: str) -> Backups:
         """Return the access to the data of any project of the service, through this agent's connections."""
         if project == self.project:
             return self._backups
-        records = Records(self._calls["register"], project)
+        records = ProjectRecords(self._calls["register"], project)
         cards = CardIndex(Store(self._calls["keyspace"], project), self._cards.time_s)
         old = OldTasks(self.me, self._calls["tasks"], records, cards) if project == DEFAULT_PROJECT else None
-        board = Board(self.me, cards, records, old)
-        elections = Elections(self._calls["leases"], records, self._now_s)
+        board = TaskBoard(self.me, cards, records, old)
+        elections = TeamElections(self._calls["leases"], records, self._now_s)
         return Backups(project, board, cards, records, elections, Values(self.me, cards.store))
 
     # Tasks

@@ -18,7 +18,7 @@ from kingslayer.harness.subjects.cluster.registry import find_system
 from kingslayer.harness.subjects.maelstrom.options import Options
 from kingslayer.history.op import is_no_client
 from kingslayer.nemesis import FAMILIES
-from kingslayer.nemesis.family import Hold
+from kingslayer.nemesis.family import Resource
 from tests.source import ROOT
 
 LISTED_ELSEWHERE = {"bug", "consistency"}
@@ -43,15 +43,15 @@ def words(cell: str) -> set[str]:
 
 
 def test_the_table_of_overlaps_is_what_the_families_hold():
-    """Each family stands in the row of each part that it holds, and in the column of its reach."""
+    """Each family stands in the row of each resource that it reserves, and in the column of its reach."""
     rows = table("how-to-schedule.md", "Which faults can overlap")
     stated = {quoted(part)[0]: [set(quoted(cell)) for cell in cells] for part, *cells in rows}
     assert stated == {
         part: [
-            {name for name, each in FAMILIES.items() if part in each.holds and each.cluster_wide == is_wide}
+            {name for name, each in FAMILIES.items() if part in each.resources and each.cluster_wide == is_wide}
             for is_wide in (False, True)
         ]
-        for part in get_args(Hold)
+        for part in get_args(Resource)
     }
 
 

@@ -65,7 +65,7 @@ def interval_s(name: str) -> float:
     Raises:
         UsageError: there is no such workload.
     """
-    # `facets` are the client interfaces that a workload uses. A fault lasts for about half of the interval.
+    # A fault lasts for about half of the interval.
     return 6.0 if facets_with(Trait.EXPIRING).isdisjoint(find(name)({}).facets) else 3.0
 
 

@@ -1,6 +1,6 @@
 """The checker of elections: one leader at a time, whose term is greater than all before.
 
-Each campaign that a client wins begins a hold, whose token is its term. A *look* is a call of `leader`.
+Each campaign that a client wins begins a hold, whose token is its term.
 """
 
 from __future__ import annotations
@@ -106,7 +106,7 @@ class Elections:
         elections: dict[Any, list[Sighting]] = defaultdict(list)
         for sighting in of_clients(history):
             elections[freeze(sighting.election)].append(sighting)
-        campaigns, looks = _calls(history)
+        campaigns, leader_reads = _calls(history)
         findings: list[Finding] = []
         for key, sightings in elections.items():
             led = certain_holds(held.get(key, []))
@@ -116,24 +116,24 @@ class Elections:
             findings += _without_campaign(sightings, campaigns[key])
             findings += _after_resigning(sightings, held.get(key, []))
             findings += _at_once(led)
-            findings += _lost_early(looks[key], led)
+            findings += _lost_early(leader_reads[key], led)
         return findings
 
 
 def _calls(history: History) -> tuple[dict[Any, dict[str, Operation]], dict[Any, list[Operation]]]:
     """Return, by election, the first campaign of each id that did not fail, and the successful calls of `leader`."""
     campaigns: dict[Any, dict[str, Operation]] = defaultdict(dict)
-    looks: dict[Any, list[Operation]] = defaultdict(list)
+    leader_reads: dict[Any, list[Operation]] = defaultdict(list)
     for operation in history.operations((CAMPAIGN, LEADER)):
         invocation = operation.invocation
         outcome = operation.outcome
         if invocation.f == LEADER:
             if outcome == "ok":
-                looks[freeze(invocation.key)].append(operation)
+                leader_reads[freeze(invocation.key)].append(operation)
         elif outcome != "fail":
             candidate = history.value(invocation, Candidate)
             campaigns[freeze(invocation.key)].setdefault(candidate.id, operation)
-    return campaigns, looks
+    return campaigns, leader_reads
 
 
 def older_terms(sightings: Sequence[Sighting]) -> Iterator[Finding]:
@@ -214,33 +214,35 @@ def _at_once(led: Sequence[LeaseHold]) -> Iterator[Finding]:
         yield both_held("two leaders at once", summary, reign, other)
 
 
-def _lost_early(looks: Sequence[Operation], led: Sequence[LeaseHold]) -> Iterator[Finding]:
+def _lost_early(leader_reads: Sequence[Operation], led: Sequence[LeaseHold]) -> Iterator[Finding]:
     """Find the answers of `leader` that name another one, or none, although one client certainly led all the while."""
     begins = [hold.since_ns for hold in led]
-    for look in looks:
-        begun = bisect_left(begins, look.begin_ns)  # events of the same time may have happened in either order
-        if not begun or look.end_ns >= led[begun - 1].until_ns:
+    for leader_read in leader_reads:
+        begun = bisect_left(begins, leader_read.begin_ns)  # events of the same time may have happened in either order
+        if not begun or leader_read.end_ns >= led[begun - 1].until_ns:
             continue
         reign = led[begun - 1]
-        value = look.events[-1].value or {}
+        value = leader_read.events[-1].value or {}
         leader = value.get("id")
         term = value.get("term")
-        if leader is None and _may_have_lapsed(reign, look):
+        if leader is None and _may_have_lapsed(reign, leader_read):
             continue
         if (leader, term) != (reign.candidate, reign.token):
-            asked, answered = seconds(look.begin_ns, look.end_ns)
+            asked, answered = seconds(leader_read.begin_ns, leader_read.end_ns)
             seen = "nobody leads" if leader is None else f"{leader} is {leader_of(term)}"
             summary = (
-                f"{look.who} asked at {asked} and was told by {answered} that {seen}, but "
-                f"{_led(reign, look.begin_ns, look.end_ns)}"
+                f"{leader_read.who} asked at {asked} and was told by {answered} that {seen}, but "
+                f"{_led(reign, leader_read.begin_ns, leader_read.end_ns)}"
             )
-            yield Finding("lost early", summary, events_of(look, reign), reign.key, wrong=look, holds=(reign.held,))
+            yield Finding(
+                "lost early", summary, events_of(leader_read, reign), reign.key, wrong=leader_read, holds=(reign.held,)
+            )
 
 
-def _may_have_lapsed(hold: LeaseHold, look: Operation) -> bool:
-    """Return whether a leadership may have been expired during a look. A later renewal may still revive it."""
-    earlier = [renewal for renewal in hold.renewals if renewal.end_ns <= look.begin_ns]
-    return hold.exists_until_ns(earlier[-1]) <= look.end_ns
+def _may_have_lapsed(hold: LeaseHold, leader_read: Operation) -> bool:
+    """Return whether a leadership may have expired before a read ended. A later renewal may still revive it."""
+    earlier = [renewal for renewal in hold.renewals if renewal.end_ns <= leader_read.begin_ns]
+    return hold.exists_until_ns(earlier[-1]) <= leader_read.end_ns
 
 
 def _led(hold: LeaseHold, *others_ns: int) -> str:

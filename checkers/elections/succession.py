@@ -8,7 +8,7 @@ from itertools import groupby, pairwise
 from typing import Final
 
 from kingslayer.checkers.every_run.availability import OUTAGE_MIN_S, outage_bound_s
-from kingslayer.checkers.every_run.server_ends import End
+from kingslayer.checkers.every_run.server_ends import EndedEvent
 from kingslayer.checkers.excuses import Symptom
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.symptoms import judged
@@ -137,7 +137,7 @@ class Succession:
 def _short_lived(history: History, answers: Sequence[Status]) -> list[Symptom]:
     """Describe successors that exit as soon as they lead. `stops_by_design` allows an exit, but not a series."""
     first_fault_ns = min((fault.inject_ns for fault in history.faults), default=0)
-    ends = [(op, history.value(op, End)) for op in history.non_client_events if (op.f, op.type) == (ENDED, "ok")]
+    ends = [(op, history.value(op, EndedEvent)) for op in history.non_client_events if (op.f, op.type) == (ENDED, "ok")]
 
     def process_of(status: Status) -> tuple[str, int]:
         return status.node, sum(op.node == status.node and end.time_ns < status.begin_ns for op, end in ends)
@@ -162,7 +162,7 @@ def _short_lived(history: History, answers: Sequence[Status]) -> list[Symptom]:
     return [Symptom(seen, Finding("no successor", seen, witness))]
 
 
-def _is_unprovoked(history: History, node: str, led_ns: int, end: End) -> bool:
+def _is_unprovoked(history: History, node: str, led_ns: int, end: EndedEvent) -> bool:
     """Return whether nothing but the loss of one other node, before its reign, preceded the exit of a leader."""
     if end.is_from_outside or end.shortage:
         return False

@@ -29,7 +29,7 @@ LOOP_SNAPSHOTS: Final = 3
 """This many snapshots without progress are called a loop. One or two may be an ordinary retry."""
 
 
-class Lag(msgspec.Struct, frozen=True, omit_defaults=True):
+class CatchUpResult(msgspec.Struct, frozen=True, omit_defaults=True):
     """The value of an event `catch-up`, which ends the wait for one replica.
 
     Attributes:
@@ -69,7 +69,7 @@ class CatchUp:
         Raises:
             HistoryError: an event is not about such a wait.
         """
-        waits = [(op, history.value(op, Lag)) for op in history.non_client_events if op.f == CATCH_UP]
+        waits = [(op, history.value(op, CatchUpResult)) for op in history.non_client_events if op.f == CATCH_UP]
         if not waits:
             return verdict_of(
                 self.name, (), checks=[checks.not_applicable(self.name, "no replicas reported an applied index")]
@@ -85,7 +85,7 @@ class CatchUp:
         return judged(self.name, history, symptoms, {"replicas": len(caught_up)})
 
 
-def _symptom(history: History, op: Op, lag: Lag, caught_up: list[Op]) -> Symptom:
+def _symptom(history: History, op: Op, lag: CatchUpResult, caught_up: list[Op]) -> Symptom:
     """Describe a replica that stayed behind. One of the waits in `caught_up` is quoted for contrast.
 
     With a `doubt`, the symptom makes the verdict unknown instead of invalid. Its kind, node and times, and the start of

@@ -11,7 +11,7 @@ from typing import Final
 
 import msgspec
 
-from kingslayer.checkers.every_run.server_ends import End, is_busy_port
+from kingslayer.checkers.every_run.server_ends import EndedEvent, is_busy_port
 from kingslayer.checkers.excuses import Symptom, SymptomKind
 from kingslayer.checkers.findings import Finding
 from kingslayer.checkers.symptoms import judged
@@ -119,7 +119,9 @@ class LogPatterns:
 
         # A line without a stack trace (`is_bare`) is a proof only if its server then ended by itself.
         ends = [
-            (op.node, history.value(op, End)) for op in history.non_client_events if (op.f, op.type) == (ENDED, "ok")
+            (op.node, history.value(op, EndedEvent))
+            for op in history.non_client_events
+            if (op.f, op.type) == (ENDED, "ok")
         ]
         last_words = {
             (node, line) for node, end in ends if not (end.is_excused or end.is_from_outside) for line in end.log

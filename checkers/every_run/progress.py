@@ -30,7 +30,7 @@ class GaveUp(msgspec.Struct, frozen=True):
     is_cut_short: bool = False
 
 
-class Progress:
+class RunProgressed:
     """Clients stored something before the first fault, and the run got everything else that it waited for.
 
     Detects: a run whose faults met an empty cluster, or one that had not recovered from the fault before.

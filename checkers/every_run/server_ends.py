@@ -36,7 +36,7 @@ BY_SIGNAL: Final = 128
 """A shell, or Java, adds this to the number of a signal to get an exit code."""
 
 
-class End(msgspec.Struct, frozen=True, omit_defaults=True):
+class EndedEvent(msgspec.Struct, frozen=True, omit_defaults=True):
     """The value of an event `ended`.
 
     Attributes:
@@ -88,7 +88,9 @@ class ServerEnds:
         Raises:
             HistoryError: an event is not about the end of a server.
         """
-        ends = ((op, history.value(op, End)) for op in history.non_client_events if (op.f, op.type) == (ENDED, "ok"))
+        ends = (
+            (op, history.value(op, EndedEvent)) for op in history.non_client_events if (op.f, op.type) == (ENDED, "ok")
+        )
         symptoms = [_symptom(history, op, end) for op, end in ends if _is_symptom(history, op, end)]
         servers = len({op.node for op in history.non_client_events if op.node})
         absent = [] if servers else [checks.not_applicable(self.name, "no servers")]
@@ -104,7 +106,7 @@ def is_busy_port(shortage: str) -> bool:
     return "addr" in shortage.lower()
 
 
-def _is_symptom(history: History, op: Op, end: End) -> bool:
+def _is_symptom(history: History, op: Op, end: EndedEvent) -> bool:
     """Return False if another check judges an end, or if only a start script has ended and left its server running."""
     lines = (event.value for event in history.non_client_events if (event.f, event.node) == (LOG, op.node))
     logged = (line.get("line") for line in lines if isinstance(line, dict) and not line.get("is_excused"))
@@ -121,14 +123,14 @@ def _is_symptom(history: History, op: Op, end: End) -> bool:
     return not _has_answered(history, op.node, end.time_ns, first_fault_ns)
 
 
-def _kind_of(end: End) -> SymptomKind:
+def _kind_of(end: EndedEvent) -> SymptomKind:
     """Return what the table of excuses calls an end with this exit code."""
     if end.code >= 0:
         return SymptomKind.EXIT
     return SymptomKind.SEGFAULT if -end.code in CRASH_SIGNALS else SymptomKind.ABORT
 
 
-def _is_machines_fault(history: History, node: str | None, end: End) -> bool:
+def _is_machines_fault(history: History, node: str | None, end: EndedEvent) -> bool:
     """Return whether an error of the machine in a server's last lines may have caused its end."""
     if not is_busy_port(end.shortage):
         return bool(end.shortage)
@@ -136,7 +138,7 @@ def _is_machines_fault(history: History, node: str | None, end: End) -> bool:
     return _kind_of(end) is not SymptomKind.SEGFAULT and not _has_served(history, node, end.born_ns or 0, end.time_ns)
 
 
-def _symptom(history: History, op: Op, end: End) -> Symptom:
+def _symptom(history: History, op: Op, end: EndedEvent) -> Symptom:
     """Return a server's end as a symptom. It is undecided if the machine or a signal from outside may be the cause."""
     seen = (
         f"the server of {op.node} {how_ended(end.code)} at {seconds(end.time_ns)[0]}, and kingslayer had not ended it"
@@ -213,7 +215,7 @@ def _loops(history: History) -> Iterator[Finding]:
     quiet_ns = max([final.time, *(stall.end_ns for stall in stalls(history))])
     crashes = defaultdict(list)
     for op in (op for op in events if (op.f, op.type) == (ENDED, "ok")):
-        end = history.value(op, End)
+        end = history.value(op, EndedEvent)
         has_crashed = end.code and not end.is_from_outside
         if has_crashed and end.time_ns > quiet_ns:
             crashes[op.node].append(op)
@@ -234,7 +236,7 @@ def interference(history: History) -> list[str]:
         HistoryError: an event is not about the end of a server.
     """
     events = [op for op in history.non_client_events if op.f == ENDED]
-    ends = [(op.node, history.value(op, End)) for op in events if op.type == "ok"]
+    ends = [(op.node, history.value(op, EndedEvent)) for op in events if op.type == "ok"]
     gone = [f"the machine of a node failed during the run: {op.error}" for op in events if op.type == "info"]
     return gone + [
         f"the server of {node} {how_ended(end.code)} at {seconds(end.time_ns)[0]}, and not by kingslayer: find out "

@@ -1,7 +1,6 @@
 """The checker of the nodes' statuses: a term has one leader, and the term of a node never decreases.
 
-A status is *atomic* if its role, term and leader were read at one moment. Otherwise it may pair an old role with a new
-term, and look like a second leader.
+Only atomic statuses count: any other may pair an old role with a new term, and look like a second leader.
 """
 
 from __future__ import annotations

@@ -7,7 +7,7 @@ from typing import Any
 
 import numpy as np
 
-from kingslayer.checkers.evidence.pieces import Piece, Pieces, place
+from kingslayer.checkers.evidence.pieces import EvidencePiece, Pieces, place
 from kingslayer.checkers.situations import named
 from kingslayer.history.columns import OK
 from kingslayer.history.history import History, Operation
@@ -37,7 +37,7 @@ def of_reads(history: History) -> Pieces:
     return Pieces(LINEARIZABLE, made, columns.invoke[reads], columns.complete[reads], is_read_back=keeps_all)
 
 
-def of_queue(history: History) -> Iterator[Piece]:
+def of_queue(history: History) -> Iterator[EvidencePiece]:
     """Yield each delivery of an acknowledged message."""
     enqueues = {freeze(op.invocation.value): op for op in history.operations(["enqueue"]) if op.answer}
     for delivery in history.operations(("dequeue", "drain")):
@@ -46,10 +46,10 @@ def of_queue(history: History) -> Iterator[Piece]:
         value = delivery.answer.value
         for message in value if isinstance(value, list) else [value]:
             if enqueue := enqueues.get(freeze(message)):
-                yield Piece(None, enqueue, delivery, is_read_back=True)
+                yield EvidencePiece(None, enqueue, delivery, is_read_back=True)
 
 
-def of_log(history: History) -> Iterator[Piece]:
+def of_log(history: History) -> Iterator[EvidencePiece]:
     """Yield each poll with the oldest acknowledged message that it got from each key."""
     sends: dict[tuple[Any, Any], Operation] = {}
     for send in history.operations(["send"]):
@@ -62,7 +62,7 @@ def of_log(history: History) -> Iterator[Piece]:
         for key, messages in poll.answer.value["msgs"].items():
             acknowledged = (sends.get((key, freeze(message))) for _, message in messages)
             if oldest := next(filter(None, acknowledged), None):
-                yield Piece(None, oldest, poll, is_read_back=True)
+                yield EvidencePiece(None, oldest, poll, is_read_back=True)
 
 
 def of_canaries(history: History) -> Pieces:

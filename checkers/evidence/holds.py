@@ -10,7 +10,7 @@ from typing import Any, Final, NamedTuple
 
 from msgspec import UNSET
 
-from kingslayer.checkers.evidence.pieces import Disconnects, Piece, is_rejected, last_before
+from kingslayer.checkers.evidence.pieces import Disconnects, EvidencePiece, is_rejected, last_before
 from kingslayer.checkers.leases.lifetimes import BEGIN, LeaseHold
 from kingslayer.checkers.life_cycles import by_key
 from kingslayer.history.failures import Failure, failure_of
@@ -88,7 +88,7 @@ _ROWS: Final = {
 }
 
 
-def of_holds(history: History, holds: Sequence[LeaseHold], late_ns: float) -> Iterator[Piece]:
+def of_holds(history: History, holds: Sequence[LeaseHold], late_ns: float) -> Iterator[EvidencePiece]:
     """Yield the evidence about the holds of one primitive. A hold must have ended `late_ns` after its time to live."""
     if not holds:
         return
@@ -119,7 +119,7 @@ class _Reader:
             if _has_seen_state(request):
                 self._marks_refusals = True
 
-    def confirmations(self, hold: LeaseHold) -> Iterator[Piece]:
+    def confirmations(self, hold: LeaseHold) -> Iterator[EvidencePiece]:
         """Yield the answers that a hold existed, while it had to."""
         questions = [call for call in (*hold.renewed, *hold.seen) if call.invocation.f not in roles.EXCLUSIVE_TAKES]
         renewals = hold.renewals
@@ -130,9 +130,11 @@ class _Reader:
                 continue
             if call.end_ns < hold.exists_until_ns(renewal):
                 # A service may acknowledge the release of a hold that it does not know.
-                yield Piece(self._rows.lasts, renewal, call, is_read_back=call.invocation.f not in roles.HOLD_ENDS)
+                yield EvidencePiece(
+                    self._rows.lasts, renewal, call, is_read_back=call.invocation.f not in roles.HOLD_ENDS
+                )
 
-    def denials(self, hold: LeaseHold, successor: LeaseHold | None) -> Iterator[Piece]:
+    def denials(self, hold: LeaseHold, successor: LeaseHold | None) -> Iterator[EvidencePiece]:
         """Yield the answers that a hold had ended, when it had to."""
         ends = [*hold.released, successor.grant] if successor else hold.released
         gone = {call.row for call in hold.gone}
@@ -141,11 +143,11 @@ class _Reader:
             if call.invocation.f not in QUESTIONS or not is_denied:
                 continue
             if end := last_before(call, ends):
-                yield Piece(self._rows.stays_ended, end, call)
+                yield EvidencePiece(self._rows.stays_ended, end, call)
                 continue
             renewal = last_before(call, hold.renewals)
             if renewal and self._is_overdue(hold, renewal, call):
-                yield Piece(self._rows.final_expiry, renewal, call, hold.exists_until_ns(renewal))
+                yield EvidencePiece(self._rows.final_expiry, renewal, call, hold.exists_until_ns(renewal))
 
     def _is_overdue(self, hold: LeaseHold, renewal: Operation, call: Operation) -> bool:
         """Return whether only its expiry can have ended a hold before a call, and had to."""
@@ -157,7 +159,7 @@ class _Reader:
         ttl_ns = hold.exists_until_ns(renewal) - renewal.begin_ns
         return call.begin_ns > max([renewal.end_ns, *heals_ns]) + ttl_ns + self._late_ns
 
-    def answers_to_others(self, hold: LeaseHold) -> Iterator[Piece]:
+    def answers_to_others(self, hold: LeaseHold) -> Iterator[EvidencePiece]:
         """Yield what rivals and observers were told who asked during a hold."""
         requests = self._requests[freeze(hold.key)]
         first = bisect_left(requests, hold.since_ns, key=BEGIN)
@@ -172,21 +174,21 @@ class _Reader:
             if request.invocation.f == LEADER:
                 is_named = request.answer and request.answer.value
                 if is_named and request.end_ns < until_ns:
-                    yield Piece(ELECTION_OBSERVERS, renewal, request, is_read_back=True)
+                    yield EvidencePiece(ELECTION_OBSERVERS, renewal, request, is_read_back=True)
             elif request.who != hold.holder and request.begin_ns < until_ns:
                 yield from self._answer_to_rival(request, renewal, until_ns)
 
-    def _answer_to_rival(self, request: Operation, renewal: Operation, until_ns: int) -> Iterator[Piece]:
+    def _answer_to_rival(self, request: Operation, renewal: Operation, until_ns: int) -> Iterator[EvidencePiece]:
         """Yield the evidence of a request for a key that had to stay taken until a time."""
         end = request.events[-1]
         is_within = end.time < until_ns
         if _has_seen_state(request) and is_within:
-            yield Piece(self._rows.exclusion, renewal, request, is_read_back=True)
+            yield EvidencePiece(self._rows.exclusion, renewal, request, is_read_back=True)
             return
 
         can_wait = request.invocation.f in roles.WAITING_TAKES
         if can_wait and request.answer and not is_within:
-            yield Piece(self._rows.waiter, renewal, request)
+            yield EvidencePiece(self._rows.waiter, renewal, request)
 
         # A node that is down or cut off also lets requests wait or fail.
         if not self._serving.has_served(request, by_ns=min(end.time, until_ns)):
@@ -198,17 +200,17 @@ class _Reader:
         else:
             is_withheld = can_wait and failure in (None, Failure.REFUSED, Failure.TIMEOUT)
         if is_withheld:
-            yield Piece(self._rows.exclusion, renewal, request, is_read_back=is_within, is_wait=True)
+            yield EvidencePiece(self._rows.exclusion, renewal, request, is_read_back=is_within, is_wait=True)
 
-    def succession(self, hold: LeaseHold, successor: LeaseHold) -> Iterator[Piece]:
+    def succession(self, hold: LeaseHold, successor: LeaseHold) -> Iterator[EvidencePiece]:
         """Yield what the next grant of a key shows."""
         grant = successor.grant
         if hold.token is not None and successor.token is not None:
-            yield Piece(self._rows.tokens, hold.grant, grant)
+            yield EvidencePiece(self._rows.tokens, hold.grant, grant)
         disconnect = self._disconnects.between(hold.grant, grant)
         releases = [end for end in hold.releases if end.outcome != "fail" and end.invoke < grant.ret]
         if disconnect and not releases:
-            yield Piece(self._rows.disconnect, disconnect, grant)
+            yield EvidencePiece(self._rows.disconnect, disconnect, grant)
         if successor.holder == hold.holder:  # a re-entrant lock need not have been free
             return
 
@@ -217,9 +219,9 @@ class _Reader:
         if releases:
             # A later grant would have come without the release, too. That is so whatever lock delay is declared.
             if hold.released and grant.end_ns < expiry_ns:
-                yield Piece(self._rows.release, hold.released[0], grant)
+                yield EvidencePiece(self._rows.release, hold.released[0], grant)
         elif not disconnect and grant.end_ns >= expiry_ns:
-            yield Piece(self._rows.expiry, renewal, grant, expiry_ns)
+            yield EvidencePiece(self._rows.expiry, renewal, grant, expiry_ns)
 
 
 class _ServingNodes:

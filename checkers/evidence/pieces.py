@@ -19,7 +19,7 @@ ONLY_NOW: Final = -1
 """The `binds_until_ns` of an answer that says nothing about what an earlier fault did to the state."""
 
 
-class Piece(NamedTuple):
+class EvidencePiece(NamedTuple):
     """One answer that kept a promise.
 
     Attributes:
@@ -54,7 +54,7 @@ def place(history: History, event: Op) -> int:
     return bisect_left(history.events, event.index, key=lambda other: other.index)
 
 
-def in_columns(history: History, pieces: Iterable[Piece]) -> Iterator[Pieces]:
+def in_columns(history: History, pieces: Iterable[EvidencePiece]) -> Iterator[Pieces]:
     """Yield the pieces of each promise."""
     rows = defaultdict(list)
     completions = history.columns.complete.tolist()

@@ -10,7 +10,7 @@ from kingslayer.history.history import History, Operation
 from kingslayer.history.op import DISCONNECT
 
 
-class Connections:
+class ClientConnections:
     """The connections of all clients.
 
     One may close when its client disconnects, and from the start of its client's last operation, after which the

@@ -15,8 +15,8 @@ import msgspec
 
 from kingslayer.api.features import FULL, Features
 from kingslayer.checkers.findings import Finding
-from kingslayer.checkers.leases.connections import Connections
-from kingslayer.checkers.leases.lifetimes import LeaseHold, Write
+from kingslayer.checkers.leases.connections import ClientConnections
+from kingslayer.checkers.leases.lifetimes import LeaseHold, ResourceWrite
 from kingslayer.checkers.locks.hold import UNLIMITED_NS
 from kingslayer.checkers.races import twin_of, without_answer
 from kingslayer.checkers.situations import contended
@@ -83,7 +83,7 @@ def holds(history: History, fs: Sequence[str], features: Features = FULL) -> dic
         reader.read(operation)
     reader.assign_refusals()
 
-    connections = Connections(history) if features.needs_connection else None
+    connections = ClientConnections(history) if features.needs_connection else None
     is_release_proof = "owner_check" in features
     for hold in chain.from_iterable(reader.by_key.values()):
         if connections:
@@ -185,7 +185,7 @@ class _Reader:
                 hold.maybe_renewed.append(operation)
         elif f == "write":
             written = self._history.value(answer, _Written)
-            hold.writes.append(Write(operation, written.sequence, written.fenced))
+            hold.writes.append(ResourceWrite(operation, written.sequence, written.fenced))
         elif f == "freeze":
             hold.froze = True
         elif not self._history.value(answer, _Held).held:

@@ -51,7 +51,7 @@ BEGIN: Final = attrgetter("begin_ns")
 END: Final = attrgetter("end_ns")
 
 
-class Certain(NamedTuple):
+class CertainUntil(NamedTuple):
     """Until when a lease certainly existed.
 
     Attributes:
@@ -69,7 +69,7 @@ class Certain(NamedTuple):
         return self.why.format(time)
 
 
-class Write(NamedTuple):
+class ResourceWrite(NamedTuple):
     """A write to the resource that a lock or a leadership guards.
 
     Attributes:
@@ -111,7 +111,7 @@ class LeaseHold(Hold):
     seen: list[Operation] = field(default_factory=list)
     releases: list[Operation] = field(default_factory=list)
     connected_ns: int = NEVER_COMPLETES
-    writes: list[Write] = field(default_factory=list)
+    writes: list[ResourceWrite] = field(default_factory=list)
     froze: bool = False
     ended: bool = False
 
@@ -174,7 +174,7 @@ class LeaseHold(Hold):
         """Return until when the lease certainly exists, by its grant or by one renewal alone."""
         return min(self.connected_ns, renewal.begin_ns + int(self.ttl_ns_of(renewal) * (1 - CLOCKS_AGREE)))
 
-    def certain(self) -> Certain:
+    def certain(self) -> CertainUntil:
         """Return until when the client that got the lease certainly held it.
 
         The hold begins when the grant returns. It ends at the earliest of these:
@@ -209,7 +209,7 @@ class LeaseHold(Hold):
             until_ns = gone.end_ns
             why = "until it was told of the end at {}"
             proof = (evidence, gone)
-        return Certain(until_ns, why, proof)
+        return CertainUntil(until_ns, why, proof)
 
 
 class QuietPeriods:

@@ -9,7 +9,7 @@ from kingslayer.api.features import FULL, Features
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.leases.holds import LOCKS, holds
 from kingslayer.checkers.leases.lifetimes import (
-    Certain,
+    CertainUntil,
     LeaseHold,
     QuietPeriods,
     contradictions,
@@ -122,7 +122,9 @@ def _early_grants(held: Sequence[LeaseHold]) -> Iterator[Finding]:
     Args:
         held: the holds of one lock, in the order in which the grants returned.
     """
-    longest: tuple[LeaseHold, Certain] | None = None  # of the grants that have returned, the one that lasts longest
+    longest: tuple[LeaseHold, CertainUntil] | None = (
+        None  # of the grants that have returned, the one that lasts longest
+    )
     returned = 0  # this many of `held` had returned before the next grant was asked for
     for hold in sorted(held, key=lambda hold: hold.grant.begin_ns):
         granted = hold.grant

@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
-from kingslayer.checkers.leases.lifetimes import LeaseHold, Write
+from kingslayer.checkers.leases.lifetimes import LeaseHold, ResourceWrite
 from kingslayer.checkers.words import seconds, show
 
 _FENCE: Final = {
@@ -23,24 +23,25 @@ _FENCE: Final = {
 }
 
 
-class Access(NamedTuple):
+class GuardedAccess(NamedTuple):
     """A write to the guarded resource, and the hold under which the client wrote."""
 
     hold: LeaseHold
-    write: Write
+    write: ResourceWrite
 
 
 class _UnsafeWrite(NamedTuple):
     """A former holder's write, and the write of a newer holder that came before it."""
 
-    late: Access
-    newer: Access
+    late: GuardedAccess
+    newer: GuardedAccess
 
 
-def accesses(holds: Sequence[LeaseHold]) -> list[Access]:
+def accesses(holds: Sequence[LeaseHold]) -> list[GuardedAccess]:
     """Return the writes under one lock or election, in the order in which they reached the resource."""
     return sorted(
-        (Access(hold, write) for hold in holds for write in hold.writes), key=lambda access: access.write.sequence
+        (GuardedAccess(hold, write) for hold in holds for write in hold.writes),
+        key=lambda access: access.write.sequence,
     )
 
 
@@ -70,9 +71,9 @@ def unsafe_writes(locks: Iterable[Sequence[LeaseHold]]) -> tuple[str, ...]:
     )
 
 
-def _after_newer(writes: Iterable[Access]) -> Iterator[_UnsafeWrite]:
+def _after_newer(writes: Iterable[GuardedAccess]) -> Iterator[_UnsafeWrite]:
     """Yield each write that came after the write of a newer holder, with the first write of that holder."""
-    newest: Access | None = None
+    newest: GuardedAccess | None = None
     for access in writes:
         if newest is not None and _is_newer(newest.hold, access.hold):
             yield _UnsafeWrite(access, newest)

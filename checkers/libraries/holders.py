@@ -12,7 +12,7 @@ from kingslayer.checkers.findings import Finding, events_of
 from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE
 from kingslayer.checkers.libraries.workers import AGAIN, Life, Lives, name_of, was_cancelled
 from kingslayer.checkers.locks.hold import Hold, conflicts
-from kingslayer.checkers.locks.late_calls import Disturbance
+from kingslayer.checkers.locks.late_calls import HoldDisturbance
 from kingslayer.checkers.situations import contended
 from kingslayer.checkers.symptoms import judged
 from kingslayer.checkers.words import seconds
@@ -69,7 +69,7 @@ class OneHolder:
         symptoms: list[Symptom] = []
         for task, holds in things.items():
             if not self.checks_owner:
-                symptoms += Disturbance(holds).symptoms(name_of)
+                symptoms += HoldDisturbance(holds).symptoms(name_of)
             if pair := next(conflicts(holds), None):
                 found.append(_finding(history, task, holds, *pair))
         certain = [hold.grant.who for holds in things.values() for hold in holds if hold.grant.end_ns < hold.until_ns]

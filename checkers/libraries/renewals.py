@@ -11,7 +11,7 @@ from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.libraries.holders import GRANTS, holds_of
 from kingslayer.checkers.libraries.workers import name_of
 from kingslayer.checkers.locks.hold import Hold, conflicts
-from kingslayer.checkers.locks.late_calls import Disturbance
+from kingslayer.checkers.locks.late_calls import HoldDisturbance
 from kingslayer.checkers.symptoms import judged
 from kingslayer.checkers.words import seconds
 from kingslayer.history.causes import Cause
@@ -64,7 +64,7 @@ class Renewal:
                 next_ns = (begin_ns for begin_ns, end_ns in troubles if end_ns >= hold.grant.begin_ns)
                 hold.expiry_ns = max(hold.expiry_ns, min(next_ns, default=NEVER_COMPLETES))
             if not self.checks_owner:
-                Disturbance(holds).symptoms(name_of)
+                HoldDisturbance(holds).symptoms(name_of)
             for first, second in conflicts(holds):
                 if second.grant.end_ns >= unrenewed[first.grant.row] and not first.completion_before(second):
                     lapses.setdefault(first.grant.row, self._finding(task, first, second))

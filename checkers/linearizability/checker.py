@@ -13,7 +13,7 @@ from msgspec import UNSET
 from kingslayer.checkers.failed_writes import either_is_wrong, failed_write
 from kingslayer.checkers.findings import MAX_REPORTED
 from kingslayer.checkers.linearizability import registers
-from kingslayer.checkers.linearizability.forward import ENGINE, Budget, Outcome
+from kingslayer.checkers.linearizability.forward import ENGINE, SearchBudget, SearchOutcome
 from kingslayer.checkers.linearizability.operations import Interval, Operations, read, require_known
 from kingslayer.checkers.linearizability.search import decide
 from kingslayer.checkers.linearizability.tables import MAX_BYTES
@@ -63,7 +63,7 @@ class _Bad(NamedTuple):
     prove: Callable[[float], _Proof]
 
 
-_Undecided = tuple[Any, Outcome]
+_Undecided = tuple[Any, SearchOutcome]
 """A key, and how far the search came."""
 
 
@@ -120,7 +120,7 @@ class Linearizable:
         start = self._clock()
         if self._model.fs:
             require_known(history, self._model.name, self._model.fs)
-        budget = Budget(self._clock, start + self._time_limit_s * _SEARCH_SHARE, self._max_configurations)
+        budget = SearchBudget(self._clock, start + self._time_limit_s * _SEARCH_SHARE, self._max_configurations)
         if registers.is_register(self._model):
             decision = registers.decide(history, self._model)
             hard = decision.keys(registers.INELIGIBLE)
@@ -154,7 +154,7 @@ class Linearizable:
         )
 
     def _search(
-        self, history: History, ops: Operations, numbers: Sequence[int], budget: Budget
+        self, history: History, ops: Operations, numbers: Sequence[int], budget: SearchBudget
     ) -> tuple[list[_Bad], list[_Undecided]]:
         """Decide some keys by the general search.
 
@@ -209,8 +209,8 @@ class Linearizable:
         found = part_of(self._model, ops, places, budget)
         return _Proof([ops[at] for at in found.at], ops, found.smallest)
 
-    def _few_s(self, time_s: float) -> Budget:
-        return Budget(self._clock, self._clock() + time_s, _WITNESS_CONFIGURATIONS)
+    def _few_s(self, time_s: float) -> SearchBudget:
+        return SearchBudget(self._clock, self._clock() + time_s, _WITNESS_CONFIGURATIONS)
 
     def _prove(self, history: History, bad: Sequence[_Bad], deadline_s: float) -> list[Anomaly]:
         # A valid history need not wait for these imports.

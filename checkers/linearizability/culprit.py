@@ -13,7 +13,7 @@ from typing import Any, Final
 import numpy as np
 from msgspec import UNSET
 
-from kingslayer.checkers.linearizability.forward import Budget
+from kingslayer.checkers.linearizability.forward import SearchBudget
 from kingslayer.checkers.linearizability.operations import Interval, Operations, read_object
 from kingslayer.checkers.linearizability.search import decide
 from kingslayer.checkers.models import Model, ModelOp
@@ -24,7 +24,7 @@ _OPERATIONS: Final = 10_000  # with more operations than this, the search for a 
 _MOST_CAS: Final = 16  # at most this many cas operations are tried as the culprit
 
 
-def culprit(model: Model, witness: Sequence[Interval], ops: Operations, budget: Budget) -> Interval | None:
+def culprit(model: Model, witness: Sequence[Interval], ops: Operations, budget: SearchBudget) -> Interval | None:
     """Return the operation of a witness that is wrong, if that one alone explains the anomaly.
 
     Only the operations on the values of the witness count, because a register that has one fault often has several. In
@@ -50,7 +50,7 @@ def culprit(model: Model, witness: Sequence[Interval], ops: Operations, budget: 
 
 
 def wrong_read(
-    model: Model, witness: Sequence[Interval], reads: Sequence[Interval], ops: Operations, budget: Budget
+    model: Model, witness: Sequence[Interval], reads: Sequence[Interval], ops: Operations, budget: SearchBudget
 ) -> Interval | None:
     """Return the last read without which the history is linearizable.
 
@@ -110,7 +110,7 @@ def _about(op: ModelOp, wanted: Callable[[Any], bool]) -> ModelOp | None:
     return ModelOp("read", observed(op)) if reads else None
 
 
-def would_explain(history: History, model: Model, failed: Operation, end: int, budget: Budget) -> bool:
+def would_explain(history: History, model: Model, failed: Operation, end: int, budget: SearchBudget) -> bool:
     """Return whether an object has a linearization if a failed operation took effect all the same.
 
     Args:
@@ -140,5 +140,5 @@ def would_explain(history: History, model: Model, failed: Operation, end: int, b
     )
 
 
-def _is_explained(model: Model, ops: Operations, budget: Budget) -> bool:
+def _is_explained(model: Model, ops: Operations, budget: SearchBudget) -> bool:
     return decide(model, ops, budget)[0].status == "valid"

@@ -9,7 +9,7 @@ import numpy as np
 
 from kingslayer.checkers.linearizability.explain_reads import explain_read
 from kingslayer.checkers.linearizability.explain_register import Explanation, explain_register
-from kingslayer.checkers.linearizability.forward import Budget
+from kingslayer.checkers.linearizability.forward import SearchBudget
 from kingslayer.checkers.linearizability.operations import Interval, Operations
 from kingslayer.checkers.models import Model
 from kingslayer.checkers.models.register import step_register
@@ -23,7 +23,7 @@ _FEW: Final = 6  # the updates that a proof omits are shown with it if there are
 
 
 def explain(
-    history: History, witness: Sequence[Interval], ops: Operations, model: Model, budget: Budget
+    history: History, witness: Sequence[Interval], ops: Operations, model: Model, budget: SearchBudget
 ) -> Explanation:
     """Explain a witness.
 
@@ -48,7 +48,7 @@ def explain(
 
 
 def _kind(
-    history: History, witness: Sequence[Interval], ops: Operations, model: Model, budget: Budget
+    history: History, witness: Sequence[Interval], ops: Operations, model: Model, budget: SearchBudget
 ) -> tuple[str, Interval | None]:
     """Return the kind of an anomaly, and the operation that is wrong if the kind says which one is."""
     if not model.fs:  # a user's model, whatever its name is

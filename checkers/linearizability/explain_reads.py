@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
 from kingslayer.checkers.linearizability.culprit import wrong_read
-from kingslayer.checkers.linearizability.forward import Budget
+from kingslayer.checkers.linearizability.forward import SearchBudget
 from kingslayer.checkers.linearizability.operations import Interval, Operations
 from kingslayer.checkers.models import Model, ModelOp
 from kingslayer.history.history import NEVER_COMPLETES
@@ -51,7 +51,7 @@ _MODELS: Final = {
 
 
 def explain_read(
-    model: Model, witness: Sequence[Interval], ops: Operations, budget: Budget
+    model: Model, witness: Sequence[Interval], ops: Operations, budget: SearchBudget
 ) -> tuple[str, Interval] | None:
     """Return the kind of an anomaly and the read that is wrong, or None if it is not a read that lacks a write.
 

@@ -14,7 +14,7 @@ import numpy as np
 from msgspec import UNSET
 
 from kingslayer.checkers.linearizability.culprit import culprit
-from kingslayer.checkers.linearizability.forward import Budget
+from kingslayer.checkers.linearizability.forward import SearchBudget
 from kingslayer.checkers.linearizability.old_value import LOST, STALE, UNDONE, kind_of_old_value
 from kingslayer.checkers.linearizability.operations import Interval, Operations, Places
 from kingslayer.checkers.models import Model
@@ -46,7 +46,7 @@ class Explanation(NamedTuple):
 
 
 def explain_register(
-    history: History, witness: Sequence[Interval], ops: Operations, model: Model, budget: Budget
+    history: History, witness: Sequence[Interval], ops: Operations, model: Model, budget: SearchBudget
 ) -> Explanation | None:
     """Explain a minimal witness, or return None if it fits no pattern.
 

@@ -123,7 +123,7 @@ _OPEN: Final = 4  # up to this many unknown outcomes of an object are treated as
 
 
 @dataclass(frozen=True, slots=True)
-class Budget:
+class SearchBudget:
     """What a search may use.
 
     Attributes:
@@ -142,7 +142,7 @@ class Budget:
 
 
 @dataclass(frozen=True, slots=True)
-class Outcome:
+class SearchOutcome:
     """What a search found out about the operations on one object.
 
     Attributes:
@@ -161,7 +161,7 @@ class Outcome:
     limit: str = ""
 
 
-_VALID: Final = Outcome("valid")
+_VALID: Final = SearchOutcome("valid")
 
 
 class Engine:
@@ -180,7 +180,7 @@ class Engine:
         model: Model,
         ops: Operations,
         useful: NDArray[np.int64],
-        budget: Budget,
+        budget: SearchBudget,
         *,
         module: Any = kernel,
         tables: Tables | None = None,
@@ -209,7 +209,7 @@ class Engine:
         self._marks: list[Any] = []
         self._covers: list[Any] = []
 
-    def decide_easy(self) -> list[Outcome | None]:
+    def decide_easy(self) -> list[SearchOutcome | None]:
         """Decide, in one native loop, the objects for which a narrow beam is enough. Return None for the others."""
         offsets = self._ops.offsets
         module = self._module
@@ -222,15 +222,15 @@ class Engine:
             self._walk.run_keys(array("q", offsets.tolist()), codes, rows, _BEAM)
         except TooManyStates:
             return [None] * count
-        outcomes: list[Outcome | None] = []
+        outcomes: list[SearchOutcome | None] = []
         for code, row in zip(codes, rows, strict=True):
             if code == module.INVALID:
-                outcomes.append(Outcome("invalid", row))
+                outcomes.append(SearchOutcome("invalid", row))
             else:
                 outcomes.append(_VALID if code == module.VALID else None)
         return outcomes
 
-    def decide(self, number: int, deadline_s: float) -> Outcome:
+    def decide(self, number: int, deadline_s: float) -> SearchOutcome:
         """Decide one object, before `deadline_s` by the budget's clock."""
         lo, hi = self._ops.offsets[number : number + 2].tolist()
         unknown = self._unknown[slice(*self._unknown_from[number : number + 2].tolist())]
@@ -244,7 +244,7 @@ class Engine:
         while code == self._module.NARROW:
             words += 1
             if _WORD_BYTES * words * (_WORD_BITS * words + len(lanes[0]) + len(self._ops.kinds)) > _MASK_BYTES:
-                return Outcome("unknown", int(self._ops.invoke[lo]), limit="width")
+                return SearchOutcome("unknown", int(self._ops.invoke[lo]), limit="width")
             self._walk.mark_every = _MARK_EVERY * max(1, words // _WIDE)  # a mark holds all open operations
             size = _WORD_BYTES * (_FEWEST_WORDS + 2 * words + len(lanes[0]))
             self._most = min(self._most, MAX_BYTES // size)
@@ -252,15 +252,15 @@ class Engine:
             try:
                 code = self._decide(hi)
             except TooManyStates:
-                return Outcome("unknown", self._walk.row, self._walk.since, "bytes")
+                return SearchOutcome("unknown", self._walk.row, self._walk.since, "bytes")
             except MemoryError:  # the process may have a limit of its own, lower than MAX_BYTES
-                return Outcome("unknown", self._walk.row, self._walk.since, "process")
+                return SearchOutcome("unknown", self._walk.row, self._walk.since, "process")
         if code == self._module.VALID:
             return _VALID
         if code == self._module.INVALID:
-            return Outcome("invalid", self._walk.row)
+            return SearchOutcome("invalid", self._walk.row)
         limit = "time" if code == self._module.TIME else "memory"
-        return Outcome("unknown", self._walk.row, self._walk.since, limit)
+        return SearchOutcome("unknown", self._walk.row, self._walk.since, limit)
 
     def stop(self) -> None:
         """End the search soon, from another thread. Later ones end at once."""

@@ -9,7 +9,7 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
-from kingslayer.checkers.linearizability.forward import Budget, Engine, Outcome
+from kingslayer.checkers.linearizability.forward import Engine, SearchBudget, SearchOutcome
 from kingslayer.checkers.linearizability.operations import Operations, different
 from kingslayer.checkers.linearizability.tables import Tables
 from kingslayer.checkers.models import Model
@@ -21,7 +21,7 @@ _MANY: Final = 256  # dropping useless operations pays off for objects with at l
 _LEAST_S: Final = 1e-3  # the shortest time slice that is worth giving to an object
 
 
-def decide(model: Model, ops: Operations, budget: Budget) -> list[Outcome]:
+def decide(model: Model, ops: Operations, budget: SearchBudget) -> list[SearchOutcome]:
     """Decide for each object whether the operations on it are linearizable.
 
     A hard object gets its share of the time, and later the time that the others did not need.
@@ -48,13 +48,13 @@ def decide(model: Model, ops: Operations, budget: Budget) -> list[Outcome]:
         found = _round(engines, tried, budget)
         outcomes = [found.get(number, outcome) for number, outcome in enumerate(outcomes)]
         pending = [number for number in pending if number not in found or found[number].limit == "time"]
-    return [outcome or Outcome("unknown", limit="time") for outcome in outcomes]
+    return [outcome or SearchOutcome("unknown", limit="time") for outcome in outcomes]
 
 
-def _round(engines: Sequence[Engine], pending: Sequence[int], budget: Budget) -> dict[int, Outcome]:
+def _round(engines: Sequence[Engine], pending: Sequence[int], budget: SearchBudget) -> dict[int, SearchOutcome]:
     """Try some objects, each in its share of the time, with one thread for each engine."""
     waiting = iter(enumerate(pending))
-    found: dict[int, Outcome] = {}
+    found: dict[int, SearchOutcome] = {}
 
     def work(engine: Engine) -> None:
         for at, number in waiting:

@@ -40,7 +40,7 @@ from typing import Final, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from kingslayer.checkers.linearizability.forward import Budget, Engine
+from kingslayer.checkers.linearizability.forward import Engine, SearchBudget
 from kingslayer.checkers.linearizability.operations import Operations, Places, different
 from kingslayer.checkers.linearizability.shrink import narrow, shrink, smallest
 from kingslayer.checkers.linearizability.tables import Tables
@@ -69,7 +69,7 @@ class Witness(NamedTuple):
     states: Sequence[State] = ()
 
 
-def minimal_witness(model: Model, ops: Operations, row: int, budget: Budget) -> Witness:
+def minimal_witness(model: Model, ops: Operations, row: int, budget: SearchBudget) -> Witness:
     """Return a smallest set of operations that is not linearizable by itself.
 
     Args:
@@ -86,7 +86,7 @@ def minimal_witness(model: Model, ops: Operations, row: int, budget: Budget) -> 
     return recent if recent and (recent.smallest or len(recent.at) < len(found.at)) else found
 
 
-def _recent(model: Model, ops: Operations, latest_first: Sequence[int], budget: Budget) -> Witness | None:
+def _recent(model: Model, ops: Operations, latest_first: Sequence[int], budget: SearchBudget) -> Witness | None:
     """Return a proof of a few recent operations, which counts on all earlier ones. None: there was no time for it.
 
     Args:
@@ -111,13 +111,13 @@ def _recent(model: Model, ops: Operations, latest_first: Sequence[int], budget: 
     return found._replace(given=len(earlier), states=_Weakened(model, ops, budget, earlier).states())
 
 
-def _share(budget: Budget, part: float) -> Budget:
+def _share(budget: SearchBudget, part: float) -> SearchBudget:
     """Return a budget with a part of the time that is left."""
     now = budget.clock()
     return replace(budget, deadline_s=now + max(budget.deadline_s - now, 0.0) * part)
 
 
-def part_of(model: Model, ops: Operations, proof: Sequence[int], budget: Budget) -> Witness:
+def part_of(model: Model, ops: Operations, proof: Sequence[int], budget: SearchBudget) -> Witness:
     """Return a smallest part of a proof that is still a proof.
 
     Args:
@@ -149,7 +149,7 @@ class _Weakened:
         exact: whether the engine could decide every set so far.
     """
 
-    def __init__(self, model: Model, ops: Operations, budget: Budget, given: Sequence[int] = ()) -> None:
+    def __init__(self, model: Model, ops: Operations, budget: SearchBudget, given: Sequence[int] = ()) -> None:
         self._model = model
         self._ops = ops
         self._budget = budget

@@ -13,15 +13,15 @@ from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.leases.lifetimes import LeaseHold
 from kingslayer.checkers.life_cycles import by_key, is_of_cycle
 from kingslayer.checkers.locks.hold import UNLIMITED_NS
-from kingslayer.checkers.locks.specification import CHECK, RELEASE, RENEW, TAKE, HoldSpecification, State
+from kingslayer.checkers.locks.specification import CHECK, RELEASE, RENEW, TAKE, HoldSpecification, KeyState
 from kingslayer.checkers.locks.waits import Waits, asked_ttl_s
 from kingslayer.checkers.races import is_of_crowd
 from kingslayer.checkers.specifications import (
     NO,
     UNKNOWN,
     YES,
+    AnsweredRequest,
     Freedoms,
-    Step,
     answer_to,
     explained,
     first_unexplained,
@@ -96,7 +96,7 @@ class HoldAnswers:
             steps = [*_steps_of_holders(holds), *_steps_of_others(requests, holds)]
             steps = freedoms.applied_to(steps, TAKE)
             answers += sum(step.answer != UNKNOWN for step in steps)
-            fresh = State(changed_ns=holds[0].since_ns)
+            fresh = KeyState(changed_ns=holds[0].since_ns)
             if wrong := first_unexplained(self.specification.step, fresh, steps):
                 findings.append(_finding(holds[0], steps, wrong, history.faults))
             elif waiter := waits.forgotten_waiter(holds, requests):
@@ -129,31 +129,33 @@ def _is_refusal(request: Operation) -> bool:
     return request.outcome == "fail" and request.events[-1].observed is not UNSET
 
 
-def _steps_of_holders(holds: Sequence[LeaseHold]) -> Iterator[Step]:
+def _steps_of_holders(holds: Sequence[LeaseHold]) -> Iterator[AnsweredRequest]:
     """Yield a step for each grant, and for each call about a grant that may have reached the service."""
     for hold in holds:
-        yield Step(hold.grant, TAKE, YES, hold.grant.row, hold.ttl_ns, hold.exists_until_ns(hold.grant))
+        yield AnsweredRequest(hold.grant, TAKE, YES, hold.grant.row, hold.ttl_ns, hold.exists_until_ns(hold.grant))
         for call in hold.calls:
             request = _REQUESTS.get(call.invocation.f)
             if request == CHECK and call not in hold.seen and call not in hold.gone:
                 continue  # such as the read of a key that was not attached yet
             answer = answer_to(call, hold)
             if request and answer:
-                yield Step(call, request, answer, hold.grant.row, hold.ttl_ns_of(call), hold.exists_until_ns(call))
+                yield AnsweredRequest(
+                    call, request, answer, hold.grant.row, hold.ttl_ns_of(call), hold.exists_until_ns(call)
+                )
 
 
-def _steps_of_others(operations: Sequence[Operation], holds: Sequence[LeaseHold]) -> Iterator[Step]:
+def _steps_of_others(operations: Sequence[Operation], holds: Sequence[LeaseHold]) -> Iterator[AnsweredRequest]:
     """Yield the requests that got no grant, and what observers were told."""
     for operation in operations:
         if operation.invocation.f == "leader":
             yield from _observed(operation, holds)
         elif operation.outcome == "info":
-            yield Step(operation, TAKE, UNKNOWN)
+            yield AnsweredRequest(operation, TAKE, UNKNOWN)
         elif _is_refusal(operation):
-            yield Step(operation, TAKE, NO)
+            yield AnsweredRequest(operation, TAKE, NO)
 
 
-def _observed(operation: Operation, holds: Sequence[LeaseHold]) -> Iterator[Step]:
+def _observed(operation: Operation, holds: Sequence[LeaseHold]) -> Iterator[AnsweredRequest]:
     """Yield the answer of `leader` as a check of the leadership that it names, or else of the latest one.
 
     Only leaderships that were granted before the question count. Without one, there is nothing to check.
@@ -163,12 +165,14 @@ def _observed(operation: Operation, holds: Sequence[LeaseHold]) -> Iterator[Step
         return
     leader = (operation.answer.value or {}).get("id")
     if named := [hold for hold in earlier if hold.candidate == leader]:
-        yield Step(operation, CHECK, YES, named[0].grant.row)
+        yield AnsweredRequest(operation, CHECK, YES, named[0].grant.row)
     else:
-        yield Step(operation, CHECK, NO, earlier[-1].grant.row)
+        yield AnsweredRequest(operation, CHECK, NO, earlier[-1].grant.row)
 
 
-def _finding(first: LeaseHold, steps: Sequence[Step], wrong: Step, faults: Sequence[FaultWindow]) -> Finding:
+def _finding(
+    first: LeaseHold, steps: Sequence[AnsweredRequest], wrong: AnsweredRequest, faults: Sequence[FaultWindow]
+) -> Finding:
     """Return the anomaly for an answer that no order explains. The request and its answer decide the kind."""
     story, evidence = story_of(steps, wrong, faults)
     summary = f"on {first.noun} {show(first.key)}, {story}"
@@ -187,7 +191,7 @@ def _finding(first: LeaseHold, steps: Sequence[Step], wrong: Step, faults: Seque
     return Finding(kind, summary, events_of(*evidence), first.key, wrong=wrong.operation, promise=promise)
 
 
-def _is_released(steps: Sequence[Step], refusal: Step) -> bool:
+def _is_released(steps: Sequence[AnsweredRequest], refusal: AnsweredRequest) -> bool:
     """Return whether the last grant before a refusal had been released."""
     accepted = [step for step in steps if step.answer == YES and step.operation.row < refusal.operation.row]
     last_grant = max((step.grant for step in accepted), default=None)

@@ -13,7 +13,7 @@ from kingslayer.api.features import FULL, Features
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.leases.holds import LOCKS, both_held, certain_holds, contended_requests, holds
 from kingslayer.checkers.leases.lifetimes import LeaseHold
-from kingslayer.checkers.leases.unsafe_writes import Access, accesses, unsafe_writes
+from kingslayer.checkers.leases.unsafe_writes import GuardedAccess, accesses, unsafe_writes
 from kingslayer.checkers.locks.hold import conflicts
 from kingslayer.checkers.words import seconds, show
 from kingslayer.history.history import History
@@ -160,7 +160,7 @@ def _token(hold: LeaseHold) -> int:
 
 def _stale_writes(held: Sequence[LeaseHold]) -> Iterator[Finding]:
     """Find the writes that the fenced resource accepted after one with a greater token."""
-    newest: Access | None = None
+    newest: GuardedAccess | None = None
     for access in accesses(held):
         if not access.write.fenced or access.hold.token is None:
             continue

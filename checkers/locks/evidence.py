@@ -11,7 +11,7 @@ from operator import attrgetter
 from typing import Final
 
 from kingslayer.checkers.evidence.holds import QUESTIONS, of_holds
-from kingslayer.checkers.evidence.pieces import Piece
+from kingslayer.checkers.evidence.pieces import EvidencePiece
 from kingslayer.checkers.evidence.tasks import of_tasks
 from kingslayer.checkers.findings import verdict_of
 from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE, LeaseHold, QuietPeriods
@@ -83,7 +83,7 @@ class Holders:
             results.append(checks.not_applicable(self.name, "no client used what it was granted"))
         return verdict_of(self.name, (), checks=results)
 
-    def evidence(self, history: History) -> Iterator[Piece]:
+    def evidence(self, history: History) -> Iterator[EvidencePiece]:
         """Yield the evidence for the promises about these holds."""
         holds = [*self.holds(history)]
         yield from of_holds(history, [hold for hold in holds if isinstance(hold, LeaseHold)], self.late_ns)

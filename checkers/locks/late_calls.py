@@ -18,7 +18,7 @@ from kingslayer.checkers.words import seconds
 from kingslayer.history.history import NEVER_COMPLETES, Operation
 
 
-class Disturbance:
+class HoldDisturbance:
     """Sets `disturbed_ns` of each hold: the earliest time at which a former holder's late call may have ended it.
 
     Args:

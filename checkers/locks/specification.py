@@ -11,7 +11,7 @@ from enum import StrEnum
 from typing import Final, NamedTuple
 
 from kingslayer.checkers.leases.lifetimes import longest_life_ns
-from kingslayer.checkers.specifications import GRACE_NS, NO, REFUSALS_MAX, UNKNOWN, YES, Rule, Step, effects
+from kingslayer.checkers.specifications import GRACE_NS, NO, REFUSALS_MAX, UNKNOWN, YES, AnsweredRequest, Rule, effects
 from kingslayer.promises.facts import RETURN_S
 from kingslayer.promises.row import Promised
 from kingslayer.units import SECOND_NS
@@ -31,7 +31,7 @@ class Standing(StrEnum):
     FREE = "free"  # any grant that the request names was released or replaced
 
 
-class Effect(StrEnum):
+class HoldEffect(StrEnum):
     """What a request does, whatever it answers."""
 
     NONE = "nothing"
@@ -44,23 +44,23 @@ class Effect(StrEnum):
 VALID, EXPIRED, TAKEN, FREE = Standing
 
 RULES: Final = (
-    Rule(TAKE, (FREE,), YES, Effect.GRANT),
-    Rule(TAKE, (FREE,), NO, Effect.WITHHOLD),
-    Rule(TAKE, (TAKEN,), NO, Effect.NONE),
-    Rule(RENEW, (VALID,), YES, Effect.GRANT),
-    Rule(RENEW, (EXPIRED, TAKEN, FREE), NO, Effect.NONE),
-    Rule(RENEW, (EXPIRED,), YES, Effect.GRANT, unless="final_expiry"),
-    Rule(CHECK, (VALID,), YES, Effect.NONE),
-    Rule(CHECK, (EXPIRED, TAKEN, FREE), NO, Effect.NONE),
-    Rule(CHECK, (EXPIRED,), YES, Effect.NONE, unless="final_expiry"),
-    Rule(RELEASE, (VALID,), YES, Effect.FREE),
-    Rule(RELEASE, (EXPIRED, TAKEN, FREE), NO, Effect.NONE),
-    Rule(RELEASE, (EXPIRED,), YES, Effect.FORGET),
-    Rule(RELEASE, (TAKEN, FREE), YES, Effect.NONE),
+    Rule(TAKE, (FREE,), YES, HoldEffect.GRANT),
+    Rule(TAKE, (FREE,), NO, HoldEffect.WITHHOLD),
+    Rule(TAKE, (TAKEN,), NO, HoldEffect.NONE),
+    Rule(RENEW, (VALID,), YES, HoldEffect.GRANT),
+    Rule(RENEW, (EXPIRED, TAKEN, FREE), NO, HoldEffect.NONE),
+    Rule(RENEW, (EXPIRED,), YES, HoldEffect.GRANT, unless="final_expiry"),
+    Rule(CHECK, (VALID,), YES, HoldEffect.NONE),
+    Rule(CHECK, (EXPIRED, TAKEN, FREE), NO, HoldEffect.NONE),
+    Rule(CHECK, (EXPIRED,), YES, HoldEffect.NONE, unless="final_expiry"),
+    Rule(RELEASE, (VALID,), YES, HoldEffect.FREE),
+    Rule(RELEASE, (EXPIRED, TAKEN, FREE), NO, HoldEffect.NONE),
+    Rule(RELEASE, (EXPIRED,), YES, HoldEffect.FORGET),
+    Rule(RELEASE, (TAKEN, FREE), YES, HoldEffect.NONE),
 )
 
 
-class State(NamedTuple):
+class KeyState(NamedTuple):
     """One key.
 
     Attributes:
@@ -80,7 +80,7 @@ class State(NamedTuple):
     granted_after_ns: int = 0
     refusals: int = 0
 
-    def standing(self, step: Step) -> Standing:
+    def standing(self, step: AnsweredRequest) -> Standing:
         """Return how a request finds the key."""
         if step.request != TAKE and step.grant == self.owner:
             return VALID if self.is_valid else EXPIRED
@@ -102,7 +102,7 @@ class HoldSpecification:
         # A service that declares no lock delay may still have one, which is no anomaly.
         self._undeclared_delay_ns = 0 if delay_s else int(RETURN_S * SECOND_NS)
 
-    def step(self, state: State, step: Step) -> Iterator[State]:
+    def step(self, state: KeyState, step: AnsweredRequest) -> Iterator[KeyState]:
         """Yield each state that may follow a request and its answer.
 
         It yields nothing if the answer is not allowed. An overdue key may still be refused REFUSALS_MAX times, because
@@ -116,20 +116,20 @@ class HoldSpecification:
 
         for effect in effects(self.rules, state.standing(step), step):
             match effect:
-                case Effect.NONE:
+                case HoldEffect.NONE:
                     yield state
-                case Effect.GRANT:
+                case HoldEffect.GRANT:
                     yield self._granted(step)
-                case Effect.FREE | Effect.FORGET if step.answer == UNKNOWN:
+                case HoldEffect.FREE | HoldEffect.FORGET if step.answer == UNKNOWN:
                     # It may take effect at any time, but only once, so it explains one lock delay.
-                    yield State(changed_ns=step.latest_ns, granted_after_ns=self.delay_ns + GRACE_NS)
-                case Effect.FREE:
-                    yield State(changed_ns=step.end_ns, granted_after_ns=self.delay_ns + GRACE_NS)
-                case Effect.FORGET:  # the lock delay may begin again
+                    yield KeyState(changed_ns=step.latest_ns, granted_after_ns=self.delay_ns + GRACE_NS)
+                case HoldEffect.FREE:
+                    yield KeyState(changed_ns=step.end_ns, granted_after_ns=self.delay_ns + GRACE_NS)
+                case HoldEffect.FORGET:  # the lock delay may begin again
                     yield state._replace(owner=None, changed_ns=max(state.changed_ns, step.end_ns))
-                case Effect.WITHHOLD if step.calm_ns(state.changed_ns) <= state.granted_after_ns:
+                case HoldEffect.WITHHOLD if step.calm_ns(state.changed_ns) <= state.granted_after_ns:
                     yield state
-                case Effect.WITHHOLD if state.refusals < REFUSALS_MAX:
+                case HoldEffect.WITHHOLD if state.refusals < REFUSALS_MAX:
                     yield state._replace(refusals=state.refusals + 1)
 
     def granted_after_ns(self, ttl_ns: int) -> int:
@@ -143,9 +143,9 @@ class HoldSpecification:
         """Return how long after its last renewal a hold must have expired."""
         return longest_life_ns(ttl_ns, self.late_ns - self.delay_ns) + self.delay_ns
 
-    def _granted(self, step: Step) -> State:
+    def _granted(self, step: AnsweredRequest) -> KeyState:
         """Return the state after a grant or a renewal, each of which starts all timers anew."""
-        return State(
+        return KeyState(
             owner=step.grant,
             is_valid=True,
             valid_until_ns=step.valid_until_ns,

@@ -59,7 +59,7 @@ class Bounds:
 
 
 @dataclass(slots=True)
-class Member:
+class MemberBounds:
     """When a member joined, and when it left."""
 
     id: int
@@ -113,7 +113,7 @@ class ViewBounds:
         self._high_reason = np.zeros(len(rows), np.int64)
         self._narrowed = False
 
-    def narrow(self, members: Sequence[Member]) -> Contradiction | None:
+    def narrow(self, members: Sequence[MemberBounds]) -> Contradiction | None:
         """Narrow all bounds until nothing more follows; return the first list that was never true.
 
         Args:
@@ -137,20 +137,20 @@ class ViewBounds:
                 return None
         return None
 
-    def _bound_views(self, member: Member) -> None:
+    def _bound_views(self, member: MemberBounds) -> None:
         """A list that shows a member was true after it joined and before it left."""
         shows = self._contents[member.id][self._shown]
         self._after(shows, member.joined.low, Reason("shown", member.id, member.joined.low_rows))
         self._before(shows, member.left.high, Reason("shown", member.id, member.left.high_rows))
 
-    def _bound_member(self, member: Member) -> None:
+    def _bound_member(self, member: MemberBounds) -> None:
         """A member joined before each list that shows it was true, and left after it."""
         shows = self._contents[member.id][self._shown]
         if shows.any():
             self._happened_before(member.joined, shows)
             self._happened_after(member.left, shows)
 
-    def _bound_by_absence(self, member: Member) -> None:
+    def _bound_by_absence(self, member: MemberBounds) -> None:
         """A list that does not show a member was true before it joined, or after it left."""
         lacks = ~self._contents[member.id][self._shown]
         gone = lacks & (self._low >= member.joined.high)
@@ -164,7 +164,7 @@ class ViewBounds:
             self._before(early, member.joined.high, reason, with_high=True)
             self._happened_after(member.joined, early, member.left.low_rows, with_high=True)
 
-    def _left_before(self, member: Member, views: Places, invoke: Places, ret: Places) -> None:
+    def _left_before(self, member: MemberBounds, views: Places, invoke: Places, ret: Places) -> None:
         """If a node showed a member and later does not, the member has left, and no later list of the node shows it.
 
         This holds wherever the moments of these lists are. Bounds alone do not say it, because a node's own list may be

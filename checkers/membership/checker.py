@@ -7,7 +7,7 @@ from typing import Final
 
 from kingslayer.checkers.findings import Finding, verdict_of
 from kingslayer.checkers.membership.lists import impossible_lists
-from kingslayer.checkers.membership.operations import Change, MemberHistory, by_name, read
+from kingslayer.checkers.membership.operations import MemberHistory, MembershipChange, by_name, read
 from kingslayer.checkers.membership.words import call_of, name_of, proof
 from kingslayer.checkers.words import show
 from kingslayer.history.history import History
@@ -75,7 +75,7 @@ def _twice(members: MemberHistory) -> Iterator[Finding]:
         (members.joins, "id given twice", "returned the member id"),
         (members.leaves, "removed twice", "removed the member with the id"),
     ):
-        first: dict[int, Change] = {}
+        first: dict[int, MembershipChange] = {}
         for change in changes:
             if change.id is None:
                 continue

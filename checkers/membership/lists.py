@@ -9,7 +9,7 @@ from typing import Final
 import numpy as np
 
 from kingslayer.checkers.findings import Finding
-from kingslayer.checkers.membership.bounds import FOREVER, Bounds, Contradiction, Member, Reason, ViewBounds
+from kingslayer.checkers.membership.bounds import FOREVER, Bounds, Contradiction, MemberBounds, Reason, ViewBounds
 from kingslayer.checkers.membership.operations import MemberHistory, View, by_name, place
 from kingslayer.checkers.membership.words import call_of, name_of, proof
 from kingslayer.history.effects import Effect
@@ -105,11 +105,11 @@ class _FirstBounds:
         self._joins = by_name(members.joins)
         self._leaves = by_name(members.leaves)
 
-    def of(self, number: int) -> Member:
+    def of(self, number: int) -> MemberBounds:
         """Return a member with its bounds."""
         names = self._members.names[number]
         by_fault = self._may_be_changed(names)
-        return Member(number, self._joined(number, names, by_fault), self._left(number, names, by_fault))
+        return MemberBounds(number, self._joined(number, names, by_fault), self._left(number, names, by_fault))
 
     def _joined(self, number: int, names: set[str], by_fault: bool) -> Bounds:
         joins = [join for name in names for join in self._joins.get(name, ())]

@@ -15,7 +15,7 @@ from kingslayer.history.history import FAIL, INFO, History
 from kingslayer.history.op import freeze
 
 
-class Change(NamedTuple):
+class MembershipChange(NamedTuple):
     """A join or a leave that may have happened.
 
     Attributes:
@@ -76,8 +76,8 @@ class MemberHistory:
     ids: list[Any] = field(default_factory=list)
     names: list[set[str]] = field(default_factory=list)
     contents: list[tuple[int, ...]] = field(default_factory=list)
-    joins: list[Change] = field(default_factory=list)
-    leaves: list[Change] = field(default_factory=list)
+    joins: list[MembershipChange] = field(default_factory=list)
+    leaves: list[MembershipChange] = field(default_factory=list)
     views: list[View] = field(default_factory=list)
     running: list[Running] = field(default_factory=list)
     _numbers: dict[Any, int] = field(default_factory=dict)
@@ -135,16 +135,16 @@ def _nodes(history: History) -> dict[int, str | None]:
     return {process: history.invocation(row).node for process, row in rows}
 
 
-def _change(found: MemberHistory, row: int) -> Change:
+def _change(found: MemberHistory, row: int) -> MembershipChange:
     columns = found.history.columns
     name = columns.keys[columns.key[row]]
     invoke = int(columns.invoke[row])
     if type(name) is not str:
         raise TypeError(name)
     if columns.outcome[row] == INFO:
-        return Change(row, name, None, invoke, FOREVER)
+        return MembershipChange(row, name, None, invoke, FOREVER)
     member = columns.values[columns.result[row]]["id"]
-    return Change(row, name, found.number(member, name), invoke, int(columns.complete[row]))
+    return MembershipChange(row, name, found.number(member, name), invoke, int(columns.complete[row]))
 
 
 def _join(found: MemberHistory, row: int, node: str | None) -> None:
@@ -204,9 +204,9 @@ def _described(value: Any) -> Iterator[tuple[Any, Any]]:
         yield member["id"], member["name"]
 
 
-def by_name(changes: Iterable[Change]) -> dict[str, list[Change]]:
+def by_name(changes: Iterable[MembershipChange]) -> dict[str, list[MembershipChange]]:
     """Return changes by the name of the member."""
-    found: dict[str, list[Change]] = defaultdict(list)
+    found: dict[str, list[MembershipChange]] = defaultdict(list)
     for change in changes:
         found[change.name].append(change)
     return found

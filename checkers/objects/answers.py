@@ -51,7 +51,7 @@ def _echoed(answer: Any) -> Any:
     return answer.get(":echo", answer.get("echo", answer)) if isinstance(answer, dict) else answer
 
 
-class Availability:
+class SuccessShare:
     """A certain share of all operations succeeds.
 
     Detects: "unavailable": too many operations were refused, or had no answer in time.

@@ -9,7 +9,7 @@ from typing import Any
 import numpy as np
 
 from kingslayer.checkers.findings import Finding
-from kingslayer.checkers.linearizability.forward import Budget
+from kingslayer.checkers.linearizability.forward import SearchBudget
 from kingslayer.checkers.models import MODELS
 from kingslayer.checkers.objects.near_linear import NotEligible, Object, ObjectChecker, Rows, name_of
 from kingslayer.checkers.words import show
@@ -49,7 +49,7 @@ class Append(ObjectChecker):
     engine = "list of distinct elements"
     general = MODELS["append"]
 
-    def decide(self, item: Object, budget: Callable[[], Budget]) -> Finding | None:
+    def decide(self, item: Object, budget: Callable[[], SearchBudget]) -> Finding | None:
         """Return the first anomaly of a list, or None.
 
         Raises:

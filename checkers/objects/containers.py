@@ -12,7 +12,7 @@ from numpy.typing import NDArray
 
 from kingslayer.api.errors import HistoryError
 from kingslayer.checkers.findings import Finding
-from kingslayer.checkers.linearizability.forward import Budget
+from kingslayer.checkers.linearizability.forward import SearchBudget
 from kingslayer.checkers.linearizability.operations import different
 from kingslayer.checkers.models import Model
 from kingslayer.checkers.objects import queue_findings as findings
@@ -23,7 +23,7 @@ from kingslayer.history.history import NEVER_COMPLETES, History
 from kingslayer.history.verdict import Verdict
 
 
-class Container(ObjectChecker):
+class ContainerChecker(ObjectChecker):
     """Base of the checkers of queues and stacks. Each key is one, empty at first.
 
     It finds values that nobody put in, values that came out twice, and removals that found the object empty although it
@@ -39,7 +39,9 @@ class Container(ObjectChecker):
         return super().check(expanded(history, self.puts, self.takes))
 
     @abstractmethod
-    def order(self, item: Object, values: Values, unknown: Rows, budget: Callable[[], Budget]) -> Finding | None:
+    def order(
+        self, item: Object, values: ValuesInside, unknown: Rows, budget: Callable[[], SearchBudget]
+    ) -> Finding | None:
         """Return an anomaly in the order in which values came out, or None.
 
         Args:
@@ -52,7 +54,7 @@ class Container(ObjectChecker):
             NotEligible: the method cannot decide this object.
         """
 
-    def decide(self, item: Object, budget: Callable[[], Budget]) -> Finding | None:
+    def decide(self, item: Object, budget: Callable[[], SearchBudget]) -> Finding | None:
         """Return the first anomaly of an object, or None.
 
         Raises:
@@ -91,7 +93,7 @@ class Container(ObjectChecker):
 
 
 @dataclass(frozen=True, slots=True)
-class Values:
+class ValuesInside:
     """Values that were certainly inside.
 
     Attributes:
@@ -106,11 +108,11 @@ class Values:
     id: Rows
     rd: Rows
 
-    def only(self, chosen: NDArray[Any]) -> Values:
+    def only(self, chosen: NDArray[Any]) -> ValuesInside:
         """Return some of the values: a mask, or their places."""
-        return Values(*(getattr(self, name)[chosen] for name in self.__slots__))
+        return ValuesInside(*(getattr(self, name)[chosen] for name in self.__slots__))
 
-    def matched(self, unknown: Rows) -> Values:
+    def matched(self, unknown: Rows) -> ValuesInside:
         """Return a copy in which the nth value that never came out is taken by the nth removal of unknown outcome.
 
         Args:
@@ -120,7 +122,7 @@ class Values:
         left = left[np.argsort(self.re[left])][: len(unknown)]
         removal = self.id.copy()
         removal[left] = np.maximum(unknown[: len(left)], self.ie[left])
-        return Values(self.enqueue, self.dequeue, self.ie, self.re, removal, self.rd)
+        return ValuesInside(self.enqueue, self.dequeue, self.ie, self.re, removal, self.rd)
 
     def __len__(self) -> int:
         return len(self.enqueue)
@@ -130,7 +132,7 @@ def _first(item: Object, positions: Rows) -> int:
     return int(positions[np.argmin(item.ret[positions])])
 
 
-def _values(item: Object, enqueue_of: Rows, dequeue_of: Rows) -> Values:
+def _values(item: Object, enqueue_of: Rows, dequeue_of: Rows) -> ValuesInside:
     inside = enqueue_of >= 0
     inside[inside] = (item.ret[enqueue_of[inside]] != NEVER_COMPLETES) | (dequeue_of[inside] >= 0)
     enqueue = enqueue_of[inside]
@@ -140,11 +142,16 @@ def _values(item: Object, enqueue_of: Rows, dequeue_of: Rows) -> Values:
     re = item.ret[enqueue]
     id_ = np.where(out, np.maximum(item.invoke[dequeue], ie), NEVER_COMPLETES) if len(item.rows) else ie
     rd = np.where(out, item.ret[dequeue], NEVER_COMPLETES) if len(item.rows) else ie
-    return Values(enqueue, dequeue, ie, np.minimum(re, rd), id_, rd)
+    return ValuesInside(enqueue, dequeue, ie, np.minimum(re, rd), id_, rd)
 
 
 def _missed(
-    item: Object, values: Values, unknown: Rows, empties: Rows, checker: Container, budget: Callable[[], Budget]
+    item: Object,
+    values: ValuesInside,
+    unknown: Rows,
+    empties: Rows,
+    checker: ContainerChecker,
+    budget: Callable[[], SearchBudget],
 ) -> Finding | None:
     """Look for an empty removal at all of whose moments some value was certainly inside.
 

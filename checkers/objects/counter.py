@@ -11,7 +11,7 @@ import numpy as np
 from kingslayer.checkers._kernels import turns
 from kingslayer.checkers.failed_writes import failed_calls
 from kingslayer.checkers.findings import Finding
-from kingslayer.checkers.linearizability.forward import Budget
+from kingslayer.checkers.linearizability.forward import SearchBudget
 from kingslayer.checkers.linearizability.operations import Operations
 from kingslayer.checkers.linearizability.shrink import smallest
 from kingslayer.checkers.linearizability.witness import part_of
@@ -51,7 +51,7 @@ class CounterBounds(ObjectChecker):
     engine = "counter bounds"
     proved = "Each read of a counter is within the bounds that the additions set."
 
-    def decide(self, item: Object, budget: Callable[[], Budget]) -> Finding | None:
+    def decide(self, item: Object, budget: Callable[[], SearchBudget]) -> Finding | None:
         """Return the first read that is out of bounds, or None.
 
         Raises:
@@ -87,7 +87,7 @@ class Counter(ObjectChecker):
     engine = "counter of equal steps"
     general = MODELS["counter"]
 
-    def decide(self, item: Object, budget: Callable[[], Budget]) -> Finding | None:
+    def decide(self, item: Object, budget: Callable[[], SearchBudget]) -> Finding | None:
         """Return the first anomaly of a counter, or None.
 
         Raises:
@@ -209,7 +209,7 @@ def _beyond(item: Object, counted: _Counted, proof: Sequence[int], *, smallest: 
     return item.finding(KIND, summary, proof, failed=fitting)
 
 
-def _smaller(item: Object, counted: _Counted, proof: Sequence[int], budget: Budget) -> Finding:
+def _smaller(item: Object, counted: _Counted, proof: Sequence[int], budget: SearchBudget) -> Finding:
     """Return the finding of a read out of bounds, without the additions whose size alone makes the sum impossible."""
     kept = np.sort(np.concatenate([counted.adds, counted.reads]))
     value = np.zeros(len(item.rows), np.int64)
@@ -246,7 +246,7 @@ def _no_multiple(item: Object, counted: _Counted, step: int) -> Finding | None:
     return item.finding(KIND, summary, [read])
 
 
-def _equal_steps(item: Object, counted: _Counted, step: int, budget: Callable[[], Budget]) -> Finding | None:
+def _equal_steps(item: Object, counted: _Counted, step: int, budget: Callable[[], SearchBudget]) -> Finding | None:
     """Decide a counter whose additions are all equal.
 
     Args:

@@ -7,15 +7,15 @@ from collections.abc import Callable
 import numpy as np
 
 from kingslayer.checkers.findings import Finding
-from kingslayer.checkers.linearizability.forward import Budget
+from kingslayer.checkers.linearizability.forward import SearchBudget
 from kingslayer.checkers.models import MODELS
 from kingslayer.checkers.objects import queue_findings as findings
-from kingslayer.checkers.objects.containers import Container, Values
+from kingslayer.checkers.objects.containers import ContainerChecker, ValuesInside
 from kingslayer.checkers.objects.near_linear import Object, Rows
 from kingslayer.history.history import NEVER_COMPLETES
 
 
-class FifoQueue(Container):
+class FifoQueue(ContainerChecker):
     """Linearizability of first-in, first-out queues. Each key is a queue, empty at first.
 
     Operations: `enqueue` with a value (any JSON value but null); `dequeue`, which returns the value that it took, or
@@ -63,7 +63,9 @@ class FifoQueue(Container):
     engine = "queue of distinct values"
     general = MODELS["fifo-queue"]
 
-    def order(self, item: Object, values: Values, unknown: Rows, budget: Callable[[], Budget]) -> Finding | None:
+    def order(
+        self, item: Object, values: ValuesInside, unknown: Rows, budget: Callable[[], SearchBudget]
+    ) -> Finding | None:
         """Return two values that came out in the wrong order, or values that nothing can have taken, or None."""
         out = values.only(values.dequeue >= 0)
         left = values.only(values.dequeue < 0)
@@ -74,7 +76,7 @@ class FifoQueue(Container):
         return _overtaken(item, out, unknown) or _lost(item, out, left, zone_end)
 
 
-class UnorderedQueue(Container):
+class UnorderedQueue(ContainerChecker):
     """Linearizability of queues that give out their values in any order. Each key is a queue, empty at first.
 
     Operations: those of FifoQueue.
@@ -94,12 +96,14 @@ class UnorderedQueue(Container):
     engine = "queue of distinct values"
     general = MODELS["unordered-queue"]
 
-    def order(self, item: Object, values: Values, unknown: Rows, budget: Callable[[], Budget]) -> Finding | None:
+    def order(
+        self, item: Object, values: ValuesInside, unknown: Rows, budget: Callable[[], SearchBudget]
+    ) -> Finding | None:
         """Return None: any order is right."""
         return None
 
 
-def _overtaken(item: Object, out: Values, unknown: Rows) -> Finding | None:
+def _overtaken(item: Object, out: ValuesInside, unknown: Rows) -> Finding | None:
     """Look for two values that violate the order (see 1)."""
     by_enqueue = np.argsort(out.re)
     starts = out.re[by_enqueue]
@@ -116,7 +120,7 @@ def _overtaken(item: Object, out: Values, unknown: Rows) -> Finding | None:
     return findings.overtaken(item, enqueues, dequeues, unknown)
 
 
-def _lost(item: Object, out: Values, left: Values, zone_end: Rows) -> Finding | None:
+def _lost(item: Object, out: ValuesInside, left: ValuesInside, zone_end: Rows) -> Finding | None:
     """Look for values that no dequeue can have taken before a later one came out (see 3)."""
     by_begin = np.argsort(out.ie)
     soonest = np.append(np.minimum.accumulate(out.rd[by_begin][::-1])[::-1], NEVER_COMPLETES)

@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from kingslayer.checkers.findings import Finding
-from kingslayer.checkers.linearizability.forward import Budget
+from kingslayer.checkers.linearizability.forward import SearchBudget
 from kingslayer.checkers.objects.near_linear import NotEligible, Object, ObjectChecker, name_of
 from kingslayer.checkers.words import show
 
@@ -39,7 +39,7 @@ class FullSet(ObjectChecker):
     engine = "last read"
     proved = "The last read has every element that had been added or read before."
 
-    def decide(self, item: Object, budget: Callable[[], Budget]) -> Finding | None:
+    def decide(self, item: Object, budget: Callable[[], SearchBudget]) -> Finding | None:
         """Return the first anomaly of a set, or None.
 
         Raises:
@@ -87,7 +87,7 @@ class FinalSet(ObjectChecker):
     engine = "last read"
     proved = "The last read has every element that was added, and none that nobody tried to add."
 
-    def decide(self, item: Object, budget: Callable[[], Budget]) -> Finding | None:
+    def decide(self, item: Object, budget: Callable[[], SearchBudget]) -> Finding | None:
         """Return the first anomaly of a set, or None.
 
         Raises:

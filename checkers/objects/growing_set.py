@@ -10,7 +10,7 @@ from typing import Any, Final, cast
 import numpy as np
 
 from kingslayer.checkers.findings import Finding
-from kingslayer.checkers.linearizability.forward import Budget
+from kingslayer.checkers.linearizability.forward import SearchBudget
 from kingslayer.checkers.objects.near_linear import Object, ObjectChecker, Rows, name_of
 from kingslayer.checkers.words import show
 from kingslayer.history.history import NEVER_COMPLETES
@@ -51,7 +51,7 @@ class GrowingSet(ObjectChecker):
     fs = ("add", "read")
     engine = "growing set"
 
-    def decide(self, item: Object, budget: Callable[[], Budget]) -> Finding | None:
+    def decide(self, item: Object, budget: Callable[[], SearchBudget]) -> Finding | None:
         """Return the first anomaly of a set, or None.
 
         Raises:

@@ -9,7 +9,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from kingslayer.checkers.findings import Finding
-from kingslayer.checkers.linearizability.forward import Budget
+from kingslayer.checkers.linearizability.forward import SearchBudget
 from kingslayer.checkers.models import MODELS
 from kingslayer.checkers.models.kv import text_of
 from kingslayer.checkers.objects.append import Append
@@ -40,7 +40,7 @@ class KeyValue(ObjectChecker):
     engine = "list of distinct elements"
     general = MODELS["kv"]
 
-    def decide(self, item: Object, budget: Callable[[], Budget]) -> Finding | None:
+    def decide(self, item: Object, budget: Callable[[], SearchBudget]) -> Finding | None:
         """Return the first anomaly of a key, or None.
 
         Raises:

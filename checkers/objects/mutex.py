@@ -12,7 +12,7 @@ from numpy.typing import NDArray
 from kingslayer.checkers._kernels import turns
 from kingslayer.checkers.failed_writes import failed_calls
 from kingslayer.checkers.findings import Finding
-from kingslayer.checkers.linearizability.forward import Budget
+from kingslayer.checkers.linearizability.forward import SearchBudget
 from kingslayer.checkers.linearizability.shrink import narrow, smallest
 from kingslayer.checkers.objects.near_linear import Object, ObjectChecker, Rows
 from kingslayer.checkers.words import NOT_SMALLEST
@@ -45,7 +45,7 @@ class Mutex(ObjectChecker):
     fs = ("acquire", "release")
     engine = "mutex in turns"
 
-    def decide(self, item: Object, budget: Callable[[], Budget]) -> Finding | None:
+    def decide(self, item: Object, budget: Callable[[], SearchBudget]) -> Finding | None:
         """Return the first anomaly of a mutex, or None."""
         kind = np.zeros(len(item.rows), np.int8)
         kind[item.of("release")] = 1

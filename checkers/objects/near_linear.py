@@ -18,7 +18,7 @@ from kingslayer.checkers.failed_writes import either_is_wrong, failed_write, per
 from kingslayer.checkers.findings import MAX_REPORTED, Finding, verdict_of
 from kingslayer.checkers.linearizability.checker import Linearizable
 from kingslayer.checkers.linearizability.culprit import would_explain
-from kingslayer.checkers.linearizability.forward import Budget
+from kingslayer.checkers.linearizability.forward import SearchBudget
 from kingslayer.checkers.linearizability.operations import naming, require_known
 from kingslayer.checkers.models import Model
 from kingslayer.checkers.models.model import unreadable
@@ -172,7 +172,7 @@ class Object:
         return Finding(kind, summary, [self.history.events[row] for row in rows.tolist()], self.key, wrong=wrong)
 
     def _would_explain(self, model: Model, failed: Operation, end: int) -> bool:
-        budget = Budget(time.monotonic, time.monotonic() + _BLAME_TIME_S, _WITNESS_CONFIGURATIONS)
+        budget = SearchBudget(time.monotonic, time.monotonic() + _BLAME_TIME_S, _WITNESS_CONFIGURATIONS)
         return would_explain(self.history, model, failed, end, budget)
 
 
@@ -207,7 +207,7 @@ class ObjectChecker(ABC):
         self._general = Linearizable(self.general, clock=clock, **limits) if self.general else None
 
     @abstractmethod
-    def decide(self, item: Object, budget: Callable[[], Budget]) -> Finding | None:
+    def decide(self, item: Object, budget: Callable[[], SearchBudget]) -> Finding | None:
         """Return the first anomaly of an object, or None.
 
         Args:
@@ -229,8 +229,8 @@ class ObjectChecker(ABC):
         require_known(history, self.model, self.fs)
         latest_s = self._clock() + _WITNESSES_TIME_S
 
-        def budget() -> Budget:
-            return Budget(self._clock, min(self._clock() + _WITNESS_TIME_S, latest_s), _WITNESS_CONFIGURATIONS)
+        def budget() -> SearchBudget:
+            return SearchBudget(self._clock, min(self._clock() + _WITNESS_TIME_S, latest_s), _WITNESS_CONFIGURATIONS)
 
         found = list(objects(history, self.general))
         findings = []

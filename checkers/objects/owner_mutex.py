@@ -10,7 +10,7 @@ import numpy as np
 
 from kingslayer.checkers.failed_writes import failed_calls
 from kingslayer.checkers.findings import Finding
-from kingslayer.checkers.linearizability.forward import Budget
+from kingslayer.checkers.linearizability.forward import SearchBudget
 from kingslayer.checkers.models import MODELS
 from kingslayer.checkers.models.mutex import token_of
 from kingslayer.checkers.objects.near_linear import NotEligible, Object, ObjectChecker, Rows
@@ -45,7 +45,7 @@ class OwnerMutex(ObjectChecker):
     general = MODELS["owner-mutex"]
     fenced: ClassVar[bool] = False
 
-    def decide(self, item: Object, budget: Callable[[], Budget]) -> Finding | None:
+    def decide(self, item: Object, budget: Callable[[], SearchBudget]) -> Finding | None:
         """Return the first anomaly of a mutex, or None.
 
         Raises:

@@ -8,16 +8,16 @@ import numpy as np
 
 from kingslayer.checkers._kernels import containers
 from kingslayer.checkers.findings import Finding
-from kingslayer.checkers.linearizability.forward import Budget
+from kingslayer.checkers.linearizability.forward import SearchBudget
 from kingslayer.checkers.models import MODELS
 from kingslayer.checkers.models.priority_queue import priority
 from kingslayer.checkers.objects import queue_findings as findings
-from kingslayer.checkers.objects.containers import Container, Values, covering
+from kingslayer.checkers.objects.containers import ContainerChecker, ValuesInside, covering
 from kingslayer.checkers.objects.near_linear import NotEligible, Object, Rows
 from kingslayer.history.history import NEVER_COMPLETES
 
 
-class PriorityQueue(Container):
+class PriorityQueue(ContainerChecker):
     """Linearizability of queues that give out their least value first. Each key is a queue, empty at first.
 
     Operations: `enqueue` with a number or a list of numbers, which is its own priority; `dequeue`, which returns the
@@ -44,7 +44,9 @@ class PriorityQueue(Container):
     engine = "priority queue of distinct values"
     general = MODELS["priority-queue"]
 
-    def order(self, item: Object, values: Values, unknown: Rows, budget: Callable[[], Budget]) -> Finding | None:
+    def order(
+        self, item: Object, values: ValuesInside, unknown: Rows, budget: Callable[[], SearchBudget]
+    ) -> Finding | None:
         """Return a value that came out while smaller ones were inside, or None.
 
         Raises:
@@ -67,7 +69,7 @@ class PriorityQueue(Container):
         return findings.disordered(item, self.general, self.takes, proof, budget())
 
 
-def _stuck(values: Values, gaps: int) -> int:
+def _stuck(values: ValuesInside, gaps: int) -> int:
     """Return the place of the first value that cannot come out when it did; -1 if there is none.
 
     Args:

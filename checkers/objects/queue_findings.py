@@ -12,7 +12,7 @@ from typing import Final
 import numpy as np
 
 from kingslayer.checkers.findings import Finding
-from kingslayer.checkers.linearizability.forward import Budget
+from kingslayer.checkers.linearizability.forward import SearchBudget
 from kingslayer.checkers.linearizability.operations import read_object
 from kingslayer.checkers.linearizability.witness import part_of
 from kingslayer.checkers.models import Model
@@ -105,7 +105,7 @@ def lost(queue: Object, enqueues: Sequence[int], enqueue: int, dequeue: int) -> 
     return queue.finding("lost element", summary, [*enqueues, dequeue], [enqueue])
 
 
-def missed(queue: Object, model: Model, empty: int, ops: Sequence[int], budget: Budget) -> Finding:
+def missed(queue: Object, model: Model, empty: int, ops: Sequence[int], budget: SearchBudget) -> Finding:
     """Return the finding of a removal that found a queue or stack empty, although it never was.
 
     Args:
@@ -124,7 +124,7 @@ def missed(queue: Object, model: Model, empty: int, ops: Sequence[int], budget: 
     return found._replace(wrong=queue.completion(empty))
 
 
-def disordered(queue: Object, model: Model, takes: str, proof: Sequence[int], budget: Budget) -> Finding:
+def disordered(queue: Object, model: Model, takes: str, proof: Sequence[int], budget: SearchBudget) -> Finding:
     """Return the finding of values that came out in an order that the model does not allow.
 
     Args:
@@ -141,7 +141,7 @@ def disordered(queue: Object, model: Model, takes: str, proof: Sequence[int], bu
     return queue.finding(f"{past(takes)} out of order", summary, proof)
 
 
-def needed(queue: Object, model: Model, proof: Sequence[int], budget: Budget) -> list[int]:
+def needed(queue: Object, model: Model, proof: Sequence[int], budget: SearchBudget) -> list[int]:
     """Reduce a proof to its necessary operations. The general search decides, on the values of the proof alone."""
     value = np.where(queue.ret != NEVER_COMPLETES, queue.answered, ABSENT)
     enqueues = np.concatenate([queue.of("enqueue"), queue.of("push")])

@@ -8,16 +8,16 @@ import numpy as np
 
 from kingslayer.checkers._kernels import containers
 from kingslayer.checkers.findings import Finding
-from kingslayer.checkers.linearizability.forward import Budget
+from kingslayer.checkers.linearizability.forward import SearchBudget
 from kingslayer.checkers.linearizability.shrink import shrink
 from kingslayer.checkers.models import MODELS
 from kingslayer.checkers.objects import queue_findings as findings
-from kingslayer.checkers.objects.containers import Container, Values
+from kingslayer.checkers.objects.containers import ContainerChecker, ValuesInside
 from kingslayer.checkers.objects.near_linear import NotEligible, Object, Rows
 from kingslayer.history.history import NEVER_COMPLETES
 
 
-class Stack(Container):
+class Stack(ContainerChecker):
     """Linearizability of last-in, first-out stacks. Each key is a stack, empty at first.
 
     Operations: `push` with a value (any JSON value but null); `pop`, which returns the value that it took, or null if
@@ -47,7 +47,9 @@ class Stack(Container):
     engine = "stack of distinct values"
     general = MODELS["stack"]
 
-    def order(self, item: Object, values: Values, unknown: Rows, budget: Callable[[], Budget]) -> Finding | None:
+    def order(
+        self, item: Object, values: ValuesInside, unknown: Rows, budget: Callable[[], SearchBudget]
+    ) -> Finding | None:
         """Return values that no stack gives out in this order, or None.
 
         Raises:
@@ -69,7 +71,7 @@ class Stack(Container):
         return findings.disordered(item, self.general, self.takes, proof, budget())
 
 
-def _fits(values: Values, gaps: int) -> bool:
+def _fits(values: ValuesInside, gaps: int) -> bool:
     """Say whether some order of pushes and pops explains the values.
 
     Args:

@@ -9,7 +9,7 @@ from typing import Any
 import numpy as np
 
 from kingslayer.checkers.findings import Finding
-from kingslayer.checkers.linearizability.forward import Budget
+from kingslayer.checkers.linearizability.forward import SearchBudget
 from kingslayer.checkers.models.model import unreadable
 from kingslayer.checkers.objects.near_linear import NotEligible, Object, ObjectChecker, name_of
 from kingslayer.checkers.words import DRAIN, show
@@ -41,7 +41,7 @@ class TotalQueue(ObjectChecker):
     proved = "Each value that was enqueued came out at least once, and nothing else came out."
     _may_take = False
 
-    def decide(self, item: Object, budget: Callable[[], Budget]) -> Finding | None:
+    def decide(self, item: Object, budget: Callable[[], SearchBudget]) -> Finding | None:
         """Return the first anomaly of a queue, or None.
 
         Raises:
@@ -101,7 +101,7 @@ class AtMostOnceQueue(TotalQueue):
     proved = "No value came out twice, and no more are missing than dequeues of unknown outcome may have taken."
     _may_take = True
 
-    def decide(self, item: Object, budget: Callable[[], Budget]) -> Finding | None:
+    def decide(self, item: Object, budget: Callable[[], SearchBudget]) -> Finding | None:
         """See TotalQueue."""
         first: dict[Any, int] = {}
         for value, at in _removed(item):

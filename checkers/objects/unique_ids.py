@@ -9,7 +9,7 @@ import numpy as np
 
 from kingslayer.api.errors import HistoryError
 from kingslayer.checkers.findings import Finding
-from kingslayer.checkers.linearizability.forward import Budget
+from kingslayer.checkers.linearizability.forward import SearchBudget
 from kingslayer.checkers.models.model import unreadable
 from kingslayer.checkers.objects.near_linear import Object, ObjectChecker, Rows
 from kingslayer.checkers.words import show
@@ -38,7 +38,7 @@ class UniqueIds(ObjectChecker):
     proved = "No id was given twice."
     growing: ClassVar[bool] = False
 
-    def decide(self, item: Object, budget: Callable[[], Budget]) -> Finding | None:
+    def decide(self, item: Object, budget: Callable[[], SearchBudget]) -> Finding | None:
         """Return the first anomaly of a source, or None.
 
         Raises:

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from kingslayer.api.errors import ContractError
-from kingslayer.checkers.evidence.pieces import Piece
+from kingslayer.checkers.evidence.pieces import EvidencePiece
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.own.reading import read_requests
 from kingslayer.checkers.own.steps import KeyJudge
@@ -46,7 +46,7 @@ class OwnPromise:
 
     def __init__(self, primitive: Primitive, promise: Promise, *, needs_evidence: bool = True) -> None:
         self.name = promise.name
-        self.evidence: list[Piece] = []
+        self.evidence: list[EvidencePiece] = []
         self._primitive = primitive
         self._promise = promise
         self._rule = primitive.rules[promise.name]
@@ -63,7 +63,7 @@ class OwnPromise:
         except ContractError as error:
             return _mistake(self.name, error)
 
-        self.evidence = [result for result in results if isinstance(result, Piece)]
+        self.evidence = [result for result in results if isinstance(result, EvidencePiece)]
         findings = [result for result in results if isinstance(result, Finding)]
         undecided = [result for result in results if isinstance(result, checks.Check)]
         outcome = undecided[:1] if undecided or findings else [self._by_evidence()]
@@ -76,7 +76,7 @@ class OwnPromise:
         why = f"the promise {self.name} has no evidence: its function {lack}"
         return checks.not_checked(self.name, why) if self._needs_evidence else checks.gap(self.name, why)
 
-    def _results(self, history: History) -> Iterable[Finding | Piece | checks.Check]:
+    def _results(self, history: History) -> Iterable[Finding | EvidencePiece | checks.Check]:
         operations = read_requests(history, self._primitive)
         if isinstance(self._rule, HistoryRule):
             with guarded(f"the promise {self.name}", len(operations)):
@@ -84,15 +84,15 @@ class OwnPromise:
 
         return KeyJudge(self._promise, self._rule, self._roles, history, operations).results()
 
-    def _by_function(self, rule: HistoryRule, operations: Mapping[Request, Operation]) -> list[Finding | Piece]:
+    def _by_function(self, rule: HistoryRule, operations: Mapping[Request, Operation]) -> list[Finding | EvidencePiece]:
         """Return one result for each answer, however often the function names it."""
         promise = self._promise
-        results: dict[Request, Finding | Piece] = {}
+        results: dict[Request, Finding | EvidencePiece] = {}
         for said in rule.function(Requests(operations, self._roles)) or ():
             match said:
                 case Kept(earlier=Request() as earlier, answer=Request() as answer):
                     if "unknown" not in (earlier.outcome, answer.outcome):
-                        results.setdefault(answer, Piece(promise, operations[earlier], operations[answer]))
+                        results.setdefault(answer, EvidencePiece(promise, operations[earlier], operations[answer]))
                 case Broken(sentence=str()) if all(isinstance(request, Request) for request in said.requests):
                     wrong = said.requests[-1]
                     events = events_of(*(operations[request] for request in said.requests))

@@ -12,7 +12,7 @@ import msgspec
 
 from kingslayer.api.errors import ContractError
 from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE
-from kingslayer.checkers.specifications import NO, UNKNOWN, Step
+from kingslayer.checkers.specifications import NO, UNKNOWN, AnsweredRequest
 from kingslayer.history.op import Op
 from kingslayer.primitives.operation import Role
 from kingslayer.primitives.requests import EXPIRE, Request, UnknownResult
@@ -31,7 +31,7 @@ class TooManyOrders(Exception):
     """The search has reached CALLS_MAX."""
 
 
-class State(NamedTuple):
+class OwnState(NamedTuple):
     """The user's state, and the rows of the requests whose time to live is running."""
 
     value: Hashable
@@ -39,14 +39,16 @@ class State(NamedTuple):
 
 
 class OwnSpecification:
-    """The specification of one key. `Step.request` is a role, and both mappings are by the row of the operation.
+    """The specification of one key. Each `request` is a role, and both mappings are by the row of the operation.
 
     Attributes:
         met: by row, the user's states in which the request may have taken effect.
         changes: the rows of the requests that may have changed the state.
     """
 
-    def __init__(self, rule: StepRule | ModelRule, steps: dict[int, Step], requests: dict[int, Request]) -> None:
+    def __init__(
+        self, rule: StepRule | ModelRule, steps: dict[int, AnsweredRequest], requests: dict[int, Request]
+    ) -> None:
         self.met: dict[int, set[Hashable]] = {row: set() for row in steps}
         self.changes: set[int] = set()
         self._rule = rule
@@ -55,12 +57,12 @@ class OwnSpecification:
         self._calls = 0
 
         self._holders = _holders_of(requests)
-        self._starts: dict[Hashable, list[Step]] = defaultdict(list)
+        self._starts: dict[Hashable, list[AnsweredRequest]] = defaultdict(list)
         for row, step in steps.items():
             if step.ttl_ns and step.answer != NO:
                 self._starts[self._holders[row]].append(step)
 
-    def __call__(self, state: State, step: Step) -> Iterator[State]:
+    def __call__(self, state: OwnState, step: AnsweredRequest) -> Iterator[OwnState]:
         """Yield the states that may follow a step."""
         row = step.operation.row
         for value, timers in self._after_expiries(state, step):
@@ -71,13 +73,13 @@ class OwnSpecification:
                     continue
                 if following != value or (request.ok and step.ttl_ns):
                     self.changes.add(row)
-                yield State(following, self._timers_after(timers, step) if request.ok else timers)
+                yield OwnState(following, self._timers_after(timers, step) if request.ok else timers)
 
-    def forbids_another_answer(self, step: Step) -> bool:
+    def forbids_another_answer(self, step: AnsweredRequest) -> bool:
         """Return whether some other answer to a request would have been wrong in each state that it may have met."""
         return any(self._forbidden_answers(step))
 
-    def depends_on(self, step: Step, changes: Iterable[Step]) -> bool:
+    def depends_on(self, step: AnsweredRequest, changes: Iterable[AnsweredRequest]) -> bool:
         """Return whether a server that had lost some earlier changes could have given a wrong answer to a request."""
         row = step.operation.row
         former = {value for change in changes for value in self.met[change.operation.row]} - self.met[row]
@@ -85,7 +87,7 @@ class OwnSpecification:
             return True
         return any(not self._rejects(value, other) for other in self._forbidden_answers(step) for value in former)
 
-    def _forbidden_answers(self, step: Step) -> Iterator[Request]:
+    def _forbidden_answers(self, step: AnsweredRequest) -> Iterator[Request]:
         row = step.operation.row
         for other in _other_answers(self._requests[row]):
             if all(self._rejects(value, other) for value in self.met[row]):
@@ -97,7 +99,7 @@ class OwnSpecification:
         except Exception:  # the user need not expect an answer that no server gave
             return False
 
-    def _readings(self, step: Step) -> Iterator[Request]:
+    def _readings(self, step: AnsweredRequest) -> Iterator[Request]:
         """Yield a request with each answer that it may have got. A model reads unknown outcomes itself."""
         request = self._requests[step.operation.row]
         if step.answer != UNKNOWN or not isinstance(self._rule, StepRule):
@@ -106,7 +108,7 @@ class OwnSpecification:
         yield replace(request, outcome="ok")
         yield replace(request, outcome="refused", _result=None)
 
-    def _after_expiries(self, state: State, step: Step) -> list[State]:
+    def _after_expiries(self, state: OwnState, step: AnsweredRequest) -> list[OwnState]:
         """Return the states that a step may meet, after any of the due timers have run out, in any order."""
         seen = {state}
         stack = [state]
@@ -116,13 +118,13 @@ class OwnSpecification:
                 if not step.may_be_after(self._steps[row].valid_until_ns):
                     continue
                 expired = self._next(value, replace(self._requests[row], f=EXPIRE, outcome="ok"))
-                following = State(value if expired is None else expired, timers - {row})
+                following = OwnState(value if expired is None else expired, timers - {row})
                 if following not in seen:
                     seen.add(following)
                     stack.append(following)
         return [state for state in seen if not any(self._is_overdue(self._steps[row], step) for row in state.timers)]
 
-    def _is_overdue(self, timer: Step, step: Step) -> bool:
+    def _is_overdue(self, timer: AnsweredRequest, step: AnsweredRequest) -> bool:
         assert isinstance(self._rule, StepRule)
         if self._rule.expires_within_s is None:
             return False
@@ -136,7 +138,7 @@ class OwnSpecification:
         ttl_ns = max(start.ttl_ns for start in (timer, *starts))
         return step.calm_ns(started_ns) > ttl_ns * (1 + CLOCKS_AGREE) + self._rule.expires_within_s * SECOND_NS
 
-    def _timers_after(self, timers: frozenset[int], step: Step) -> frozenset[int]:
+    def _timers_after(self, timers: frozenset[int], step: AnsweredRequest) -> frozenset[int]:
         if step.request in (Role.RENEW, Role.END):
             timers = frozenset(row for row in timers if self._steps[row].grant != step.grant)
         starts_timer = step.ttl_ns and isinstance(self._rule, StepRule)

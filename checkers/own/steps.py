@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
-from kingslayer.checkers.evidence.pieces import ONLY_NOW, Piece
+from kingslayer.checkers.evidence.pieces import ONLY_NOW, EvidencePiece
 from kingslayer.checkers.findings import Finding, events_of
 from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE
-from kingslayer.checkers.own.specification import OwnSpecification, State, TooManyOrders
-from kingslayer.checkers.specifications import NO, NOBODY, UNKNOWN, YES, Freedoms, Step, first_unexplained
+from kingslayer.checkers.own.specification import OwnSpecification, OwnState, TooManyOrders
+from kingslayer.checkers.specifications import NO, NOBODY, UNKNOWN, YES, AnsweredRequest, Freedoms, first_unexplained
 from kingslayer.checkers.words import show
 from kingslayer.history import checks
 from kingslayer.history.effects import Effect
@@ -45,7 +45,7 @@ class KeyJudge:
         grants = [operations[request] for request in operations if request.ok and roles.get(request.f) is Role.TAKE]
         self._freedoms = Freedoms(history, grants)
 
-    def results(self) -> Iterator[Finding | Piece | checks.Check]:
+    def results(self) -> Iterator[Finding | EvidencePiece | checks.Check]:
         """Yield for each key its first wrong answer, or its evidence, or why it is undecided."""
         telling = Requests(request for request in self._operations if not self._is_lost_read(request))
         for key, requests in telling.by_key().items():
@@ -59,12 +59,12 @@ class KeyJudge:
     def _is_lost_read(self, request: Request) -> bool:
         return request.outcome == "unknown" and self._roles.get(request.f) is Role.READ
 
-    def _of_key(self, requests: Requests) -> Iterator[Finding | Piece | checks.Check]:
+    def _of_key(self, requests: Requests) -> Iterator[Finding | EvidencePiece | checks.Check]:
         steps = self._freedoms.applied_to([*map(self._step_of, requests)], Role.TAKE)
         by_row = {self._operations[request].row: request for request in requests}
         specification = OwnSpecification(self._rule, {step.operation.row: step for step in steps}, by_row)
 
-        wrong = first_unexplained(specification, State(self._rule.initial), steps, repeats_unknown=False)
+        wrong = first_unexplained(specification, OwnState(self._rule.initial), steps, repeats_unknown=False)
         changes = [step for step in steps if step.operation.row in specification.changes]
         if wrong:
             yield self._finding(by_row[wrong.operation.row], changes, specification)
@@ -73,7 +73,7 @@ class KeyJudge:
             if step.answer != UNKNOWN and specification.forbids_another_answer(step):
                 yield self._piece(step, changes, specification)
 
-    def _step_of(self, request: Request) -> Step:
+    def _step_of(self, request: Request) -> AnsweredRequest:
         operation = self._operations[request]
         ttl_ns = int(request.arguments.get("ttl_s", 0) * SECOND_NS)
         valid_until_ns = operation.begin_ns + int(ttl_ns * (1 - CLOCKS_AGREE))
@@ -83,17 +83,23 @@ class KeyJudge:
 
         role = self._roles.get(request.f, Role.WRITE)
         grant = NOBODY if request.grant is None else request.grant
-        return Step(operation, role, _ANSWERS[request.outcome], grant, ttl_ns, valid_until_ns)
+        return AnsweredRequest(operation, role, _ANSWERS[request.outcome], grant, ttl_ns, valid_until_ns)
 
-    def _piece(self, answer: Step, changes: Sequence[Step], specification: OwnSpecification) -> Piece:
+    def _piece(
+        self, answer: AnsweredRequest, changes: Sequence[AnsweredRequest], specification: OwnSpecification
+    ) -> EvidencePiece:
         earlier = [step for step in changes if step.operation.ret < answer.operation.invoke]
         if not specification.depends_on(answer, earlier):
-            return Piece(self._promise, answer.operation, answer.operation, ONLY_NOW)
+            return EvidencePiece(self._promise, answer.operation, answer.operation, ONLY_NOW)
         last = max(earlier, key=lambda step: step.operation.ret)
         has_expired = last.ttl_ns and answer.may_be_after(last.valid_until_ns)
-        return Piece(self._promise, last.operation, answer.operation, ONLY_NOW if has_expired else NEVER_COMPLETES)
+        return EvidencePiece(
+            self._promise, last.operation, answer.operation, ONLY_NOW if has_expired else NEVER_COMPLETES
+        )
 
-    def _finding(self, request: Request, changes: Sequence[Step], specification: OwnSpecification) -> Finding:
+    def _finding(
+        self, request: Request, changes: Sequence[AnsweredRequest], specification: OwnSpecification
+    ) -> Finding:
         wrong = self._operations[request]
         answer = "was refused"
         if request.ok:

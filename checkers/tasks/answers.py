@@ -10,8 +10,8 @@ from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.specifications import (
     UNKNOWN,
     YES,
+    AnsweredRequest,
     Freedoms,
-    Step,
     answer_to,
     before,
     explained,
@@ -80,7 +80,7 @@ class TaskAnswers:
 
             steps = [*_steps_of_workers(log, reader, submit.task, claims.timeout_s), *self._statuses(log, submit)]
             # The search lets a step of unknown outcome happen again and again, so the first open claim stands for all.
-            steps += [Step(op.operation, "claim", UNKNOWN) for op in (*unknown[:1], *log.unknown_claims)]
+            steps += [AnsweredRequest(op.operation, "claim", UNKNOWN) for op in (*unknown[:1], *log.unknown_claims)]
             if suits_everybody(submit.task):
                 steps += backlog.refusals(log, submit.end)
             steps = [*before(freedoms.applied_to(steps, "claim"), self._judged_until_ns(log))]
@@ -92,13 +92,13 @@ class TaskAnswers:
             return verdict_of(self.name, findings, one_for_each=["kind"])
         return explained(self.name, answers, hints_at_limit(history, accused, backlog.long_tasks))
 
-    def _statuses(self, log: TaskLog, submit: TaskOp) -> Iterator[Step]:
+    def _statuses(self, log: TaskLog, submit: TaskOp) -> Iterator[AnsweredRequest]:
         """Yield a step for each status that was asked for after the submit had returned, when the task had to exist."""
         if promises.SINGLE_DELIVERY in self.claims.promised:  # such a queue may be done with a task once it is claimed
             return
         for op in log.statuses:
             if op.begin > submit.end:
-                yield Step(op.operation, "status", op.status.state if op.status else GONE)
+                yield AnsweredRequest(op.operation, "status", op.status.state if op.status else GONE)
 
     def _judged_until_ns(self, log: TaskLog) -> int:
         """Return when something first happened to a task that the specification does not describe."""
@@ -108,7 +108,7 @@ class TaskAnswers:
         return min((op.begin for op in others), default=NEVER_COMPLETES)
 
 
-def _steps_of_workers(log: TaskLog, reader: ClaimReader, task: Task, usual_s: float) -> Iterator[Step]:
+def _steps_of_workers(log: TaskLog, reader: ClaimReader, task: Task, usual_s: float) -> Iterator[AnsweredRequest]:
     """Yield a step for each claim of a task, and for each report that may have reached the queue."""
     for hold in reader.holds(log):
         # This decides when the task must be back, so the longer timeout is the safe one: a task may have its own.
@@ -120,7 +120,7 @@ def _steps_of_workers(log: TaskLog, reader: ClaimReader, task: Task, usual_s: fl
             if answer and op.f in ("claim", *REPORTS):
                 valid_until_ns = min(reader.lasts_until_ns(hold, op), hold.alive_ns)
                 is_repeat = op.request is not None and op.request.again
-                yield Step(
+                yield AnsweredRequest(
                     op.operation,
                     op.f,
                     answer,
@@ -132,7 +132,9 @@ def _steps_of_workers(log: TaskLog, reader: ClaimReader, task: Task, usual_s: fl
                 )
 
 
-def _finding(log: TaskLog, steps: Sequence[Step], wrong: Step, faults: Sequence[FaultWindow]) -> Finding:
+def _finding(
+    log: TaskLog, steps: Sequence[AnsweredRequest], wrong: AnsweredRequest, faults: Sequence[FaultWindow]
+) -> Finding:
     """Return the anomaly for an answer that no order explains. The request and its answer decide the kind."""
     story, evidence = story_of(steps, wrong, faults)
     summary = f"after task {log.id} was submitted, {story}"

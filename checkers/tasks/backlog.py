@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 from kingslayer.api.facet_values import Task
 from kingslayer.checkers.races import is_of_crowd
-from kingslayer.checkers.specifications import GRACE_NS, NO, Step
+from kingslayer.checkers.specifications import GRACE_NS, NO, AnsweredRequest
 from kingslayer.checkers.tasks.operations import TaskHistory, TaskLog, TaskOp
 from kingslayer.history.history import NEVER_COMPLETES
 from kingslayer.units import SECOND_NS
@@ -50,7 +50,7 @@ class Backlog:
         crowded_ns = min(crowds_ns, default=NEVER_COMPLETES)
         self._empty = _sampled([op for op in tasks.open_claims if op.found_none and op.begin < crowded_ns])
 
-    def refusals(self, log: TaskLog, submitted_ns: int) -> Iterator[Step]:
+    def refusals(self, log: TaskLog, submitted_ns: int) -> Iterator[AnsweredRequest]:
         """Yield the empty claims before a task's last claim. Its limits begin again whenever it may be in line."""
         first = bisect_left(self._empty, submitted_ns, key=attrgetter("begin"))
         last = bisect_left(self._empty, log.grants[-1].begin, key=attrgetter("begin"))
@@ -63,7 +63,7 @@ class Backlog:
             elif all(claim.worker != empty.request.worker for claim in others):  # a worker may get one task at a time
                 advances = bisect_left(self._advances_ns, empty.end)
                 advanced_ns = self._advances_ns[advances - 1] if advances else 0
-                yield Step(empty.operation, "claim", NO, calm_since_ns=max(in_line_ns, advanced_ns))
+                yield AnsweredRequest(empty.operation, "claim", NO, calm_since_ns=max(in_line_ns, advanced_ns))
 
     def _has_backlog(self, empty: TaskOp) -> bool:
         """Return whether several new tasks had long been waiting. A single one is what the checker looks for."""

@@ -13,11 +13,11 @@ from operator import attrgetter
 from kingslayer.api.facet_values import UNNUMBERED
 from kingslayer.api.features import Features
 from kingslayer.checkers.excuses import Symptom
-from kingslayer.checkers.leases.connections import Connections
+from kingslayer.checkers.leases.connections import ClientConnections
 from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE
 from kingslayer.checkers.life_cycles import is_of_cycle
 from kingslayer.checkers.locks.hold import UNLIMITED_NS, Hold
-from kingslayer.checkers.locks.late_calls import Disturbance
+from kingslayer.checkers.locks.late_calls import HoldDisturbance
 from kingslayer.checkers.tasks.operations import REPORTS, TaskLog, TaskOp
 from kingslayer.history.history import NEVER_COMPLETES, History
 from kingslayer.primitives import tasks as promises
@@ -77,7 +77,7 @@ class ClaimReader:
         # Tasks protocol must refuse it.
         self._allows_idempotence = WHOLE_PROTOCOL not in self._promised.facts
         self._timeout_s = timeout_s if features.expires else None
-        self._connections = Connections(history) if features.needs_connection else None
+        self._connections = ClientConnections(history) if features.needs_connection else None
 
     def holds(self, log: TaskLog) -> list[ClaimHold]:
         """Return the claims of a task by invocation, each with its reports and the time for which it was certain."""
@@ -88,7 +88,7 @@ class ClaimReader:
             self._apply_accepted_reports(log, hold)
             self._set_end(hold)
         if promises.FENCED_REPORTS not in self._promised:  # a former worker's report may end the present claim
-            self.symptoms += Disturbance(holds).symptoms(attrgetter("who"))
+            self.symptoms += HoldDisturbance(holds).symptoms(attrgetter("who"))
         return holds
 
     def _hold_of(self, log: TaskLog, grant: TaskOp) -> ClaimHold:

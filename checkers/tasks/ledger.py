@@ -58,7 +58,7 @@ class Attempt:
 
 
 @dataclass(slots=True)
-class Entry:
+class LedgerEntry:
     """What clients know about one task.
 
     Attributes:
@@ -94,7 +94,7 @@ class Ledger:
     """
 
     def __init__(self, features: Features, *, expires: bool, timeout_s: float = math.inf) -> None:
-        self.entries: dict[str, Entry] = defaultdict(Entry)
+        self.entries: dict[str, LedgerEntry] = defaultdict(LedgerEntry)
         self.promised = resolve("tasks", features)
         self.keeps_dead_tasks = promises.EXACT_RETRIES in self.promised and promises.STATUS in self.promised
         self.now_s = 0.0
@@ -220,7 +220,7 @@ class Ledger:
         outlasts_run = is_open and max(task.timeout_s, entry.timeout_s) - self._usual_timeout_s > LONGER_MAX_S
         return Fate.STILL_CLAIMED if fate is Fate.OWED and outlasts_run else fate
 
-    def _fate_after_claim(self, entry: Entry, *, is_used_up: bool) -> Fate:
+    def _fate_after_claim(self, entry: LedgerEntry, *, is_used_up: bool) -> Fate:
         """Return the fate of an unfinished task that was claimed. It is owed unless something explains its absence."""
         if promises.SINGLE_DELIVERY in self.promised:
             return Fate.DELIVERED_ONCE
@@ -242,7 +242,7 @@ class Ledger:
             return Fate.BACKING_OFF
         return Fate.OWED
 
-    def _is_too_young_to_die(self, entry: Entry) -> bool:
+    def _is_too_young_to_die(self, entry: LedgerEntry) -> bool:
         """Return whether a task that is called failed must still come back. It may be in its back-off.
 
         Not so if the queue keeps dead tasks, where "failed" is final; if it declares no back-off, so that no wait is

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from enum import StrEnum
 from typing import Final, NamedTuple
 
-from kingslayer.checkers.specifications import GRACE_NS, NO, REFUSALS_MAX, YES, Rule, Step, effects
+from kingslayer.checkers.specifications import GRACE_NS, NO, REFUSALS_MAX, YES, AnsweredRequest, Rule, effects
 from kingslayer.promises.facts import AT_MOST_ONCE, SHORT_TTL, WHOLE_PROTOCOL
 from kingslayer.promises.row import Promised
 from kingslayer.units import SECOND_NS
@@ -34,7 +34,7 @@ class Standing(StrEnum):
     DEAD = "dead"
 
 
-class Effect(StrEnum):
+class TaskEffect(StrEnum):
     """What a request does, whatever it answers."""
 
     NONE = "nothing"
@@ -47,7 +47,7 @@ class Effect(StrEnum):
 
 VALID, EXPIRED, FAILED, TAKEN, WAITING, COMPLETED, DEAD = Standing
 
-EFFECTS: Final = {"complete": Effect.COMPLETE, "fail": Effect.GIVE_BACK, "heartbeat": Effect.RENEW}
+EFFECTS: Final = {"complete": TaskEffect.COMPLETE, "fail": TaskEffect.GIVE_BACK, "heartbeat": TaskEffect.RENEW}
 """What each report of the rightful worker does."""
 
 
@@ -60,38 +60,38 @@ def _rules_of_report(report: str) -> tuple[Rule, ...]:
     effect = EFFECTS[report]
     return (
         Rule(report, (VALID,), YES, effect),
-        Rule(report, (EXPIRED, FAILED, TAKEN, WAITING, COMPLETED, DEAD), NO, Effect.NONE),
+        Rule(report, (EXPIRED, FAILED, TAKEN, WAITING, COMPLETED, DEAD), NO, TaskEffect.NONE),
         Rule(report, (EXPIRED,), YES, effect),
-        Rule(report, (FAILED,), YES, Effect.NONE),
+        Rule(report, (FAILED,), YES, TaskEffect.NONE),
         Rule(report, (FAILED,), YES, effect, unless="single_end"),
-        Rule(report, (COMPLETED, DEAD), YES, Effect.NONE, unless=WHOLE_PROTOCOL),
-        Rule(report, (EXPIRED, TAKEN, WAITING), YES, Effect.NONE, unless="owner_check"),
+        Rule(report, (COMPLETED, DEAD), YES, TaskEffect.NONE, unless=WHOLE_PROTOCOL),
+        Rule(report, (EXPIRED, TAKEN, WAITING), YES, TaskEffect.NONE, unless="owner_check"),
         Rule(report, (TAKEN, WAITING), YES, effect, unless="fenced_reports"),
     )
 
 
 RULES: Final = (
-    Rule("claim", (WAITING,), YES, Effect.GRANT),
-    Rule("claim", (WAITING,), NO, Effect.WITHHOLD),
-    Rule("claim", (TAKEN, COMPLETED, DEAD), NO, Effect.NONE),
-    Rule("claim", (COMPLETED,), YES, Effect.GRANT, unless="final_completion"),
+    Rule("claim", (WAITING,), YES, TaskEffect.GRANT),
+    Rule("claim", (WAITING,), NO, TaskEffect.WITHHOLD),
+    Rule("claim", (TAKEN, COMPLETED, DEAD), NO, TaskEffect.NONE),
+    Rule("claim", (COMPLETED,), YES, TaskEffect.GRANT, unless="final_completion"),
     *_rules_of_report("complete"),
     *_rules_of_report("fail"),
-    Rule("fail", (EXPIRED,), YES, Effect.NONE),
+    Rule("fail", (EXPIRED,), YES, TaskEffect.NONE),
     *_rules_of_report("heartbeat"),
-    Rule("status", (WAITING, EXPIRED, FAILED), "submitted", Effect.NONE),
-    Rule("status", (TAKEN, EXPIRED), "claimed", Effect.NONE),
-    Rule("status", (COMPLETED,), "completed", Effect.NONE),
-    Rule("status", (DEAD, EXPIRED, FAILED), "failed", Effect.NONE),  # some queues say so during the back-off
-    Rule("status", (WAITING, FAILED), "claimed", Effect.NONE, unless="exhaustive_claims"),  # it was prefetched
-    Rule("status", (DEAD,), "submitted", Effect.NONE, unless="exact_retries"),
-    Rule("status", (DEAD,), "claimed", Effect.NONE, unless="exact_retries"),
-    Rule("status", (COMPLETED,), "gone", Effect.NONE, unless="lasting_status"),
-    Rule("status", (DEAD,), "gone", Effect.NONE, unless="exact_retries"),
+    Rule("status", (WAITING, EXPIRED, FAILED), "submitted", TaskEffect.NONE),
+    Rule("status", (TAKEN, EXPIRED), "claimed", TaskEffect.NONE),
+    Rule("status", (COMPLETED,), "completed", TaskEffect.NONE),
+    Rule("status", (DEAD, EXPIRED, FAILED), "failed", TaskEffect.NONE),  # some queues say so during the back-off
+    Rule("status", (WAITING, FAILED), "claimed", TaskEffect.NONE, unless="exhaustive_claims"),  # it was prefetched
+    Rule("status", (DEAD,), "submitted", TaskEffect.NONE, unless="exact_retries"),
+    Rule("status", (DEAD,), "claimed", TaskEffect.NONE, unless="exact_retries"),
+    Rule("status", (COMPLETED,), "gone", TaskEffect.NONE, unless="lasting_status"),
+    Rule("status", (DEAD,), "gone", TaskEffect.NONE, unless="exact_retries"),
 )
 
 
-class State(NamedTuple):
+class SpecifiedTask(NamedTuple):
     """One task.
 
     Attributes:
@@ -116,7 +116,7 @@ class State(NamedTuple):
     is_renewable: bool = True
     refusals: int = 0
 
-    def standing(self, step: Step) -> Standing:
+    def standing(self, step: AnsweredRequest) -> Standing:
         """Return how a request finds the task.
 
         A status can tell an expired claim from a failed one. To any other worker, the task simply waits in both cases.
@@ -145,11 +145,11 @@ class TaskSpecification:
         if redelivery_s is not None and AT_MOST_ONCE not in promised.facts:
             self._back_off_ns = redelivery_s * SECOND_NS + GRACE_NS
 
-    def submitted(self, acknowledged_ns: int) -> State:
+    def submitted(self, acknowledged_ns: int) -> SpecifiedTask:
         """Return the state of a new task."""
-        return State(acknowledged_ns, self._dispatch_ns)
+        return SpecifiedTask(acknowledged_ns, self._dispatch_ns)
 
-    def step(self, state: State, step: Step) -> Iterator[State]:
+    def step(self, state: SpecifiedTask, step: AnsweredRequest) -> Iterator[SpecifiedTask]:
         """Yield each state that may follow a request and its answer.
 
         It yields nothing if the answer is not allowed. A task that is due may still be withheld REFUSALS_MAX times,
@@ -171,35 +171,39 @@ class TaskSpecification:
 
         for effect in effects(self.rules, state.standing(step), step):
             match effect:
-                case Effect.NONE:
+                case TaskEffect.NONE:
                     yield state
-                case Effect.GRANT:
+                case TaskEffect.GRANT:
                     claimed = state._replace(
                         owner=step.grant, is_retry=state.owner is not None, may_die=step.may_be_last
                     )
                     yield self._renewed(claimed, step)
-                case Effect.RENEW if state.is_renewable or step.grant != state.owner:
+                case TaskEffect.RENEW if state.is_renewable or step.grant != state.owner:
                     yield self._renewed(state, step)
-                case Effect.GIVE_BACK:
+                case TaskEffect.GIVE_BACK:
                     yield self._given_back(state, step)
-                case Effect.COMPLETE:
+                case TaskEffect.COMPLETE:
                     yield state._replace(phase=COMPLETED)
-                case Effect.WITHHOLD if step.calm_ns(state.changed_ns) <= state.due_after_ns:
+                case TaskEffect.WITHHOLD if step.calm_ns(state.changed_ns) <= state.due_after_ns:
                     yield state
-                case Effect.WITHHOLD if state.refusals < REFUSALS_MAX:
+                case TaskEffect.WITHHOLD if state.refusals < REFUSALS_MAX:
                     yield state._replace(refusals=state.refusals + 1)
 
-    def _renewed(self, state: State, step: Step) -> State:
+    def _renewed(self, state: SpecifiedTask, step: AnsweredRequest) -> SpecifiedTask:
         """Return the state after a claim or a heartbeat. The task is due again after the timeout and the back-off."""
         timeout_ns = step.ttl_ns if self._has_timeout else math.inf
         due_after_ns = timeout_ns + max(self._dispatch_ns, self._back_off_ns)
-        return State(step.end_ns, due_after_ns, state.owner, VALID, step.valid_until_ns, state.is_retry, state.may_die)
+        return SpecifiedTask(
+            step.end_ns, due_after_ns, state.owner, VALID, step.valid_until_ns, state.is_retry, state.may_die
+        )
 
-    def _given_back(self, state: State, step: Step) -> State:
+    def _given_back(self, state: SpecifiedTask, step: AnsweredRequest) -> SpecifiedTask:
         """Return the state after a failure. The task is due again after the back-off."""
         # One tight bound tells a `fail` that works from one that leaves the task to its timeout. All other returns
         # get the generous bound, because back-offs grow.
         due_after_ns = self._back_off_ns
         if state.is_retry or state.phase is not VALID:
             due_after_ns = max(self._dispatch_ns, self._back_off_ns)
-        return State(step.end_ns, due_after_ns, state.owner, FAILED, is_retry=state.is_retry, may_die=state.may_die)
+        return SpecifiedTask(
+            step.end_ns, due_after_ns, state.owner, FAILED, is_retry=state.is_retry, may_die=state.may_die
+        )

@@ -14,12 +14,12 @@ from kingslayer.api.errors import UsageError
 from kingslayer.checkers.findings import MAX_REPORTED, Finding, verdict_of
 from kingslayer.checkers.situations import READS_AFTER_A_WRITE, count_after
 from kingslayer.checkers.transactions.cycles import known_cycles
-from kingslayer.checkers.transactions.decision import QUICK_STEPS, Decision, decide
+from kingslayer.checkers.transactions.decision import QUICK_STEPS, LevelDecision, decide
 from kingslayer.checkers.transactions.explanation import explained, ruled_out
 from kingslayer.checkers.transactions.facts import NEVER_WRITTEN, Facts
 from kingslayer.checkers.transactions.levels import DECIDED, STRONGEST, Level, level, names_in, stronger
 from kingslayer.checkers.transactions.lists import facts_of_lists
-from kingslayer.checkers.transactions.records import Transactions, transactions_of
+from kingslayer.checkers.transactions.records import TransactionTable, transactions_of
 from kingslayer.checkers.transactions.registers import facts_of_registers
 from kingslayer.checkers.transactions.search import Effort
 from kingslayer.history.columns import OK
@@ -129,7 +129,7 @@ class ListAppend:
                 names.remove(name)
         return names
 
-    def _verdict(self, transactions: Transactions, name: str, effort: Effort) -> Verdict:
+    def _verdict(self, transactions: TransactionTable, name: str, effort: Effort) -> Verdict:
         decision = decide(transactions, self._levels[name], effort)
         facts = decision.facts
         reasons = _strange(transactions, facts)
@@ -154,7 +154,7 @@ class ListAppend:
         return Verdict(status="unknown", engine=_ENGINE, reasons=tuple(reasons))
 
     @staticmethod
-    def facts(transactions: Transactions, level: Level) -> Facts:
+    def facts(transactions: TransactionTable, level: Level) -> Facts:
         """Return what the transactions prove; see facts_of_lists."""
         return facts_of_lists(transactions, level)
 
@@ -179,7 +179,7 @@ class RwRegister(ListAppend):
     write = "w"
 
     @staticmethod
-    def facts(transactions: Transactions, level: Level) -> Facts:
+    def facts(transactions: TransactionTable, level: Level) -> Facts:
         """Return what the transactions prove; see facts_of_registers."""
         return facts_of_registers(transactions, level)
 
@@ -188,14 +188,14 @@ def _unique(items: Sequence[Any]) -> tuple[Any, ...]:
     return tuple(item for at, item in enumerate(items) if item not in items[:at])
 
 
-def _findings(transactions: Transactions, level: Level, decision: Decision, effort: Effort) -> list[Finding]:
+def _findings(transactions: TransactionTable, level: Level, decision: LevelDecision, effort: Effort) -> list[Finding]:
     if decision.near is not None:
         return [explained(transactions, level, decision.near, effort.deadline_s)]
     kinds = {finding.kind for finding in decision.findings}
     return [*decision.findings, *(cycle for cycle in known_cycles(decision.facts, level) if cycle.kind not in kinds)]
 
 
-def _ruled_out(transactions: Transactions, name: str, found: Sequence[Finding], effort: Effort) -> str:
+def _ruled_out(transactions: TransactionTable, name: str, found: Sequence[Finding], effort: Effort) -> str:
     """Write which levels the transactions break. Of a long history, only the witnesses are looked at."""
     if any(finding.kind == NEVER_WRITTEN for finding in found):
         return "the history rules out every level"
@@ -207,7 +207,7 @@ def _ruled_out(transactions: Transactions, name: str, found: Sequence[Finding], 
     return f"the history rules out {', '.join(names)} and every stronger level"
 
 
-def _situations(transactions: Transactions) -> dict[str, int]:
+def _situations(transactions: TransactionTable) -> dict[str, int]:
     """Count the reads of a key in transactions that began after a write of that key had committed."""
     columns = transactions.history.columns
     parts = transactions.parts
@@ -217,7 +217,7 @@ def _situations(transactions: Transactions) -> dict[str, int]:
     return {READS_AFTER_A_WRITE: count}
 
 
-def _refuse_initial_by_key(transactions: Transactions) -> None:
+def _refuse_initial_by_key(transactions: TransactionTable) -> None:
     """Refuse an object of keys and their values. As the value of every key, it would make each first read wrong."""
     initial = transactions.initial
     parts = transactions.parts
@@ -230,14 +230,14 @@ def _refuse_initial_by_key(transactions: Transactions) -> None:
         )
 
 
-def _strange(transactions: Transactions, facts: Facts) -> list[str]:
+def _strange(transactions: TransactionTable, facts: Facts) -> list[str]:
     """Return a remark if values that nobody wrote were passed over."""
     values = "1 value was" if facts.strange == 1 else f"{facts.strange} values were"
     remark = f"{values} read that no transaction here had written. Such a read proves nothing; is the history complete?"
     return [remark] if facts.strange and not transactions.is_complete else []
 
 
-def _open(transactions: Transactions, level: Level, decision: Decision) -> str:
+def _open(transactions: TransactionTable, level: Level, decision: LevelDecision) -> str:
     """Return a sentence that says what the search left undecided."""
     assert decision.near is not None
     count = len(transactions.rows)

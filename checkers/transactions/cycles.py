@@ -7,8 +7,8 @@ from typing import Final
 
 from kingslayer.checkers.findings import Finding, events_of
 from kingslayer.checkers.transactions.facts import Facts, key_name
-from kingslayer.checkers.transactions.graph import Step
-from kingslayer.checkers.transactions.levels import Edge, Level, Stage
+from kingslayer.checkers.transactions.graph import CycleEdge
+from kingslayer.checkers.transactions.levels import Edge, ForbiddenCycle, Level
 from kingslayer.checkers.transactions.records import READ
 from kingslayer.checkers.words import show
 from kingslayer.history.history import Operation
@@ -49,7 +49,7 @@ def known_cycles(facts: Facts, level: Level) -> list[Finding]:
     return []
 
 
-def kind_of(stage: Stage, cycles: Sequence[Sequence[Step]], order: Edge) -> str:
+def kind_of(stage: ForbiddenCycle, cycles: Sequence[Sequence[CycleEdge]], order: Edge) -> str:
     """Return Elle's name for an anomaly that some cycles prove, with the order of processes or real time or neither."""
     kind = stage.name
     if stage.apart and any(sum(step.kind is Edge.RW for step in steps) > 1 for steps in cycles):
@@ -62,7 +62,7 @@ def names_of(numbers: Iterable[int]) -> dict[int, str]:
     return {number: f"T{count}" for count, number in enumerate(dict.fromkeys(numbers), 1)}
 
 
-def told(facts: Facts, steps: Sequence[Step], names: Mapping[int, str]) -> str:
+def told(facts: Facts, steps: Sequence[CycleEdge], names: Mapping[int, str]) -> str:
     """Write why each transaction of a cycle comes before the next one."""
     reasons = [
         _REASONS[step.kind].format(one=names[step.source], other=names[step.target], key=_key(facts, step))
@@ -83,11 +83,11 @@ def introduced(facts: Facts, names: Mapping[int, str]) -> str:
     )
 
 
-def _key(facts: Facts, step: Step) -> str:
+def _key(facts: Facts, step: CycleEdge) -> str:
     return facts.name(step.key) if step.key >= 0 else ""
 
 
-def _finding(facts: Facts, steps: Sequence[Step], stage: Stage) -> Finding:
+def _finding(facts: Facts, steps: Sequence[CycleEdge], stage: ForbiddenCycle) -> Finding:
     names = names_of(step.source for step in steps)
     operations = {number: facts.operation(number) for number in names}
     links = tuple(
@@ -110,7 +110,7 @@ def _finding(facts: Facts, steps: Sequence[Step], stage: Stage) -> Finding:
     )
 
 
-def _because(step: Step, names: Mapping[int, str], operations: Mapping[int, Operation], key: str) -> str:
+def _because(step: CycleEdge, names: Mapping[int, str], operations: Mapping[int, Operation], key: str) -> str:
     source, other = (f"{names[number]} ({operations[number].who})" for number in (step.source, step.target))
     parts = (operations[step.target].answer or operations[step.target].invocation).value
     written = [show(part[2]) for part in parts if part[0] not in READ and key_name(part[1]) == key] or ["value"]

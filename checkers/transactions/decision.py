@@ -8,7 +8,7 @@ from kingslayer.checkers.findings import Finding
 from kingslayer.checkers.transactions.facts import NEVER_WRITTEN, Facts
 from kingslayer.checkers.transactions.levels import DECIDED, OF_LEVELS, READ_SKEW, Edge, Level
 from kingslayer.checkers.transactions.lists import facts_of_lists
-from kingslayer.checkers.transactions.records import Numbers, Transactions
+from kingslayer.checkers.transactions.records import Numbers, TransactionTable
 from kingslayer.checkers.transactions.registers import facts_of_registers
 from kingslayer.checkers.transactions.search import Effort
 from kingslayer.checkers.transactions.visibility import check_sight
@@ -19,7 +19,7 @@ QUICK_STEPS: Final = 1000
 """The first search gets this many steps for each transaction."""
 
 
-class Decision(NamedTuple):
+class LevelDecision(NamedTuple):
     """Whether some transactions keep a level.
 
     Attributes:
@@ -35,31 +35,31 @@ class Decision(NamedTuple):
     near: Numbers | None = None
 
 
-def facts_of(transactions: Transactions, level: Level) -> Facts:
+def facts_of(transactions: TransactionTable, level: Level) -> Facts:
     """Return what the reads show, and the order that the level asks for."""
     facts = (facts_of_lists if transactions.of_lists else facts_of_registers)(transactions, level)
     facts.in_order(level.order)
     return facts
 
 
-def decide(transactions: Transactions, level: Level, effort: Effort) -> Decision:
+def decide(transactions: TransactionTable, level: Level, effort: Effort) -> LevelDecision:
     """Look at each key, then for cycles of the known dependencies, and then for an order of the other writes."""
     facts = facts_of(transactions, level)
     findings = [finding for finding in facts.findings if finding.kind in level.others or finding.kind not in OF_LEVELS]
     findings = [finding for finding in findings if transactions.is_complete or finding.kind != NEVER_WRITTEN]
     if findings or (dag := facts.graph.dag(level.cycles[-1], level.order, facts.end)) is None:
-        return Decision("invalid", facts, findings)
+        return LevelDecision("invalid", facts, findings)
     if level.is_searched and len(facts.unordered.number):
         order = WriteOrder(facts, dag, with_readers=READ_SKEW in level.cycles)
         status = _searched(order, transactions, level, effort)
-        return Decision(status, facts, [], None if status == "valid" else order.near())
+        return LevelDecision(status, facts, [], None if status == "valid" else order.near())
     if level.sight and not level.is_searched:
         status, near = check_sight(facts, dag, level, effort)
-        return Decision(status, facts, [], near)
-    return Decision("valid", facts, [])
+        return LevelDecision(status, facts, [], near)
+    return LevelDecision("valid", facts, [])
 
 
-def _searched(order: WriteOrder, transactions: Transactions, level: Level, effort: Effort) -> Status:
+def _searched(order: WriteOrder, transactions: TransactionTable, level: Level, effort: Effort) -> Status:
     """Return whether there is an order of the writes.
 
     The search starts from the order of the completions, and most histories need little of it. In a file that lists one

@@ -15,9 +15,9 @@ from kingslayer.checkers.findings import Finding, events_of
 from kingslayer.checkers.transactions.cycles import introduced, kind_of, names_of, told
 from kingslayer.checkers.transactions.decision import decide, facts_of
 from kingslayer.checkers.transactions.facts import Facts
-from kingslayer.checkers.transactions.graph import Graph, Step
-from kingslayer.checkers.transactions.levels import DECIDED, READ_SKEW, Edge, Level, Sight, Stage
-from kingslayer.checkers.transactions.records import Numbers, Transactions
+from kingslayer.checkers.transactions.graph import CycleEdge, Graph
+from kingslayer.checkers.transactions.levels import DECIDED, READ_SKEW, Edge, ForbiddenCycle, Level, Sight
+from kingslayer.checkers.transactions.records import Numbers, TransactionTable
 from kingslayer.checkers.transactions.search import Effort
 
 FRACTURED_READ: Final = "fractured read"
@@ -47,11 +47,11 @@ class _Order(NamedTuple):
 class _Proof(NamedTuple):
     """Orders that are impossible, each with the cycle that it would close, and the cycle that their opposites close."""
 
-    impossible: dict[_Order, list[Step]]
-    cycle: list[Step]
+    impossible: dict[_Order, list[CycleEdge]]
+    cycle: list[CycleEdge]
 
 
-def ruled_out(transactions: Transactions, level: Level, deadline_s: float) -> list[str]:
+def ruled_out(transactions: TransactionTable, level: Level, deadline_s: float) -> list[str]:
     """Return the weakest levels that the transactions break, among those that `level` implies."""
     found: list[str] = []
     for name, decided_level in DECIDED.items():
@@ -64,7 +64,7 @@ def ruled_out(transactions: Transactions, level: Level, deadline_s: float) -> li
     return found
 
 
-def explained(transactions: Transactions, level: Level, near: Numbers, deadline_s: float) -> Finding:
+def explained(transactions: TransactionTable, level: Level, near: Numbers, deadline_s: float) -> Finding:
     """Return the anomaly.
 
     Args:
@@ -98,7 +98,7 @@ def explained(transactions: Transactions, level: Level, near: Numbers, deadline_
     return Finding(kind, f"{why}. {introduced(facts, names)}", events, wrong=wrong)
 
 
-def _shrunk(transactions: Transactions, level: Level, near: Numbers, effort: Effort) -> Transactions:
+def _shrunk(transactions: TransactionTable, level: Level, near: Numbers, effort: Effort) -> TransactionTable:
     """Return few transactions that break the level: take more and more around `near`, then leave out what can go."""
     numbers = np.arange(len(transactions.rows))
     near = np.unique(near)
@@ -124,7 +124,7 @@ def _shrunk(transactions: Transactions, level: Level, near: Numbers, effort: Eff
     return transactions
 
 
-def _shortest_proof(facts: Facts, stage: Stage, order: Edge) -> _Proof | None:
+def _shortest_proof(facts: Facts, stage: ForbiddenCycle, order: Edge) -> _Proof | None:
     """Return a proof without a needless step; None if it takes more than one assumption at a time."""
     writes = zip(*(column.tolist() for column in facts.writes), strict=True)
     orders = sorted({_Order(first, other) for (first, key), (other, same) in permutations(writes, 2) if key == same})
@@ -134,12 +134,12 @@ def _shortest_proof(facts: Facts, stage: Stage, order: Edge) -> _Proof | None:
     return proof
 
 
-def _proof(facts: Facts, stage: Stage, order: Edge, orders: Sequence[_Order]) -> _Proof | None:
+def _proof(facts: Facts, stage: ForbiddenCycle, order: Edge, orders: Sequence[_Order]) -> _Proof | None:
     """Rule out some of these orders, one after the other, until their opposites close a cycle."""
     graph = facts.graph
-    impossible = dict[_Order, list[Step]]()
+    impossible = dict[_Order, list[CycleEdge]]()
 
-    def refuted() -> Iterator[tuple[_Order, list[Step]]]:
+    def refuted() -> Iterator[tuple[_Order, list[CycleEdge]]]:
         for candidate in orders:
             if candidate not in impossible:
                 yield from ((candidate, steps) for steps in _assuming(facts, graph, candidate).cycles(stage, order))

@@ -10,7 +10,7 @@ from numpy.typing import NDArray
 from kingslayer.checkers.findings import Finding, events_of
 from kingslayer.checkers.transactions.graph import Graph
 from kingslayer.checkers.transactions.levels import FUTURE_READ, LOST_UPDATE, Edge
-from kingslayer.checkers.transactions.records import Numbers, Transactions
+from kingslayer.checkers.transactions.records import Numbers, TransactionTable
 from kingslayer.checkers.transactions.succession import distinct, spans, successions
 from kingslayer.checkers.words import show
 from kingslayer.history.history import FAIL, INFO, NEVER_COMPLETES, OK
@@ -38,7 +38,7 @@ class Versions(NamedTuple):
     newer: Numbers
 
 
-class Writes(NamedTuple):
+class CommittedWrites(NamedTuple):
     """Committed writes, the last one of each transaction to each key. All are int64[writes].
 
     Attributes:
@@ -78,7 +78,7 @@ class Facts:
         operation: returns the events of a transaction.
     """
 
-    def __init__(self, transactions: Transactions) -> None:
+    def __init__(self, transactions: TransactionTable) -> None:
         columns = transactions.history.columns
         rows = transactions.rows
         none = np.empty(0, np.int64)
@@ -90,7 +90,7 @@ class Facts:
         self.is_foreign = np.empty(0, np.bool_)
         self.by_part = none
         self.writes = none, none
-        self.unordered = Writes(none, none, none, none)
+        self.unordered = CommittedWrites(none, none, none, none)
         self.longest_readers: dict[int, int] = {}
         self.undecided: dict[int, str] = {}
         self.committed = outcome == OK

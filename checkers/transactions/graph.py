@@ -13,14 +13,14 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from kingslayer.checkers._kernels.components import connect
-from kingslayer.checkers.transactions.levels import Edge, Stage
+from kingslayer.checkers.transactions.levels import Edge, ForbiddenCycle
 from kingslayer.checkers.transactions.records import Numbers
 
 TRIES_MAX: Final = 30
 """How many edges of a component are tried to find a short cycle."""
 
 
-class Step(NamedTuple):
+class CycleEdge(NamedTuple):
     """An edge of a cycle, from one transaction to another.
 
     Attributes:
@@ -114,7 +114,7 @@ class Graph:
         is_chosen = self._edges.kind & int(kinds) != 0
         return self._edges.source[is_chosen], self._edges.target[is_chosen]
 
-    def _part(self, stage: Stage, order: Edge) -> tuple[int, Numbers, Numbers, Numbers]:
+    def _part(self, stage: ForbiddenCycle, order: Edge) -> tuple[int, Numbers, Numbers, Numbers]:
         """Return a graph whose cycles are those of a stage: its width (see Dag), sources, targets and rows of edges.
 
         The row is -1 for the edge from a start to its commit. Edges of kind RW lead from a start to a commit, and the
@@ -131,7 +131,7 @@ class Graph:
         target = np.append(2 * target + (kind == Edge.RW), starts + 1)
         return 2, source, target, np.append(rows, np.full(self._size, -1))
 
-    def dag(self, stage: Stage, order: Edge, end: Numbers) -> Dag | None:
+    def dag(self, stage: ForbiddenCycle, order: Edge, end: Numbers) -> Dag | None:
         """Return the edges that a kind of cycle can have; None if there is such a cycle.
 
         Args:
@@ -146,7 +146,7 @@ class Graph:
         place = components(size, rank[target], rank[source])[rank]
         return Dag(source, target, _inverse(place), width) if place.max(initial=-1) == size - 1 else None
 
-    def cycles(self, stage: Stage, order: Edge) -> Iterator[list[Step]]:
+    def cycles(self, stage: ForbiddenCycle, order: Edge) -> Iterator[list[CycleEdge]]:
         """Yield one short cycle of each component that has one.
 
         Args:
@@ -160,16 +160,16 @@ class Graph:
             cycle = _short_cycle(source[some], target[some], rows[some], self._edges.kind)
             yield self._steps([row for row in cycle if row >= 0])
 
-    def _steps(self, rows: Sequence[int]) -> list[Step]:
+    def _steps(self, rows: Sequence[int]) -> list[CycleEdge]:
         """Return a cycle without the nodes that are not transactions.
 
         Args:
             rows: its edges.
         """
         columns = [column[rows].tolist() for column in self._edges]
-        edges = [Step(source, target, Edge(kind), key) for source, target, kind, key in zip(*columns, strict=True)]
+        edges = [CycleEdge(source, target, Edge(kind), key) for source, target, kind, key in zip(*columns, strict=True)]
         start = next(number for number, edge in enumerate(edges) if edge.source < self._transactions)
-        steps: list[Step] = []
+        steps: list[CycleEdge] = []
         begin = edges[start]
         why = begin
         for edge in [*edges[start:], *edges[:start]]:
@@ -179,7 +179,7 @@ class Graph:
             elif why.kind == Edge.JOINT:
                 why = edge
             if edge.target < self._transactions:
-                steps.append(Step(begin.source, edge.target, why.kind, why.key))
+                steps.append(CycleEdge(begin.source, edge.target, why.kind, why.key))
         return steps
 
 
@@ -232,4 +232,4 @@ def _short_cycle(source: Numbers, target: Numbers, rows: Numbers, kind: Numbers)
     return [graph.edges[edge]["row"] for edge in zip([nodes[-1], *nodes], nodes, strict=False)]
 
 
-__all__ = ["Dag", "Graph", "Step", "components", "table"]
+__all__ = ["CycleEdge", "Dag", "Graph", "components", "table"]

@@ -8,7 +8,7 @@ from kingslayer.checkers._kernels.transactions import count_keys
 from kingslayer.checkers.transactions.records import Numbers
 
 
-class Changes:
+class KeyChanges:
     """All changes of keys, sorted by key and time.
 
     Args:
@@ -59,4 +59,4 @@ class Changes:
         return count
 
 
-__all__ = ["Changes"]
+__all__ = ["KeyChanges"]

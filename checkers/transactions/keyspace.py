@@ -13,7 +13,7 @@ from numpy.typing import NDArray
 
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.situations import READS_AFTER_A_WRITE, count_after
-from kingslayer.checkers.transactions.key_changes import Changes
+from kingslayer.checkers.transactions.key_changes import KeyChanges
 from kingslayer.checkers.transactions.keyspace_records import DELETE, IF, PUT, RANGE, Committals, Told, Unknown, told_of
 from kingslayer.checkers.transactions.levels import refuse_levels
 from kingslayer.checkers.transactions.records import Numbers, numbered
@@ -248,7 +248,7 @@ class _Replay:
         when = np.append(time[put], time[entries.part[removed]])
         row = np.append(puts.row, told.transactions.row[told.of[entries.part[removed]]])
         left = np.append(puts.revision, np.zeros(np.count_nonzero(removed), np.int64))
-        changes = Changes(key, when, left, len(moment) + 1)
+        changes = KeyChanges(key, when, left, len(moment) + 1)
 
         compares = np.flatnonzero(told.kind == IF)
         looks = _Looks(
@@ -272,7 +272,7 @@ class _Replay:
         first, end = (self._places([column[at] for at in readers.tolist()]) for column in (told.keys, told.others))
         return readers, first, np.maximum(first, end)
 
-    def _missing(self, changes: Changes, time: Numbers, is_right: NDArray[np.bool_]) -> _Looks:
+    def _missing(self, changes: KeyChanges, time: Numbers, is_right: NDArray[np.bool_]) -> _Looks:
         """Return looks at the keys that were in a range, but not in the answer.
 
         Args:

@@ -32,7 +32,7 @@ class Edge(IntFlag):
     UPDATE = 64
 
 
-class Stage(NamedTuple):
+class ForbiddenCycle(NamedTuple):
     """A kind of cycle that a level forbids.
 
     Attributes:
@@ -46,12 +46,12 @@ class Stage(NamedTuple):
     apart: bool = False
 
 
-WRITE_CYCLE: Final = Stage("write cycle (G0)", Edge.WW)
-CIRCULAR_FLOW: Final = Stage("circular information flow (G1c)", Edge.WW | Edge.WR)
-OVERWRITE: Final = Stage("lost update", Edge.WW | Edge.WR | Edge.UPDATE)
+WRITE_CYCLE: Final = ForbiddenCycle("write cycle (G0)", Edge.WW)
+CIRCULAR_FLOW: Final = ForbiddenCycle("circular information flow (G1c)", Edge.WW | Edge.WR)
+OVERWRITE: Final = ForbiddenCycle("lost update", Edge.WW | Edge.WR | Edge.UPDATE)
 _ALL: Final = Edge.WW | Edge.WR | Edge.RW | Edge.UPDATE | Edge.JOINT
-READ_SKEW: Final = Stage("read skew (G-single)", _ALL, apart=True)
-WRITE_SKEW: Final = Stage("write skew (G2-item)", _ALL)
+READ_SKEW: Final = ForbiddenCycle("read skew (G-single)", _ALL, apart=True)
+WRITE_SKEW: Final = ForbiddenCycle("write skew (G2-item)", _ALL)
 _STAGES: Final = (WRITE_CYCLE, CIRCULAR_FLOW, OVERWRITE, READ_SKEW, WRITE_SKEW)
 """Each kind of cycle includes those before it."""
 
@@ -96,7 +96,7 @@ class Level(NamedTuple):
         sight: whose writes a read must see.
     """
 
-    cycles: tuple[Stage, ...]
+    cycles: tuple[ForbiddenCycle, ...]
     others: frozenset[str]
     order: Edge = Edge(0)
     sight: Sight = Sight.NONE

@@ -10,9 +10,9 @@ import numpy as np
 from numpy.typing import NDArray
 
 from kingslayer.checkers._kernels.transactions import compare, find_longest
-from kingslayer.checkers.transactions.facts import Facts, Versions, Writes
+from kingslayer.checkers.transactions.facts import CommittedWrites, Facts, Versions
 from kingslayer.checkers.transactions.levels import ABORTED_READ, INTERMEDIATE_READ, INTERNAL, LOST_UPDATE, Edge, Level
-from kingslayer.checkers.transactions.records import Numbers, Parts, Transactions
+from kingslayer.checkers.transactions.records import MicroOperations, Numbers, TransactionTable
 from kingslayer.checkers.words import show
 from kingslayer.history.op import freeze, freeze_all, thaw
 
@@ -82,7 +82,7 @@ class _Lists(NamedTuple):
         return which, self.versions[which][at - int(ends[which])]
 
 
-def facts_of_lists(transactions: Transactions, level: Level) -> Facts:
+def facts_of_lists(transactions: TransactionTable, level: Level) -> Facts:
     """Return what the reads of lists prove.
 
     Args:
@@ -111,12 +111,12 @@ def facts_of_lists(transactions: Transactions, level: Level) -> Facts:
     if level.cycles[-1].apart:  # otherwise any order of the appends that nobody saw will do
         is_final[lists.append[lists.append >= 0]] = False
         none = np.full(np.count_nonzero(is_final), -1)
-        facts.unordered = Writes(appends.number[is_final], appends.key[is_final], none, none)
+        facts.unordered = CommittedWrites(appends.number[is_final], appends.key[is_final], none, none)
     facts.longest_readers = dict(zip(lists.key.tolist(), lists.reader.tolist(), strict=True))
     return facts
 
 
-def _after(initial: list[Any], parts: Parts, facts: Facts) -> Parts:
+def _after(initial: list[Any], parts: MicroOperations, facts: Facts) -> MicroOperations:
     """Return the parts as if the lists had been empty at first, and look for reads that lack the initial elements."""
     values = [*parts.values]
     frozen = freeze_all(initial)
@@ -140,7 +140,7 @@ def _of_longest(key: Numbers, lists: list[list[Any]]) -> Numbers:
     return found
 
 
-def _appends(parts: Parts, facts: Facts) -> _Appends:
+def _appends(parts: MicroOperations, facts: Facts) -> _Appends:
     """Return all appends, and take note of the lists to which an element was appended twice."""
     at = np.flatnonzero(~parts.is_read)
     number = parts.number[at]
@@ -159,7 +159,7 @@ def _appends(parts: Parts, facts: Facts) -> _Appends:
     return _Appends(number, key, places, is_last, previous, elements)
 
 
-def _reads(parts: Parts, facts: Facts, level: Level) -> _Reads:
+def _reads(parts: MicroOperations, facts: Facts, level: Level) -> _Reads:
     """Return what transactions saw, and look for those that contradict themselves."""
     order = np.argsort(parts.key, kind="stable")
     number = parts.number[order]

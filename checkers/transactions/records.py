@@ -21,7 +21,7 @@ READ: Final = ("r", "read", ":r", ":read")
 _WRITE: Final = {"append": ("append", ":append"), "w": ("w", "write", ":w", ":write")}
 
 
-class Parts(NamedTuple):
+class MicroOperations(NamedTuple):
     """The reads and writes of some transactions, one after the other.
 
     Attributes:
@@ -38,14 +38,14 @@ class Parts(NamedTuple):
     values: Sequence[Any]
     keys: Sequence[Any]
 
-    def chosen(self, places: NDArray[Any]) -> Parts:
+    def chosen(self, places: NDArray[Any]) -> MicroOperations:
         """Return only some parts, by their places or by a bool for each."""
         at = np.flatnonzero(places) if places.dtype == np.bool_ else places
         values = [*map(self.values.__getitem__, at.tolist())]
         return self._replace(number=self.number[at], is_read=self.is_read[at], key=self.key[at], values=values)
 
 
-class Transactions(NamedTuple):
+class TransactionTable(NamedTuple):
     """The transactions of a history, in the order of their invocations.
 
     Attributes:
@@ -58,7 +58,7 @@ class Transactions(NamedTuple):
     """
 
     history: History
-    parts: Parts
+    parts: MicroOperations
     rows: Numbers
     of_lists: bool
     initial: Any = None
@@ -75,11 +75,11 @@ class Transactions(NamedTuple):
         places = [bisect_left(every, index, key=attrgetter("index")) for index in indexes]
         return np.flatnonzero(np.isin(self.history.columns.invoke[self.rows], places))
 
-    def without(self, keys: Sequence[int]) -> Transactions:
+    def without(self, keys: Sequence[int]) -> TransactionTable:
         """Return the same transactions without their parts on some keys."""
         return self._replace(parts=self.parts.chosen(~np.isin(self.parts.key, keys))) if keys else self
 
-    def only(self, numbers: Numbers) -> Transactions:
+    def only(self, numbers: Numbers) -> TransactionTable:
         """Return some of the transactions, with new numbers. If all keep a level, then so do these."""
         numbers = np.unique(numbers)
         parts = self.parts.chosen(np.isin(self.parts.number, numbers))
@@ -89,7 +89,7 @@ class Transactions(NamedTuple):
         return self._replace(parts=parts, rows=self.rows[numbers], is_complete=False)
 
 
-def transactions_of(history: History, write: str) -> Transactions:
+def transactions_of(history: History, write: str) -> TransactionTable:
     """Return all transactions.
 
     Args:
@@ -107,10 +107,10 @@ def transactions_of(history: History, write: str) -> Transactions:
     except (KeyError, TypeError, ValueError):
         raise _malformed(history, events, write) from None
     parts = parts if is_known.all() else parts.chosen(~parts.is_read | is_known[parts.number])
-    return Transactions(history, parts, np.arange(len(columns)), write == "append")
+    return TransactionTable(history, parts, np.arange(len(columns)), write == "append")
 
 
-def _parts(transactions: Sequence[Any], write: str) -> Parts:
+def _parts(transactions: Sequence[Any], write: str) -> MicroOperations:
     """Return the parts of all transactions. A KeyError, TypeError or ValueError means that one is malformed."""
     number = np.repeat(np.arange(len(transactions)), [*map(len, transactions)])
     is_read = np.empty(len(number), np.int64)
@@ -119,7 +119,7 @@ def _parts(transactions: Sequence[Any], write: str) -> Parts:
     kinds = dict.fromkeys(READ, 1) | dict.fromkeys(_WRITE[write], 0)
     flatten([*transactions], kinds, write == "append", is_read, keys, values)
     key, known = numbered(freeze_all(keys))
-    return Parts(number, is_read.astype(np.bool_), key, values, known)
+    return MicroOperations(number, is_read.astype(np.bool_), key, values, known)
 
 
 def numbered(names: list[Any]) -> tuple[Numbers, list[Any]]:
@@ -141,4 +141,4 @@ def _malformed(history: History, events: Sequence[Op], write: str) -> Exception:
     raise AssertionError("the transactions failed to parse together, although each event parses on its own")
 
 
-__all__ = ["READ", "Numbers", "Parts", "Transactions", "numbered", "transactions_of"]
+__all__ = ["READ", "MicroOperations", "Numbers", "TransactionTable", "numbered", "transactions_of"]

@@ -12,9 +12,9 @@ from typing import Any, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from kingslayer.checkers.transactions.facts import Facts, Versions, Writes
+from kingslayer.checkers.transactions.facts import CommittedWrites, Facts, Versions
 from kingslayer.checkers.transactions.levels import ABORTED_READ, INTERMEDIATE_READ, INTERNAL, LOST_UPDATE, Edge, Level
-from kingslayer.checkers.transactions.records import Numbers, Parts, Transactions, numbered
+from kingslayer.checkers.transactions.records import MicroOperations, Numbers, TransactionTable, numbered
 from kingslayer.checkers.transactions.succession import successions
 from kingslayer.checkers.words import show
 from kingslayer.history.op import freeze, freeze_all, thaw
@@ -51,7 +51,7 @@ class _Table(NamedTuple):
         return show(thaw(self.values[self.value_of[version]]))
 
 
-def facts_of_registers(transactions: Transactions, level: Level) -> Facts:
+def facts_of_registers(transactions: TransactionTable, level: Level) -> Facts:
     """Return what the reads of registers prove.
 
     Args:
@@ -67,7 +67,7 @@ def facts_of_registers(transactions: Transactions, level: Level) -> Facts:
     return facts
 
 
-def _table(parts: Parts, initial: Any, facts: Facts) -> _Table:
+def _table(parts: MicroOperations, initial: Any, facts: Facts) -> _Table:
     """Number the versions, and take note of the keys whose writes cannot be told apart."""
     value, values = numbered(freeze_all(parts.values))
     count = max(len(values), 1)
@@ -112,7 +112,7 @@ def _depend(table: _Table, facts: Facts, level: Level) -> None:
     replaced = np.full(len(write_of), -1)
     replaced[visit[updates]] = version[updates]
     facts.writes = number[writes], key[writes]
-    facts.unordered = Writes(*facts.writes, version[writes], replaced[visit[writes]])
+    facts.unordered = CommittedWrites(*facts.writes, version[writes], replaced[visit[writes]])
     facts.is_foreign = (table.writer < 0) & ~table.is_initial
     facts.by_part = np.argsort(table.part[reads], kind="stable")
 

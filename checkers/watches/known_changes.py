@@ -11,7 +11,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from kingslayer.checkers.findings import Finding, events_of
-from kingslayer.checkers.watches.operations import SET, Watch, WatchHistory, Write
+from kingslayer.checkers.watches.operations import SET, RecordedWatch, WatchedWrite, WatchHistory
 from kingslayer.checkers.words import seconds, show
 from kingslayer.history.op import thaw
 
@@ -31,10 +31,10 @@ class KnownChanges:
     """
 
     def __init__(self, history: WatchHistory) -> None:
-        self.acknowledged: dict[Change, Write] = {}
-        self.delivered: dict[Change, tuple[Watch, Any]] = {}
+        self.acknowledged: dict[Change, WatchedWrite] = {}
+        self.delivered: dict[Change, tuple[RecordedWatch, Any]] = {}
         self.explained: set[Change] = set()
-        self.inferred: list[tuple[Write, int]] = []
+        self.inferred: list[tuple[WatchedWrite, int]] = []
         self.findings: list[Finding] = []
         self._history = history
         self._acknowledge()
@@ -91,7 +91,7 @@ class KnownChanges:
             summary = f"{_delivered(first, (revision, key), known)}, but {other}"
             self.findings.append(Finding("watches disagree", summary, events_of(first.operation, watch.operation), key))
 
-    def _changes(self, ats: NDArray[np.int64]) -> Iterator[tuple[Watch, list[Any]]]:
+    def _changes(self, ats: NDArray[np.int64]) -> Iterator[tuple[RecordedWatch, list[Any]]]:
         """Yield the watch and the change of each of these deliveries."""
         numbers = self._history.deliveries.watch[ats]
         places = ats - self._history.deliveries.begins[numbers]
@@ -101,7 +101,7 @@ class KnownChanges:
 
     def _explain(self) -> None:
         """Find a write for each change that was delivered."""
-        unknown: defaultdict[tuple[str, Any], list[Write]] = defaultdict(list)
+        unknown: defaultdict[tuple[str, Any], list[WatchedWrite]] = defaultdict(list)
         for write in self._history.writes:
             if write.revision is None:
                 unknown[write.key, write.name].append(write)
@@ -147,12 +147,12 @@ class KnownChanges:
             return "no write of it had begun by then"
         return "no write of it can have happened at that revision"
 
-    def _never_made(self, watch: Watch, change: Change, name: Any, why: str) -> None:
+    def _never_made(self, watch: RecordedWatch, change: Change, name: Any, why: str) -> None:
         summary = f"{_delivered(watch, change, name)}, but {why}"
         self.findings.append(Finding("change never made", summary, watch.operation.events, change[1]))
 
 
-def watching(watch: Watch) -> str:
+def watching(watch: RecordedWatch) -> str:
     """Return what a watch was asked for, by whom and when."""
     operation = watch.operation
     begun = "now" if watch.start is None else f"revision {watch.start}"
@@ -160,14 +160,14 @@ def watching(watch: Watch) -> str:
     return f"the watch of {watch.prefix} from {begun} by {operation.who} ({times})"
 
 
-def wrote(write: Write) -> str:
+def wrote(write: WatchedWrite) -> str:
     """Return what was written, and by whom."""
     invocation = write.operation.invocation
     what = f"the delete of {write.key}" if write.name is None else f"the put of {show(invocation.value)} to {write.key}"
     return f"{what} by {write.operation.who}"
 
 
-def _delivered(watch: Watch, change: Change, name: Any) -> str:
+def _delivered(watch: RecordedWatch, change: Change, name: Any) -> str:
     return f"{watching(watch)} delivered {_value(name)} as the change of {change[1]} at revision {change[0]}"
 
 

@@ -26,7 +26,7 @@ SET: Final = ("set",)
 """The name of every value where the watches do not deliver values."""
 
 
-class Write(msgspec.Struct, frozen=True, gc=False):
+class WatchedWrite(msgspec.Struct, frozen=True, gc=False):
     """A put or a delete that may have happened.
 
     Attributes:
@@ -42,7 +42,7 @@ class Write(msgspec.Struct, frozen=True, gc=False):
     revision: int | None
 
 
-class Watch(msgspec.Struct, frozen=True, gc=False):
+class RecordedWatch(msgspec.Struct, frozen=True, gc=False):
     """A watch that succeeded, or that was refused because its start is compacted.
 
     Attributes:
@@ -84,11 +84,11 @@ class WatchHistory:
     with_values: bool = True
     from_now: list[Operation] = field(default_factory=list)
     expired: list[Operation] = field(default_factory=list)
-    writes: list[Write] = field(default_factory=list)
-    watches: list[Watch] = field(default_factory=list)
-    late: list[Watch] = field(default_factory=list)
-    notified: list[Watch] = field(default_factory=list)
-    refused: list[Watch] = field(default_factory=list)
+    writes: list[WatchedWrite] = field(default_factory=list)
+    watches: list[RecordedWatch] = field(default_factory=list)
+    late: list[RecordedWatch] = field(default_factory=list)
+    notified: list[RecordedWatch] = field(default_factory=list)
+    refused: list[RecordedWatch] = field(default_factory=list)
     looks: list[tuple[Operation, int]] = field(default_factory=list)
     compactions: list[tuple[int, int]] = field(default_factory=list)
 
@@ -157,7 +157,7 @@ def _with_deliveries(history: History, found: WatchHistory) -> WatchHistory:
     return replace(found, with_values=with_values, writes=writes, deliveries=delivered)
 
 
-def _without_value(write: Write) -> Write:
+def _without_value(write: WatchedWrite) -> WatchedWrite:
     return write if write.name is None else msgspec.structs.replace(write, name=SET)
 
 
@@ -186,7 +186,7 @@ def _put(found: WatchHistory, operation: Operation) -> None:
     if invocation.value is None:
         raise ValueError("a put cannot write null, because null stands for a deletion")
     revision = None if answer is None else _revision(answer.value["revision"])
-    found.writes.append(Write(operation, _text(invocation.key), name_of(invocation.value), revision))
+    found.writes.append(WatchedWrite(operation, _text(invocation.key), name_of(invocation.value), revision))
 
 
 def _delete(found: WatchHistory, operation: Operation) -> None:
@@ -196,7 +196,7 @@ def _delete(found: WatchHistory, operation: Operation) -> None:
         return
     if revision is not None:
         _revision(revision)
-    found.writes.append(Write(operation, _text(operation.invocation.key), None, revision))
+    found.writes.append(WatchedWrite(operation, _text(operation.invocation.key), None, revision))
 
 
 def _look(found: WatchHistory, operation: Operation) -> None:
@@ -222,7 +222,7 @@ def _watch(found: WatchHistory, operation: Operation) -> None:
         elif isinstance(completion.observed, dict) and "from" in completion.observed:
             found.expired.append(operation)
         elif type(completion.observed) is int:
-            found.refused.append(Watch(operation, prefix, start, [], []))
+            found.refused.append(RecordedWatch(operation, prefix, start, [], []))
         return
     changes = completion.value["changes"]
     late = completion.value.get("late", [])
@@ -236,7 +236,7 @@ def _watch(found: WatchHistory, operation: Operation) -> None:
     progress = [(_revision(count), _revision(revision)) for count, revision in completion.value.get("progress", ())]
     if not all(0 <= count <= len(changes) for count, _ in progress):
         raise ValueError(progress)
-    watch = Watch(operation, prefix, start, changes, late, progress)
+    watch = RecordedWatch(operation, prefix, start, changes, late, progress)
     if progress:
         found.notified.append(watch)
     if changes:

@@ -12,7 +12,7 @@ from numpy.typing import NDArray
 
 from kingslayer.checkers.findings import Finding, events_of
 from kingslayer.checkers.watches.known_changes import Change, KnownChanges, watching, wrote
-from kingslayer.checkers.watches.operations import BEFORE_ALL, Watch, WatchHistory
+from kingslayer.checkers.watches.operations import BEFORE_ALL, RecordedWatch, WatchHistory
 from kingslayer.checkers.words import seconds
 from kingslayer.history.history import NEVER_COMPLETES, Operation
 
@@ -95,7 +95,7 @@ def without_gaps(history: WatchHistory, known: KnownChanges) -> Iterator[Finding
                 )
 
 
-def _missed(known: KnownChanges, watch: Watch, change: Change, but: str) -> Finding:
+def _missed(known: KnownChanges, watch: RecordedWatch, change: Change, but: str) -> Finding:
     """Return the finding of a change that a watch skipped. `but` says how far the watch had got."""
     revision, key = change
     write = known.acknowledged.get(change)
@@ -131,7 +131,7 @@ def true_progress(history: WatchHistory, known: KnownChanges) -> Iterator[Findin
                 yield _missed(known, watch, missed, f"reported progress to revision {told}, but had not delivered")
 
 
-def _after_progress(watch: Watch) -> Finding | None:
+def _after_progress(watch: RecordedWatch) -> Finding | None:
     """Return the finding of the first change that came after a progress notification that covers it."""
     notifications = sorted(watch.progress, reverse=True)
     told = BEFORE_ALL

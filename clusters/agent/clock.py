@@ -10,7 +10,7 @@ from typing import Any
 from kingslayer.clusters.agent import ptrace
 from kingslayer.clusters.agent.machine import Machine, Part
 from kingslayer.clusters.agent.processes import Refused
-from kingslayer.clusters.agent.vdso import CLOCKS, Image, Skew, Target
+from kingslayer.clusters.agent.vdso import CLOCKS, Skew, SkewedProcess, VdsoImage
 
 LOOK_S = 0.05  # how often we look for new processes of the server, which still see the right time
 STEP_S_MIN = 0.001
@@ -21,7 +21,7 @@ class Clock(Part):
 
     def __init__(self, machine: Machine) -> None:
         super().__init__(machine)
-        self.image: Image | None = None  # made at the first use: most nodes never need it
+        self.image: VdsoImage | None = None  # made at the first use: most nodes never need it
         self.steps: list[tuple[float, int, float]] = []
         self.clocks: tuple[str, ...] = ()
         self.skews: dict[str, Skew] = {}
@@ -37,7 +37,7 @@ class Clock(Part):
             raise Refused(
                 f"each step of a clock skew must last at least {STEP_S_MIN:g} s, with a drift from -0.99 to 100"
             )
-        self.image = self.image or Image.own()
+        self.image = self.image or VdsoImage.own()
         self.steps = [(seconds, int(offset), rate) for seconds, offset, rate in steps]
         self.clocks = tuple(clocks)
         self.trouble = ""
@@ -50,11 +50,11 @@ class Clock(Part):
             raise Refused(f"the clock skew was not in effect for the whole fault: {trouble}")
 
     def do_read(self) -> list[dict[str, Any]]:
-        image = self.image or Image.own()
+        image = self.image or VdsoImage.own()
         self.image = image
         targets = self._targets(image)
 
-        def look(target: Target) -> dict[str, Any]:
+        def look(target: SkewedProcess) -> dict[str, Any]:
             readings = {}
             for name, (told, before, after) in target.clocks().items():
                 skew = self.skews.get(name, Skew())
@@ -74,8 +74,8 @@ class Clock(Part):
         if image is not None:
             targets = those(self._targets(image), lambda target: not target.intact())
             if targets:
-                for_each(those(targets, Target.patched), lambda target: target.update(Skew(), Skew()))
-                self._tracing(lambda: for_each(targets, Target.restore))
+                for_each(those(targets, SkewedProcess.patched), lambda target: target.update(Skew(), Skew()))
+                self._tracing(lambda: for_each(targets, SkewedProcess.restore))
         trouble = self.trouble
         self.trouble = ""
         return trouble
@@ -85,7 +85,7 @@ class Clock(Part):
         assert self.image is not None
         targets = self._targets(self.image)
         if fresh := those(targets, lambda target: not target.patched()):
-            self._tracing(lambda: for_each(fresh, Target.patch))
+            self._tracing(lambda: for_each(fresh, SkewedProcess.patch))
         realtime, monotonic = (self.skews.get(name, Skew()) for name in CLOCKS)
         for_each(targets, lambda target: target.update(realtime, monotonic))
         self.next_look_s = time.monotonic() + LOOK_S
@@ -112,7 +112,7 @@ class Clock(Part):
 
     def heal(self) -> None:
         if self.machine.foreign:  # such a server outlives agents, so it may have the skew of one that was killed
-            self.image = self.image or Image.own()
+            self.image = self.image or VdsoImage.own()
         self.restore()
 
     def condition(self) -> dict[str, list[str]]:
@@ -123,13 +123,13 @@ class Clock(Part):
         with self.machine.untraced():
             return ptrace.in_child(function)
 
-    def _targets(self, image: Image) -> list[Target]:
+    def _targets(self, image: VdsoImage) -> list[SkewedProcess]:
         if not self.steps:
             self.skews = {}
         targets = []
         for pid in self.machine.family():
             with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # it has just ended
-                targets.append(Target(image, pid))
+                targets.append(SkewedProcess(image, pid))
         return targets
 
     def _begin_step(self, step: int, now_s: float) -> None:
@@ -140,7 +140,7 @@ class Clock(Part):
         self.skews = {name: Skew(offset_ns, fraction, time.clock_gettime_ns(CLOCKS[name])) for name in self.clocks}
 
 
-def for_each(targets: Iterable[Target], action: Callable[[Target], Any]) -> list[Any]:
+def for_each(targets: Iterable[SkewedProcess], action: Callable[[SkewedProcess], Any]) -> list[Any]:
     """Return the results of an action for the processes that have not ended."""
     results = []
     for target in targets:
@@ -149,6 +149,6 @@ def for_each(targets: Iterable[Target], action: Callable[[Target], Any]) -> list
     return results
 
 
-def those(targets: Iterable[Target], which: Callable[[Target], bool]) -> list[Target]:
+def those(targets: Iterable[SkewedProcess], which: Callable[[SkewedProcess], bool]) -> list[SkewedProcess]:
     """Return the processes that have not ended and for which `which` returns True."""
     return [target for target, chosen in for_each(targets, lambda target: (target, which(target))) if chosen]

@@ -14,7 +14,7 @@ TRUST_S_MAX = 0.2
 KNOWN_MAX = 10_000
 
 
-class Connections:
+class ServerSockets:
     """The sockets and pipes to which the processes of one server have written.
 
     Attributes:

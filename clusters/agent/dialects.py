@@ -22,7 +22,7 @@ SQL_BYTES_MAX = 1 << 14
 NAME_CHARS_MAX = 240
 
 
-class Request(NamedTuple):
+class DatabaseRequest(NamedTuple):
     """One message to the database.
 
     Attributes:
@@ -43,7 +43,7 @@ class Request(NamedTuple):
     round_trip: int = 0
     error: bytes = b""
     hidden_answers: int = 0
-    conflict: Request | None = None
+    conflict: DatabaseRequest | None = None
     setup: str = ""
 
 
@@ -62,11 +62,11 @@ class Dialect:
         self.is_parsed = True
         self.unsent = bytearray()
         self.unanswered = bytearray()
-        self.refusing: Request | None = None
+        self.refusing: DatabaseRequest | None = None
         self.was_skipped = False
         self._previous = ""
 
-    def requests(self, data: bytes) -> list[Request]:
+    def requests(self, data: bytes) -> list[DatabaseRequest]:
         """Return the requests that these bytes from the replica complete."""
         self.unsent += data
         found = []
@@ -78,14 +78,14 @@ class Dialect:
             self.is_parsed = False
 
         if not self.is_parsed:
-            found.append(Request(_take(self.unsent, len(self.unsent))))
+            found.append(DatabaseRequest(_take(self.unsent, len(self.unsent))))
         return found
 
     def answers(self, data: bytes) -> bytes:
         """Return what the replica gets for these bytes from the database."""
         return data
 
-    def _next_request(self) -> Request | None:
+    def _next_request(self) -> DatabaseRequest | None:
         """Return the request at the start of `unsent`, or None if it is incomplete. Raises ValueError if it is none."""
         raise ValueError("unknown protocol")
 
@@ -103,7 +103,7 @@ def dialect_of(first: bytes) -> Dialect:
     """Return the parser for a connection on which the replica has sent these bytes first."""
     if re.match(rb"\0\0..(\0\x03\0|\x04\xd2\x16).", first, re.DOTALL):
         return Postgres()
-    return Redis() if re.match(rb"\*\d+\r\n", first) else Dialect()
+    return RedisDialect() if re.match(rb"\*\d+\r\n", first) else Dialect()
 
 
 def _take(buffer: bytearray, size: int) -> bytes:
@@ -215,7 +215,7 @@ def _message_size(buffer: bytearray, kind_bytes: int = 1) -> int:
     return kind_bytes + size if len(buffer) >= kind_bytes + size else 0
 
 
-def _with_rollback(request: Request) -> Request:
+def _with_rollback(request: DatabaseRequest) -> DatabaseRequest:
     """Return a commit whose refusal also ends the transaction, as a serialization failure at a commit does."""
     if request.data.startswith(b"Q"):
         return request._replace(refusal=message(b"Q", b"ROLLBACK; SELECT %s\0" % INVALID), hidden_answers=1)
@@ -249,7 +249,7 @@ class Postgres(Dialect):
         self._conflicts = Conflicts()
         self._withheld: list[bytes] = []
 
-    def _next_request(self) -> Request | None:
+    def _next_request(self) -> DatabaseRequest | None:
         size = _message_size(self.unsent, 1 if self._has_started else 0)
         if not size:
             return None
@@ -258,7 +258,7 @@ class Postgres(Dialect):
             self._asks_for_encryption = data[4:] in _ENCRYPTION
             self._has_started = not self._asks_for_encryption
             self._conflicts = Conflicts(data)
-            return Request(data)
+            return DatabaseRequest(data)
 
         kind = data[:1]
         first, _, rest = data[5:SQL_BYTES_MAX].partition(b"\0")
@@ -279,17 +279,17 @@ class Postgres(Dialect):
             self._portals[first] = self._prepared.get(second, b"")
         elif kind == b"C" and first.startswith(b"S"):
             self._prepared.pop(first[1:], None)
-        return Request(data)
+        return DatabaseRequest(data)
 
-    def _execution(self, data: bytes, sql: bytes, refusal: bytes) -> Request:
+    def _execution(self, data: bytes, sql: bytes, refusal: bytes) -> DatabaseRequest:
         statement = sql_name(sql)
         conflict_error = self._conflicts.error_at(_outline(sql))
         if self._is_aborted or not statement:
-            return Request(data)
+            return DatabaseRequest(data)
 
         commits = bool(_COMMIT.match(statement))
         name = self._placed(statement, commits=commits)
-        request = Request(data, name, refusal, round_trip=self._round_trips_sent + 1, error=_CANCELED)
+        request = DatabaseRequest(data, name, refusal, round_trip=self._round_trips_sent + 1, error=_CANCELED)
         if conflict_error:
             conflict = request._replace(error=b"SERROR\0VERROR\0%s\0\0" % conflict_error)
             request = request._replace(conflict=_with_rollback(conflict) if commits else conflict)
@@ -425,7 +425,7 @@ def _note_script(words: list[bytes]) -> None:
         _first_words[digest] = line[:_SCRIPT_CHARS] + ("…" if line[_SCRIPT_CHARS:] else "")
 
 
-class Redis(Dialect):
+class RedisDialect(Dialect):
     """Redis's commands, in RESP2 and RESP3.
 
     A refused command gets BUSY, as while another client's script runs. Unlike OOM, that can also hit reads and deletes.
@@ -437,7 +437,7 @@ class Redis(Dialect):
         self._words: list[bytes] = []
         self._words_end = 0
 
-    def _next_request(self) -> Request | None:
+    def _next_request(self) -> DatabaseRequest | None:
         header = self._size_at(0, b"*")
         if header is None:
             return None
@@ -463,7 +463,7 @@ class Redis(Dialect):
         commits = statement == "EXEC"
         # An EXEC with an argument discards the transaction, as a refused EXEC does.
         refusal = (b"*2\r\n$4\r\nEXEC\r\n" if commits else b"*1\r\n") + b"$%d\r\n%s\r\n" % (len(INVALID), INVALID)
-        return Request(bytes(self.unsent[:end]), self._placed(statement, commits=commits), refusal, setup=setup)
+        return DatabaseRequest(bytes(self.unsent[:end]), self._placed(statement, commits=commits), refusal, setup=setup)
 
     def _size_at(self, start: int, sign: bytes) -> tuple[int, int] | None:
         """Return the number in a line such as "$5", and where the line ends; None if it is incomplete."""

@@ -16,7 +16,7 @@ from kingslayer.clusters.agent.image_root import CHANGES
 from kingslayer.clusters.agent.points import AFTER, Points
 from kingslayer.clusters.agent.ptrace import peek
 from kingslayer.clusters.agent.rhythms import Rhythms
-from kingslayer.clusters.agent.seccomp import Call
+from kingslayer.clusters.agent.seccomp import SystemCall
 
 if TYPE_CHECKING:
     from kingslayer.clusters.agent.machine import Machine
@@ -67,9 +67,9 @@ class FilePoints(Points):
         super().__init__(machine)
         machine.seccomp.watch([*(name for name in CALLS if name not in AIO.values()), "io_submit"], self._take)
         self.folder = os.path.realpath(machine.folder) + "/"
-        self.call: Call  # the one that is looked at
-        self.held: Call
-        self.torn: torn_writes.Write | None = None
+        self.call: SystemCall  # the one that is looked at
+        self.held: SystemCall
+        self.torn: torn_writes.HeldWrite | None = None
         self.rhythms = Rhythms()
         self.calls = 0  # of this server
 
@@ -82,11 +82,11 @@ class FilePoints(Points):
             "per_period": self.rhythms.visits(site),
         }
 
-    def _take(self, call: Call) -> bool:
+    def _take(self, call: SystemCall) -> bool:
         """Return whether a call is held. Each request in an io_submit counts as a call, and can hold them all."""
         return any(map(self._count, requests_in(call))) if call.name == "io_submit" else self._count(call)
 
-    def _count(self, call: Call) -> bool:
+    def _count(self, call: SystemCall) -> bool:
         """Count a call on a data file, and return whether it is held."""
         name, argument = CALLS[call.name]
         try:
@@ -125,7 +125,7 @@ class FilePoints(Points):
             return True
         with contextlib.suppress(OSError):
             if self.call.name in torn_writes.WRITES:
-                with contextlib.closing(torn_writes.Write(self.call)) as write:
+                with contextlib.closing(torn_writes.HeldWrite(self.call)) as write:
                     return write.kept_bytes() > 0
         return False
 
@@ -140,7 +140,7 @@ class FilePoints(Points):
 
     def before_kill(self, action: str) -> None:
         with contextlib.suppress(OSError):  # the server has ended by itself
-            self.torn = torn_writes.Write(self.held) if action == "tear" else None
+            self.torn = torn_writes.HeldWrite(self.held) if action == "tear" else None
 
     def after_kill(self, action: str) -> None:
         assert self.hit is not None
@@ -159,7 +159,7 @@ class FilePoints(Points):
         super().heal()
 
 
-def requests_in(call: Call) -> list[Call]:
+def requests_in(call: SystemCall) -> list[SystemCall]:
     """Return the requests in an io_submit that change a file, up to the first one that cannot be read."""
     _, count, place, *_ = call.arguments
     found = []
@@ -170,11 +170,11 @@ def requests_in(call: Call) -> list[Call]:
                 peek(file.fileno(), AIO_REQUEST.size, pointer & ADDRESS_BITS)
             )
             if opcode in AIO:
-                found.append(Call(call.listener, call.id, call.thread, AIO[opcode], (*arguments, 0, flags)))
+                found.append(SystemCall(call.listener, call.id, call.thread, AIO[opcode], (*arguments, 0, flags)))
     return found
 
 
-def path_of(call: Call) -> str:
+def path_of(call: SystemCall) -> str:
     """Return the file of a call. Sockets and pipes have names that do not begin with a slash.
 
     Raises:

@@ -16,7 +16,7 @@ from kingslayer.clusters.agent.machine import Machine, Part
 from kingslayer.clusters.agent.processes import Refused
 
 if TYPE_CHECKING:
-    from kingslayer.clusters.agent.seccomp import Call
+    from kingslayer.clusters.agent.seccomp import SystemCall
 
 FLUSHES = ("fsync", "fdatasync", "sync_file_range", "msync", "sync", "syncfs")
 DELAY_MS_MAX = 5000
@@ -34,7 +34,7 @@ class FlushDelay(Part):
         machine.seccomp.watch(FLUSHES, self._take)
         self.delay_s = 0.0
         self.delayed = 0
-        self.held: list[tuple[float, int, Call]] = []  # a heap: due time, a number, the call
+        self.held: list[tuple[float, int, SystemCall]] = []  # a heap: due time, a number, the call
         self.due: dict[int, float] = {}  # by thread: a call that was interrupted comes again, and keeps its due time
         self.numbers = itertools.count()
 
@@ -63,7 +63,7 @@ class FlushDelay(Part):
             call.answer()
         return max(0.0, self.held[0][0] - now) if self.held else None
 
-    def _take(self, call: Call) -> bool:
+    def _take(self, call: SystemCall) -> bool:
         """Hold a flush if there is a delay, and return whether there is."""
         if not self.delay_s:
             return False

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from kingslayer.clusters.agent import architectures
 from kingslayer.clusters.agent.breakpoints import Breakpoints
-from kingslayer.clusters.agent.go_functions import Program, programs_of, read_program
+from kingslayer.clusters.agent.go_functions import GoProgram, programs_of, read_program
 from kingslayer.clusters.agent.points import Points
 
 if TYPE_CHECKING:
@@ -28,7 +28,7 @@ class FunctionPoints(Points):
         super().__init__(machine)
         machine.stopped = self._stopped
         machine.untraced = self._untraced
-        self.programs: dict[str, Program] = {}  # by file
+        self.programs: dict[str, GoProgram] = {}  # by file
         self.names: dict[int, str] = {}  # of the watched functions, by address
         self.breakpoints: Breakpoints | None = None
 
@@ -83,7 +83,7 @@ class FunctionPoints(Points):
                         return pid, {first + at: name for at, name in program.functions.items() if matches(name)}
         return None
 
-    def _read(self, pid: int, file: str, spans: list[tuple[int, int]]) -> Program | None:
+    def _read(self, pid: int, file: str, spans: list[tuple[int, int]]) -> GoProgram | None:
         with open(f"/proc/{pid}/mem", "rb", buffering=0) as opened:
             memory = [(start, os.pread(opened.fileno(), end - start, start)) for start, end in spans]
         if program := read_program(memory):

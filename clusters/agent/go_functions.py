@@ -27,7 +27,7 @@ Memory = list[tuple[int, bytes]]
 """Pieces of a process's memory, each with its address."""
 
 
-class Program(NamedTuple):
+class GoProgram(NamedTuple):
     """A Go program.
 
     Attributes:
@@ -58,7 +58,7 @@ def programs_of(pid: int) -> dict[str, list[tuple[int, int]]]:
     return {file: ranges for file, ranges in spans.items() if file in code}
 
 
-def read_program(memory: Memory) -> Program | None:
+def read_program(memory: Memory) -> GoProgram | None:
     """Return the Go program in these pieces of memory; None if there is none."""
     for address, data in memory:
         for found in HEADER.finditer(data, 1):
@@ -67,7 +67,7 @@ def read_program(memory: Memory) -> Program | None:
                 entry = next(at for at, name in functions.items() if name == "runtime.main")
                 if any(0 <= entry - start < len(piece) for start, piece in memory):  # else it is not relocated yet
                     safe = {at - memory[0][0]: name for at, name in functions.items() if not UNSAFE.match(name)}
-                    return Program(safe, own_functions(memory))
+                    return GoProgram(safe, own_functions(memory))
     return None
 
 

@@ -18,7 +18,7 @@ LATER = object()
 """What a command returns if the reply to its request comes later."""
 
 
-class Job:
+class ChildJob:
     """A child, the request that it answers, and its output."""
 
     def __init__(
@@ -48,7 +48,7 @@ class Jobs:
     def __init__(self, selector: selectors.BaseSelector) -> None:
         self.selector = selector
         self.request = 0
-        self.running: dict[int, Job] = {}  # by pid
+        self.running: dict[int, ChildJob] = {}  # by pid
 
     def start(
         self,
@@ -63,12 +63,12 @@ class Jobs:
             limit_s: it is killed after this time.
             result: returns the reply's result from the child's exit code and output.
         """
-        job = Job(self.request, process, time.monotonic() + limit_s, result)
+        job = ChildJob(self.request, process, time.monotonic() + limit_s, result)
         self.running[process.pid] = job
         self.selector.register(job.pipe, selectors.EVENT_READ, lambda: self.gather(job))
         return LATER
 
-    def gather(self, job: Job) -> None:
+    def gather(self, job: ChildJob) -> None:
         """Read what a child has written. The end of its output is not yet its exit."""
         # the pipe may be empty; or `finish` has closed it in this same round of the loop
         with contextlib.suppress(BlockingIOError, ValueError):

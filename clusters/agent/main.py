@@ -34,7 +34,7 @@ from kingslayer.clusters.agent.image_root import first_start_ns, spawn_in, writt
 from kingslayer.clusters.agent.image_users import Users
 from kingslayer.clusters.agent.jobs import LATER
 from kingslayer.clusters.agent.machine import Machine, Part
-from kingslayer.clusters.agent.output import Arrivals, Output
+from kingslayer.clusters.agent.output import LineArrivals, Output
 from kingslayer.clusters.agent.prepared_files import collect
 from kingslayer.clusters.agent.processes import (
     Refused,
@@ -63,7 +63,7 @@ FIRST_FREE_PORT = "/proc/sys/net/ipv4/ip_unprivileged_port_start"
 """The first port that servers may use without a capability."""
 
 
-class Agent:
+class NodeAgent:
     """Serves requests until its stdin closes. The methods `do_…` are the commands that need no part."""
 
     def __init__(self) -> None:
@@ -71,7 +71,7 @@ class Agent:
         self.parts: dict[str, Part] = {}
         self.inherited: dict[str, str] = {}
         self.server_env: dict[str, str] = {}
-        self.arrivals: dict[str, Arrivals] = {}
+        self.arrivals: dict[str, LineArrivals] = {}
         self.server_workdir = "/"
         self.server_users = Users(None)
         self.has_host_files = False
@@ -275,7 +275,7 @@ class Agent:
         env = {**usual, "ANTITHESIS_SDK_LOCAL_OUTPUT": os.path.join(machine.logs, assertions), **env}
         machine.close_output()
         machine.born_ns = time.monotonic_ns()
-        arrivals = self.arrivals.setdefault(log, Arrivals())
+        arrivals = self.arrivals.setdefault(log, LineArrivals())
         output = Output(machine.selector, os.path.join(machine.logs, log), arrivals)
         machine.output = output
         options: dict[str, Any] = {"env": env, "beside": beside, **output.streams}
@@ -318,7 +318,7 @@ class Agent:
     def do_arrivals(self, log: str) -> list[tuple[int, int]]:
         """See `RemoteNode.arrivals`."""
         now_ns = time.monotonic_ns()
-        return [(offset, now_ns - time_ns) for offset, time_ns in self.arrivals.get(log, Arrivals()).times]
+        return [(offset, now_ns - time_ns) for offset, time_ns in self.arrivals.get(log, LineArrivals()).times]
 
     def do_stalls(self) -> list[tuple[int, int]]:
         """Return how long ago each stall of this machine began and ended, in ns."""
@@ -395,4 +395,4 @@ def main() -> None:
         resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     if server_user() != os.getuid():
         os.setgroups([])  # `as_server` would keep them
-    Agent().serve()
+    NodeAgent().serve()

@@ -24,7 +24,7 @@ ARRIVALS_MAX = 50_000
 """All arrivals of a log must fit into one reply of the agent."""
 
 
-class Arrivals:
+class LineArrivals:
     """When the lines of a log arrived, as (offset, CLOCK_MONOTONIC in ns). A busy log gets coarser times."""
 
     def __init__(self) -> None:
@@ -51,7 +51,7 @@ class Output:
         start: the size of the log before this server wrote to it.
     """
 
-    def __init__(self, selector: selectors.BaseSelector, path: str, arrivals: Arrivals) -> None:
+    def __init__(self, selector: selectors.BaseSelector, path: str, arrivals: LineArrivals) -> None:
         self._arrivals = arrivals
         self._selector = selector
         self._error = ""

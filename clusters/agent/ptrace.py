@@ -3,7 +3,7 @@
 The threads are not sent SIGSTOP, so the process does not notice it. They go on when the tracing process ends, even if
 that is killed. So all of this happens in a short-lived child of the agent (`in_child`) with one thread.
 
-`Stopped.visit` works on x86_64 only. On aarch64 it would change what the thread does, for three reasons:
+`StoppedThreads.visit` works on x86_64 only. On aarch64 it would change what the thread does, for three reasons:
 - Only rt_sigreturn can jump back to any place and keep all registers.
 - A system call clears a thread's SVE registers.
 - A stop shows an interrupted system call as if it had not begun (do_signal in arch/arm64/kernel/signal.c). Only the
@@ -134,7 +134,7 @@ def poke(memory: int, data: bytes, place: int) -> None:
         raise ProcessLookupError(errno.ESRCH, "the process has ended")
 
 
-class Stopped:
+class StoppedThreads:
     """A context manager in which all threads of a process are stopped.
 
     Args:
@@ -149,7 +149,7 @@ class Stopped:
         self.signals: set[tuple[int, int]] = set()  # signals that came while a thread ran for us, with its id
         self.memory = os.open(f"/proc/{pid}/mem", os.O_RDWR)
 
-    def __enter__(self) -> Stopped:
+    def __enter__(self) -> StoppedThreads:
         try:
             self._stop()
         except BaseException:

@@ -38,7 +38,7 @@ GATHER_S = 0.5
 """The time from the first held query to the pause, in which further requests are caught between their queries."""
 
 
-class Segment(NamedTuple):
+class TcpSegment(NamedTuple):
     """The headers of a TCP packet."""
 
     source: str
@@ -50,7 +50,7 @@ class Segment(NamedTuple):
     has_data: bool
 
     @classmethod
-    def of(cls, packet: bytes) -> Segment:
+    def of(cls, packet: bytes) -> TcpSegment:
         """Read the start of an IPv4 packet. Raises struct.error if it is too short."""
         first, size, source, target = struct.unpack_from(">BxH8x4s4s", packet)
         start = (first & 15) * 4
@@ -58,10 +58,10 @@ class Segment(NamedTuple):
         ends = socket.inet_ntoa(source), socket.inet_ntoa(target)
         return cls(*ends, source_port, target_port, sequence, acknowledged, size > start + (offset >> 4) * 4)
 
-    def reply(self) -> Segment:
+    def reply(self) -> TcpSegment:
         """Return the headers that the sender expects next from the other end."""
         ports = self.target_port, self.source_port
-        return Segment(self.target, self.source, *ports, self.acknowledged, self.sequence, has_data=False)
+        return TcpSegment(self.target, self.source, *ports, self.acknowledged, self.sequence, has_data=False)
 
     def reset(self) -> bytes:
         """Return a packet that takes the place of this one, and resets the connection at its receiver."""
@@ -100,7 +100,7 @@ def _has_open_port() -> bool:
 class _Queue(PacketQueues):
     """One queue. `decide` returns the packet to send in place of one, b"" to let it pass, or None to hold it."""
 
-    def __init__(self, selector: selectors.BaseSelector, decide: Callable[[Segment], bytes | None]) -> None:
+    def __init__(self, selector: selectors.BaseSelector, decide: Callable[[TcpSegment], bytes | None]) -> None:
         super().__init__(QUEUE, selector)
         self.decide = decide
         self.held: list[int] = []
@@ -116,7 +116,7 @@ class _Queue(PacketQueues):
     def _packet(self, queue: int, fields: dict[int, bytes]) -> None:
         (identity,) = struct.unpack_from(">I", fields[PACKET_HEADER])
         try:
-            packet = self.decide(Segment.of(fields.get(PAYLOAD, b"")))
+            packet = self.decide(TcpSegment.of(fields.get(PAYLOAD, b"")))
         except struct.error:
             packet = b""
         if packet is None:
@@ -189,10 +189,10 @@ class Queries(Part):
         leaves_open: bool,
         spared: list[str],
     ) -> None:
-        from kingslayer.clusters.agent.statement_relay import Aim  # late, as above
+        from kingslayer.clusters.agent.statement_relay import StatementAim  # late, as above
 
         if self.relay:
-            self.relay.take_aim(Aim(action, sources, statements, hold_s, leaves_open, spared))
+            self.relay.take_aim(StatementAim(action, sources, statements, hold_s, leaves_open, spared))
 
     def do_strikes(self) -> list[dict[str, Any]]:
         return self.relay.list_strikes() if self.relay else []
@@ -252,7 +252,7 @@ class Queries(Part):
             }
         )
 
-    def _decide(self, segment: Segment) -> bytes | None:
+    def _decide(self, segment: TcpSegment) -> bytes | None:
         if not segment.has_data:
             return b""
         if segment.source in self.services:
@@ -262,7 +262,7 @@ class Queries(Part):
         self.answered_s.clear()  # the server has answered a client, so its next query may begin another request
         return b""
 
-    def _answer(self, segment: Segment) -> bytes:
+    def _answer(self, segment: TcpSegment) -> bytes:
         if (connection := (segment.source, segment.target_port)) not in self.asked:
             return b""  # a greeting, or the rest of an answer
         self.asked.remove(connection)

@@ -22,7 +22,7 @@ import subprocess
 import time
 from typing import TYPE_CHECKING, Any
 
-from kingslayer.clusters.agent.connections import Connections
+from kingslayer.clusters.agent.connections import ServerSockets
 from kingslayer.clusters.agent.processes import LIBC, Refused, linux_version
 from kingslayer.clusters.agent.rights import PR_SET_NO_NEW_PRIVS, spawn
 
@@ -86,7 +86,7 @@ LISTENER_TAKEN = (
 )
 
 
-class Call:
+class SystemCall:
     """A system call whose thread waits for the agent."""
 
     __slots__ = ("arguments", "id", "listener", "name", "thread")
@@ -125,9 +125,9 @@ class Seccomp:
         self.selector = selector
         self.listeners: dict[tuple[int, int], Listener] = {}  # by what poll says when it has a call
         self.names: dict[int, str] = {}
-        self.takers: dict[str, list[Callable[[Call], bool]]] = {}
+        self.takers: dict[str, list[Callable[[SystemCall], bool]]] = {}
 
-    def watch(self, names: Iterable[str], take: Callable[[Call], bool]) -> None:
+    def watch(self, names: Iterable[str], take: Callable[[SystemCall], bool]) -> None:
         """Ask `take` about these calls of later children. If it returns True, it answers the call itself."""
         for name in names:
             if (number := number_of(name)) is not None:
@@ -196,13 +196,13 @@ class Listener:
     def __init__(self, descriptor: int, names: Mapping[int, str]) -> None:
         self.descriptor = descriptor
         self.names = names
-        self.connections = Connections()
+        self.connections = ServerSockets()
         self.poll = select.poll()
         self.poll.register(descriptor, select.POLLIN)
         with contextlib.suppress(OSError):  # it only makes the round trip cheaper
             fcntl.ioctl(descriptor, SET_FLAGS, ON_ONE_PROCESSOR)
 
-    def receive(self) -> Call | None:
+    def receive(self) -> SystemCall | None:
         """Return the next call; None if it was interrupted, or if it writes to a known connection and has gone on."""
         try:
             data = fcntl.ioctl(self.descriptor, RECEIVE, NO_CALL)
@@ -214,7 +214,7 @@ class Listener:
                 return None
         except (FileNotFoundError, InterruptedError):
             return None
-        return Call(self, identity, thread, name, ARGUMENTS.unpack(data))
+        return SystemCall(self, identity, thread, name, ARGUMENTS.unpack(data))
 
     def close(self) -> None:
         os.close(self.descriptor)

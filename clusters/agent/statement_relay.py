@@ -16,7 +16,7 @@ from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from kingslayer.clusters.agent.dialects import Dialect, Request, dialect_of, titled
+from kingslayer.clusters.agent.dialects import DatabaseRequest, Dialect, dialect_of, titled
 from kingslayer.clusters.agent.statement_turns import Turns
 
 if TYPE_CHECKING:
@@ -47,7 +47,7 @@ CONNECTIONS = ("connection 1", "connection 2", "connection 3")
 """The names under which a start's first connections are hit. A replica may have a pool, a listener and a lock."""
 
 
-class Aim(NamedTuple):
+class StatementAim(NamedTuple):
     """The arguments of `Queries.arm` in kingslayer.api.parts."""
 
     action: str = ""
@@ -74,7 +74,7 @@ class Statement:
     sent_s: dict[str, float] = field(default_factory=dict)
 
 
-class Strike(NamedTuple):
+class RelayHit(NamedTuple):
     """One hit. `held_s` is how long its request was held."""
 
     source: str
@@ -84,7 +84,7 @@ class Strike(NamedTuple):
     held_s: float = 0.0
 
 
-class End:
+class SessionSocket:
     """One socket of a session.
 
     Attributes:
@@ -159,7 +159,7 @@ class End:
         self.socket.close()
 
 
-class Session:
+class DatabaseSession:
     """A replica's connection, and the relay's own one to the database.
 
     Attributes:
@@ -170,7 +170,7 @@ class Session:
 
     def __init__(self, relay: StatementRelay, client: socket.socket, source: str, target: tuple[str, int]) -> None:
         self.source = source
-        self.pending: Strike | None = None
+        self.pending: RelayHit | None = None
         self.delayed = ""
         self.until_s: float | None = None
         self.is_silent = False
@@ -178,8 +178,8 @@ class Session:
         self._is_doomed = False
         self._dialect: Dialect | None = None
         self._held = bytearray()
-        self._replica = End(client, relay.selector, self._take_requests)
-        self._database = End(socket.socket(), relay.selector, self._take_answers)
+        self._replica = SessionSocket(client, relay.selector, self._take_requests)
+        self._database = SessionSocket(socket.socket(), relay.selector, self._take_answers)
         self._database.socket.connect_ex(target)
 
         # The relay answers the database's keepalives. So it must notice by itself if the replica has dropped the
@@ -249,7 +249,7 @@ class Session:
             self._held += self._dialect.unsent
         self.advance()
 
-    def _forward(self, request: Request, dialect: Dialect) -> None:
+    def _forward(self, request: DatabaseRequest, dialect: Dialect) -> None:
         relay = self._relay
         if self._is_doomed:
             return
@@ -310,7 +310,7 @@ class Session:
         self.advance()
 
 
-def _with_preambles(requests: Sequence[Request]) -> Iterator[Request]:
+def _with_preambles(requests: Sequence[DatabaseRequest]) -> Iterator[DatabaseRequest]:
     """Join each statement with the messages before it. PostgreSQL takes its snapshot and its time at the Bind."""
     preamble = b""
     for request in requests:
@@ -321,7 +321,7 @@ def _with_preambles(requests: Sequence[Request]) -> Iterator[Request]:
         else:
             preamble += request.data
     if preamble:
-        yield Request(preamble)
+        yield DatabaseRequest(preamble)
 
 
 class StatementRelay:
@@ -339,18 +339,18 @@ class StatementRelay:
         self, selector: selectors.BaseSelector, ip: str, target_of: Callable[[socket.socket], tuple[str, int]]
     ) -> None:
         self.selector = selector
-        self.aim = Aim()
-        self.sessions: set[Session] = set()
+        self.aim = StatementAim()
+        self.sessions: set[DatabaseSession] = set()
         self.statements: dict[str, Statement] = {}
         self.hits: list[tuple[str, str]] = []
-        self.strikes: list[Strike] = []
+        self.strikes: list[RelayHit] = []
         self.has_unparsed = False
         self._turns: dict[str, Turns] = defaultdict(Turns)
         self._connections: Counter[str] = Counter()
         self.is_listening = False
         self._have_failed_start: set[str] = set()
         self._target_of = target_of
-        self._abandoned: list[Session] = []
+        self._abandoned: list[DatabaseSession] = []
         self._listener = socket.socket()
         self._listener.setblocking(False)
         self._listener.bind((ip, 0))
@@ -392,7 +392,7 @@ class StatementRelay:
         """Return the fields of each kingslayer.api.parts.StatementHit."""
         return [strike._asdict() | {"statement": titled(strike.statement)} for strike in self.strikes]
 
-    def take_aim(self, aim: Aim) -> None:
+    def take_aim(self, aim: StatementAim) -> None:
         """Change what is hit; see `Queries.arm` in kingslayer.api.parts."""
         if not aim.sources:
             self._connections.clear()
@@ -401,7 +401,7 @@ class StatementRelay:
 
     def release(self) -> None:
         """End the fault; see `Queries.release` in kingslayer.api.parts."""
-        self.take_aim(Aim())
+        self.take_aim(StatementAim())
         self.hits = []
         self._turns.clear()
         for known in self.statements.values():
@@ -419,7 +419,7 @@ class StatementRelay:
             self.selector.unregister(self._listener)
         self._listener.close()
 
-    def visit(self, source: str, request: Request) -> bool:
+    def visit(self, source: str, request: DatabaseRequest) -> bool:
         """Note that a replica sends a request, and return whether the armed fault should hit it now."""
         aim = self.aim
         statement = request.statement
@@ -450,7 +450,7 @@ class StatementRelay:
         # A replica takes long to start again, so it vanishes only once at each statement.
         return aim.action != "vanish" and known.seen_s - known.struck_s >= REST_S
 
-    def _note(self, source: str, request: Request) -> Statement:
+    def _note(self, source: str, request: DatabaseRequest) -> Statement:
         now_s = time.monotonic()
         known = self.statements.setdefault(request.statement, Statement(now_s))
         known.gap_s = max(known.gap_s, now_s - known.seen_s)
@@ -466,7 +466,7 @@ class StatementRelay:
         is_wanted = step and step not in aim.spared and (aim.statements is None or step in aim.statements)
         return bool(is_armed and is_wanted and not self._turns[source].hits[step])
 
-    def strike(self, source: str, statement: str, held_s: float = 0.0) -> Strike:
+    def strike(self, source: str, statement: str, held_s: float = 0.0) -> RelayHit:
         """Begin a statement's turn and its rest. Return the hit, which counts once it has taken effect."""
         now_s = time.monotonic()
         self._turns[source].begin(statement, now_s, held_s)
@@ -474,9 +474,9 @@ class StatementRelay:
             self._have_failed_start.add(source)
         else:
             self.statements[statement].struck_s = now_s
-        return Strike(source, statement, self.aim.action, now_s, held_s)
+        return RelayHit(source, statement, self.aim.action, now_s, held_s)
 
-    def count(self, strike: Strike) -> None:
+    def count(self, strike: RelayHit) -> None:
         """Record that a hit has taken effect."""
         if strike.statement in self.statements:
             self.statements[strike.statement].actions.add(strike.action)
@@ -484,7 +484,7 @@ class StatementRelay:
             self.strikes.append(strike)
         self.hits.append((strike.source, strike.statement))
 
-    def delay(self, session: Session, statement: str) -> None:
+    def delay(self, session: DatabaseSession, statement: str) -> None:
         """Hold a session's requests: for `hold_s` if enough clients remain, and else briefly."""
         delayed = self._delayed()
         is_first = all(name != statement for _, name in self.hits)
@@ -498,7 +498,7 @@ class StatementRelay:
         session.until_s = strike.at_s + held_s
         self.count(strike)
 
-    def vanish(self, session: Session, statement: str) -> None:
+    def vanish(self, session: DatabaseSession, statement: str) -> None:
         """Silence all sessions of a replica. The harness then kills the replica."""
         until_s = time.monotonic() + self.aim.hold_s
         for other in self.sessions:
@@ -509,7 +509,7 @@ class StatementRelay:
         self.aim = self.aim._replace(sources=[source for source in self.aim.sources if source != session.source])
         self.count(self.strike(session.source, statement))
 
-    def abandon(self, session: Session) -> None:
+    def abandon(self, session: DatabaseSession) -> None:
         """Let a silent session outlast its fault, if the system has declared a bound for it."""
         if self.aim.leaves_open:
             session.until_s = math.inf
@@ -524,7 +524,7 @@ class StatementRelay:
     def _accept(self) -> None:
         with contextlib.suppress(OSError):
             client, (source, _) = self._listener.accept()
-            session = Session(self, client, source, self._target_of(client))
+            session = DatabaseSession(self, client, source, self._target_of(client))
             self.sessions.add(session)
             session.advance()
 

@@ -18,7 +18,7 @@ from kingslayer.clusters.agent.processes import LIBC
 from kingslayer.clusters.agent.ptrace import peek
 
 if TYPE_CHECKING:
-    from kingslayer.clusters.agent.seccomp import Call
+    from kingslayer.clusters.agent.seccomp import SystemCall
 
 WRITES = ("write", "writev", "pwrite", "pwritev", "pwritev2", "aio_write", "aio_writev")
 """The writes that can be torn. Those of Linux AIO are requests in an io_submit, with the arguments of pwritev2."""
@@ -31,14 +31,14 @@ PIDFD_GETFD = 438  # Linux 5.6
 APPENDS = 0x10  # RWF_APPEND
 
 
-class Write:
+class HeldWrite:
     """A write that is held, with its data and its open file.
 
     Raises:
         OSError: its thread has ended, its arguments are wrong, or the kernel is too old.
     """
 
-    def __init__(self, call: Call) -> None:
+    def __init__(self, call: SystemCall) -> None:
         descriptor, place, count, offset, _, flags = call.arguments
         self.offset = offset if call.name not in ("write", "writev") and offset < 1 << 63 else None
         self.appends = call.name in WITH_FLAGS and bool(flags & APPENDS)

@@ -22,7 +22,7 @@ from typing import NamedTuple
 from kingslayer.clusters.agent import architectures
 from kingslayer.clusters.agent.architectures import Architecture
 from kingslayer.clusters.agent.processes import Refused
-from kingslayer.clusters.agent.ptrace import GETPID, Stopped, peek, poke
+from kingslayer.clusters.agent.ptrace import GETPID, StoppedThreads, peek, poke
 
 CLOCKS = {"realtime": time.CLOCK_REALTIME, "monotonic": time.CLOCK_MONOTONIC}
 """The clocks that can be skewed. Related clocks, such as the coarse ones, are skewed with them."""
@@ -55,7 +55,7 @@ class Skew(NamedTuple):
         return self.offset_ns + ((real_ns - self.anchor_ns) * self.rate >> 32)
 
 
-class Image:
+class VdsoImage:
     """The kernel's vDSO, and the places of our patch in it.
 
     The patch has four consecutive parts. These attributes are their offsets in the image:
@@ -90,7 +90,7 @@ class Image:
         self.probe = self.count + figures
 
     @classmethod
-    def own(cls) -> Image:
+    def own(cls) -> VdsoImage:
         """Return the vDSO of this process. Every process has the same one.
 
         Raises:
@@ -192,7 +192,7 @@ def _sharpest(look: Callable[[int], tuple[int, int, int]]) -> dict[str, tuple[in
     return read
 
 
-class Target:
+class SkewedProcess:
     """A process whose clocks are skewed. Some methods must be called in `ptrace.in_child`, since they stop the process.
 
     Args:
@@ -200,7 +200,7 @@ class Target:
         pid: the process.
     """
 
-    def __init__(self, image: Image, pid: int) -> None:
+    def __init__(self, image: VdsoImage, pid: int) -> None:
         self.image = image
         self.pid = pid
         self.start, end = mapping(pid)
@@ -280,7 +280,7 @@ class Target:
         """
         if not self.image.architecture.probe:
             return _sharpest(self._look_in_copy)
-        with Stopped(self.pid, self.image.architecture) as stopped:
+        with StoppedThreads(self.pid, self.image.architecture) as stopped:
             return _sharpest(lambda number: self._look(stopped, number))
 
     def _look_in_copy(self, number: int) -> tuple[int, int, int]:
@@ -301,7 +301,7 @@ class Target:
                 "or another tool has changed it"
             )
 
-    def _look(self, stopped: Stopped, number: int) -> tuple[int, int, int]:
+    def _look(self, stopped: StoppedThreads, number: int) -> tuple[int, int, int]:
         slots = struct.pack("<QQ", number, self.start + self.image.entries["clock_gettime"])
         code = self.image.architecture.probe[: self.image.architecture.which] + slots
         before = time.clock_gettime_ns(number)
@@ -335,10 +335,10 @@ class Target:
             return any(first + ((first, last) in jumps) <= offset < last for first, last in busy)
 
         for left in reversed(range(TRIES)):
-            with Stopped(self.pid, self.image.architecture) as stopped:
+            with StoppedThreads(self.pid, self.image.architecture) as stopped:
                 self._require_known(peek(stopped.memory, self.size, self.start))
 
-                def is_out(tid: int, stopped: Stopped = stopped) -> bool:
+                def is_out(tid: int, stopped: StoppedThreads = stopped) -> bool:
                     return not any(map(in_the_way, stopped.places(tid, self.start, self.start + self.size)))
 
                 if not left:

@@ -25,7 +25,7 @@ from kingslayer.api.errors import ClusterError, UsageError
 from kingslayer.clusters.cache import cache_folder, locked
 from kingslayer.clusters.packages.answers import answered_by_caller
 from kingslayer.clusters.packages.debian import Packages
-from kingslayer.clusters.packages.sources import NotPublished, Source, SourceError, run
+from kingslayer.clusters.packages.sources import ArchiveSource, NotPublished, SourceError, run
 from kingslayer.clusters.packages.unpack import unpack
 
 PROGRESS_S: Final = 2
@@ -44,7 +44,7 @@ class Server(NamedTuple):
 
     name: str
     version: str
-    sources: Sequence[Source]
+    sources: Sequence[ArchiveSource]
 
 
 @answered_by_caller

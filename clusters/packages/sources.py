@@ -41,7 +41,7 @@ class SourceError(Exception):
     """A source does not have the wanted archives, or does not answer. The next source is tried."""
 
 
-class Source(Protocol):
+class ArchiveSource(Protocol):
     """A place that archives come from."""
 
     def fetch(self, folder: Path) -> Sequence[Path]:

@@ -12,7 +12,7 @@ from contextlib import contextmanager, suppress
 from typing import Any
 
 from kingslayer.api.errors import Indefinite
-from kingslayer.clusters.processes.frames import Answer, Cancel, decode, encode, portable
+from kingslayer.clusters.processes.frames import CallAnswer, Cancel, decode, encode, portable
 
 
 class Caller:
@@ -29,7 +29,7 @@ class Caller:
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, on_eof: Callable[[], None]) -> None:
         self._writer = writer
         self._numbers = itertools.count(1)
-        self._pending: dict[int, asyncio.Queue[Answer]] = {}
+        self._pending: dict[int, asyncio.Queue[CallAnswer]] = {}
         self._failure: Exception | None = None
         self.reading = asyncio.create_task(self._read(reader, on_eof))
 
@@ -43,7 +43,7 @@ class Caller:
             self._writer.write(encode(message))
 
     @contextmanager
-    def call(self, number: int, request: object) -> Iterator[asyncio.Queue[Answer]]:
+    def call(self, number: int, request: object) -> Iterator[asyncio.Queue[CallAnswer]]:
         """Send a request, and yield the queue of its answers. An exception in the block cancels the remote call.
 
         Raises:
@@ -51,7 +51,7 @@ class Caller:
         """
         if self._failure is not None:
             raise ConnectionError(str(self._failure))
-        answers = asyncio.Queue[Answer]()
+        answers = asyncio.Queue[CallAnswer]()
         self._pending[number] = answers
         try:
             self.send(request)
@@ -67,7 +67,7 @@ class Caller:
         if self._failure is None:
             self._failure = error
             for number, answers in self._pending.items():
-                answers.put_nowait(Answer(number, error=error))
+                answers.put_nowait(CallAnswer(number, error=error))
 
     async def _read(self, reader: asyncio.StreamReader, on_eof: Callable[[], None]) -> None:
         async for answer in _messages(reader):
@@ -100,15 +100,15 @@ class Callee:
 
     def send_partial(self, number: int, value: object) -> None:
         """Send an intermediate value of a call that is still running."""
-        self.writer.write(encode(Answer(number, value, last=False)))
+        self.writer.write(encode(CallAnswer(number, value, last=False)))
 
     async def _answer(self, number: int, function: Callable[[], Coroutine[Any, Any, Any]]) -> None:
         try:
-            data = encode(Answer(number, await function()))
+            data = encode(CallAnswer(number, await function()))
         except asyncio.CancelledError:
-            data = encode(Answer(number, error=Indefinite("the client cancelled it")))
+            data = encode(CallAnswer(number, error=Indefinite("the client cancelled it")))
         except Exception as error:  # the harness decides what it means
-            data = encode(Answer(number, error=portable(error)))
+            data = encode(CallAnswer(number, error=portable(error)))
         self.writer.write(data)
 
 

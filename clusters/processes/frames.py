@@ -52,7 +52,7 @@ class Forget(NamedTuple):
     facet: int
 
 
-class Answer(NamedTuple):
+class CallAnswer(NamedTuple):
     """The result of a call: an error, a value, or one of several values (`last` is False)."""
 
     number: int

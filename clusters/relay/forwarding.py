@@ -26,7 +26,7 @@ class _Cut(Exception):
 
 
 @dataclass(eq=False, slots=True)
-class Connection:
+class RelayedConnection:
     """A client's connection, and the relay's own one to the server.
 
     Attributes:
@@ -98,7 +98,7 @@ class Relay:
         self.hits: Counter[int] = Counter()
         self.gate: Callable[[int], Awaitable[bool]] | None = None
         self._servers: list[asyncio.Server] = []
-        self._connections: set[Connection] = set()
+        self._connections: set[RelayedConnection] = set()
         self._trouble: Trouble | None = None
         self._healed = asyncio.Event()
 
@@ -150,7 +150,7 @@ class Relay:
             if connection.is_mute:
                 connection.reset()
 
-    def passing(self, connection: Connection, direction: Direction, data: bytes) -> bytes:
+    def passing(self, connection: RelayedConnection, direction: Direction, data: bytes) -> bytes:
         """Return what is forwarded of a piece of data. A subclass may look at it."""
         if self._aliases and direction == "answers":
             return self._hosts.sub(lambda found: self._aliases[found[0]], data)
@@ -159,7 +159,7 @@ class Relay:
     async def _serve(self, route: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         task = asyncio.current_task()
         assert task is not None
-        connection = Connection(route, task, [writer])
+        connection = RelayedConnection(route, task, [writer])
         self._connections.add(connection)
         self.accepted[route] += 1
         try:
@@ -170,7 +170,7 @@ class Relay:
             self.broken[route] += 1
             connection.drop()
 
-    async def _connect(self, connection: Connection, client: asyncio.StreamReader) -> None:
+    async def _connect(self, connection: RelayedConnection, client: asyncio.StreamReader) -> None:
         """Forward both directions until they have ended. If one end fails, the other one is left to be reset."""
         has_failed = False
         try:
@@ -194,7 +194,11 @@ class Relay:
         await asyncio.gather(*(end.wait_closed() for end in connection.ends), return_exceptions=True)
 
     async def _forward(
-        self, connection: Connection, direction: Direction, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+        self,
+        connection: RelayedConnection,
+        direction: Direction,
+        reader: asyncio.StreamReader,
+        writer: asyncio.StreamWriter,
     ) -> None:
         while data := await reader.read(PIECE_BYTES):
             connection.is_waiting |= direction == "requests"
@@ -216,7 +220,12 @@ class Relay:
         writer.write_eof()
 
     async def _disturb(
-        self, trouble: Trouble, connection: Connection, direction: Direction, data: bytes, writer: asyncio.StreamWriter
+        self,
+        trouble: Trouble,
+        connection: RelayedConnection,
+        direction: Direction,
+        data: bytes,
+        writer: asyncio.StreamWriter,
     ) -> None:
         """Forward, delay, truncate or drop one message, as the active fault demands."""
         match trouble.action if direction == trouble.direction or trouble.action in ("silence", "reset") else None:
@@ -247,16 +256,16 @@ class Relay:
         if not connection.is_mute:
             self._deliver(connection, data, writer)
 
-    def _deliver(self, connection: Connection, data: bytes, writer: asyncio.StreamWriter) -> None:
+    def _deliver(self, connection: RelayedConnection, data: bytes, writer: asyncio.StreamWriter) -> None:
         self.delivered[connection.route] += 0 if connection.is_deaf else len(data)
         writer.write(data)
 
-    async def _silence(self, connection: Connection) -> None:
+    async def _silence(self, connection: RelayedConnection) -> None:
         """Wait while the relay is silent."""
         while self._trouble is not None and self._trouble.action == "silence":
             self._hit(connection)
             await self._healed.wait()
 
-    def _hit(self, connection: Connection) -> None:
+    def _hit(self, connection: RelayedConnection) -> None:
         self.hits[connection.route] += not connection.is_hit
         connection.is_hit = True

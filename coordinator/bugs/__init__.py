@@ -17,11 +17,11 @@ from kingslayer.coordinator.bugs import (
     snapshots,
     votes,
 )
-from kingslayer.coordinator.node.parts import Parts
+from kingslayer.coordinator.node.parts import NodeComponents
 from kingslayer.coordinator.node.replica import Replica
 
 
-class Bug(NamedTuple):
+class PlantedBug(NamedTuple):
     """A bug.
 
     Attributes:
@@ -30,86 +30,110 @@ class Bug(NamedTuple):
     """
 
     summary: str
-    parts: Parts
+    parts: NodeComponents
     replica: type[Replica] = Replica
 
 
-BUGS: Final[Mapping[str, Bug]] = {
-    "vote-not-kept": Bug("a node answers a vote before it is on its disk", Parts(order=promises.votes_at_once)),
-    "vote-forgotten": Bug(
-        "a node that becomes a follower forgets its vote of this term", Parts(raft=votes.VoteForgotten)
+BUGS: Final[Mapping[str, PlantedBug]] = {
+    "vote-not-kept": PlantedBug(
+        "a node answers a vote before it is on its disk", NodeComponents(order=promises.votes_at_once)
     ),
-    "votes-counted-by-number": Bug(
-        "a candidate counts a vote twice if it comes twice", Parts(votes=votes.CountedByNumber)
+    "vote-forgotten": PlantedBug(
+        "a node that becomes a follower forgets its vote of this term", NodeComponents(raft=votes.VoteForgotten)
     ),
-    "vote-by-length": Bug("the longer log gets the vote, not the newer one", Parts(votes=votes.ByLength)),
-    "commit-of-old-term": Bug(
+    "votes-counted-by-number": PlantedBug(
+        "a candidate counts a vote twice if it comes twice", NodeComponents(votes=votes.CountedByNumber)
+    ),
+    "vote-by-length": PlantedBug(
+        "the longer log gets the vote, not the newer one", NodeComponents(votes=votes.ByLength)
+    ),
+    "commit-of-old-term": PlantedBug(
         "a new leader commits entries of earlier terms by counting (figure 3.7 of the dissertation)",
-        Parts(raft=commits.NoFirstEntry, replication=commits.CountsOldTerms),
+        NodeComponents(raft=commits.NoFirstEntry, replication=commits.CountsOldTerms),
     ),
-    "commit-unchecked": Bug(
-        "a follower takes over the commit index beyond what it has compared", Parts(raft=commits.CommitUnchecked)
+    "commit-unchecked": PlantedBug(
+        "a follower takes over the commit index beyond what it has compared",
+        NodeComponents(raft=commits.CommitUnchecked),
     ),
-    "tail-kept": Bug("after a conflict the old leader's further entries stay", Parts(log=logs.TailKept)),
-    "append-truncates": Bug("a late message removes newer entries", Parts(log=logs.AppendTruncates)),
-    "learner-elected": Bug("a node that has no vote yet is elected", Parts(members=members.LearnerElected)),
-    "commit-on-fewer": Bug(
-        "a leader that has removed itself still counts for a majority", Parts(replication=members.CommitOnFewer)
+    "tail-kept": PlantedBug(
+        "after a conflict the old leader's further entries stay", NodeComponents(log=logs.TailKept)
     ),
-    "snapshot-without-members": Bug(
+    "append-truncates": PlantedBug("a late message removes newer entries", NodeComponents(log=logs.AppendTruncates)),
+    "learner-elected": PlantedBug(
+        "a node that has no vote yet is elected", NodeComponents(members=members.LearnerElected)
+    ),
+    "commit-on-fewer": PlantedBug(
+        "a leader that has removed itself still counts for a majority",
+        NodeComponents(replication=members.CommitOnFewer),
+    ),
+    "snapshot-without-members": PlantedBug(
         "a node that reads or gets a snapshot returns to the members of its first start",
-        Parts(members=members.SnapshotWithoutMembers),
+        NodeComponents(members=members.SnapshotWithoutMembers),
     ),
-    "two-changes-at-once": Bug(
+    "two-changes-at-once": PlantedBug(
         "a leader changes the members before the change before that is committed",
-        Parts(members=members.TwoChangesAtOnce),
+        NodeComponents(members=members.TwoChangesAtOnce),
     ),
-    "members-not-rolled-back": Bug(
-        "a change of the members stays in force after its entry was replaced", Parts(members=members.NotRolledBack)
+    "members-not-rolled-back": PlantedBug(
+        "a change of the members stays in force after its entry was replaced",
+        NodeComponents(members=members.NotRolledBack),
     ),
-    "answer-by-index": Bug(
-        "a write is acknowledged when another leader's entry takes its place", Parts(writes=promises.AnswerByIndex)
+    "answer-by-index": PlantedBug(
+        "a write is acknowledged when another leader's entry takes its place",
+        NodeComponents(writes=promises.AnswerByIndex),
     ),
-    "ack-before-flush": Bug(
+    "ack-before-flush": PlantedBug(
         "a follower acknowledges entries before they are on its disk",
-        Parts(order=promises.entries_at_once, disk=disks.NeverFlushed),
+        NodeComponents(order=promises.entries_at_once, disk=disks.NeverFlushed),
     ),
-    "damage-taken-for-the-end": Bug(
-        "a node takes a damaged record for the end of its log", Parts(disk=disks.DamageTakenForTheEnd)
+    "damage-taken-for-the-end": PlantedBug(
+        "a node takes a damaged record for the end of its log", NodeComponents(disk=disks.DamageTakenForTheEnd)
     ),
-    "snapshot-goes-back": Bug("a late snapshot replaces a newer log", Parts(log=snapshots.GoesBack)),
-    "snapshot-merges": Bug("a node that gets a snapshot keeps what was removed", Parts(), snapshots.Merges),
-    "snapshot-without-leases": Bug(
-        "snapshots lack the leases, so their keys never end", Parts(state=snapshots.WithoutLeases)
+    "snapshot-goes-back": PlantedBug("a late snapshot replaces a newer log", NodeComponents(log=snapshots.GoesBack)),
+    "snapshot-merges": PlantedBug(
+        "a node that gets a snapshot keeps what was removed", NodeComponents(), snapshots.Merges
     ),
-    "forwarded-twice": Bug(
+    "snapshot-without-leases": PlantedBug(
+        "snapshots lack the leases, so their keys never end", NodeComponents(state=snapshots.WithoutLeases)
+    ),
+    "forwarded-twice": PlantedBug(
         "a node sends a request again when the leader changes, and both are carried out",
-        Parts(writes=promises.ForwardedTwice),
+        NodeComponents(writes=promises.ForwardedTwice),
     ),
-    "read-by-belief": Bug("a leader answers reads without asking anybody", Parts(confirmations=reads.ByBelief)),
-    "read-too-early": Bug(
-        "a new leader answers reads before it knows all committed entries", Parts(raft=reads.TooEarly)
+    "read-by-belief": PlantedBug(
+        "a leader answers reads without asking anybody", NodeComponents(confirmations=reads.ByBelief)
     ),
-    "read-by-lease": Bug(
-        "a leader answers reads by a lease that a pause does not end", Parts(confirmations=reads.ByLease)
+    "read-too-early": PlantedBug(
+        "a new leader answers reads before it knows all committed entries", NodeComponents(raft=reads.TooEarly)
     ),
-    "lease-by-wall-clock": Bug(
-        "leases end by the time of day", Parts(now_us=clocks.time_of_day_us, clock=clocks.PausesCount)
+    "read-by-lease": PlantedBug(
+        "a leader answers reads by a lease that a pause does not end", NodeComponents(confirmations=reads.ByLease)
     ),
-    "leases-end-on-waking": Bug(
+    "lease-by-wall-clock": PlantedBug(
+        "leases end by the time of day", NodeComponents(now_us=clocks.time_of_day_us, clock=clocks.PausesCount)
+    ),
+    "leases-end-on-waking": PlantedBug(
         "a leader that was paused ends leases that others have renewed meanwhile",
-        Parts(clock=clocks.PausesCount),
+        NodeComponents(clock=clocks.PausesCount),
         clocks.EndsLeasesItself,
     ),
-    "new-leader-new-time": Bug("a new leader counts the time by its own clock", Parts(clock=clocks.OwnTime)),
-    "status-from-memory": Bug(
-        "a node answers from its memory, such as who leads an election", Parts(reads=reads.StatusFromMemory)
+    "new-leader-new-time": PlantedBug(
+        "a new leader counts the time by its own clock", NodeComponents(clock=clocks.OwnTime)
     ),
-    "watch-from-here": Bug(
-        "a watch begins at what the node has, not where it was asked to", Parts(watch=reads.WatchFromHere)
+    "status-from-memory": PlantedBug(
+        "a node answers from its memory, such as who leads an election", NodeComponents(reads=reads.StatusFromMemory)
     ),
-    "grant-to-the-dead": Bug("a client that has given up still gets the lock", Parts(state=services.GrantToTheDead)),
-    "tokens-by-leader": Bug("fencing tokens are counted in memory", Parts(state=services.TokensInMemory)),
-    "order-by-hash": Bug("each node chooses another task for a worker", Parts(state=services.OrderByHash)),
+    "watch-from-here": PlantedBug(
+        "a watch begins at what the node has, not where it was asked to", NodeComponents(watch=reads.WatchFromHere)
+    ),
+    "grant-to-the-dead": PlantedBug(
+        "a client that has given up still gets the lock", NodeComponents(state=services.GrantToTheDead)
+    ),
+    "tokens-by-leader": PlantedBug(
+        "fencing tokens are counted in memory", NodeComponents(state=services.TokensInMemory)
+    ),
+    "order-by-hash": PlantedBug(
+        "each node chooses another task for a worker", NodeComponents(state=services.OrderByHash)
+    ),
 }
 """By name."""

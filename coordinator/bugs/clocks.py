@@ -5,9 +5,9 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 
-from kingslayer.coordinator.machine.clock import Clock
-from kingslayer.coordinator.node.replica import Replica, Turn
-from kingslayer.coordinator.raft.contract import Role
+from kingslayer.coordinator.machine.clock import LeaderClock
+from kingslayer.coordinator.node.replica import Replica, StepOutput
+from kingslayer.coordinator.raft.contract import RaftRole
 
 
 def time_of_day_us() -> int:
@@ -15,7 +15,7 @@ def time_of_day_us() -> int:
     return time.time_ns() // 1000
 
 
-class PausesCount(Clock):
+class PausesCount(LeaderClock):
     """The time counts in which the leader's process did not run, or its clock was set."""
 
     def step(self, passed: int) -> int:
@@ -31,16 +31,16 @@ class EndsLeasesItself(Replica):
 
     _led = False
 
-    def turn(self, now_us: Callable[[], int]) -> Turn:
+    def turn(self, now_us: Callable[[], int]) -> StepOutput:
         if self._led:
             time = self._clock.advance(now_us())
             for lease in [lease for lease, record in self.state.leases.all.items() if record.end <= time]:
                 self.write(None, ["revoke", lease])
-        self._led = self.raft.role is Role.LEADER
+        self._led = self.raft.role is RaftRole.LEADER
         return super().turn(now_us)
 
 
-class OwnTime(Clock):
+class OwnTime(LeaderClock):
     """Each node has a time of its own, so leases end too early or too late. Reported for atomix (pull request 981)."""
 
     _zero = 0

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from kingslayer.coordinator.raft.core import Raft
-from kingslayer.coordinator.raft.log import Log
+from kingslayer.coordinator.raft.log import RaftLog
 from kingslayer.coordinator.raft.members import Configuration
 from kingslayer.coordinator.raft.replication import Replication
 
@@ -14,7 +14,7 @@ class CountsOldTerms(Replication):
     The leader sends its whole log at once. With an entry of its own term behind it, counting would do no harm.
     """
 
-    def __init__(self, me: int, term: int, log: Log, configuration: Configuration) -> None:
+    def __init__(self, me: int, term: int, log: RaftLog, configuration: Configuration) -> None:
         super().__init__(me, term, log, configuration)
         for node in self.nodes.values():
             node.next = 1

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from kingslayer.coordinator.node.disk import Disk
+from kingslayer.coordinator.node.disk import NodeFile
 from kingslayer.coordinator.node.recovery import Recovered
 
 
-class DamageTakenForTheEnd(Disk):
+class DamageTakenForTheEnd(NodeFile):
     """The node forgets votes and entries that it has promised. Reported for pebble (issue 453) and unistore (567)."""
 
     @staticmethod
@@ -14,7 +14,7 @@ class DamageTakenForTheEnd(Disk):
         pass
 
 
-class NeverFlushed(Disk):
+class NeverFlushed(NodeFile):
     """A power cut takes what was acknowledged. Reported for tikv (issue 994) and yugabyte-db (issue 32875)."""
 
     @staticmethod

@@ -4,22 +4,22 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from kingslayer.coordinator.raft.log import Log
-from kingslayer.coordinator.raft.messages import Entry
+from kingslayer.coordinator.raft.log import RaftLog
+from kingslayer.coordinator.raft.messages import LogEntry
 
 
-class TailKept(Log):
+class TailKept(RaftLog):
     """Reported for mofa (pull request 1151)."""
 
-    def replace(self, entries: Sequence[Entry]) -> None:
+    def replace(self, entries: Sequence[LogEntry]) -> None:
         self._entries[entries[0].index - 1 : entries[-1].index] = entries
         self.last = self.base + len(self._entries)
 
 
-class AppendTruncates(Log):
+class AppendTruncates(RaftLog):
     """Reported for raftos (issue 26)."""
 
-    def merge(self, entries: Sequence[Entry]) -> Sequence[Entry]:
+    def merge(self, entries: Sequence[LogEntry]) -> Sequence[LogEntry]:
         if entries:
             self.replace(entries)
         return entries

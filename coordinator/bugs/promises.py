@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from kingslayer.coordinator.machine.outcome import DONE, outcome
 from kingslayer.coordinator.node.parts import Messages
-from kingslayer.coordinator.node.writes import Answer, Batch, Writes
+from kingslayer.coordinator.node.writes import Answer, WriteBatch, Writes
 from kingslayer.coordinator.raft.contract import Effects
 from kingslayer.coordinator.raft.messages import AppendReply, Message, VoteReply
 
@@ -34,7 +34,7 @@ class AnswerByIndex(Writes):
 class ForwardedTwice(Writes):
     """A new leader gets what the old one did not answer, and may have both. Reported for curvine (issue 676)."""
 
-    def take(self, term: int) -> Batch | None:
+    def take(self, term: int) -> WriteBatch | None:
         for number in [number for number, (sent, _) in self._sent.items() if sent < term]:
             self._new[number] = self._sent.pop(number)[1]
         return super().take(term)

@@ -5,24 +5,24 @@ from __future__ import annotations
 from collections.abc import Hashable
 from typing import Final
 
-from kingslayer.coordinator.machine.state import State
+from kingslayer.coordinator.machine.state import ReplicatedState
 from kingslayer.coordinator.node.reads import Query
 from kingslayer.coordinator.node.reads import Reads as LocalReads
-from kingslayer.coordinator.node.watches import Watch
+from kingslayer.coordinator.node.watches import ClientWatch
 from kingslayer.coordinator.raft.core import Raft
-from kingslayer.coordinator.raft.reads import Read, Reads
+from kingslayer.coordinator.raft.reads import Read, UnconfirmedReads
 
 LEASE_ROUNDS: Final = 10
 
 
-class ByBelief(Reads):
+class ByBelief(UnconfirmedReads):
     """Somebody else may lead by now. Reported for sofa-jraft (issue 25), and found in etcd and Consul in 2014."""
 
     def confirmed(self, answered: int) -> list[tuple[Read, int]]:
         return super().confirmed(self.round)
 
 
-class ByLease(Reads):
+class ByLease(UnconfirmedReads):
     """A leader that was paused still believes in its lease. Reported for tikv (issue 964) and raft-rs (issue 234)."""
 
     def confirmed(self, answered: int) -> list[tuple[Read, int]]:
@@ -46,8 +46,8 @@ class StatusFromMemory(LocalReads):
         self._new = []
 
 
-class WatchFromHere(Watch):
+class WatchFromHere(ClientWatch):
     """A watch that goes on at another node misses changes. Reported for etcd (issues 15271 and 20221)."""
 
-    def first(self, state: State) -> int:
+    def first(self, state: ReplicatedState) -> int:
         return state.keys.revision + 1

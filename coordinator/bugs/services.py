@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from kingslayer.coordinator.machine.queues import Queues, Waiter
-from kingslayer.coordinator.machine.state import State
-from kingslayer.coordinator.machine.tasks import Task, Tasks
+from kingslayer.coordinator.machine.state import ReplicatedState
+from kingslayer.coordinator.machine.tasks import StoredTask, TaskTable
 
 
 class NeverLeft(Queues):
@@ -17,7 +17,7 @@ class NeverLeft(Queues):
         return ended
 
 
-class GrantToTheDead(State):
+class GrantToTheDead(ReplicatedState):
     """A client that has given up still gets the lock, and never knows. Similar to etcd (issue 11456)."""
 
     def __init__(self) -> None:
@@ -25,7 +25,7 @@ class GrantToTheDead(State):
         self.queues = NeverLeft()
 
 
-class TokensInMemory(State):
+class TokensInMemory(ReplicatedState):
     """The tokens begin again after a restart. Reported for oxia (pull request 87)."""
 
     _granted = 0
@@ -35,14 +35,14 @@ class TokensInMemory(State):
         return self._granted
 
 
-class ByHash(Tasks):
+class ByHash(TaskTable):
     """The order of a set of strings is another one in each process of Python."""
 
-    def open(self) -> list[Task]:
+    def open(self) -> list[StoredTask]:
         return [self.all[name] for name in {task.id for task in super().open()}]
 
 
-class OrderByHash(State):
+class OrderByHash(ReplicatedState):
     """Each node gives a worker another task. Reported for nomad (pull request 13725), where a clock decided."""
 
     def __init__(self) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from kingslayer.coordinator.raft.core import Raft
-from kingslayer.coordinator.raft.log import Log
+from kingslayer.coordinator.raft.log import RaftLog
 from kingslayer.coordinator.raft.messages import VoteRequest
 from kingslayer.coordinator.raft.votes import Votes
 
@@ -31,5 +31,5 @@ class CountedByNumber(Votes):
 class ByLength(Votes):
     """A long log of an old term may lack committed entries. Reported for noraft (pull request 22)."""
 
-    def is_up_to_date(self, request: VoteRequest, log: Log) -> bool:
+    def is_up_to_date(self, request: VoteRequest, log: RaftLog) -> bool:
         return request.last_index >= log.last

@@ -12,7 +12,7 @@ STEP_MAX_US: Final = 200_000
 """A leader looks at its clock every few milliseconds. If it did not for longer than this, its process stood still."""
 
 
-class Clock:
+class LeaderClock:
     """The time of one node while it leads, in microseconds."""
 
     def __init__(self) -> None:

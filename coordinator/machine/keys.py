@@ -13,7 +13,7 @@ CHANGES_KEPT: Final = 10_000
 """This many of the latest changes are kept at least."""
 
 
-class Value(NamedTuple):
+class StoredValue(NamedTuple):
     """The value of a key.
 
     Attributes:
@@ -27,7 +27,7 @@ class Value(NamedTuple):
     lease: int
 
 
-class Change(NamedTuple):
+class KeyChange(NamedTuple):
     """A change of a key. `text` is the new value; None if the key was removed."""
 
     revision: int
@@ -35,12 +35,12 @@ class Change(NamedTuple):
     text: str | None
 
 
-def as_json(found: Iterable[tuple[str, Value]]) -> str:
+def as_json(found: Iterable[tuple[str, StoredValue]]) -> str:
     """Return keys as a JSON list of [key, value, revision]."""
     return f"[{', '.join(f'[{json.dumps(key)}, {value.text}, {value.revision}]' for key, value in found)}]"
 
 
-class Keys:
+class KeyTable:
     """All keys.
 
     Attributes:
@@ -51,10 +51,10 @@ class Keys:
     def __init__(self) -> None:
         self.revision = 0
         self.first = 1
-        self._values: dict[str, Value] = {}
+        self._values: dict[str, StoredValue] = {}
         self._sorted: list[str] | None = None  # the index for ranges, from the first range on
-        self._changes: list[Change] = []
-        self._new: list[Change] = []
+        self._changes: list[KeyChange] = []
+        self._new: list[KeyChange] = []
         self._together_since: int | None = None
 
     def dump(self) -> Any:
@@ -64,15 +64,15 @@ class Keys:
     def load(self, dumped: Any) -> None:
         """Take over what `dump` returned."""
         self.revision, self.first, values, changes = dumped
-        self._values.update((key, Value(*value)) for key, value in values.items())
+        self._values.update((key, StoredValue(*value)) for key, value in values.items())
         self._sorted = None
-        self._changes = [Change(*change) for change in changes]
+        self._changes = [KeyChange(*change) for change in changes]
 
-    def get(self, key: str) -> Value | None:
+    def get(self, key: str) -> StoredValue | None:
         """Return a key's value; None if there is no such key."""
         return self._values.get(key)
 
-    def between(self, first: str, end: str, limit: int | None = None) -> list[tuple[str, Value]]:
+    def between(self, first: str, end: str, limit: int | None = None) -> list[tuple[str, StoredValue]]:
         """Return the keys from `first` on and before `end`, sorted, with their values; at most `limit`."""
         if self._sorted is None:
             self._sorted = sorted(self._values)
@@ -88,22 +88,22 @@ class Keys:
         yield
         self._together_since = None
 
-    def set(self, key: str, text: str, lease: int = 0) -> Change:
+    def set(self, key: str, text: str, lease: int = 0) -> KeyChange:
         """Set a value."""
         change = self._change(key, text)
         if self._sorted is not None and key not in self._values:
             insort(self._sorted, key)
-        self._values[key] = Value(text, change.revision, lease)
+        self._values[key] = StoredValue(text, change.revision, lease)
         return change
 
-    def remove(self, key: str) -> Change:
+    def remove(self, key: str) -> KeyChange:
         """Remove a key that exists."""
         del self._values[key]
         if self._sorted is not None:
             del self._sorted[bisect_left(self._sorted, key)]
         return self._change(key, None)
 
-    def changes(self, start: int, prefix: str = "") -> list[Change]:
+    def changes(self, start: int, prefix: str = "") -> list[KeyChange]:
         """Return the changes from a revision on, of the keys with this prefix."""
         begin = bisect_left(self._changes, start, key=attrgetter("revision"))
         return [change for change in self._changes[begin:] if change.key.startswith(prefix)]
@@ -112,7 +112,7 @@ class Keys:
         """Return whether all changes before `first` are old enough to be dropped without a compaction."""
         return 1 < self.first <= self.revision - CHANGES_KEPT
 
-    def take_new(self) -> list[Change]:
+    def take_new(self) -> list[KeyChange]:
         """Return the changes since the last call."""
         new = self._new
         self._new = []
@@ -123,9 +123,9 @@ class Keys:
         del self._changes[: bisect_left(self._changes, revision, key=attrgetter("revision"))]
         self.first = revision
 
-    def _change(self, key: str, text: str | None) -> Change:
+    def _change(self, key: str, text: str | None) -> KeyChange:
         self.revision += self._together_since in (None, self.revision)
-        change = Change(self.revision, key, text)
+        change = KeyChange(self.revision, key, text)
         self._changes.append(change)
         self._new.append(change)
         if len(self._changes) > 2 * CHANGES_KEPT:

@@ -6,7 +6,7 @@ from heapq import heappop, heappush
 from typing import Any
 
 
-class Lease:
+class StoredLease:
     """A lease. Times are those of the cluster, in microseconds."""
 
     __slots__ = ("end", "keys", "ttl")
@@ -17,11 +17,11 @@ class Lease:
         self.keys: dict[str, None] = {}  # a dictionary keeps the order, which must be the same on all nodes
 
 
-class Leases:
+class LeaseTable:
     """All leases that have not ended, by their ids."""
 
     def __init__(self) -> None:
-        self.all: dict[int, Lease] = {}
+        self.all: dict[int, StoredLease] = {}
         self._ends: list[tuple[int, int]] = []  # a heap of (end, id); an end may be outdated by a renewal
 
     def dump(self) -> Any:
@@ -34,13 +34,13 @@ class Leases:
             self.grant(lease, ttl, end - ttl)
             self.all[lease].keys = dict.fromkeys(keys)
 
-    def get(self, lease: int) -> Lease | None:
+    def get(self, lease: int) -> StoredLease | None:
         """Return a lease; None if it has ended, or never existed."""
         return self.all.get(lease)
 
     def grant(self, lease: int, ttl: int, now: int) -> None:
         """Add a lease."""
-        self.all[lease] = Lease(ttl, now + ttl)
+        self.all[lease] = StoredLease(ttl, now + ttl)
         heappush(self._ends, (now + ttl, lease))
 
     def renew(self, lease: int, now: int) -> None:

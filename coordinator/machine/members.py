@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
-from kingslayer.coordinator.machine.outcome import DONE, NO_SUCH_KEY, REFUSED, Outcome, outcome
+from kingslayer.coordinator.machine.outcome import DONE, NO_SUCH_KEY, REFUSED, RequestOutcome, outcome
 from kingslayer.coordinator.raft.members import Change, Configuration
 
 
-class Members:
+class MemberTable:
     """The members, as the log says.
 
     Attributes:
@@ -33,18 +33,18 @@ class Members:
         """What the leader has to do next; None if nobody waits for a change."""
         return self._wanted[0][1] if self._wanted else None
 
-    def ask(self, number: int, change: Change) -> Outcome | None:
+    def ask(self, number: int, change: Change) -> RequestOutcome | None:
         """Take a request. Return its outcome if the change is not possible; None if it has to wait."""
         if not self._wanted and (refusal := self._refusal(change)) is not None:
             return refusal
         self._wanted.append((number, change))
         return None
 
-    def configure(self, new: Configuration) -> list[tuple[int, Outcome | None]]:
+    def configure(self, new: Configuration) -> list[tuple[int, RequestOutcome | None]]:
         """Take over the next configuration of the log. Return the outcomes of requests, by their numbers."""
         before = self.now
         self.now = new
-        results: list[tuple[int, Outcome | None]] = []
+        results: list[tuple[int, RequestOutcome | None]] = []
         if self._wanted and new != before and new == before.after(self._wanted[0][1]):
             number, (name, *arguments) = self._wanted.pop(0)
             results.append((number, outcome(DONE, id=new.last_id if name == "add" else arguments[0])))
@@ -52,7 +52,7 @@ class Members:
             results.append((self._wanted.pop(0)[0], refusal))
         return results
 
-    def _refusal(self, change: Change) -> Outcome | None:
+    def _refusal(self, change: Change) -> RequestOutcome | None:
         """Say why a change is not possible; None if it is."""
         if self.now.after(change) != self.now:
             return None

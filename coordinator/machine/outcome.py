@@ -13,7 +13,7 @@ NEVER_HAPPENED: Final = 503
 UNKNOWN: Final = 504
 
 
-class Outcome(NamedTuple):
+class RequestOutcome(NamedTuple):
     """The answer to a request.
 
     Attributes:
@@ -26,6 +26,6 @@ class Outcome(NamedTuple):
     body: str
 
 
-def outcome(status: int, **fields: Any) -> Outcome:
+def outcome(status: int, **fields: Any) -> RequestOutcome:
     """Return an outcome with these fields in its body."""
-    return Outcome(status, json.dumps(fields))
+    return RequestOutcome(status, json.dumps(fields))

@@ -9,19 +9,19 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final
 from zlib import crc32
 
-from kingslayer.coordinator.machine.keys import Change, Keys, Value, as_json
-from kingslayer.coordinator.machine.leases import Leases
-from kingslayer.coordinator.machine.members import Members
+from kingslayer.coordinator.machine.keys import KeyChange, KeyTable, StoredValue, as_json
+from kingslayer.coordinator.machine.leases import LeaseTable
+from kingslayer.coordinator.machine.members import MemberTable
 from kingslayer.coordinator.machine.outcome import (
     DONE,
     DROPPED,
     NO_SUCH_KEY,
     REFUSED,
-    Outcome,
+    RequestOutcome,
     outcome,
 )
 from kingslayer.coordinator.machine.queues import Queues, Waiter
-from kingslayer.coordinator.machine.tasks import Task, Tasks
+from kingslayer.coordinator.machine.tasks import StoredTask, TaskTable
 from kingslayer.coordinator.raft.members import Configuration
 from kingslayer.coordinator.raft.versions import NewerError
 
@@ -29,11 +29,11 @@ DIGESTS_KEPT: Final = 10_000
 ABSENT: Final = "null"
 """The value that a conditional write compares where there is no such key."""
 
-Results = list[tuple[int, Outcome | None]]
+Results = list[tuple[int, RequestOutcome | None]]
 """By the number of a request, its outcome. None: it waits, and its outcome comes with a later entry."""
 
 
-class State:
+class ReplicatedState:
     """Everything that the log says, applied entry by entry. It is equal on all nodes at the same index.
 
     Attributes:
@@ -46,15 +46,15 @@ class State:
         self.index = 0
         self.time = 0
         self.digest = 0
-        self.keys = Keys()
-        self.leases = Leases()
+        self.keys = KeyTable()
+        self.leases = LeaseTable()
         self.queues = Queues()
-        self.tasks = Tasks()
-        self.members = Members()
+        self.tasks = TaskTable()
+        self.members = MemberTable()
         self._digests: deque[int] = deque(maxlen=DIGESTS_KEPT)
         self._number = 0
         self._results: Results = []
-        self._commands: Mapping[str, Callable[..., Outcome | None]] = {
+        self._commands: Mapping[str, Callable[..., RequestOutcome | None]] = {
             "set": self._set,
             "delete": self._delete,
             "compact": self._compact,
@@ -149,11 +149,13 @@ class State:
 
     # Commands
 
-    def _set(self, key: str, text: str, lease: int, expected: str | None) -> Outcome:
+    def _set(self, key: str, text: str, lease: int, expected: str | None) -> RequestOutcome:
         """Set a value, if the present one is `expected`. Without a lease (0), the key stays for good."""
         before = self.keys.get(key)
         if expected is not None and expected != (before.text if before else ABSENT):
-            return Outcome(REFUSED, f'{{"error": "the value differs", "value": {before.text if before else ABSENT}}}')
+            return RequestOutcome(
+                REFUSED, f'{{"error": "the value differs", "value": {before.text if before else ABSENT}}}'
+            )
         holder = self.leases.get(lease) if lease else None
         if lease and holder is None:
             return outcome(REFUSED, error="the lease has ended")
@@ -163,7 +165,7 @@ class State:
             holder.keys[key] = None
         return self._changed(self.keys.set(key, text, lease))
 
-    def _transact(self, parts: Sequence[tuple[str, str, str]]) -> Outcome:
+    def _transact(self, parts: Sequence[tuple[str, str, str]]) -> RequestOutcome:
         """Read, set or append to several keys, one after the other. If one part is impossible, nothing happens."""
         now: dict[str, str] = {}
         written: dict[str, None] = {}
@@ -180,7 +182,7 @@ class State:
                 now[key] = text
                 written[key] = None
         self._write({key: now[key] for key in written})
-        return Outcome(DONE, f'{{"values": [{", ".join(answers)}]}}')
+        return RequestOutcome(DONE, f'{{"values": [{", ".join(answers)}]}}')
 
     def _read(self, key: str) -> str:
         """Return the value with which a transaction begins."""
@@ -191,7 +193,7 @@ class State:
         for key, text in changes.items():
             self._set(key, text, 0, None)
 
-    def _commit(self, parts: Sequence[Sequence[Any]]) -> Outcome:
+    def _commit(self, parts: Sequence[Sequence[Any]]) -> RequestOutcome:
         """Do the parts at one revision: ["put", key, text, lease], ["range", first, end] or ["delete", first, end].
 
         Before that, each ["if", key, revision] must hold.
@@ -215,17 +217,17 @@ class State:
                         self._detach(deleted_key)
                         self._changed(self.keys.remove(deleted_key))
                         removed.append(deleted_key)
-        result = Outcome(DONE, f'{{"revision": {self.keys.revision}, "seen": [{", ".join(seen)}]}}')
+        result = RequestOutcome(DONE, f'{{"revision": {self.keys.revision}, "seen": [{", ".join(seen)}]}}')
         for key in removed:
             if self.keys.get(key) is None:
                 self._give_to_next(key)
         return result
 
-    def _seen(self, part: str, first: str, end: str) -> list[tuple[str, Value]]:
+    def _seen(self, part: str, first: str, end: str) -> list[tuple[str, StoredValue]]:
         """Return the keys that the part "range" or "delete" of a commit sees."""
         return self.keys.between(first, end)
 
-    def _delete(self, key: str) -> Outcome:
+    def _delete(self, key: str) -> RequestOutcome:
         """Remove a key."""
         if self.keys.get(key) is None:
             return outcome(NO_SUCH_KEY, error="no such key")
@@ -234,7 +236,7 @@ class State:
         self._give_to_next(key)
         return result
 
-    def _compact(self, revision: int) -> Outcome:
+    def _compact(self, revision: int) -> RequestOutcome:
         """Drop the changes before a revision."""
         if revision <= self.keys.first:
             return outcome(DROPPED, error="these changes were dropped before", first=self.keys.first)
@@ -244,7 +246,7 @@ class State:
         self._note(f"compact {revision}")
         return outcome(DONE, first=revision)
 
-    def _grant(self, ttl: int) -> Outcome:
+    def _grant(self, ttl: int) -> RequestOutcome:
         """Grant a lease. Its id is a revision, which never comes again."""
         self.keys.revision += 1
         lease = self.keys.revision
@@ -252,7 +254,7 @@ class State:
         self._note(f"grant {lease} {ttl} {self.time}")
         return outcome(DONE, lease=lease, ttl_s=ttl / 1_000_000)
 
-    def _renew(self, lease: int, ttl: int | None) -> Outcome:
+    def _renew(self, lease: int, ttl: int | None) -> RequestOutcome:
         """Let a lease live for its whole time from now on; `ttl` changes that time."""
         found = self.leases.get(lease)
         if found is None:
@@ -262,14 +264,14 @@ class State:
         self._note(f"renew {lease} {self.time}")
         return outcome(DONE, lease=lease)
 
-    def _revoke(self, lease: int) -> Outcome:
+    def _revoke(self, lease: int) -> RequestOutcome:
         """End a lease, and remove its keys."""
         if self.leases.get(lease) is None:
             return outcome(NO_SUCH_KEY, error="the lease has ended")
         self._end(lease)
         return outcome(DONE, lease=lease)
 
-    def _take(self, key: str, text: str, ttl: int, wait: int) -> Outcome | None:
+    def _take(self, key: str, text: str, ttl: int, wait: int) -> RequestOutcome | None:
         """Set a key with a lease of its own, as soon as there is no such key. Wait for that, but not for ever."""
         if self.keys.get(key) is None:
             return self._occupy(key, text, ttl)
@@ -278,7 +280,7 @@ class State:
         self.queues.add(key, Waiter(self._number, text, ttl, self.time, self.time + wait))
         return None
 
-    def _occupy(self, key: str, text: str, ttl: int) -> Outcome:
+    def _occupy(self, key: str, text: str, ttl: int) -> RequestOutcome:
         """Set a key with a lease of its own, whose id is the revision of this change."""
         lease = self.keys.revision + 1
         self.leases.grant(lease, ttl, self.time)
@@ -290,10 +292,10 @@ class State:
         """Return the fencing token of a key that was set at this revision. It must grow with every such change."""
         return revision
 
-    def _taken(self, key: str) -> Outcome:
+    def _taken(self, key: str) -> RequestOutcome:
         found = self.keys.get(key)
         assert found is not None
-        return Outcome(
+        return RequestOutcome(
             REFUSED, f'{{"error": "somebody else has it", "value": {found.text}, "revision": {found.revision}}}'
         )
 
@@ -317,7 +319,7 @@ class State:
 
     # Tasks
 
-    def _submit(self, name: str, wanted: Mapping[str, Any], last: int | None) -> Outcome:
+    def _submit(self, name: str, wanted: Mapping[str, Any], last: int | None) -> RequestOutcome:
         """Add a task."""
         if name in self.tasks.all:
             return outcome(REFUSED, error="there is a task with this id")
@@ -325,7 +327,7 @@ class State:
         self._note(f"submit {name}")
         return outcome(DONE, task=name)
 
-    def _claim(self, worker: str, capabilities: Sequence[str], name: str | None, now: int) -> Outcome:
+    def _claim(self, worker: str, capabilities: Sequence[str], name: str | None, now: int) -> RequestOutcome:
         """Give a worker this task, or the best one. `now` is the clients' own clock."""
         task = self.tasks.next(worker, capabilities, self.time, now) if name is None else self.tasks.all.get(name)
         if task is None or not task.can_be_claimed(self.time, now) or not task.fits(worker, capabilities):
@@ -333,15 +335,15 @@ class State:
         task.claims += 1
         return self._give(task, worker)
 
-    def _finish(self, name: str, epoch: int, result: Any) -> Outcome:
+    def _finish(self, name: str, epoch: int, result: Any) -> RequestOutcome:
         """Store the result of a task."""
         return self._close(name, epoch, lambda task: self.tasks.complete(task, result))
 
-    def _fail(self, name: str, epoch: int) -> Outcome:
+    def _fail(self, name: str, epoch: int) -> RequestOutcome:
         """End a claim, so that the task can be claimed again."""
         return self._close(name, epoch, self.tasks.give_back)
 
-    def _close(self, name: str, epoch: int, close: Callable[[Task], None]) -> Outcome:
+    def _close(self, name: str, epoch: int, close: Callable[[StoredTask], None]) -> RequestOutcome:
         task = self.tasks.held(name, epoch, self.time)
         if task is None:
             return outcome(REFUSED, error="the claim has ended")
@@ -349,7 +351,7 @@ class State:
         self._note(f"{task.state} {name} {epoch}")
         return outcome(DONE, task=name)
 
-    def _pass(self, name: str, epoch: int, worker: str, capabilities: Sequence[str] | None) -> Outcome:
+    def _pass(self, name: str, epoch: int, worker: str, capabilities: Sequence[str] | None) -> RequestOutcome:
         """Give a claimed task to another worker: one with these capabilities, or one that is known to have enough."""
         task = self.tasks.held(name, epoch, self.time)
         if task is None:
@@ -358,7 +360,7 @@ class State:
             return outcome(REFUSED, error="this worker must not have the task")
         return self._give(task, worker)
 
-    def _give(self, task: Task, worker: str) -> Outcome:
+    def _give(self, task: StoredTask, worker: str) -> RequestOutcome:
         self.tasks.give(task, worker, self.time)
         self._note(f"claimed {task.id} {task.epoch} {worker} {task.end}")
         return outcome(DONE, task=task.id, worker=worker, epoch=task.epoch)
@@ -372,9 +374,9 @@ class State:
             assert holder is not None, "a key outlived its lease"
             del holder.keys[key]
 
-    def _changed(self, change: Change) -> Outcome:
+    def _changed(self, change: KeyChange) -> RequestOutcome:
         self._note(f"{change.revision} {change.key} {change.text}")
-        return Outcome(DONE, f'{{"revision": {change.revision}}}')
+        return RequestOutcome(DONE, f'{{"revision": {change.revision}}}')
 
     def _note(self, change: str) -> None:
         self.digest = crc32(change.encode(), self.digest)

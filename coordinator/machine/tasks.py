@@ -15,7 +15,7 @@ FAILED: Final = "failed"
 _LATE_US: Final = 2_000_000  # clients' clocks rarely differ by more
 
 
-class Task:
+class StoredTask:
     """A task. Times are those of the cluster, in microseconds.
 
     Attributes:
@@ -41,9 +41,9 @@ class Task:
         self.claims = 0
         self.end = 0
 
-    def copy(self) -> Task:
+    def copy(self) -> StoredTask:
         """Return a task with the same fields."""
-        task = Task(self.id, self.wanted, self.last)
+        task = StoredTask(self.id, self.wanted, self.last)
         task.state = self.state
         task.epoch = self.epoch
         task.worker = self.worker
@@ -74,15 +74,15 @@ class Task:
         return SUBMITTED if self.can_be_claimed(now, clients_now) else FAILED
 
 
-_FIELDS: Final = sorted(Task.__slots__)
+_FIELDS: Final = sorted(StoredTask.__slots__)
 
 
-class Tasks:
+class TaskTable:
     """All tasks, by their ids."""
 
     def __init__(self) -> None:
-        self.all: dict[str, Task] = {}
-        self._open: dict[str, Task] = {}
+        self.all: dict[str, StoredTask] = {}
+        self._open: dict[str, StoredTask] = {}
         self._late: list[tuple[int, str]] = []  # sorted deadlines of the tasks that left `_open` because of them
         self._last_worker: dict[str, str] = {}
         self._ends: list[tuple[int, str, int]] = []  # a heap with end, task and epoch of the claims
@@ -95,7 +95,7 @@ class Tasks:
         """Take over what `dump` returned."""
         tasks, self._last_worker = dumped
         for fields in tasks:
-            task = Task("", {}, None)
+            task = StoredTask("", {}, None)
             for name, value in zip(_FIELDS, fields, strict=True):
                 setattr(task, name, value)
             self.all[task.id] = task
@@ -103,7 +103,7 @@ class Tasks:
                 self._open[task.id] = task
                 heappush(self._ends, (task.end, task.id, task.epoch))
 
-    def take_over(self, other: Tasks) -> None:
+    def take_over(self, other: TaskTable) -> None:
         """Become a copy of other tasks. Both share those that can never change again, which are nearly all."""
         self.all = dict(other.all)
         self._late = list(other._late)
@@ -123,14 +123,14 @@ class Tasks:
         while self._ends and self.held(*self._ends[0][1:], now) is None:
             heappop(self._ends)
 
-    def submit(self, name: str, wanted: Mapping[str, Any], last: int | None) -> Task:
+    def submit(self, name: str, wanted: Mapping[str, Any], last: int | None) -> StoredTask:
         """Add a task."""
-        task = Task(name, wanted, last)
+        task = StoredTask(name, wanted, last)
         self.all[name] = task
         self._open[name] = task
         return task
 
-    def next(self, worker: str, capabilities: Collection[str], now: int, clients_now: int) -> Task | None:
+    def next(self, worker: str, capabilities: Collection[str], now: int, clients_now: int) -> StoredTask | None:
         """Return the best task that a worker can claim; None if there is none.
 
         The greatest priority comes first, then the worker's preferred tasks, then those that belong to its earlier
@@ -151,11 +151,11 @@ class Tasks:
             if task.last is not None and task.claims <= task.wanted["retries_max"]:
                 insort(self._late, (task.last, task.id))
 
-    def open(self) -> Iterable[Task]:
+    def open(self) -> Iterable[StoredTask]:
         """Return the tasks that may still be completed, the oldest first. The order must be the same on all nodes."""
         return self._open.values()
 
-    def _rank(self, task: Task, worker: str) -> tuple[int, bool, int]:
+    def _rank(self, task: StoredTask, worker: str) -> tuple[int, bool, int]:
         last = self._last_worker.get(task.wanted["affinity"] or "")
         if last is None:
             affinity = 0
@@ -165,7 +165,7 @@ class Tasks:
             affinity = -1
         return task.wanted["priority"], worker in task.wanted["preferred"], affinity
 
-    def give(self, task: Task, worker: str, now: int) -> None:
+    def give(self, task: StoredTask, worker: str, now: int) -> None:
         """Let a worker have a task, under a new epoch."""
         task.state = CLAIMED
         task.worker = worker
@@ -176,16 +176,16 @@ class Tasks:
         if task.wanted["affinity"]:
             self._last_worker[task.wanted["affinity"]] = worker
 
-    def held(self, name: str, epoch: int, now: int) -> Task | None:
+    def held(self, name: str, epoch: int, now: int) -> StoredTask | None:
         """Return the task that a claim holds; None if the claim has ended."""
         task = self.all.get(name)
         return task if task is not None and task.is_held(now) and task.epoch == epoch else None
 
-    def give_back(self, task: Task) -> None:
+    def give_back(self, task: StoredTask) -> None:
         """End a claim."""
         task.state = SUBMITTED
 
-    def complete(self, task: Task, result: Any) -> None:
+    def complete(self, task: StoredTask, result: Any) -> None:
         """Store a result."""
         task.state = COMPLETED
         task.result = result

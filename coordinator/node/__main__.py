@@ -18,15 +18,15 @@ from pathlib import Path
 from random import Random, SystemRandom
 from typing import Any, Final
 
-from kingslayer.coordinator.bugs import BUGS, Bug
+from kingslayer.coordinator.bugs import BUGS, PlantedBug
 from kingslayer.coordinator.node.disk import DamagedError, WrongFileError, owner
 from kingslayer.coordinator.node.join import NotAddedError, join
-from kingslayer.coordinator.node.loop import Node, RemovedError
+from kingslayer.coordinator.node.loop import RemovedError, RunningNode
 from kingslayer.coordinator.node.new_cluster import force_new_cluster
-from kingslayer.coordinator.node.parts import Parts
+from kingslayer.coordinator.node.parts import NodeComponents
 from kingslayer.coordinator.node.peers import Identity
 from kingslayer.coordinator.node.replica import ENTRIES_MAX
-from kingslayer.coordinator.raft.contract import Timing
+from kingslayer.coordinator.raft.contract import RaftTiming
 from kingslayer.coordinator.raft.members import founded
 from kingslayer.coordinator.raft.versions import NewerError
 
@@ -179,7 +179,7 @@ def _name(text: str) -> str:
 
 
 async def _serve(arguments: argparse.Namespace, log: Log) -> None:
-    bug = BUGS[arguments.bug] if arguments.bug else Bug("", Parts())
+    bug = BUGS[arguments.bug] if arguments.bug else PlantedBug("", NodeComponents())
     parts = bug.parts
     address = _text(arguments.address)
     founders = [_text(member) for member in arguments.members.values()]
@@ -193,9 +193,9 @@ async def _serve(arguments: argparse.Namespace, log: Log) -> None:
     if arguments.force_new_cluster:
         saved = force_new_cluster(disk, number, address, first)
     random = Random(SystemRandom().getrandbits(64))  # noqa: S311 (timeouts, not secrets)
-    replica = bug.replica(number, first, saved, random, Timing(), parts, arguments.entries)
+    replica = bug.replica(number, first, saved, random, RaftTiming(), parts, arguments.entries)
     identity = Identity(arguments.cluster, number, address, ",".join(founders), arguments.secret)
-    node = Node(replica, disk, identity, arguments.secret, log)
+    node = RunningNode(replica, disk, identity, arguments.secret, log)
     gc.collect()
     gc.freeze()  # what was read lives as long as the process
     loop = asyncio.get_running_loop()

@@ -27,14 +27,14 @@ from math import isfinite
 from typing import Any, Final
 from urllib.parse import parse_qsl, unquote
 
-from kingslayer.coordinator.machine.outcome import DONE, NO_SUCH_KEY, Outcome, outcome
-from kingslayer.coordinator.machine.state import State
+from kingslayer.coordinator.machine.outcome import DONE, NO_SUCH_KEY, RequestOutcome, outcome
+from kingslayer.coordinator.machine.state import ReplicatedState
 from kingslayer.coordinator.node.member_api import MEMBER_ROUTES
 from kingslayer.coordinator.node.replica import Replica
 from kingslayer.coordinator.node.requests import (
     BadRequestError,
     Fields,
-    Route,
+    HttpRoute,
     canonical,
     check_fields,
     checked_key,
@@ -50,7 +50,7 @@ WAIT_US_MAX: Final = 4_000_000
 """A request can wait this long for a key. The node answers every request somewhat later than this."""
 
 
-def handle(replica: Replica, client: Hashable, method: str, target: str, body: bytes | Fields) -> Outcome | None:
+def handle(replica: Replica, client: Hashable, method: str, target: str, body: bytes | Fields) -> RequestOutcome | None:
     """Carry out a request.
 
     Args:
@@ -132,12 +132,12 @@ def _require_json(value: Any, level: int = 0) -> None:
 
 
 def _get_key(replica: Replica, client: Hashable, key: str, fields: Mapping[str, Any]) -> None:
-    def query(state: State) -> Outcome:
+    def query(state: ReplicatedState) -> RequestOutcome:
         found = state.keys.get(key)
         at = state.keys.revision
         if found is None:
             return outcome(NO_SUCH_KEY, error="no such key", at=at)
-        return Outcome(DONE, f'{{"value": {found.text}, "revision": {found.revision}, "at": {at}}}')
+        return RequestOutcome(DONE, f'{{"value": {found.text}, "revision": {found.revision}, "at": {at}}}')
 
     replica.read(client, query)
 
@@ -182,7 +182,7 @@ def _grant(replica: Replica, client: Hashable, name: str, fields: Mapping[str, A
 def _get_lease(replica: Replica, client: Hashable, name: str, fields: Mapping[str, Any]) -> None:
     lease = whole(name, "the lease's id")
 
-    def query(state: State) -> Outcome:
+    def query(state: ReplicatedState) -> RequestOutcome:
         found = state.leases.get(lease)
         if found is None:
             return outcome(NO_SUCH_KEY, error="the lease has ended")
@@ -200,7 +200,7 @@ def _revoke(replica: Replica, client: Hashable, name: str, fields: Mapping[str, 
     replica.write(client, ["revoke", whole(name, "the lease's id")])
 
 
-def _status(replica: Replica, client: Hashable, name: str, fields: Mapping[str, Any]) -> Outcome:
+def _status(replica: Replica, client: Hashable, name: str, fields: Mapping[str, Any]) -> RequestOutcome:
     raft = replica.raft
     difference = replica.difference
     leader = None if raft.leader is None else raft.members.now.members.get(raft.leader)
@@ -216,7 +216,7 @@ def _status(replica: Replica, client: Hashable, name: str, fields: Mapping[str, 
     )
 
 
-def _digest(replica: Replica, client: Hashable, name: str, fields: Mapping[str, Any]) -> Outcome:
+def _digest(replica: Replica, client: Hashable, name: str, fields: Mapping[str, Any]) -> RequestOutcome:
     index = whole(fields.get("index", replica.state.index), "index")
     found = replica.state.digest_at(index)
     if found is None:
@@ -224,23 +224,23 @@ def _digest(replica: Replica, client: Hashable, name: str, fields: Mapping[str, 
     return outcome(DONE, index=index, digest=f"{found:08x}")
 
 
-_ROUTES: Final[Mapping[str, Mapping[str, Route]]] = {
+_ROUTES: Final[Mapping[str, Mapping[str, HttpRoute]]] = {
     "keys": {
-        "GET": Route(_get_key),
-        "PUT": Route(_put_key, "value if lease"),
-        "POST": Route(_post_key, "value ttl_s wait_s"),
-        "DELETE": Route(_delete_key),
+        "GET": HttpRoute(_get_key),
+        "PUT": HttpRoute(_put_key, "value if lease"),
+        "POST": HttpRoute(_post_key, "value ttl_s wait_s"),
+        "DELETE": HttpRoute(_delete_key),
     },
-    "revision": {"GET": Route(_get_revision)},
-    "compaction": {"PUT": Route(_compact, "revision")},
+    "revision": {"GET": HttpRoute(_get_revision)},
+    "compaction": {"PUT": HttpRoute(_compact, "revision")},
     "leases": {
-        "POST": Route(_grant, "ttl_s"),
-        "GET": Route(_get_lease),
-        "PUT": Route(_renew, "ttl_s"),
-        "DELETE": Route(_revoke),
+        "POST": HttpRoute(_grant, "ttl_s"),
+        "GET": HttpRoute(_get_lease),
+        "PUT": HttpRoute(_renew, "ttl_s"),
+        "DELETE": HttpRoute(_revoke),
     },
-    "status": {"GET": Route(_status)},
-    "digest": {"GET": Route(_digest, "index")},
+    "status": {"GET": HttpRoute(_status)},
+    "digest": {"GET": HttpRoute(_digest, "index")},
     **TASK_ROUTES,
     **TRANSACTION_ROUTES,
     **MEMBER_ROUTES,

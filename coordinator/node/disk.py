@@ -19,18 +19,18 @@ from kingslayer.coordinator.node.recovery import (
     recover,
 )
 from kingslayer.coordinator.raft.contract import Vote
-from kingslayer.coordinator.raft.messages import Entry, Snapshot
+from kingslayer.coordinator.raft.messages import LogEntry, Snapshot
 from kingslayer.coordinator.raft.versions import FORMAT, require_known
 
 SPACE_BYTES: Final = 8 << 20
 """The file grows by this much at once: a flush is slower if it also has to store a new length."""
 
 
-class Write(NamedTuple):
+class DiskWrite(NamedTuple):
     """What is to be written; see raft.contract.Effects."""
 
     vote: Vote | None
-    entries: Sequence[Entry]
+    entries: Sequence[LogEntry]
     snapshot: Snapshot | None = None
 
 
@@ -38,7 +38,7 @@ class WrongFileError(Exception):
     """The file belongs to another node or another cluster."""
 
 
-class Disk:
+class NodeFile:
     """The file of one node.
 
     Args:
@@ -88,7 +88,7 @@ class Disk:
                 f"the record at byte {found.end} of the log cannot be read, although it had been fsynced"
             )
 
-    def write(self, batch: Sequence[Write]) -> None:
+    def write(self, batch: Sequence[DiskWrite]) -> None:
         """Write votes, entries and snapshots, and return when they are on the disk.
 
         Raises:
@@ -102,7 +102,7 @@ class Disk:
         if batch:
             self._append(_records(batch, self._end))
 
-    def _begin_anew(self, write: Write) -> None:
+    def _begin_anew(self, write: DiskWrite) -> None:
         """Put a new file in the place of the old one, with a snapshot and what follows it."""
         records = _records([write], RECORDS_AT)
         try:
@@ -176,7 +176,7 @@ def owner(folder: Path) -> int | None:
     return node
 
 
-def _records(batch: Sequence[Write], place: int) -> bytearray:
+def _records(batch: Sequence[DiskWrite], place: int) -> bytearray:
     """Return what is to be written at this place of the file."""
     data = bytearray()
     for vote, entries, snapshot in batch:
@@ -197,4 +197,4 @@ def _own(folder: Path) -> int | None:
     return system.lock(folder)
 
 
-__all__ = ["DamagedError", "Disk", "Write", "WrongFileError", "owner"]
+__all__ = ["DamagedError", "DiskWrite", "NodeFile", "WrongFileError", "owner"]

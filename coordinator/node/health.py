@@ -12,7 +12,7 @@ GREETING_TICKS: Final = 25
 HEALTHY_TICKS: Final = 100
 
 
-class Health:
+class MembersHealth:
     """The health of the members.
 
     Args:

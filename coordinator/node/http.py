@@ -10,12 +10,12 @@ from functools import lru_cache
 from http import HTTPStatus
 from typing import Final, NamedTuple
 
-from kingslayer.coordinator.machine.keys import Change
-from kingslayer.coordinator.machine.outcome import DONE, Outcome, outcome
+from kingslayer.coordinator.machine.keys import KeyChange
+from kingslayer.coordinator.machine.outcome import DONE, RequestOutcome, outcome
 from kingslayer.coordinator.node.api import handle, watch_fields
 from kingslayer.coordinator.node.replica import Replica
 from kingslayer.coordinator.node.requests import BadRequestError
-from kingslayer.coordinator.node.watches import Watch
+from kingslayer.coordinator.node.watches import ClientWatch
 
 HEAD_BYTES_MAX: Final = 16 << 10
 BODY_BYTES_MAX: Final = 1 << 20
@@ -31,7 +31,7 @@ _FIRST_LINE: Final = re.compile(r"([A-Z]+) ([^\s\0-\x20\x7f]+) HTTP/1\.([01])")
 _HEADER_NAME: Final = re.compile(r"[!#-'*+.0-9A-Z^-z|~-]+")
 
 
-class Request(NamedTuple):
+class IncomingRequest(NamedTuple):
     """A request. `is_last`: the client wants the connection to end with the answer."""
 
     method: str
@@ -50,7 +50,7 @@ class _Head(NamedTuple):
     is_last: bool
 
 
-def take_request(received: bytearray, admits: Callable[[str], bool]) -> Request | None:
+def take_request(received: bytearray, admits: Callable[[str], bool]) -> IncomingRequest | None:
     """Take the next request from what a client has sent; return None if it is not complete yet.
 
     Args:
@@ -79,7 +79,7 @@ def take_request(received: bytearray, admits: Callable[[str], bool]) -> Request 
         return None
     body = bytes(received[begin : begin + head.length])
     del received[: begin + head.length]
-    return Request(head.method, head.target, body, head.is_last)
+    return IncomingRequest(head.method, head.target, body, head.is_last)
 
 
 @lru_cache(maxsize=256)  # clients send the same head again and again
@@ -115,7 +115,7 @@ def _reply_head(status: int, length: int, is_last: bool) -> bytes:
     return f"{head}Content-Type: application/json\r\nContent-Length: {length}\r\n\r\n".encode()
 
 
-class Server:
+class HttpServer:
     """What all clients' connections share.
 
     Args:
@@ -126,14 +126,14 @@ class Server:
     def __init__(self, replica: Replica, secret: str, wake: Callable[[], None]) -> None:
         self.replica = replica
         self.wake = wake
-        self.watching: dict[Connection, None] = {}  # in their order, so that a simulation replays
+        self.watching: dict[AcceptedConnection, None] = {}  # in their order, so that a simulation replays
         self._authorization = f"Bearer {secret}".encode() if secret else b""
 
     def admits(self, authorization: str) -> bool:
         """Say whether a client with this header may ask."""
         return not self._authorization or hmac.compare_digest(authorization.encode(), self._authorization)
 
-    def tell(self, changes: Sequence[Change]) -> None:
+    def tell(self, changes: Sequence[KeyChange]) -> None:
         """Send changes to all watches."""
         for connection in list(self.watching):
             connection.tell(changes)
@@ -144,19 +144,19 @@ class Server:
             connection.end()
 
 
-class Connection(asyncio.Protocol):
+class AcceptedConnection(asyncio.Protocol):
     """One client. Its requests are answered one after the other, as fast as it reads the answers."""
 
     _transport: asyncio.Transport
 
-    def __init__(self, server: Server) -> None:
+    def __init__(self, server: HttpServer) -> None:
         self._server = server
         self._received = bytearray()
         self._is_busy = False  # a request is under way
         self._is_last = False  # the connection ends with its answer
         self._is_over = False
         self._is_full = False  # the client has to read first
-        self._watch: Watch | None = None
+        self._watch: ClientWatch | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         assert isinstance(transport, asyncio.Transport)
@@ -180,7 +180,7 @@ class Connection(asyncio.Protocol):
         else:
             self._go_on()
 
-    def answer(self, result: Outcome) -> None:
+    def answer(self, result: RequestOutcome) -> None:
         """Send the answer to the request under way, if the client is still there."""
         if self._transport.is_closing():
             return
@@ -195,7 +195,7 @@ class Connection(asyncio.Protocol):
         self._reply(result)
         self._go_on()
 
-    def tell(self, changes: Sequence[Change]) -> None:
+    def tell(self, changes: Sequence[KeyChange]) -> None:
         """Send changes to this client's watch, as far as it reads them. It gets the others later."""
         assert self._watch is not None
         while not self._is_full and (lines := self._watch.tell(changes)):
@@ -230,10 +230,10 @@ class Connection(asyncio.Protocol):
         else:
             self._transport.resume_reading()
 
-    def _begin(self, request: Request) -> None:
+    def _begin(self, request: IncomingRequest) -> None:
         self._is_last = request.is_last
         replica = self._server.replica
-        result: Outcome | None = None
+        result: RequestOutcome | None = None
         try:
             wanted = watch_fields(request.target) if request.method == "GET" else None
             if wanted is None:
@@ -249,7 +249,7 @@ class Connection(asyncio.Protocol):
         else:
             self._reply(result)
 
-    def _reply(self, result: Outcome) -> None:
+    def _reply(self, result: RequestOutcome) -> None:
         body = result.body.encode() + b"\n"
         self._transport.write(_reply_head(result.status, len(body), self._is_last) + body)
         if self._is_last:

@@ -9,14 +9,14 @@ from contextlib import closing, suppress
 from functools import partial
 from typing import Final
 
-from kingslayer.coordinator.node.disk import Disk, Write
+from kingslayer.coordinator.node.disk import DiskWrite, NodeFile
 from kingslayer.coordinator.node.health import TICK_S
-from kingslayer.coordinator.node.http import Connection, Server
-from kingslayer.coordinator.node.messages import Forward, Refusal
+from kingslayer.coordinator.node.http import AcceptedConnection, HttpServer
+from kingslayer.coordinator.node.messages import ForwardedWrites, Refusal
 from kingslayer.coordinator.node.peers import Identity, Peers, Receiver
-from kingslayer.coordinator.node.replica import Difference, Replica, Turn
+from kingslayer.coordinator.node.replica import Difference, Replica, StepOutput
 from kingslayer.coordinator.node.wire import PeerMessage
-from kingslayer.coordinator.raft.contract import Role
+from kingslayer.coordinator.raft.contract import RaftRole
 from kingslayer.coordinator.raft.members import Configuration
 
 HAND_OVER_S: Final = 0.5
@@ -27,7 +27,7 @@ class RemovedError(Exception):
     """This node is no longer a member of the cluster."""
 
 
-class Node:
+class RunningNode:
     """A running node.
 
     Args:
@@ -38,22 +38,22 @@ class Node:
     """
 
     def __init__(
-        self, replica: Replica, disk: Disk, identity: Identity, secret: str, log: Callable[[str], None]
+        self, replica: Replica, disk: NodeFile, identity: Identity, secret: str, log: Callable[[str], None]
     ) -> None:
         self._replica = replica
         self._disk = disk
         self._identity = identity
         self._peers = Peers(identity, self._complain, self._finish)
-        self._clients = Server(replica, secret, self._wake)
+        self._clients = HttpServer(replica, secret, self._wake)
         self._log = log
         self._complaints: set[str] = set()
         self._loop = asyncio.get_running_loop()
-        self._writing: list[Turn] = []
+        self._writing: list[StepOutput] = []
         self._thread = ThreadPoolExecutor(1)
         self._is_flushing = False
         self._is_awake = False
         self._over: asyncio.Future[None] = self._loop.create_future()
-        self._told: tuple[Role, int, int | None] | None = None
+        self._told: tuple[RaftRole, int, int | None] | None = None
         self._difference: Difference | None = None
         self._installed = 0
         self._members = Configuration()
@@ -74,7 +74,7 @@ class Node:
         receiver = partial(Receiver, self._identity, self._peers.meet, self._receive, self._complain)
         with (
             closing(await listen(receiver, ip, port)),
-            closing(await listen(partial(Connection, self._clients), ip, client_port)),
+            closing(await listen(partial(AcceptedConnection, self._clients), ip, client_port)),
         ):
             self._log(f"serving clients at {ip}:{client_port}")
             self._tick()
@@ -87,7 +87,7 @@ class Node:
         self._wake()
         with suppress(TimeoutError):
             async with asyncio.timeout(HAND_OVER_S):
-                while raft.role is Role.LEADER and raft.members.others:
+                while raft.role is RaftRole.LEADER and raft.members.others:
                     await asyncio.sleep(TICK_S)
         self._finish(None)
 
@@ -116,7 +116,7 @@ class Node:
             if turn.now:
                 self._send(turn.now)
             for client, result in turn.answers:
-                if isinstance(client, Connection):
+                if isinstance(client, AcceptedConnection):
                     client.answer(result)
             if turn.changes is None:
                 self._clients.end_watches()
@@ -150,7 +150,7 @@ class Node:
 
     def _send(self, messages: Sequence[tuple[int, PeerMessage]]) -> None:
         for target, message in messages:
-            if not self._peers.send(target, message) and isinstance(message, Forward):
+            if not self._peers.send(target, message) and isinstance(message, ForwardedWrites):
                 self._receive(target, Refusal(message.term, message.first, message.last))
 
     def _flush(self) -> None:
@@ -160,14 +160,14 @@ class Node:
         self._is_flushing = True
         writing = self._writing
         self._writing = []
-        batch = [Write(turn.vote, turn.entries, turn.snapshot) for turn in writing if turn.vote or turn.entries]
+        batch = [DiskWrite(turn.vote, turn.entries, turn.snapshot) for turn in writing if turn.vote or turn.entries]
         if not batch:
             self._flushed(writing)
             return
         future = self._loop.run_in_executor(self._thread, self._disk.write, batch)
         future.add_done_callback(partial(self._written, writing))
 
-    def _written(self, written: list[Turn], done: asyncio.Future[None]) -> None:
+    def _written(self, written: list[StepOutput], done: asyncio.Future[None]) -> None:
         if done.cancelled():
             return
         if (error := done.exception()) is not None:
@@ -175,7 +175,7 @@ class Node:
             return
         self._flushed(written)
 
-    def _flushed(self, written: list[Turn]) -> None:
+    def _flushed(self, written: list[StepOutput]) -> None:
         self._is_flushing = False
         for turn in written:
             self._replica.stored(turn)

@@ -14,15 +14,15 @@ import ipaddress
 from collections.abc import Hashable, Mapping
 from typing import Final
 
-from kingslayer.coordinator.machine.outcome import DONE, Outcome, outcome
-from kingslayer.coordinator.machine.state import State
+from kingslayer.coordinator.machine.outcome import DONE, RequestOutcome, outcome
+from kingslayer.coordinator.machine.state import ReplicatedState
 from kingslayer.coordinator.node.replica import Replica
-from kingslayer.coordinator.node.requests import BadRequestError, Fields, Route, text, whole
+from kingslayer.coordinator.node.requests import BadRequestError, Fields, HttpRoute, text, whole
 from kingslayer.coordinator.raft.members import JOINING, LEARNER
 
 
 def _members(replica: Replica, client: Hashable, name: str, fields: Fields) -> None:
-    def query(state: State) -> Outcome:
+    def query(state: ReplicatedState) -> RequestOutcome:
         members = state.members.now.members
         return outcome(DONE, members=[{"id": number, **member._asdict()} for number, member in members.items()])
 
@@ -57,13 +57,13 @@ def _remove(replica: Replica, client: Hashable, name: str, fields: Fields) -> No
     replica.write(client, ["member", "remove", whole(name, "the member's id")])
 
 
-def _health(replica: Replica, client: Hashable, name: str, fields: Fields) -> Outcome:
+def _health(replica: Replica, client: Hashable, name: str, fields: Fields) -> RequestOutcome:
     """List the applied members, and those of the newest entry: after a start without a majority, nothing is applied."""
     health = replica.health.of
     return outcome(DONE, members=health(replica.state.members.now), newest=health(replica.raft.members.now))
 
 
-MEMBER_ROUTES: Final[Mapping[str, Mapping[str, Route]]] = {
-    "members": {"GET": Route(_members), "POST": Route(_add, "address votes"), "DELETE": Route(_remove)},
-    "health": {"GET": Route(_health)},
+MEMBER_ROUTES: Final[Mapping[str, Mapping[str, HttpRoute]]] = {
+    "members": {"GET": HttpRoute(_members), "POST": HttpRoute(_add, "address votes"), "DELETE": HttpRoute(_remove)},
+    "health": {"GET": HttpRoute(_health)},
 }

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 
-class Forward(NamedTuple):
+class ForwardedWrites(NamedTuple):
     """A node passes its clients' writes on to the leader. It must arrive once at most.
 
     Attributes:
@@ -21,7 +21,7 @@ class Forward(NamedTuple):
 
 
 class Refusal(NamedTuple):
-    """The requests of a Forward did not get into the log, and never will."""
+    """The requests of a ForwardedWrites did not get into the log, and never will."""
 
     term: int
     first: int
@@ -55,4 +55,4 @@ class Farewell(NamedTuple):
     node: int
 
 
-RequestMessage = Forward | Refusal | ReadRequest | ReadReply | Greeting | Farewell
+RequestMessage = ForwardedWrites | Refusal | ReadRequest | ReadReply | Greeting | Farewell

@@ -6,17 +6,17 @@ import time
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
-from kingslayer.coordinator.machine.clock import Clock
-from kingslayer.coordinator.machine.state import State
-from kingslayer.coordinator.node.disk import Disk
+from kingslayer.coordinator.machine.clock import LeaderClock
+from kingslayer.coordinator.machine.state import ReplicatedState
+from kingslayer.coordinator.node.disk import NodeFile
 from kingslayer.coordinator.node.reads import Reads
-from kingslayer.coordinator.node.watches import Watch
+from kingslayer.coordinator.node.watches import ClientWatch
 from kingslayer.coordinator.node.writes import Writes
 from kingslayer.coordinator.raft import reads as confirmations
 from kingslayer.coordinator.raft.contract import Effects
 from kingslayer.coordinator.raft.core import Raft
-from kingslayer.coordinator.raft.log import Log
-from kingslayer.coordinator.raft.members import Members
+from kingslayer.coordinator.raft.log import RaftLog
+from kingslayer.coordinator.raft.members import Configurations
 from kingslayer.coordinator.raft.messages import Message
 from kingslayer.coordinator.raft.replication import Replication
 from kingslayer.coordinator.raft.votes import Votes
@@ -34,20 +34,20 @@ def monotonic_us() -> int:
     return time.monotonic_ns() // 1000
 
 
-class Parts(NamedTuple):
+class NodeComponents(NamedTuple):
     """The classes and functions of a correct node."""
 
     raft: type[Raft] = Raft
-    log: type[Log] = Log
-    members: type[Members] = Members
+    log: type[RaftLog] = RaftLog
+    members: type[Configurations] = Configurations
     votes: type[Votes] = Votes
     replication: type[Replication] = Replication
-    confirmations: type[confirmations.Reads] = confirmations.Reads
-    clock: type[Clock] = Clock
-    state: type[State] = State
+    confirmations: type[confirmations.UnconfirmedReads] = confirmations.UnconfirmedReads
+    clock: type[LeaderClock] = LeaderClock
+    state: type[ReplicatedState] = ReplicatedState
     writes: type[Writes] = Writes
     reads: type[Reads] = Reads
-    watch: type[Watch] = Watch
-    disk: type[Disk] = Disk
+    watch: type[ClientWatch] = ClientWatch
+    disk: type[NodeFile] = NodeFile
     order: Callable[[Effects], tuple[Messages, Messages]] = promises_wait
     now_us: Callable[[], int] = monotonic_us

@@ -13,18 +13,18 @@ import json
 from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Final
 
-from kingslayer.coordinator.node.messages import Forward
+from kingslayer.coordinator.node.messages import ForwardedWrites
 from kingslayer.coordinator.node.system import limit_silence
 from kingslayer.coordinator.node.wire import (
     MalformedError,
     PeerMessage,
-    Piece,
+    SnapshotPiece,
     frame,
     pieces,
     take_message,
 )
-from kingslayer.coordinator.raft.members import Member
-from kingslayer.coordinator.raft.messages import Append, Install
+from kingslayer.coordinator.raft.members import RaftMember
+from kingslayer.coordinator.raft.messages import AppendEntries, Install
 
 VERSION: Final = 4
 CONNECT_S: Final = 0.5
@@ -198,11 +198,11 @@ class Peers:
 
     def send(self, target: int, what: PeerMessage) -> bool:
         """Send a message, once at most. Return False if it was certainly not sent."""
-        is_large = bool(what.entries) if type(what) is Append else type(what) in (Forward, Install)
+        is_large = bool(what.entries) if type(what) is AppendEntries else type(what) in (ForwardedWrites, Install)
         link = self._links.get((target, is_large))
         return link is not None and link.connected is not None and link.connected.send(what)
 
-    def configure(self, members: Mapping[int, Member]) -> None:
+    def configure(self, members: Mapping[int, RaftMember]) -> None:
         """Keep connections to these members from now on."""
         self._members = members
         for node, member in members.items():
@@ -288,7 +288,7 @@ class Receiver(asyncio.Protocol):
         source, address = self._source
         self._meet(source, address)
         while self._buffer and (what := take_message(self._buffer)) is not None:
-            if type(what) is Piece:
+            if type(what) is SnapshotPiece:
                 self._pieces.append(what.data)  # they are lost with the connection, and Raft sends the snapshot again
                 continue
             if type(what) is Install:

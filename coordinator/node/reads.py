@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable
 from typing import Final, NamedTuple
 
-from kingslayer.coordinator.machine.outcome import Outcome
-from kingslayer.coordinator.machine.state import State
+from kingslayer.coordinator.machine.outcome import RequestOutcome
+from kingslayer.coordinator.machine.state import ReplicatedState
 from kingslayer.coordinator.node.writes import NEVER, Answer
 
 ASK_AGAIN_TICKS: Final = 10
 
-Query = Callable[[State], Outcome]
+Query = Callable[[ReplicatedState], RequestOutcome]
 
 
 class _Read(NamedTuple):
@@ -70,7 +70,7 @@ class Reads:
             self._known.append((index, self._asked.reads))
             self._asked = None
 
-    def ready(self, state: State) -> list[Answer]:
+    def ready(self, state: ReplicatedState) -> list[Answer]:
         """Answer the reads for which enough of the log was applied."""
         if not self._known:
             return []

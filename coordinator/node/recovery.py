@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 
 from kingslayer.coordinator.node.records import ENTRY, FILE, FLUSHED, NO_RECORD, SNAPSHOT, VOTE, decode
 from kingslayer.coordinator.raft.contract import Saved, Vote
-from kingslayer.coordinator.raft.messages import Entry, Snapshot
+from kingslayer.coordinator.raft.messages import LogEntry, Snapshot
 from kingslayer.coordinator.raft.versions import NewerError
 
 BLOCK: Final = 4096
@@ -62,14 +62,14 @@ def recover(buffer: bytes) -> Recovered:
     """
     flushed, _, _ = _single(buffer, FLUSHED_AT, FLUSHED)
     vote = Vote()
-    entries = list[Entry]()
+    entries = list[LogEntry]()
     offset = RECORDS_AT
     snapshot: Snapshot | None = None
     while (found := decode(buffer, offset, place=offset)) is not NO_RECORD:
         kind, first, second, data, offset = found
         if kind == ENTRY:
             base = 0 if snapshot is None else snapshot.index
-            entries[second - base - 1 :] = [Entry(first, second, data)]
+            entries[second - base - 1 :] = [LogEntry(first, second, data)]
         elif kind == VOTE:
             vote = Vote(first, second or None)
         elif kind == SNAPSHOT:

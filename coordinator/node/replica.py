@@ -8,24 +8,24 @@ from dataclasses import dataclass
 from random import Random
 from typing import Any, Final, NamedTuple
 
-from kingslayer.coordinator.machine.keys import Change
-from kingslayer.coordinator.machine.state import State
-from kingslayer.coordinator.node.health import Health
+from kingslayer.coordinator.machine.keys import KeyChange
+from kingslayer.coordinator.machine.state import ReplicatedState
+from kingslayer.coordinator.node.health import MembersHealth
 from kingslayer.coordinator.node.messages import (
     Farewell,
-    Forward,
+    ForwardedWrites,
     Greeting,
     ReadReply,
     ReadRequest,
     Refusal,
     RequestMessage,
 )
-from kingslayer.coordinator.node.parts import Parts
+from kingslayer.coordinator.node.parts import NodeComponents
 from kingslayer.coordinator.node.reads import Query
 from kingslayer.coordinator.node.writes import Answer
-from kingslayer.coordinator.raft.contract import Effects, Role, Saved, Timing, Vote
+from kingslayer.coordinator.raft.contract import Effects, RaftRole, RaftTiming, Saved, Vote
 from kingslayer.coordinator.raft.members import Configuration, decode
-from kingslayer.coordinator.raft.messages import Entry, Message, Snapshot
+from kingslayer.coordinator.raft.messages import LogEntry, Message, Snapshot
 
 REQUEST_TIMEOUT_TICKS: Final = 250
 EXPIRY_TICKS: Final = 10
@@ -35,7 +35,7 @@ _JSON: Final = json.JSONDecoder()
 
 
 @dataclass(slots=True)
-class Turn:
+class StepOutput:
     """What is to be done.
 
     Attributes:
@@ -47,12 +47,12 @@ class Turn:
     """
 
     vote: Vote | None
-    entries: Sequence[Entry]
+    entries: Sequence[LogEntry]
     snapshot: Snapshot | None
     now: Sequence[tuple[int, Message | RequestMessage]]
     promises: Sequence[tuple[int, Message | RequestMessage]]
     answers: Sequence[Answer]
-    changes: Sequence[Change] | None
+    changes: Sequence[KeyChange] | None
 
 
 class Difference(NamedTuple):
@@ -91,8 +91,8 @@ class Replica:
         first: Configuration,
         saved: Saved,
         random: Random,
-        timing: Timing,
-        parts: Parts,
+        timing: RaftTiming,
+        parts: NodeComponents,
         entries_max: int = ENTRIES_MAX,
     ) -> None:
         self.me = me
@@ -104,7 +104,7 @@ class Replica:
         self.state = parts.state()
         if saved.snapshot is not None:
             self._load(saved.snapshot)
-        self.health = Health(me)
+        self.health = MembersHealth(me)
         self._clock = parts.clock()
         self._writes = parts.writes(random.getrandbits(62))
         self._reads = parts.reads(random.getrandbits(62))
@@ -134,7 +134,7 @@ class Replica:
             self._answers += self._reads.expired(self._ticks)
 
     def write(self, client: Hashable, command: Sequence[Any]) -> None:
-        """Take a client's write: a command for the State."""
+        """Take a client's write: a command for the ReplicatedState."""
         self.health.requests += 1
         self._writes.add(client, command, self._ticks + REQUEST_TIMEOUT_TICKS)
 
@@ -150,7 +150,7 @@ class Replica:
             self._now.append((source, Farewell(source)))
         if isinstance(message, Message):
             self.raft.step(source, message)
-        elif isinstance(message, Forward):
+        elif isinstance(message, ForwardedWrites):
             if self._leads(message.term):
                 self._forwarded.append(message.data)
             else:
@@ -170,22 +170,22 @@ class Replica:
     @property
     def is_removed(self) -> bool:
         """Whether this node is not a member any more, and can end. A leader hands its leadership over first."""
-        return self._was_told or (self.me in self.state.members.now.former and self.raft.role is not Role.LEADER)
+        return self._was_told or (self.me in self.state.members.now.former and self.raft.role is not RaftRole.LEADER)
 
     @property
     def only_follows(self) -> bool:
         """Whether a turn after `tick` or `stored` would do nothing: a follower acts on messages and requests."""
-        is_follower = self.raft.role is Role.FOLLOWER and self.raft.leader is not None
+        is_follower = self.raft.role is RaftRole.FOLLOWER and self.raft.leader is not None
         return is_follower and not (self._now or self._answers or self._reads.is_overdue(self._ticks))
 
-    def stored(self, turn: Turn) -> None:
+    def stored(self, turn: StepOutput) -> None:
         """Note that everything up to this turn is on the disk. Turns are stored in their order."""
         if turn.entries or turn.snapshot is not None:
             self.raft.stored()
         if turn.vote is not None:
             self.raft.stored_vote(turn.vote)
 
-    def turn(self, now_us: Callable[[], int]) -> Turn:
+    def turn(self, now_us: Callable[[], int]) -> StepOutput:
         """Return what is to be done because of all inputs since the last turn.
 
         Args:
@@ -196,7 +196,7 @@ class Replica:
         if leader == self.me:
             self._lead(now_us(), term)
         elif leader is not None and (batch := self._writes.take(term)):
-            self._now.append((leader, Forward(term, *batch)))
+            self._now.append((leader, ForwardedWrites(term, *batch)))
         if leader is not None and (number := self._reads.question(self._ticks)) is not None:
             if leader == self.me:
                 self.raft.read((self.me, number))
@@ -205,7 +205,7 @@ class Replica:
         return self._finish(self.raft.take())
 
     def _leads(self, term: int) -> bool:
-        return self.raft.role is Role.LEADER and self.raft.term == term
+        return self.raft.role is RaftRole.LEADER and self.raft.term == term
 
     def _lead(self, now: int, term: int) -> None:
         """Put requests into the log. Those that come while the disk is busy go together into the next entry."""
@@ -240,8 +240,8 @@ class Replica:
                 return int(json.loads(data)[0])
         return self.state.time
 
-    def _finish(self, effects: Effects) -> Turn:
-        changes: Sequence[Change] | None = ()
+    def _finish(self, effects: Effects) -> StepOutput:
+        changes: Sequence[KeyChange] | None = ()
         if effects.snapshot is not None and effects.snapshot.index > self.state.index:
             changes = self._install(effects.snapshot)
         if effects.committed:
@@ -264,9 +264,9 @@ class Replica:
             self._now = []
         answers = self._answers
         self._answers = []
-        return Turn(effects.vote, effects.entries, effects.snapshot, now, promises, answers, changes)
+        return StepOutput(effects.vote, effects.entries, effects.snapshot, now, promises, answers, changes)
 
-    def _install(self, snapshot: Snapshot) -> Sequence[Change] | None:
+    def _install(self, snapshot: Snapshot) -> Sequence[KeyChange] | None:
         """Take over another node's state. Return the changes that were skipped; None if they are not all known."""
         start = self.state.keys.revision + 1
         self.state = self.empty_state()
@@ -277,14 +277,14 @@ class Replica:
         self._answers += self._writes.lost()  # they may be part of it
         return self.state.keys.changes(start) if self.state.keys.first <= start else None
 
-    def empty_state(self) -> State:
+    def empty_state(self) -> ReplicatedState:
         """Return the state that a snapshot is loaded into. What the snapshot lacks was removed."""
         return self.parts.state()
 
     def _load(self, snapshot: Snapshot) -> None:
         self.state.load(snapshot.state, self.raft.members.committed(snapshot.index))
 
-    def _apply(self, entry: Entry) -> None:
+    def _apply(self, entry: LogEntry) -> None:
         configuration = decode(entry.data)
         if configuration is not None:
             results = self.state.configure(configuration)

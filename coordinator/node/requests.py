@@ -6,7 +6,7 @@ import json
 from collections.abc import Callable, Hashable, Mapping
 from typing import Any, Final, NamedTuple
 
-from kingslayer.coordinator.machine.outcome import Outcome
+from kingslayer.coordinator.machine.outcome import RequestOutcome
 from kingslayer.coordinator.node.replica import Replica
 
 KEY_BYTES_MAX: Final = 4096
@@ -19,7 +19,7 @@ _CANONICAL: Final = json.JSONEncoder(sort_keys=True, separators=(",", ":"))
 Fields = Mapping[str, Any]
 
 
-class Route(NamedTuple):
+class HttpRoute(NamedTuple):
     """What a request does.
 
     Attributes:
@@ -28,7 +28,7 @@ class Route(NamedTuple):
         fields: the names of the fields that the request can have, with spaces between.
     """
 
-    carry_out: Callable[[Replica, Hashable, str, Fields], Outcome | None]
+    carry_out: Callable[[Replica, Hashable, str, Fields], RequestOutcome | None]
     fields: str = ""
 
 

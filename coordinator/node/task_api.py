@@ -18,13 +18,13 @@ from __future__ import annotations
 from collections.abc import Hashable, Mapping
 from typing import Any, Final
 
-from kingslayer.coordinator.machine.outcome import DONE, NO_SUCH_KEY, Outcome, outcome
-from kingslayer.coordinator.machine.state import State
+from kingslayer.coordinator.machine.outcome import DONE, NO_SUCH_KEY, RequestOutcome, outcome
+from kingslayer.coordinator.machine.state import ReplicatedState
 from kingslayer.coordinator.node.replica import Replica
 from kingslayer.coordinator.node.requests import (
     BadRequestError,
     Fields,
-    Route,
+    HttpRoute,
     microseconds,
     text,
     texts,
@@ -54,7 +54,7 @@ def _submit(replica: Replica, client: Hashable, name: str, fields: Fields) -> No
 def _status(replica: Replica, client: Hashable, name: str, fields: Fields) -> None:
     clients_now = whole(fields.get("now", 0), "now")
 
-    def query(state: State) -> Outcome:
+    def query(state: ReplicatedState) -> RequestOutcome:
         task = state.tasks.all.get(name)
         if task is None:
             return outcome(NO_SUCH_KEY, error="no such task")
@@ -85,17 +85,17 @@ def _pass_on(replica: Replica, client: Hashable, name: str, fields: Fields) -> N
     replica.write(client, ["pass", name, whole(fields.get("epoch"), "epoch"), worker, capabilities])
 
 
-TASK_ROUTES: Final[Mapping[str, Mapping[str, Route]]] = {
+TASK_ROUTES: Final[Mapping[str, Mapping[str, HttpRoute]]] = {
     "tasks": {
-        "POST": Route(
+        "POST": HttpRoute(
             _submit, "type priority payload last capabilities preferred excluded affinity retries_max timeout_s"
         ),
-        "GET": Route(_status, "now"),
+        "GET": HttpRoute(_status, "now"),
     },
     "claims": {
-        "POST": Route(_claim, "worker capabilities now"),
-        "PUT": Route(_finish, "epoch result"),
-        "DELETE": Route(_give_back, "epoch"),
-        "PATCH": Route(_pass_on, "epoch worker capabilities"),
+        "POST": HttpRoute(_claim, "worker capabilities now"),
+        "PUT": HttpRoute(_finish, "epoch result"),
+        "DELETE": HttpRoute(_give_back, "epoch"),
+        "PATCH": HttpRoute(_pass_on, "epoch worker capabilities"),
     },
 }

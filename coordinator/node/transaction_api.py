@@ -16,13 +16,13 @@ from collections.abc import Callable, Hashable, Mapping
 from typing import Any, Final
 
 from kingslayer.coordinator.machine.keys import as_json
-from kingslayer.coordinator.machine.outcome import DONE, Outcome
-from kingslayer.coordinator.machine.state import State
+from kingslayer.coordinator.machine.outcome import DONE, RequestOutcome
+from kingslayer.coordinator.machine.state import ReplicatedState
 from kingslayer.coordinator.node.replica import Replica
 from kingslayer.coordinator.node.requests import (
     BadRequestError,
     Fields,
-    Route,
+    HttpRoute,
     canonical,
     checked_key,
     text,
@@ -43,9 +43,9 @@ def _commit(replica: Replica, client: Hashable, name: str, fields: Fields) -> No
 def _ranges(replica: Replica, client: Hashable, name: str, fields: Fields) -> None:
     parts = _parts(fields, {"range": (_end, lambda value: whole(value, "the limit"))})
 
-    def query(state: State) -> Outcome:
+    def query(state: ReplicatedState) -> RequestOutcome:
         seen = ", ".join(as_json(state.keys.between(*bounds)) for _, *bounds in parts)
-        return Outcome(DONE, f'{{"revision": {state.keys.revision}, "seen": [{seen}]}}')
+        return RequestOutcome(DONE, f'{{"revision": {state.keys.revision}, "seen": [{seen}]}}')
 
     replica.read(client, query)
 
@@ -81,8 +81,8 @@ _CHANGES_AND_RANGES: Final = {
     "range": (_end,),
     "delete": (_end,),
 }
-TRANSACTION_ROUTES: Final[Mapping[str, Mapping[str, Route]]] = {
-    "transactions": {"POST": Route(_transact, "parts")},
-    "commits": {"POST": Route(_commit, "parts")},
-    "ranges": {"POST": Route(_ranges, "parts")},
+TRANSACTION_ROUTES: Final[Mapping[str, Mapping[str, HttpRoute]]] = {
+    "transactions": {"POST": HttpRoute(_transact, "parts")},
+    "commits": {"POST": HttpRoute(_commit, "parts")},
+    "ranges": {"POST": HttpRoute(_ranges, "parts")},
 }

@@ -6,15 +6,15 @@ import json
 from collections.abc import Iterable
 from typing import Final
 
-from kingslayer.coordinator.machine.keys import Change
-from kingslayer.coordinator.machine.outcome import DONE, DROPPED, Outcome, outcome
-from kingslayer.coordinator.machine.state import State
+from kingslayer.coordinator.machine.keys import KeyChange
+from kingslayer.coordinator.machine.outcome import DONE, DROPPED, RequestOutcome, outcome
+from kingslayer.coordinator.machine.state import ReplicatedState
 
 PART_CHARACTERS: Final = 1 << 20
 """A client gets this much at once, and more when it has read that."""
 
 
-class Watch:
+class ClientWatch:
     """One client's watch on this node.
 
     Args:
@@ -29,7 +29,7 @@ class Watch:
         self._start = start
         self.next = 0
 
-    def begin(self, state: State) -> Outcome:
+    def begin(self, state: ReplicatedState) -> RequestOutcome:
         """Return a line that names the first revision that will be told."""
         start = self.first(state)
         kept = state.keys.first
@@ -37,13 +37,13 @@ class Watch:
             why = {"expired": True} if state.keys.has_expired() else {}
             return outcome(DROPPED, error=f"the changes before revision {kept} are dropped", first=kept, **why)
         self.next = start
-        return Outcome(DONE, f'{{"from": {start}}}\n')
+        return RequestOutcome(DONE, f'{{"from": {start}}}\n')
 
-    def first(self, state: State) -> int:
+    def first(self, state: ReplicatedState) -> int:
         """Return the first revision to tell."""
         return state.keys.revision + 1 if self._start is None else self._start
 
-    def tell(self, changes: Iterable[Change]) -> str:
+    def tell(self, changes: Iterable[KeyChange]) -> str:
         """Return the lines for those of the changes that were not told yet, but only for some if they are long.
 
         The changes of one revision stay together. If there are no more, it returns "".

@@ -9,7 +9,7 @@ from typing import Any, Final, NamedTuple, final
 
 from kingslayer.coordinator.node.messages import (
     Farewell,
-    Forward,
+    ForwardedWrites,
     Greeting,
     ReadReply,
     ReadRequest,
@@ -18,10 +18,10 @@ from kingslayer.coordinator.node.messages import (
 )
 from kingslayer.coordinator.node.records import ENTRY, decode, encode
 from kingslayer.coordinator.raft.messages import (
-    Append,
+    AppendEntries,
     AppendReply,
-    Entry,
     Install,
+    LogEntry,
     Message,
     TakeOver,
     VoteReply,
@@ -32,7 +32,7 @@ PeerMessage = Message | RequestMessage
 
 
 @final
-class Piece(NamedTuple):
+class SnapshotPiece(NamedTuple):
     """A part of a snapshot. The last part comes in the Install that follows on the same connection."""
 
     data: bytes
@@ -47,11 +47,11 @@ ENTRIES_BYTES_MAX: Final = 8 << 20
 _HEAD: Final = struct.Struct("<IB")
 """The number of bytes after the length, and the kind."""
 _LENGTH_BYTES: Final = 4
-_KINDS: Final[tuple[type[PeerMessage | Piece], ...]] = (
-    VoteRequest, VoteReply, Append, AppendReply, Install, TakeOver, Forward, Refusal, ReadRequest, ReadReply,
-    Greeting, Farewell, Piece,
+_KINDS: Final[tuple[type[PeerMessage | SnapshotPiece], ...]] = (
+    VoteRequest, VoteReply, AppendEntries, AppendReply, Install, TakeOver, ForwardedWrites, Refusal, ReadRequest,
+    ReadReply, Greeting, Farewell, SnapshotPiece,
 )  # fmt: skip
-_WITH_DATA: Final = (Append, Forward, Install, Piece)
+_WITH_DATA: Final = (AppendEntries, ForwardedWrites, Install, SnapshotPiece)
 _FIELDS: Final = {kind: f"{len(kind._fields) - (kind in _WITH_DATA)}Q" for kind in _KINDS}
 _READERS: Final = [(kind, struct.Struct(f"<{_HEAD.size}x{_FIELDS[kind]}"), kind in _WITH_DATA) for kind in _KINDS]
 _WRITERS: Final = {
@@ -64,14 +64,14 @@ class MalformedError(Exception):
     """These bytes are not a message."""
 
 
-def frame(message: PeerMessage | Piece) -> bytes:
+def frame(message: PeerMessage | SnapshotPiece) -> bytes:
     """Return a message with its length before it."""
     pack, size, kind, has_data = _WRITERS[type(message)]
     if not has_data:
         return pack(size, kind, *message)
     last: Any = message[-1]
     data: bytes = last
-    if type(message) is Append:
+    if type(message) is AppendEntries:
         data = _encoded(last) if last else b""
     return pack(size + len(data), kind, *message[:-1]) + data
 
@@ -80,11 +80,11 @@ def pieces(snapshot: Install) -> Iterator[bytes]:
     """Yield the frames of a snapshot, each with at most PIECE_BYTES of it (§5.1)."""
     *starts, last = range(0, len(snapshot.data) or 1, PIECE_BYTES)
     for start in starts:
-        yield frame(Piece(snapshot.data[start : start + PIECE_BYTES]))
+        yield frame(SnapshotPiece(snapshot.data[start : start + PIECE_BYTES]))
     yield frame(snapshot._replace(data=snapshot.data[last:]))
 
 
-def take_message(received: bytearray) -> PeerMessage | Piece | None:
+def take_message(received: bytearray) -> PeerMessage | SnapshotPiece | None:
     """Take the first frame from these bytes, and return its message; None if it is not complete yet.
 
     Raises:
@@ -101,7 +101,7 @@ def take_message(received: bytearray) -> PeerMessage | Piece | None:
         return None
     kind, numbers, has_data = _READERS[number]
     fields = numbers.unpack_from(received)
-    if kind is Append:
+    if kind is AppendEntries:
         fields += (_entries(bytes(received[numbers.size : end]), first=fields[2] + 1) if end > numbers.size else (),)
     elif has_data:
         fields += (bytes(received[numbers.size : end]),)
@@ -109,7 +109,7 @@ def take_message(received: bytearray) -> PeerMessage | Piece | None:
     return tuple.__new__(kind, fields)  # twice as fast as kind(*fields)
 
 
-def _encoded(entries: Sequence[Entry]) -> bytes:
+def _encoded(entries: Sequence[LogEntry]) -> bytes:
     if len(entries) == 1:
         return _record(entries[0])
     records = []
@@ -122,17 +122,17 @@ def _encoded(entries: Sequence[Entry]) -> bytes:
 
 
 @lru_cache(maxsize=1)  # a leader sends its newest entry to each follower
-def _record(entry: Entry) -> bytes:
+def _record(entry: LogEntry) -> bytes:
     return encode(ENTRY, *entry)
 
 
-def _entries(data: bytes, first: int) -> tuple[Entry, ...]:
+def _entries(data: bytes, first: int) -> tuple[LogEntry, ...]:
     """Return the entries in these records. Their indexes must count up from `first`."""
-    entries: list[Entry] = []
+    entries: list[LogEntry] = []
     offset = 0
     while offset < len(data):
         kind, term, index, text, offset = decode(data, offset)
         if kind != ENTRY or index != first + len(entries):
             raise MalformedError("the peer sent a damaged log entry")
-        entries.append(Entry(term, index, text))
+        entries.append(LogEntry(term, index, text))
     return tuple(entries)

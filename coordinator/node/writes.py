@@ -6,9 +6,9 @@ import json
 from collections.abc import Hashable, Sequence
 from typing import Any, NamedTuple
 
-from kingslayer.coordinator.machine.outcome import NEVER_HAPPENED, UNKNOWN, Outcome, outcome
+from kingslayer.coordinator.machine.outcome import NEVER_HAPPENED, UNKNOWN, RequestOutcome, outcome
 
-Answer = tuple[Hashable, Outcome]
+Answer = tuple[Hashable, RequestOutcome]
 """A client that waits, and what it gets."""
 
 NEVER = outcome(NEVER_HAPPENED, error="there is no leader that could do this; it did not happen")
@@ -21,7 +21,7 @@ class _Write(NamedTuple):
     text: str
 
 
-class Batch(NamedTuple):
+class WriteBatch(NamedTuple):
     """Writes that are sent together: the numbers of the first and last one, and their texts with commas between."""
 
     first: int
@@ -53,7 +53,7 @@ class Writes:
         self._last += 1
         self._new[self._last] = _Write(client, deadline, json.dumps([self._last, *command]))
 
-    def take(self, term: int) -> Batch | None:
+    def take(self, term: int) -> WriteBatch | None:
         """Return all writes that were not sent yet, to be sent to this term's leader now; None if there are none."""
         if not self._new:
             return None
@@ -63,9 +63,9 @@ class Writes:
         for number, write in new.items():
             self._sent[number] = term, write
             texts.append(write.text)
-        return Batch(min(new), max(new), ",".join(texts).encode())
+        return WriteBatch(min(new), max(new), ",".join(texts).encode())
 
-    def applied(self, number: int, result: Outcome | None) -> list[Answer]:
+    def applied(self, number: int, result: RequestOutcome | None) -> list[Answer]:
         """Return who waits for a write that was applied. If there is no result, it comes later."""
         write = self._sent.pop(number)[1] if number in self._sent else self._waiting.pop(number, None)
         if write is None:

@@ -7,11 +7,11 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import NamedTuple
 
-from kingslayer.coordinator.raft.messages import Entry, Message, Snapshot
+from kingslayer.coordinator.raft.messages import LogEntry, Message, Snapshot
 from kingslayer.coordinator.raft.reads import Read
 
 
-class Role(Enum):
+class RaftRole(Enum):
     """What a node does at the moment. The values are those of the node's status."""
 
     FOLLOWER = "follower"
@@ -20,7 +20,7 @@ class Role(Enum):
     LEADER = "leader"
 
 
-class Timing(NamedTuple):
+class RaftTiming(NamedTuple):
     """Times, as numbers of ticks.
 
     Attributes:
@@ -43,7 +43,7 @@ class Saved(NamedTuple):
     """What is on a node's disk: its vote, its snapshot if it has one, and the entries after that."""
 
     vote: Vote = Vote()
-    entries: Sequence[Entry] = ()
+    entries: Sequence[LogEntry] = ()
     snapshot: Snapshot | None = None
 
 
@@ -63,9 +63,9 @@ class Effects:
     """
 
     vote: Vote | None
-    entries: Sequence[Entry]
+    entries: Sequence[LogEntry]
     snapshot: Snapshot | None
     now: Sequence[tuple[int, Message]]
     promises: Sequence[tuple[int, Message]]
-    committed: Sequence[Entry]
+    committed: Sequence[LogEntry]
     reads: Sequence[tuple[Read, int]]

@@ -7,14 +7,14 @@ from __future__ import annotations
 
 from random import Random
 
-from kingslayer.coordinator.raft.contract import Effects, Role, Saved, Timing, Vote
-from kingslayer.coordinator.raft.log import Log
-from kingslayer.coordinator.raft.members import Change, Configuration, Members
+from kingslayer.coordinator.raft.contract import Effects, RaftRole, RaftTiming, Saved, Vote
+from kingslayer.coordinator.raft.log import RaftLog
+from kingslayer.coordinator.raft.members import Change, Configuration, Configurations
 from kingslayer.coordinator.raft.messages import (
-    Append,
+    AppendEntries,
     AppendReply,
-    Entry,
     Install,
+    LogEntry,
     Message,
     Snapshot,
     TakeOver,
@@ -22,7 +22,7 @@ from kingslayer.coordinator.raft.messages import (
     VoteRequest,
     tells_its_term,
 )
-from kingslayer.coordinator.raft.reads import Read, Reads
+from kingslayer.coordinator.raft.reads import Read, UnconfirmedReads
 from kingslayer.coordinator.raft.replication import Replication
 from kingslayer.coordinator.raft.stored import Stored
 from kingslayer.coordinator.raft.votes import Votes
@@ -47,16 +47,16 @@ class Raft:
         first: Configuration,
         saved: Saved,
         random: Random,
-        timing: Timing,
+        timing: RaftTiming,
         *,
-        log_type: type[Log] = Log,
-        members_type: type[Members] = Members,
+        log_type: type[RaftLog] = RaftLog,
+        members_type: type[Configurations] = Configurations,
         votes_type: type[Votes] = Votes,
         replication_type: type[Replication] = Replication,
-        reads_type: type[Reads] = Reads,
+        reads_type: type[UnconfirmedReads] = UnconfirmedReads,
     ) -> None:
         self.me = me
-        self.role = Role.FOLLOWER
+        self.role = RaftRole.FOLLOWER
         self.term = saved.vote.term
         self.leader: int | None = None
         self.snapshot = saved.snapshot
@@ -79,7 +79,7 @@ class Raft:
         self._stored = Stored(self.log.last)
         self._saved = saved.vote
         self._has_new_snapshot = False
-        self._new: list[Entry] = []
+        self._new: list[LogEntry] = []
         self._now: list[tuple[int, Message]] = []
         self._promises: list[tuple[int, Message]] = []
         self._confirmed: list[tuple[Read, int]] = []
@@ -89,7 +89,7 @@ class Raft:
     def tick(self) -> None:
         """Let time pass."""
         self._ticks_since_heartbeat += 1
-        if self.role is Role.LEADER:
+        if self.role is RaftRole.LEADER:
             self._tick_leader()
         elif self._ticks_since_heartbeat >= self._election_timeout and self.members.may_lead:
             self._ask_for_votes(is_pre_vote=True)
@@ -102,13 +102,13 @@ class Raft:
             self.follow(message.term, None)
         if type(message) is AppendReply:
             self._on_append_reply(source, message)
-        elif type(message) is Append or type(message) is Install:
+        elif type(message) is AppendEntries or type(message) is Install:
             self._on_leader(source, message)
         elif type(message) is VoteRequest:
             self._on_vote_request(source, message)
         elif type(message) is VoteReply:
             self._on_vote(source, message)
-        elif message.term == self.term and self.role is Role.FOLLOWER and self.members.may_lead:
+        elif message.term == self.term and self.role is RaftRole.FOLLOWER and self.members.may_lead:
             self._ask_for_votes(is_pre_vote=False, is_transfer=True)
 
     def propose(self, data: bytes) -> int | None:
@@ -127,13 +127,13 @@ class Raft:
 
     def read(self, read: Read) -> None:
         """Ask for a linearizable read. It comes back in Effects.reads, unless this node does not lead."""
-        if self.role is Role.LEADER:
+        if self.role is RaftRole.LEADER:
             self._reads.add(read)
 
     def stored(self) -> None:
         """Note that the disk has stored the entries of the oldest Effects with entries."""
         self._stored.written()
-        if self.role is Role.LEADER:
+        if self.role is RaftRole.LEADER:
             self._replication.nodes[self.me].accepted(self._stored.last)
             self._commit()
 
@@ -142,7 +142,7 @@ class Raft:
 
         Otherwise the only voter of a cluster could lead, lose its power, and vote for somebody else in the same term.
         """
-        if self.role is Role.CANDIDATE and vote == Vote(self.term, self.me):
+        if self.role is RaftRole.CANDIDATE and vote == Vote(self.term, self.me):
             self._count_vote(self.me)
 
     def compact(self, data: bytes, kept: int) -> None:
@@ -168,7 +168,7 @@ class Raft:
 
     def take(self) -> Effects:
         """Return what is to be done because of all inputs since the last call."""
-        if self.role is Role.LEADER:
+        if self.role is RaftRole.LEADER:
             if self._reads.needs_round and self.can_read:
                 self._send_heartbeats(self._replication.quickest())
             for member in self.members.others:
@@ -197,7 +197,7 @@ class Raft:
     @property
     def _can_add(self) -> bool:
         """Whether this node leads, and does not hand its leadership over."""
-        return self.role is Role.LEADER and self._successor is None
+        return self.role is RaftRole.LEADER and self._successor is None
 
     @property
     def takes_proposals(self) -> bool:
@@ -214,7 +214,7 @@ class Raft:
     def _ask_for_votes(self, *, is_pre_vote: bool, is_transfer: bool = False) -> None:
         """Become a candidate (§3.4); first in a pre-vote, which disturbs nobody who has a leader (§9.6)."""
         self.follow(self.term if is_pre_vote else self.term + 1, None)
-        self.role = Role.PRE_CANDIDATE if is_pre_vote else Role.CANDIDATE
+        self.role = RaftRole.PRE_CANDIDATE if is_pre_vote else RaftRole.CANDIDATE
         if not is_pre_vote:
             self._votes.voted_for = self.me
         self._request = VoteRequest(
@@ -260,15 +260,15 @@ class Raft:
         if self.members.has_vote(voter):
             self._votes.count(voter)
         if self._votes.is_majority:
-            if self.role is Role.PRE_CANDIDATE:
+            if self.role is RaftRole.PRE_CANDIDATE:
                 self._ask_for_votes(is_pre_vote=False)
-            elif self.role is Role.CANDIDATE:
+            elif self.role is RaftRole.CANDIDATE:
                 self._lead()
 
     @property
     def _has_leader(self) -> bool:
         """Whether a leader was heard within the shortest timeout. Then nobody else gets a vote (§4.2.3)."""
-        return self.role is Role.LEADER or (
+        return self.role is RaftRole.LEADER or (
             self.leader is not None and self._ticks_since_heartbeat < self._timing.election
         )
 
@@ -277,7 +277,7 @@ class Raft:
         if term > self.term:
             self.term = term
             self._votes.new_term()
-        self.role = Role.FOLLOWER
+        self.role = RaftRole.FOLLOWER
         self.leader = leader
         self._request = None
         self._successor = None
@@ -288,7 +288,7 @@ class Raft:
 
     def _lead(self) -> None:
         """Become the leader (§3.4)."""
-        self.role = Role.LEADER
+        self.role = RaftRole.LEADER
         self.leader = self.me
         self._request = None
         self._ticks_since_heartbeat = 0
@@ -306,7 +306,7 @@ class Raft:
         self._add(self.members.renewed.encode())
 
     def _add(self, data: bytes) -> int:
-        entry = Entry(self.term, self.log.last + 1, data)
+        entry = LogEntry(self.term, self.log.last + 1, data)
         self.log.add(entry)
         self.members.replace([entry])
         self._new.append(entry)
@@ -335,7 +335,7 @@ class Raft:
         self._confirm_reads()
 
     def _on_append_reply(self, source: int, reply: AppendReply) -> None:
-        if self.role is Role.LEADER and reply.term == self.term:
+        if self.role is RaftRole.LEADER and reply.term == self.term:
             self._replication.on_reply(source, reply)
             self._confirm_reads()
             self._finish_hand_over()
@@ -360,7 +360,7 @@ class Raft:
 
     # Following
 
-    def _on_leader(self, source: int, message: Append | Install) -> None:
+    def _on_leader(self, source: int, message: AppendEntries | Install) -> None:
         """Follow the leader that sent this; if its term is over, tell it."""
         if message.term < self.term:
             self._now.append((source, AppendReply(self.term, 0, 0, 0, 0)))
@@ -369,7 +369,7 @@ class Raft:
             self._ticks_since_heartbeat = 0
         else:
             self.follow(message.term, source)
-        if isinstance(message, Append):
+        if isinstance(message, AppendEntries):
             self._on_append(source, message)
         else:
             self._on_install(source, message)
@@ -387,7 +387,7 @@ class Raft:
             self._stored.replaced_from(1)
         self._promise(source, AppendReply(self.term, 0, snapshot.index, 0, 0))
 
-    def _on_append(self, source: int, message: Append) -> None:
+    def _on_append(self, source: int, message: AppendEntries) -> None:
         """Take over the leader's entries, if the one before them matches (§3.5)."""
         if not self.log.matches(message.previous_index, message.previous_term):
             index = self.log.last_before(message.previous_index, message.previous_term)

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from kingslayer.coordinator.raft.messages import Entry, Snapshot
+from kingslayer.coordinator.raft.messages import LogEntry, Snapshot
 
 
-class Log:
+class RaftLog:
     """The entries from some index on. Those before it are committed, and part of a snapshot.
 
     Args:
@@ -18,7 +18,7 @@ class Log:
         last: the index of the last entry; `base` if there is none.
     """
 
-    def __init__(self, entries: Iterable[Entry] = (), base: int = 0, base_term: int = 0) -> None:
+    def __init__(self, entries: Iterable[LogEntry] = (), base: int = 0, base_term: int = 0) -> None:
         self._entries = list(entries)
         self.base = base
         self._base_term = base_term
@@ -50,17 +50,17 @@ class Log:
         """The term of the last entry; 0 if there is none."""
         return self._entries[-1].term if self._entries else self._base_term
 
-    def between(self, after: int, last: int) -> Sequence[Entry]:
+    def between(self, after: int, last: int) -> Sequence[LogEntry]:
         """Return the entries with `after` < index <= `last`, as far as they exist."""
         base = self.base
         return self._entries[after - base if after > base else 0 : last - base if last > base else 0]
 
-    def add(self, entry: Entry) -> None:
+    def add(self, entry: LogEntry) -> None:
         """Add an entry of this node as the leader."""
         self._entries.append(entry)
         self.last += 1
 
-    def merge(self, entries: Sequence[Entry]) -> Sequence[Entry]:
+    def merge(self, entries: Sequence[LogEntry]) -> Sequence[LogEntry]:
         """Take over the leader's entries, whose predecessor matches; return those that are new (§3.5).
 
         An entry that is there already changes nothing: the message may be late, and newer entries may follow.
@@ -71,7 +71,7 @@ class Log:
                 return entries[position:]
         return ()
 
-    def replace(self, entries: Sequence[Entry]) -> None:
+    def replace(self, entries: Sequence[LogEntry]) -> None:
         """Remove everything from the first of these entries on, and add them."""
         self._entries[entries[0].index - self.base - 1 :] = entries
         self.last = self.base + len(self._entries)

@@ -9,7 +9,7 @@ from functools import cached_property
 from typing import Any, Final, NamedTuple
 
 from kingslayer.coordinator.raft.contract import Saved
-from kingslayer.coordinator.raft.messages import Entry, Snapshot
+from kingslayer.coordinator.raft.messages import LogEntry, Snapshot
 from kingslayer.coordinator.raft.versions import require_known
 
 VOTER: Final = "voter"
@@ -22,7 +22,7 @@ Change = Sequence[Any]
 """The name of a method of Configuration below, and its arguments."""
 
 
-class Member(NamedTuple):
+class RaftMember(NamedTuple):
     """A member: where the other nodes reach it, as "ip:port", and its role."""
 
     address: str
@@ -40,7 +40,7 @@ class Configuration:
     """
 
     last_id: int = 0
-    members: Mapping[int, Member] = field(default_factory=dict)
+    members: Mapping[int, RaftMember] = field(default_factory=dict)
     unknown: Mapping[str, Any] = field(default_factory=dict)
 
     @cached_property
@@ -65,7 +65,7 @@ class Configuration:
         if any(member.address == address for member in self.members.values()):
             return self
         new = self.last_id + 1
-        return replace(self, last_id=new, members={**self.members, new: Member(address, role)})
+        return replace(self, last_id=new, members={**self.members, new: RaftMember(address, role)})
 
     def _remove(self, number: int) -> Configuration:
         if number not in self.members or self.voters == {number}:
@@ -85,7 +85,7 @@ class Configuration:
 
 def founded(addresses: Iterable[str]) -> Configuration:
     """Return the configuration of a new cluster. Its members have the ids 1, 2, … in this order."""
-    members = {number: Member(address) for number, address in enumerate(addresses, 1)}
+    members = {number: RaftMember(address) for number, address in enumerate(addresses, 1)}
     return Configuration(len(members), members)
 
 
@@ -101,10 +101,10 @@ def decode(data: bytes) -> Configuration | None:
     require_known(found.get("version", 1), "the log")
     last_id = found.pop("last_id")
     members = found.pop("members")
-    return Configuration(last_id, {number: Member(*member) for number, *member in members}, found)
+    return Configuration(last_id, {number: RaftMember(*member) for number, *member in members}, found)
 
 
-class Members:
+class Configurations:
     """The configurations in the log of one node. The newest one is in force, committed or not (§4.1).
 
     Args:
@@ -164,7 +164,7 @@ class Members:
         """
         return self._known[-1][0] <= commit
 
-    def replace(self, entries: Sequence[Entry]) -> None:
+    def replace(self, entries: Sequence[LogEntry]) -> None:
         """Take over new entries of the log. They replace all entries from the first of them on."""
         self.roll_back(entries[0].index)
         for entry in entries:

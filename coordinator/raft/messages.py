@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 
-class Entry(NamedTuple):
+class LogEntry(NamedTuple):
     """An entry of the log.
 
     Attributes:
@@ -74,7 +74,7 @@ class VoteReply(NamedTuple):
     is_pre_vote: bool
 
 
-class Append(NamedTuple):
+class AppendEntries(NamedTuple):
     """The leader sends entries; without entries it is a heartbeat (§3.5).
 
     Attributes:
@@ -91,7 +91,7 @@ class Append(NamedTuple):
     previous_index: int
     previous_term: int
     commit: int
-    entries: Sequence[Entry]
+    entries: Sequence[LogEntry]
 
 
 class AppendReply(NamedTuple):
@@ -99,11 +99,11 @@ class AppendReply(NamedTuple):
 
     Attributes:
         term: the term of the node that answers.
-        round: the round number of the Append.
-        index: the log is the leader's up to this index. If the Append was refused: it may be, as far as this node can
-            tell.
-        index_term: the term of the entry at `index`, if the Append was refused.
-        refused: the `previous_index` that did not match; 0 if the Append was accepted.
+        round: the round number of the AppendEntries.
+        index: the log is the leader's up to this index. If the AppendEntries was refused: it may be, as far as this
+            node can tell.
+        index_term: the term of the entry at `index`, if the AppendEntries was refused.
+        refused: the `previous_index` that did not match; 0 if the AppendEntries was accepted.
     """
 
     term: int
@@ -133,7 +133,7 @@ class TakeOver(NamedTuple):
     term: int
 
 
-Message = Append | AppendReply | VoteRequest | VoteReply | Install | TakeOver
+Message = AppendEntries | AppendReply | VoteRequest | VoteReply | Install | TakeOver
 
 
 def tells_its_term(message: Message) -> bool:

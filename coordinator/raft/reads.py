@@ -14,7 +14,7 @@ class _Round(NamedTuple):
     reads: list[Read]
 
 
-class Reads:
+class UnconfirmedReads:
     """The reads that wait until their leader knows that it still leads.
 
     One round of heartbeats confirms all reads that came before it began. Reads that come meanwhile wait for the next.

@@ -6,20 +6,20 @@ from collections.abc import Callable
 from operator import attrgetter
 from typing import Final
 
-from kingslayer.coordinator.raft.log import Log
+from kingslayer.coordinator.raft.log import RaftLog
 from kingslayer.coordinator.raft.members import JOINING, Configuration
-from kingslayer.coordinator.raft.messages import Append, AppendReply, Install, Snapshot
+from kingslayer.coordinator.raft.messages import AppendEntries, AppendReply, Install, Snapshot
 
 ENTRIES_MAX: Final = 1024
 """How many entries one message has at most."""
 UNANSWERED_MAX: Final = 4096
 """A follower that has not answered for this many entries gets no more for the moment."""
 
-_MATCH: Final[Callable[[Progress], int]] = attrgetter("match")
-_ROUND: Final[Callable[[Progress], int]] = attrgetter("round")
+_MATCH: Final[Callable[[FollowerProgress], int]] = attrgetter("match")
+_ROUND: Final[Callable[[FollowerProgress], int]] = attrgetter("round")
 
 
-class Progress:
+class FollowerProgress:
     """What a leader knows of one node.
 
     Attributes:
@@ -96,8 +96,8 @@ class Replication:
         configuration: the members.
     """
 
-    def __init__(self, me: int, term: int, log: Log, configuration: Configuration) -> None:
-        self.nodes = {me: Progress(log.last + 1)}
+    def __init__(self, me: int, term: int, log: RaftLog, configuration: Configuration) -> None:
+        self.nodes = {me: FollowerProgress(log.last + 1)}
         self._me = me
         self._term = term
         self._log = log
@@ -109,12 +109,12 @@ class Replication:
         """Change the members."""
         self._configuration = configuration
         for member in configuration.members:
-            self.nodes.setdefault(member, Progress(self._log.last + 1))
+            self.nodes.setdefault(member, FollowerProgress(self._log.last + 1))
         self._counted = self.counted()
         self._other_voters = sorted(configuration.voters - {self._me})
         self._majority = len(configuration.voters) // 2 + 1
 
-    def heartbeat(self, member: int, commit: int, number: int) -> Append:
+    def heartbeat(self, member: int, commit: int, number: int) -> AppendEntries:
         """Tell a follower what is committed. The message refers to an entry that the follower has for certain.
 
         Args:
@@ -125,7 +125,7 @@ class Replication:
         node = self.nodes[member]
         node.told = commit if commit < node.match else node.match
         known = node.match if node.match >= self._log.base else 0  # all logs match before the first entry
-        return Append(self._term, number, known, self._log.term(known) or 0, commit, ())
+        return AppendEntries(self._term, number, known, self._log.term(known) or 0, commit, ())
 
     def idle(self, members: list[int]) -> list[int]:
         """Return the members that need a heartbeat: they have stored no entry that was added since the last call."""
@@ -138,7 +138,7 @@ class Replication:
         voters = sorted(self._other_voters, key=lambda member: -self.nodes[member].round)
         return voters[: self._majority - (self._me in self._configuration.voters)]
 
-    def next_message(self, member: int, commit: int, snapshot: Snapshot | None) -> Append | Install | None:
+    def next_message(self, member: int, commit: int, snapshot: Snapshot | None) -> AppendEntries | Install | None:
         """Return the next entries for a follower, which need not be on the leader's disk before (§10.2.1).
 
         If there are none, tell it at once what was committed: its clients wait for that. None: it knows everything.
@@ -156,7 +156,9 @@ class Replication:
             node.is_waiting = True
         else:
             node.next += len(entries)
-        return Append(self._term, self.nodes[self._me].round, previous, self._log.term(previous) or 0, commit, entries)
+        return AppendEntries(
+            self._term, self.nodes[self._me].round, previous, self._log.term(previous) or 0, commit, entries
+        )
 
     def on_reply(self, source: int, reply: AppendReply) -> None:
         """Take over what a follower says of its log."""
@@ -208,6 +210,6 @@ class Replication:
             node.was_heard = False
         return heard >= self._majority
 
-    def counted(self) -> list[Progress]:
+    def counted(self) -> list[FollowerProgress]:
         """Return the nodes that count for a majority. A leader that has removed itself does not (§4.2.2)."""
         return [self.nodes[member] for member in self._configuration.voters]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kingslayer.coordinator.raft.log import Log
+from kingslayer.coordinator.raft.log import RaftLog
 from kingslayer.coordinator.raft.messages import VoteRequest
 
 
@@ -22,11 +22,11 @@ class Votes:
         """Forget the vote: it belonged to an earlier term."""
         self.voted_for = None
 
-    def may_get_vote(self, candidate: int, request: VoteRequest, log: Log) -> bool:
+    def may_get_vote(self, candidate: int, request: VoteRequest, log: RaftLog) -> bool:
         """Say whether this node can vote for a candidate: once in each term, and only for a log that is up to date."""
         return self.voted_for in (None, candidate) and self.is_up_to_date(request, log)
 
-    def is_up_to_date(self, request: VoteRequest, log: Log) -> bool:
+    def is_up_to_date(self, request: VoteRequest, log: RaftLog) -> bool:
         """Say whether a candidate's log is at least as new as this node's (§3.6.1).
 
         This keeps every committed entry: a majority has it, and none of them votes for somebody who lacks it.

@@ -27,7 +27,7 @@ from kingslayer.harness.subjects.cluster.registry import find_system, split_syst
 from kingslayer.harness.subjects.kinds import kind_of
 from kingslayer.history.verdict import WORST_FIRST
 from kingslayer.options.config import RunConfig
-from kingslayer.reports.results import Entry, ResultsPage, grids
+from kingslayer.reports.results import CellEntry, ResultsPage, grids
 from kingslayer.text.printable import visible
 
 
@@ -139,7 +139,7 @@ def write_grid(outcomes: Sequence[Outcome], store: Path) -> Path:
     for outcome in outcomes:
         verdict = outcome.summary.verdict
         link = report_link(store, outcome.summary.store)
-        entries.append(Entry(*outcome.combination, verdict, f"{verdict}, seed {outcome.config.seed}", link))
+        entries.append(CellEntry(*outcome.combination, verdict, f"{verdict}, seed {outcome.config.seed}", link))
     name = f"campaign-{datetime.now(UTC):%Y%m%dT%H%M%S.%f}"[:-3]
     return RunFolder(store).write(f"{name}.html", ResultsPage(grids=grids(entries)).html())
 

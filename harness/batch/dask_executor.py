@@ -24,9 +24,9 @@ from kingslayer.api.errors import ClusterError, UsageError, describe
 from kingslayer.harness.batch.local_executor import hard_timeout_s
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.remote import worker as remote
-from kingslayer.harness.batch.remote.roster import Attempts, Roster, Worker, may_be_workers_fault
-from kingslayer.harness.batch.remote.slot import Done, Mismatch, Request
-from kingslayer.harness.batch.remote.snapshots import Snapshot, Snapshots
+from kingslayer.harness.batch.remote.roster import Attempts, DaskRoster, DaskWorker, may_be_workers_fault
+from kingslayer.harness.batch.remote.slot import Done, Mismatch, RunRequest
+from kingslayer.harness.batch.remote.snapshots import BuildSnapshot, Snapshots
 from kingslayer.nemesis.schedule.language import SUFFIX
 from kingslayer.options.config import RunConfig
 from kingslayer.text.extras import install_extra
@@ -94,7 +94,7 @@ class DaskExecutor:
         self._log = log
         self._keeps_valid = keeps_valid
 
-        self._roster = Roster(log)
+        self._roster = DaskRoster(log)
         self._changed = threading.Condition()  # guards the roster
         self._slots = -1
         self._refreshed_s = -math.inf
@@ -102,8 +102,8 @@ class DaskExecutor:
         self._snapshots = Snapshots(log)
         for config in planned:
             self._snapshots.of(config)
-        self._installed: set[tuple[Worker, str]] = set()
-        self._installing: dict[Worker, threading.Lock] = defaultdict(threading.Lock)
+        self._installed: set[tuple[DaskWorker, str]] = set()
+        self._installing: dict[DaskWorker, threading.Lock] = defaultdict(threading.Lock)
         self._uploads = threading.Semaphore(UPLOADS_MAX)
 
         self._had_worker_s = time.monotonic()
@@ -195,7 +195,7 @@ class DaskExecutor:
             return None
         return done.stored(self._store) if self._store else done.outcome
 
-    def _reserve(self, attempts: Attempts) -> Worker | None:
+    def _reserve(self, attempts: Attempts) -> DaskWorker | None:
         """Wait for a worker that may try a run. Return None if the run's error stands, or after `stop`."""
         with self._changed:
             while not self.is_stopped:
@@ -207,12 +207,12 @@ class DaskExecutor:
                 self._changed.wait(REFRESH_S)
         return None
 
-    def _attempt(self, worker: Worker, config: RunConfig) -> Done | Mismatch:
+    def _attempt(self, worker: DaskWorker, config: RunConfig) -> Done | Mismatch:
         """Execute a run on one worker. The worker gets the build first, unless it has it."""
         snapshot = self._snapshots.of(config)
         names = [config.schedule] if config.schedule else [name for name in config.nemesis if name.endswith(SUFFIX)]
         faults = b"".join(Path(name).read_bytes() for name in names)
-        request = msgspec.json.encode(Request(config, faults, snapshot.expected, self._keeps_valid))
+        request = msgspec.json.encode(RunRequest(config, faults, snapshot.expected, self._keeps_valid))
         limit_s = 2 * hard_timeout_s(config)  # the thread may still be busy with a run of another driver
 
         try:
@@ -229,7 +229,7 @@ class DaskExecutor:
                 return Mismatch(f"it has no kingslayer, or another release ({error})")
             return Done(Outcome.of_error(config, f"its worker {worker.address} failed: {error}"))
 
-    def _install(self, worker: Worker, snapshot: Snapshot, limit_s: float) -> None:
+    def _install(self, worker: DaskWorker, snapshot: BuildSnapshot, limit_s: float) -> None:
         with self._changed:
             installing = self._installing[worker]
         with installing:
@@ -239,7 +239,7 @@ class DaskExecutor:
                 self._installed.add((worker, snapshot.name))
 
     def _call(
-        self, worker: Worker, function: Callable[[str, bytes], bytes | None], name: str, data: bytes, limit_s: float
+        self, worker: DaskWorker, function: Callable[[str, bytes], bytes | None], name: str, data: bytes, limit_s: float
     ) -> bytes | None:
         """Return `function(name, data)`, as a task on this worker computes it."""
         if self.is_stopped:

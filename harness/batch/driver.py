@@ -10,28 +10,28 @@ from collections.abc import Callable, Generator, Iterable
 from typing import Final
 
 from kingslayer.api.errors import ClusterError
-from kingslayer.harness.batch.night.journal import Journal
+from kingslayer.harness.batch.night.journal import RunJournal
 from kingslayer.harness.batch.outcome import Outcome
-from kingslayer.harness.batch.pool import Pool
+from kingslayer.harness.batch.pool import RunPool
 from kingslayer.options.config import RunConfig
 
 GIVE_UP_AFTER: Final = 8
 """A search for a failing run is aborted if its first GIVE_UP_AFTER runs all end with the verdict "error"."""
 
 
-class GaveUp(ClusterError):
+class SearchAborted(ClusterError):
     """Raised to abort a search for a failing run, because its first runs all ended with the verdict "error"."""
 
 
-def is_cut_short(pool: Pool, outcome: Outcome) -> bool:
+def is_cut_short(pool: RunPool, outcome: Outcome) -> bool:
     """Return whether a signal may have ended this run before it could find an anomaly."""
     return pool.is_stopped and not outcome.summary.anomalies
 
 
 def drive(
-    pool: Pool,
+    pool: RunPool,
     configs: Iterable[RunConfig],
-    journal: Journal | None = None,
+    journal: RunJournal | None = None,
     *,
     until_s: float = math.inf,
     accept: Callable[[Outcome], Outcome | None] = lambda outcome: outcome,
@@ -63,4 +63,4 @@ def drive(
         errors = errors + (kept.summary.verdict == "error")
         if is_search and errors == count == GIVE_UP_AFTER:
             what = f"the first {errors} runs all ended with an error, such as: {kept.summary.error}"
-            raise GaveUp(what, f"to see the error in full, run one of them by itself: {kept.config.command()}")
+            raise SearchAborted(what, f"to see the error in full, run one of them by itself: {kept.config.command()}")

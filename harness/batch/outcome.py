@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from kingslayer.api.errors import HistoryError, UsageError
 from kingslayer.harness.findings.known import Known
-from kingslayer.harness.findings.sightings import Sighting, sightings_of
+from kingslayer.harness.findings.sightings import BugSighting, sightings_of
 from kingslayer.harness.run.store import VERDICT, RunFolder
 from kingslayer.history.causes import Cause, Problem
 from kingslayer.history.stalls import stalls
@@ -67,7 +67,7 @@ class Outcome(msgspec.Struct, frozen=True):
                 latest.unlink(missing_ok=True)
         return replace(self, summary=replace(self.summary, store=None))
 
-    def sightings(self, known: Sequence[Known], *, with_published: bool = False) -> list[Sighting]:
+    def sightings(self, known: Sequence[Known], *, with_published: bool = False) -> list[BugSighting]:
         """Return its anomalies, each with the known bug that excuses it; see `sightings_of`."""
         found = []
         for summary in (self.summary, *self.others):

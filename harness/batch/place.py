@@ -11,7 +11,7 @@ from kingslayer.api.errors import ClusterError
 from kingslayer.compat import forwarding
 from kingslayer.harness.batch.dask_executor import DaskExecutor
 from kingslayer.harness.batch.local_executor import LocalExecutor
-from kingslayer.harness.batch.pool import MANY_RUNS, Pool
+from kingslayer.harness.batch.pool import MANY_RUNS, RunPool
 from kingslayer.options.config import RunConfig
 from kingslayer.platforms.needs import require_posix
 
@@ -31,7 +31,7 @@ class ExecutorConfig(NamedTuple):
         reuses: bool = False,
         planned: Iterable[RunConfig] = (),
         keeps_valid: bool = True,
-    ) -> Pool:
+    ) -> RunPool:
         """Return a local or dask pool that saves its runs in `store`, or discards them if `store` is None.
 
         For a local pool, `slots` returns the current concurrency and overrides `jobs`; `reuses` lets runs share
@@ -42,8 +42,8 @@ class ExecutorConfig(NamedTuple):
             HarnessError: the scheduler cannot be used.
         """
         if self.scheduler:
-            return Pool(DaskExecutor(store, self.scheduler, log, planned=planned, keeps_valid=keeps_valid))
-        return Pool(LocalExecutor(store, slots or self.jobs, reuses=reuses, keeps_valid=keeps_valid))
+            return RunPool(DaskExecutor(store, self.scheduler, log, planned=planned, keeps_valid=keeps_valid))
+        return RunPool(LocalExecutor(store, slots or self.jobs, reuses=reuses, keeps_valid=keeps_valid))
 
     @contextmanager
     def checking(self) -> Iterator[None]:

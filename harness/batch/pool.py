@@ -44,7 +44,7 @@ class Executor(Protocol):
         """Release all resources. The caller ensures that no run is active."""
 
 
-class Pool:
+class RunPool:
     """Keeps an executor busy. Inside its `with` block, Ctrl-C, SIGTERM and SIGHUP end the runs early and raise nothing.
 
     Runs that use the user's own machines or servers are done one at a time.

@@ -13,13 +13,13 @@ from msgspec.structs import replace
 
 from kingslayer.checkers.given_scripts import GivenScripts
 from kingslayer.harness.batch.outcome import Outcome
-from kingslayer.harness.batch.pool import Pool
+from kingslayer.harness.batch.pool import RunPool
 from kingslayer.harness.findings import chances
 from kingslayer.harness.findings.bug import Bug, with_plain_families
 from kingslayer.harness.findings.cases import RegressionCase
 from kingslayer.harness.findings.known import Known
 from kingslayer.harness.findings.rates import Rate
-from kingslayer.harness.findings.sightings import Sighting, sightings_of
+from kingslayer.harness.findings.sightings import BugSighting, sightings_of
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.kinds import is_simulated, kind_of
 from kingslayer.history.history import History
@@ -60,8 +60,8 @@ class Repetition:
     known: Sequence[Known] = ()
     rate: Rate = field(default_factory=Rate)
     outcomes: list[Outcome] = field(default_factory=list)
-    hits: list[Sighting] = field(default_factory=list)
-    others: list[Sighting] = field(default_factory=list)
+    hits: list[BugSighting] = field(default_factory=list)
+    others: list[BugSighting] = field(default_factory=list)
     unjudged: list[Outcome] = field(default_factory=list)
     running: list[RunConfig] = field(default_factory=list)
 
@@ -130,14 +130,14 @@ class Repetition:
         else:
             self.rate = self.rate.plus(Rate(0, self._clean_tries(outcome)))
 
-    def _hits_among(self, sightings: Sequence[Sighting], outcome: Outcome) -> list[Sighting]:
+    def _hits_among(self, sightings: Sequence[BugSighting], outcome: Outcome) -> list[BugSighting]:
         """Return the sightings of the case's bug. One in the case's own script counts even if another mark fits it."""
         bug = self.case.bug
         fitting = [sighting for sighting in sightings if bug.explains(sighting.traits)]
         own = self._in_own_script(fitting, outcome)
         return [sighting for sighting in fitting if sighting.shows(bug) or sighting in own]
 
-    def _in_own_script(self, sightings: Sequence[Sighting], outcome: Outcome) -> list[Sighting]:
+    def _in_own_script(self, sightings: Sequence[BugSighting], outcome: Outcome) -> list[BugSighting]:
         """Return those sightings that are about a key or a task on which this run has played the case's script."""
         of_run = [sighting for sighting in sightings if sighting.summary is outcome.summary]
         if not (of_run and self.case.script):
@@ -203,7 +203,7 @@ def _history_of(outcome: Outcome) -> History:
     return RunFolder(Path(outcome.summary.store or "")).history()
 
 
-def episode_rate(history: History, hits: Sequence[Sighting]) -> Rate:
+def episode_rate(history: History, hits: Sequence[BugSighting]) -> Rate:
     """Return in how many episodes of a run a bug appeared.
 
     Many checkers report only the first anomaly of a key or a node, and some anomalies bring the cluster down. So the
@@ -234,7 +234,7 @@ class _Wanted:
         return min(wanting, key=lambda repetition: len(repetition.running)).begin_run()
 
 
-def repeat(pool: Pool, repetitions: Sequence[Repetition], until_s: float = math.inf) -> Iterator[Outcome]:
+def repeat(pool: RunPool, repetitions: Sequence[Repetition], until_s: float = math.inf) -> Iterator[Outcome]:
     """Run some cases side by side, and yield each outcome when its case has counted it.
 
     Args:

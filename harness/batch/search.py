@@ -13,9 +13,9 @@ from msgspec.structs import replace
 
 from kingslayer.api.errors import ContractError, UsageError
 from kingslayer.clusters.backends.choice import SIMULATED
-from kingslayer.harness.batch.driver import GIVE_UP_AFTER, GaveUp, drive
+from kingslayer.harness.batch.driver import GIVE_UP_AFTER, SearchAborted, drive
 from kingslayer.harness.batch.local_executor import LocalExecutor, usual_jobs
-from kingslayer.harness.batch.pool import Pool
+from kingslayer.harness.batch.pool import RunPool
 from kingslayer.harness.run.observer import Observer, Quiet, Result
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.subjects.cluster.registry import is_simulated
@@ -83,7 +83,7 @@ def simulate(configs: Sequence[RunConfig]) -> Generator[Summary]:
     Raises:
         KeyboardInterrupt: it was interrupted.
     """
-    with Pool(LocalExecutor(None, usual_jobs(configs[:1]))) as pool:
+    with RunPool(LocalExecutor(None, usual_jobs(configs[:1]))) as pool:
         yield from (outcome.summary for outcome in drive(pool, configs) if not pool.is_stopped)
         if pool.is_stopped:
             raise KeyboardInterrupt
@@ -106,7 +106,7 @@ def _worst(
     def progress() -> str:
         return f"{found.total():,} of {seeds:,} seeds: {', '.join(f'{n:,} {name}' for name, n in found.items())}"
 
-    with Pool(LocalExecutor(None, usual_jobs([first]))) as pool:
+    with RunPool(LocalExecutor(None, usual_jobs([first]))) as pool:
         try:
             for outcome in drive(pool, configs, until_s=until_s, is_search=True):
                 if pool.is_stopped:
@@ -118,7 +118,7 @@ def _worst(
                     undecided = outcome.config, outcome.summary
                 if found.total() % log_every == 0:
                     log(progress())
-        except GaveUp:
+        except SearchAborted:
             log(f"the first {GIVE_UP_AFTER} seeds all ended with an error, so the search ends")
             return undecided
         if pool.is_stopped:

@@ -15,7 +15,7 @@ from kingslayer.checkers.life_cycles import is_of_cycle
 from kingslayer.checkers.races import trigger_of
 from kingslayer.compat.format_version import decoded
 from kingslayer.harness.batch.night.formats import JSON
-from kingslayer.harness.batch.night.results import Finding, Results, sort_findings
+from kingslayer.harness.batch.night.results import FoundBug, Results, sort_findings
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.sessions import record as sessions
 from kingslayer.harness.batch.sessions.overview import Overview
@@ -24,7 +24,7 @@ from kingslayer.harness.batch.shrink.run import shrink_script
 from kingslayer.harness.findings import cases
 from kingslayer.harness.findings.cases import Found, RegressionCase
 from kingslayer.harness.findings.known import Known, read_known
-from kingslayer.harness.findings.sightings import Group, Sighting, grouped, sightings_of
+from kingslayer.harness.findings.sightings import BugSighting, SightedBug, grouped, sightings_of
 from kingslayer.harness.run import stored_paths
 from kingslayer.harness.run.store import RUN, RunFolder
 from kingslayer.harness.signals.interrupt import Interrupted
@@ -32,7 +32,7 @@ from kingslayer.harness.signals.interrupt import Interrupted
 NO_TICKET: Final = "no ticket yet"
 
 
-def new_findings(folder: Path) -> list[Finding]:
+def new_findings(folder: Path) -> list[FoundBug]:
     """Return the new bugs of a session, a night, a hunt or a run, which may have been moved or downloaded.
 
     Raises:
@@ -52,7 +52,7 @@ def new_findings(folder: Path) -> list[Finding]:
         return [replace(new, store=moved(new.store), stores=(*map(moved, new.stores),)) for new in _night(folder).new]
 
 
-def file_without_case(finding: Finding, folder: Path) -> Path | None:
+def file_without_case(finding: FoundBug, folder: Path) -> Path | None:
     """Return the known.toml for a bug whose runs are gone, so that it can have no case; otherwise None.
 
     Raises:
@@ -68,7 +68,7 @@ def file_without_case(finding: Finding, folder: Path) -> Path | None:
         raise UsageError(f"{folder / JSON}: {error}", "name the file of known bugs with --known") from None
 
 
-def _folders_of(finding: Finding) -> list[Path]:
+def _folders_of(finding: FoundBug) -> list[Path]:
     return [Path(name) for name in finding.stores or [finding.store] if name and Path(name, RUN).exists()]
 
 
@@ -87,12 +87,12 @@ def _reading(folder: Path) -> Iterator[None]:
         ) from None
 
 
-def is_marked(finding: Finding, to: Path) -> bool:
+def is_marked(finding: FoundBug, to: Path) -> bool:
     """Return whether the cases in a folder have marked a bug as known since it was found."""
     return not (_unexcused(finding, cases.open_cases([to])) or _closed_cases_of(finding, to))
 
 
-def is_listed(finding: Finding, known_file: Path) -> bool:
+def is_listed(finding: FoundBug, known_file: Path) -> bool:
     """Return whether a known.toml has the entry for a bug."""
     wanted = (finding.system, finding.version, finding.kind, finding.bug, finding.signature)
     return any(
@@ -101,31 +101,31 @@ def is_listed(finding: Finding, known_file: Path) -> bool:
     )
 
 
-def _unexcused(finding: Finding, known: Sequence[Known]) -> list[Sighting]:
+def _unexcused(finding: FoundBug, known: Sequence[Known]) -> list[BugSighting]:
     """Return the sightings of a bug that are not known by now."""
 
-    def belongs(sighting: Sighting) -> bool:
+    def belongs(sighting: BugSighting) -> bool:
         return finding.bug.explains(sighting.traits) if finding.bug else sighting.traits.kind == finding.kind
 
     sightings = (sighting for folder in _folders_of(finding) for sighting in _sightings_in(folder, known))
     return [sighting for sighting in sightings if belongs(sighting) and not sighting.known]
 
 
-def _closed_cases_of(finding: Finding, to: Path) -> list[RegressionCase]:
+def _closed_cases_of(finding: FoundBug, to: Path) -> list[RegressionCase]:
     """Return the cases in a folder that fail because of a bug. Each needs its own mark."""
     sightings = _unexcused(finding, ())
     closed = [case for case in map(cases.read_case, cases.case_files([to])) if not case.known]
     return [case for case in closed if any(_is_case_of(case, sighting) for sighting in sightings)]
 
 
-def _is_case_of(case: RegressionCase, sighting: Sighting) -> bool:
+def _is_case_of(case: RegressionCase, sighting: BugSighting) -> bool:
     """Return whether a sighting is the bug of a case. One that was written by hand may stand for any anomaly."""
     is_own_run = Path(sighting.config.schedule).name == case.path.name
     is_about_it = bool(case.bug.promises) and case.as_known().is_about(sighting.config)
     return (is_own_run or is_about_it) and case.bug.explains(sighting.traits)
 
 
-def accept(finding: Finding, to: Path, ticket: str, log: Callable[[str], None]) -> Iterator[Path]:
+def accept(finding: FoundBug, to: Path, ticket: str, log: Callable[[str], None]) -> Iterator[Path]:
     """Mark a bug as known in its cases, or in a new one. Yield each file that was written.
 
     Raises:
@@ -142,13 +142,13 @@ def accept(finding: Finding, to: Path, ticket: str, log: Callable[[str], None]) 
         yield path
 
 
-def _shrink_script(group: Group, to: Path, log: Callable[[str], None]) -> None:
+def _shrink_script(group: SightedBug, to: Path, log: Callable[[str], None]) -> None:
     """Shrink a bug if a script has shown it. A condition that any of its sightings lacks does not narrow it."""
     of_scripts = [sighting for sighting in group.sightings if is_of_cycle(sighting.anomaly.key)]
     if not of_scripts:
         return
     without_luck = [sighting for sighting in of_scripts if not trigger_of(sighting.anomaly.key)]
-    folder = Path(Group(group.bug, without_luck or of_scripts).example.summary.store or "")
+    folder = Path(SightedBug(group.bug, without_luck or of_scripts).example.summary.store or "")
     try:
         shrink_script(folder, to, log, bug=group.bug, seen=[sighting.traits for sighting in group.sightings])
     except Interrupted:
@@ -157,7 +157,7 @@ def _shrink_script(group: Group, to: Path, log: Callable[[str], None]) -> None:
         log(f"the bug cannot be shrunk here: {error.message}")
 
 
-def _write_unshrunk(group: Group, runs: int, to: Path, ticket: str) -> Path:
+def _write_unshrunk(group: SightedBug, runs: int, to: Path, ticket: str) -> Path:
     example = group.example
     folder = Path(example.summary.store or "")
     record = read_record(folder)
@@ -172,7 +172,7 @@ def _write_unshrunk(group: Group, runs: int, to: Path, ticket: str) -> Path:
     return cases.write_case(case, run.schedule(), [f"{record.name}: {group.bug}.", f"Seen: {example.anomaly.summary}"])
 
 
-def _sightings_in(folder: Path, known: Sequence[Known]) -> list[Sighting]:
+def _sightings_in(folder: Path, known: Sequence[Known]) -> list[BugSighting]:
     summary = RunFolder(folder).summary()
     if summary is None:
         return []

@@ -129,7 +129,7 @@ def check(
     with _fast_imports():
         from msgspec.structs import replace
 
-        from kingslayer.formats.detect import Choices, are_server_logs
+        from kingslayer.formats.detect import FormatChoices, are_server_logs
         from kingslayer.formats.names import Renames
         from kingslayer.harness.check import check, together, write_report
 
@@ -139,14 +139,14 @@ def check(
     model, consistency, of_model = take_model(choices)
     choices |= {"renames": Renames.parse(renames), "patterns": _compiled(choices["patterns"])}
     paths = (*dict.fromkeys(paths),)
-    is_one = choices["tolerance_s"] is not None or are_server_logs(paths, form, Choices(**choices, model=model))
+    is_one = choices["tolerance_s"] is not None or are_server_logs(paths, form, FormatChoices(**choices, model=model))
     histories = [[*{os.path.realpath(path): path for path in paths}.values()]] if is_one else [[path] for path in paths]
     if report and len(histories) > 1:
         raise UsageError("--report works only with a single history", "check each history with a command of its own")
     found = {}
     limit_s = options.either(seconds, "time_limit", time_limit)
     for files in histories:
-        chosen = Choices(**choices, is_last=files is histories[-1])
+        chosen = FormatChoices(**choices, is_last=files is histories[-1])
         name = ", ".join(map(str, files))
         summary, history = check(files, model, limit_s, output.warn, form, chosen, consistency, **of_model)
         found[name] = summary
@@ -231,11 +231,11 @@ def export(path: Path, to: str, target: Path | None, form: str, renames: tuple[s
         output.Console()  # shows what it waits for
         say(one_line(str(exact.export(path, target))))
         return
-    from kingslayer.formats.detect import Choices
+    from kingslayer.formats.detect import FormatChoices
     from kingslayer.formats.names import Renames
     from kingslayer.harness.check import export
 
-    say(one_line(str(export(path, to, target, form, output.warn, Choices(renames=Renames.parse(renames))))))
+    say(one_line(str(export(path, to, target, form, output.warn, FormatChoices(renames=Renames.parse(renames))))))
 
 
 @click.command("report")

@@ -90,10 +90,10 @@ def _until_one_fails(configs: Iterable[RunConfig], store: Path, as_json: bool) -
     """Do one run after the other and print its verdict. Return the exit code of the first that is not valid."""
     from kingslayer.harness.batch.driver import drive
     from kingslayer.harness.batch.local_executor import LocalExecutor
-    from kingslayer.harness.batch.pool import Pool
+    from kingslayer.harness.batch.pool import RunPool
     from kingslayer.harness.run.store import RunFolder
 
-    with Pool(LocalExecutor(store, 1, shows_progress=True)) as pool:
+    with RunPool(LocalExecutor(store, 1, shows_progress=True)) as pool:
         for outcome in drive(pool, configs):
             summary = outcome.summary
             if as_json:

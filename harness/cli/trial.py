@@ -14,7 +14,7 @@ from kingslayer.text.printable import visible
 from kingslayer.text.terminal import say
 
 if TYPE_CHECKING:
-    from kingslayer.harness.trial.calls import Calls
+    from kingslayer.harness.trial.calls import TrialCalls
     from kingslayer.promises.row import Promise
 
 _COLUMNS = 100
@@ -62,7 +62,7 @@ def trial(system: str | None, nodes: int | None, **flags: Any) -> int:
     return 0
 
 
-def describe(calls: Calls) -> Sequence[str]:
+def describe(calls: TrialCalls) -> Sequence[str]:
     """Return what was found about one facet, as lines of text."""
     good = [method for method, mistakes in calls.mistakes.items() if not mistakes]
     lines = ["", calls.name, *_wrapped("ok", ", ".join(good))]

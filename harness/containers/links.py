@@ -15,7 +15,7 @@ from kingslayer.clusters.backends.remote_node import RemoteNode
 from kingslayer.clusters.packages import images
 from kingslayer.harness.containers.find import Container, look_at, require_same_start, running
 from kingslayer.harness.containers.helpers import enter_all, helper, helper_of
-from kingslayer.nemesis.link_tests import Burst, Link, Tally, evidence, objections, send_bursts
+from kingslayer.nemesis.link_tests import Burst, Link, LinkStatistics, evidence, objections, send_bursts
 from kingslayer.nemesis.measure import until
 from kingslayer.nemesis.packet_effects import PacketEffects
 
@@ -25,7 +25,7 @@ HINT: Final = f"the containers must let UDP port {PORT} pass, and must not reloa
 
 
 @dataclass(slots=True)
-class End:
+class ContainerEndpoint:
     """Implements kingslayer.api.parts.Endpoint: a container on one of its networks."""
 
     ip: str
@@ -33,18 +33,18 @@ class End:
 
 
 @dataclass(frozen=True, slots=True)
-class Network:
+class ContainerNetwork:
     """The links that a fault hits on one network, and their ends by name."""
 
     name: str
     links: Sequence[Link]
-    ends: Mapping[str, End]
+    ends: Mapping[str, ContainerEndpoint]
 
     async def wait_open(self, ended: PacketEffects, what: str) -> None:
         """Wait until all test packets arrive, without the effects that have ended; else raise FaultError."""
 
         async def look() -> list[str]:
-            tallies = {link: Tally() for link in self.links}
+            tallies = {link: LinkStatistics() for link in self.links}
             await send_bursts(self.ends, tallies, Burst())
             return objections(tallies, lambda _, tally: tally.healed(ended))
 
@@ -52,9 +52,9 @@ class Network:
 
     async def verify(self, effects: PacketEffects, what: str) -> dict[str, Any]:
         """Wait until test packets show the effects, and return the evidence; else raise FaultError."""
-        tallies = {link: Tally() for link in self.links}
+        tallies = {link: LinkStatistics() for link in self.links}
 
-        def judge(_: Link, tally: Tally) -> list[str]:
+        def judge(_: Link, tally: LinkStatistics) -> list[str]:
             if effects is CUT:
                 return ["packets arrive"] if tally.arrived else []
             return tally.shaped(effects, 0.0)
@@ -146,7 +146,7 @@ Sources = dict[RemoteNode, list[str] | None]
 
 async def _between(
     stack: AsyncExitStack, these: Sequence[Container], those: Sequence[Container]
-) -> tuple[Sources, list[Network]]:
+) -> tuple[Sources, list[ContainerNetwork]]:
     """Start a helper for each container that has a link to the other group."""
     by_name = {container.name: container for container in (*these, *those)}
     links = links_between(these, those)
@@ -155,19 +155,23 @@ async def _between(
         peers.setdefault(name, set()).update(by_name[source].addresses.values())
     nodes = {node.name: node for node in await enter_all(stack, (helper_of(by_name[name], "links") for name in peers))}
     networks = [
-        Network(network, pairs, {name: End(by_name[name].addresses[network], nodes[name].probes) for name, _ in pairs})
+        ContainerNetwork(
+            network,
+            pairs,
+            {name: ContainerEndpoint(by_name[name].addresses[network], nodes[name].probes) for name, _ in pairs},
+        )
         for network, pairs in links.items()
     ]
     return {nodes[name]: sorted(ips) for name, ips in peers.items()}, networks
 
 
-async def _around(stack: AsyncExitStack, target: Container) -> tuple[Sources, list[Network]]:
+async def _around(stack: AsyncExitStack, target: Container) -> tuple[Sources, list[ContainerNetwork]]:
     """Start a helper for the container, and one on each of its networks as the other end for test packets."""
     others = (helper(f"network {name}", [f"--network={name}"], ["probes"]) for name in target.addresses)
     node, *outside = await enter_all(stack, [helper_of(target, "links"), *others])
     networks = []
     for (network, ip), other in zip(target.addresses.items(), outside, strict=True):
         other_ip = await other.agent.call("guest.source", target=ip)
-        ends = {node.name: End(ip, node.probes), other.name: End(other_ip, other.probes)}
-        networks.append(Network(network, [(node.name, other.name), (other.name, node.name)], ends))
+        ends = {node.name: ContainerEndpoint(ip, node.probes), other.name: ContainerEndpoint(other_ip, other.probes)}
+        networks.append(ContainerNetwork(network, [(node.name, other.name), (other.name, node.name)], ends))
     return {node: None}, networks

@@ -18,7 +18,7 @@ from kingslayer.clusters.backends.programs import LocalProgram
 from kingslayer.clusters.packages import images
 from kingslayer.harness.containers.find import SHORT_ID, Container, look, look_at, require_same_start, running
 from kingslayer.harness.containers.helpers import CLOSE_TIMEOUT_S, enter_all, helper_of
-from kingslayer.nemesis.families.clock import ClockParams, Skew
+from kingslayer.nemesis.families.clock import ClockFault, ClockParams
 from kingslayer.nemesis.measure import until
 
 GUARD: Final = """
@@ -127,7 +127,7 @@ async def clock(chosen: Sequence[Container], offset_s: float) -> AsyncIterator[d
     images.ensure()
     async with AsyncExitStack() as stack:
         nodes = {node.name: node for node in await enter_all(stack, (helper_of(target, "clock") for target in targets))}
-        skew = Skew(_Helpers(nodes), ClockParams("all", tuple(nodes), shape="offset", offset_ms=offset_s * 1000))
+        skew = ClockFault(_Helpers(nodes), ClockParams("all", tuple(nodes), shape="offset", offset_ms=offset_s * 1000))
         await skew.inject()
         yield await skew.verify()
         require_same_start(targets, look_at(targets))

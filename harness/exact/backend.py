@@ -16,7 +16,7 @@ from kingslayer.clusters.backends.agent_connection import AgentConnection
 from kingslayer.clusters.backends.netns import NetnsBackend
 from kingslayer.clusters.backends.remote_node import RemoteNode
 from kingslayer.harness.exact.agents import ForkedAgent
-from kingslayer.harness.exact.machine import Machine
+from kingslayer.harness.exact.machine import GuestTraits
 
 BY_SIGNAL: Final = 128
 _NO_INSTRUCTION: Final = re.compile(r"SIGILL|[Ii]llegal instruction|microarchitecture support")
@@ -41,7 +41,7 @@ class GuestBackend(NetnsBackend):
         nodes: how many agents it starts at once; none on the host, which only plans with it.
     """
 
-    def __init__(self, machine: Machine, nodes: int = 0) -> None:
+    def __init__(self, machine: GuestTraits, nodes: int = 0) -> None:
         super().__init__("exact")
         self.lacks = {}
         self._machine = machine

@@ -32,10 +32,10 @@ def sandbox_for(config: RunConfig, system: System) -> Sandbox | None:
     from kingslayer.harness.exact import tools
 
     tools.require_host()
-    from kingslayer.harness.exact.machine import Machine
+    from kingslayer.harness.exact.machine import GuestTraits
     from kingslayer.harness.exact.place import Exact
 
-    return Exact(Machine.of_seed(config.seed))
+    return Exact(GuestTraits.of_seed(config.seed))
 
 
 def replay_command(run: str | Path) -> str:

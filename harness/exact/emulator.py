@@ -68,7 +68,7 @@ class Base(msgspec.Struct, frozen=True, kw_only=True):
     kingslayer: Name
 
 
-class Parts(Base, frozen=True, kw_only=True):
+class GuestImages(Base, frozen=True, kw_only=True):
     """The images of a run: the base, and two more layers."""
 
     servers: Name
@@ -123,7 +123,7 @@ class Guest:
         layers += [_unnamed(stack, SLOT_BYTES) for _ in range(4 - len(layers))]
         ram = stack.enter_context(memory.open("rb"))
         ours, theirs = map(stack.enter_context, socket.socketpair())
-        sharing = "share=off,readonly=on,rom=off" if isinstance(parts, Parts) else "share=on"
+        sharing = "share=off,readonly=on,rom=off" if isinstance(parts, GuestImages) else "share=on"
         firmware = tools.files_of(tools.QEMU) / "usr/share"
         argv = [
             *tools.command("qemu-system-x86_64"), *_OPTIONS, "-L", f"{firmware}/qemu", "-L", f"{firmware}/seabios",
@@ -234,7 +234,7 @@ def booted(parts: Base) -> tuple[Path, Path]:
 
 
 @contextlib.contextmanager
-def restored(parts: Parts, instruction_ns: int) -> Iterator[Guest]:
+def restored(parts: GuestImages, instruction_ns: int) -> Iterator[Guest]:
     """Give a guest that waits for its job. It raises what `booted` does."""
     memory, state = booted(parts)
     with contextlib.ExitStack() as stack:

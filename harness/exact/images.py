@@ -36,13 +36,13 @@ Name = Annotated[str, msgspec.Meta(pattern=NAME)]
 """The name of an image in the cache: its SHA-256, and its size."""
 
 
-class Link(NamedTuple):
+class SymbolicLink(NamedTuple):
     """A symbolic link in a layer."""
 
     target: str
 
 
-Files = Mapping[str, Path | bytes | Link]
+Files = Mapping[str, Path | bytes | SymbolicLink]
 """The content of a layer, by absolute path in the guest. A Path is a file of this host, or an empty folder."""
 
 
@@ -161,12 +161,12 @@ compileall.compile_dir(root + below, stripdir=root, prependdir="/", quiet=2, inv
 """
 
 
-def tree(source: Path, at: str, skip: Callable[[Path], bool] = lambda path: False) -> dict[str, Path | Link]:
+def tree(source: Path, at: str, skip: Callable[[Path], bool] = lambda path: False) -> dict[str, Path | SymbolicLink]:
     """Return a file of this host, or a folder with all that is in it, as the files of a layer at the path `at`.
 
     A link to a file outside is replaced by that file. Compiled Python modules are left out.
     """
-    found: dict[str, Path | Link] = {at: source} if at else {}
+    found: dict[str, Path | SymbolicLink] = {at: source} if at else {}
     top = source.resolve()
     for parent, folders, names in os.walk(source):
         folders[:] = [name for name in folders if name != "__pycache__" and not skip(Path(parent, name))]
@@ -175,9 +175,9 @@ def tree(source: Path, at: str, skip: Callable[[Path], bool] = lambda path: Fals
             if skip(path):
                 continue
             if path.is_symlink() and (target := Path(os.path.realpath(path))).is_relative_to(top):
-                found[place] = Link(os.path.relpath(target, os.path.realpath(parent)))
+                found[place] = SymbolicLink(os.path.relpath(target, os.path.realpath(parent)))
             elif path.is_symlink() and path.is_dir():
-                found[place] = Link(str(target))
+                found[place] = SymbolicLink(str(target))
             elif path.is_file() or path.is_dir():
                 found[place] = path
     return found
@@ -224,10 +224,10 @@ def _fingerprint(what: str, sources: Files) -> str:
 def _stage(files: Files, root: Path) -> None:
     """Write the files below `root`. Links come last, so that nothing is written through one."""
     root.mkdir()
-    for place, source in sorted(files.items(), key=lambda item: isinstance(item[1], Link)):
+    for place, source in sorted(files.items(), key=lambda item: isinstance(item[1], SymbolicLink)):
         path = stored_paths.inside(root, os.path.normpath(place).lstrip("/"))
         path.parent.mkdir(parents=True, exist_ok=True)
-        if isinstance(source, Link):
+        if isinstance(source, SymbolicLink):
             if not os.path.lexists(path):
                 path.symlink_to(source.target)
         elif isinstance(source, bytes):

@@ -13,7 +13,7 @@ AT_WAKE_UP: Final = "at wake-up"
 AFTER_SLICE: Final = "after the slice"
 
 
-class Machine(msgspec.Struct, frozen=True, kw_only=True):
+class GuestTraits(msgspec.Struct, frozen=True, kw_only=True):
     """The traits of a guest.
 
     Attributes:
@@ -38,7 +38,7 @@ class Machine(msgspec.Struct, frozen=True, kw_only=True):
     burst_ms: int = 0
 
     @classmethod
-    def of_seed(cls, seed: int) -> Machine:
+    def of_seed(cls, seed: int) -> GuestTraits:
         """Return the machine of a seed. Frequent switches between processes slow QEMU down, so few seeds have them."""
         choice = Random(f"machine {seed}").choice  # noqa: S311 - reproducible, not secret
         return cls(

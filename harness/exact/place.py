@@ -14,10 +14,10 @@ import msgspec
 from kingslayer.compat.format_version import stamped
 from kingslayer.harness.exact import box, emulator, run_files, system_files, tools
 from kingslayer.harness.exact.backend import GuestBackend
-from kingslayer.harness.exact.emulator import Base, Guest, Parts
-from kingslayer.harness.exact.machine import Machine
+from kingslayer.harness.exact.emulator import Base, Guest, GuestImages
+from kingslayer.harness.exact.machine import GuestTraits
 from kingslayer.harness.places import messages
-from kingslayer.harness.places.sandbox import Job, Sandbox
+from kingslayer.harness.places.sandbox import Sandbox, SandboxJob
 from kingslayer.harness.run.store import RUN
 from kingslayer.harness.signals.interrupt import Interrupted
 from kingslayer.text import progress
@@ -35,8 +35,8 @@ class Inputs(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     qemu: str
-    parts: Parts
-    machine: Machine
+    parts: GuestImages
+    machine: GuestTraits
     job: str
 
 
@@ -56,15 +56,15 @@ def base() -> Base:
     return found
 
 
-def parts_of(job: Job, shared: Base) -> Parts:
+def parts_of(job: SandboxJob, shared: Base) -> GuestImages:
     """Return the images of a run, made of the files that this host has now."""
-    return Parts(**msgspec.structs.asdict(shared), servers=run_files.servers(job), files=run_files.files(job))
+    return GuestImages(**msgspec.structs.asdict(shared), servers=run_files.servers(job), files=run_files.files(job))
 
 
 class Exact(Sandbox):
     """Implements Sandbox with a guest of QEMU."""
 
-    def __init__(self, machine: Machine) -> None:
+    def __init__(self, machine: GuestTraits) -> None:
         self.backend = GuestBackend(machine)
         self._machine = machine
 
@@ -76,7 +76,7 @@ class Exact(Sandbox):
         self._base = base()
 
     @asynccontextmanager
-    async def started(self, job: Job) -> AsyncIterator[GuestProgram]:
+    async def started(self, job: SandboxJob) -> AsyncIterator[GuestProgram]:
         if not (job.user_files or job.config.binary):  # else the folder's name would change the history
             job = msgspec.structs.replace(job, folder="/")
         parts = await asyncio.to_thread(parts_of, job, self._base)

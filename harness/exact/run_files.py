@@ -13,19 +13,19 @@ from pathlib import Path
 from typing import Any, Final
 
 from kingslayer.harness.exact import images, system_files, tools
-from kingslayer.harness.exact.images import Files, Link
-from kingslayer.harness.places.sandbox import Job
+from kingslayer.harness.exact.images import Files, SymbolicLink
+from kingslayer.harness.places.sandbox import SandboxJob
 from kingslayer.options.settings_files import read_toml
 
 _IMPORT: Final = re.compile(r"^\s*(?:from|import)\s+(\w+)", re.MULTILINE)
 
 
-def servers(job: Job) -> str:
+def servers(job: SandboxJob) -> str:
     """Return the name of the layer with the files that the nodes read."""
     return images.layer("the guest's servers", _at_their_paths(job.server_files))
 
 
-def files(job: Job) -> str:
+def files(job: SandboxJob) -> str:
     """Return the name of the layer with the user's files, and the programs, libraries and packages that they use."""
     found = {**_at_their_paths(job.user_files), **dict(_programs(job))}
     own = [*found.values(), *(Path(name) for name in job.server_files if name.endswith(".py"))]
@@ -38,8 +38,8 @@ def files(job: Job) -> str:
     return images.layer("the guest's copy of your files", {**found, **packages}, libraries, system_files.SITE)
 
 
-def _at_their_paths(names: Iterable[str]) -> dict[str, Path | Link]:
-    found: dict[str, Path | Link] = {}
+def _at_their_paths(names: Iterable[str]) -> dict[str, Path | SymbolicLink]:
+    found: dict[str, Path | SymbolicLink] = {}
     for name in names:
         found |= images.tree(Path(name), _in_guest(name))
     return found
@@ -50,7 +50,7 @@ def _in_guest(path: str) -> str:
     return re.sub(r"^/(?=(s?bin|lib|lib64)/)", "/usr/", path)
 
 
-def _programs(job: Job) -> Iterator[tuple[str, Path]]:
+def _programs(job: SandboxJob) -> Iterator[tuple[str, Path]]:
     """Yield the programs of this host that a description's commands begin with, unless the guest has its own."""
     if not job.config.system.endswith(".toml"):
         return

@@ -21,7 +21,7 @@ import kingslayer
 from kingslayer.clusters.packages.binaries import LIBRARY
 from kingslayer.clusters.packages.fetch import find
 from kingslayer.harness.exact import images, tools
-from kingslayer.harness.exact.images import Files, Link, tree
+from kingslayer.harness.exact.images import Files, SymbolicLink, tree
 
 PYTHON: Final = "/opt/python/bin/python3"
 SITE: Final = "/opt/site"
@@ -104,9 +104,9 @@ def system() -> str:
         "/etc/group": b"root:x:0:\n",
         "/etc/hosts": b"127.0.0.1 localhost guest\n",
         "/etc/debian_version": find(debian, "etc/debian_version"),
-        "/usr/bin/awk": Link("mawk"),
-        **{f"/usr/sbin/iptables{end}": Link("xtables-nft-multi") for end in ("", "-restore", "-save")},
-        **{f"/usr/bin/{name}": Link(PYTHON) for name in ("python", "python3")},
+        "/usr/bin/awk": SymbolicLink("mawk"),
+        **{f"/usr/sbin/iptables{end}": SymbolicLink("xtables-nft-multi") for end in ("", "-restore", "-save")},
+        **{f"/usr/bin/{name}": SymbolicLink(PYTHON) for name in ("python", "python3")},
     }
     return images.layer("the guest's system", {**python, **settings}, more, "/opt")
 
@@ -114,7 +114,7 @@ def system() -> str:
 def own() -> str:
     """Return the name of the layer with this kingslayer."""
     package = Path(kingslayer.__file__).parent
-    files: dict[str, Path | Link] = {}
+    files: dict[str, Path | SymbolicLink] = {}
     for part in package.iterdir():  # in a clone, some are links to the folders at its top
         if part.name != "__pycache__":
             files |= tree(part.resolve(), f"{SITE}/kingslayer/{part.name}", _is_needless)

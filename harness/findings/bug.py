@@ -26,7 +26,7 @@ _EARLY_ENDS: Final = frozenset(
 """The ways to notice that a hold has ended too early: its holder is told so, or another client gets or ends it."""
 
 
-class Traits(NamedTuple):
+class AnomalyTraits(NamedTuple):
     """What one anomaly tells about its bug.
 
     Attributes:
@@ -67,7 +67,7 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
     published: str = ""
 
     @classmethod
-    def of(cls, anomaly: Traits) -> Bug:
+    def of(cls, anomaly: AnomalyTraits) -> Bug:
         """Return all that one anomaly proves about its bug."""
         return cls(
             promises=(anomaly.promise,),
@@ -105,7 +105,7 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
         promises = " or ".join(self.promises) or "any promise"
         return f"every {what} that breaks {promises} {self.trigger or 'in any way'}"
 
-    def narrowed(self, reproductions: Sequence[Traits]) -> Bug:
+    def narrowed(self, reproductions: Sequence[AnomalyTraits]) -> Bug:
         """Return the bug with the requests and the faults that came before each reproduction of its shrunk case."""
         if self.message or self.place or not reproductions:
             return self
@@ -124,7 +124,7 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
             faults=tuple(sorted(name for name in faults if name not in with_plain_families(faults - {name}))),
         )
 
-    def explains(self, anomaly: Traits) -> bool:
+    def explains(self, anomaly: AnomalyTraits) -> bool:
         """Return whether an anomaly meets all conditions. If the bug is known, that excuses the anomaly."""
         if self.published:
             return anomaly.published == self.published
@@ -145,7 +145,7 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
     def _is_limited_to_kinds(self) -> bool:
         return bool(self.kinds) and not self.any_kind
 
-    def _meets_released_conditions(self, anomaly: Traits) -> bool:
+    def _meets_released_conditions(self, anomaly: AnomalyTraits) -> bool:
         """Apply the further conditions of a case of release 0.6.0, so that its mark excuses no more than it did."""
         seen = anomaly.circumstances
         if self.faults and with_plain_families(seen.faults or seen.earlier_faults).isdisjoint(self.faults):
@@ -153,7 +153,7 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
         is_early_end = anomaly.kind in _EARLY_ENDS and not _EARLY_ENDS.isdisjoint(self.kinds)
         return anomaly.kind in self.kinds or (bool(self.trigger) and is_early_end)
 
-    def _is_same_crash(self, anomaly: Traits) -> bool:
+    def _is_same_crash(self, anomaly: AnomalyTraits) -> bool:
         """Compare the messages and the places. If a stack trace was cut off, the message alone decides."""
         if self.message and self.message != anomaly.message:
             return False

@@ -14,7 +14,7 @@ from kingslayer.nemesis.families.idle import IDLE
 from kingslayer.options.config import CLUSTER, RunConfig
 from kingslayer.primitives.registry import promise_table
 from kingslayer.promises.row import Promise
-from kingslayer.promises.standing import Run, times_held
+from kingslayer.promises.standing import PromiseRun, times_held
 from kingslayer.workloads.scripts.options import AWAITED, CYCLES
 
 
@@ -22,7 +22,7 @@ def could_show(entry: Known, config: RunConfig, summary: Summary) -> bool:
     """Return whether a run tested the promise of a bug, and had its trigger."""
     if summary.verdict not in ("valid", "invalid") or not entry.is_about(config):
         return False
-    run = Run(config.workload, summary)
+    run = PromiseRun(config.workload, summary)
     if entry.bug:
         has_life_cycle = not entry.bug.life_cycle or _has_played(entry.bug.life_cycle, summary)
         return tests(entry.bug, config, summary) and has_life_cycle
@@ -34,7 +34,7 @@ def could_show(entry: Known, config: RunConfig, summary: Summary) -> bool:
 
 def tests(bug: Bug, config: RunConfig, summary: Summary) -> bool:
     """Return whether a run has evidence for the promise of a bug, under each fault that the bug needs."""
-    run = Run(config.workload, summary)
+    run = PromiseRun(config.workload, summary)
     if not with_plain_families(run.faults).issuperset(bug.faults):
         return False
     # Without the scripts, late calls come by chance, and no check counts them. The bug's rate includes that chance.
@@ -51,7 +51,7 @@ def tests(bug: Bug, config: RunConfig, summary: Summary) -> bool:
     return not _is_counted_by_fault(row, summary) or set(bug.faults) <= _families_met(row, summary)
 
 
-def _is_withdrawn(row: Promise, bug: Bug, run: Run) -> bool:
+def _is_withdrawn(row: Promise, bug: Bug, run: PromiseRun) -> bool:
     """Return whether `without` would hide a bug: it names a fault that the bug needs, or every fault of the run."""
     withdrawn = run.faults.keys() & (run.summary.withdrawn or {}).get(row.name, ())
     if not withdrawn:

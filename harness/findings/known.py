@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from kingslayer.api.errors import UsageError
 from kingslayer.compat.format_version import FORMAT
-from kingslayer.harness.findings.bug import Bug, Traits
+from kingslayer.harness.findings.bug import AnomalyTraits, Bug
 from kingslayer.harness.findings.signatures import Signature
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.history.history import History
@@ -72,7 +72,7 @@ class Known(msgspec.Struct, frozen=True):
         """Return whether a run tests this system in this version."""
         return is_same_system(self.system, config.system) and self.version in (config.version, ANY_VERSION)
 
-    def excuses(self, traits: Traits, anomaly: Anomaly, config: RunConfig, history: History) -> bool:
+    def excuses(self, traits: AnomalyTraits, anomaly: Anomaly, config: RunConfig, history: History) -> bool:
         """Return whether an anomaly of this system meets all conditions."""
         is_same = self.bug.explains(traits) if self.bug else anomaly.kind == self.kind
         return is_same and self.signature.fit(anomaly, config, history)

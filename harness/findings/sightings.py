@@ -11,10 +11,10 @@ from msgspec.structs import replace
 
 from kingslayer.api.errors import HarnessError, HistoryError
 from kingslayer.checkers.circumstances import CircumstanceReader
-from kingslayer.checkers.every_run.server_ends import End
+from kingslayer.checkers.every_run.server_ends import EndedEvent
 from kingslayer.checkers.words import how_ended
 from kingslayer.harness.findings import published
-from kingslayer.harness.findings.bug import Bug, Traits, normalized
+from kingslayer.harness.findings.bug import AnomalyTraits, Bug, normalized
 from kingslayer.harness.findings.known import Known
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.criteria import criteria_of
@@ -23,10 +23,10 @@ from kingslayer.history.op import ENDED, LOG
 from kingslayer.history.verdict import Anomaly, Summary
 from kingslayer.options.config import RunConfig, RunRecord
 from kingslayer.primitives.registry import promise_table
-from kingslayer.promises.standing import Run, promise_broken_by
+from kingslayer.promises.standing import PromiseRun, promise_broken_by
 
 
-class Sighting(NamedTuple):
+class BugSighting(NamedTuple):
     """One anomaly of one run.
 
     Attributes:
@@ -37,7 +37,7 @@ class Sighting(NamedTuple):
     config: RunConfig
     summary: Summary
     number: int
-    traits: Traits
+    traits: AnomalyTraits
     known: Known | None = None
 
     @property
@@ -57,11 +57,11 @@ class Sighting(NamedTuple):
         return bug.explains(self.traits) and not (is_others and bug.promises)
 
 
-class Group(NamedTuple):
+class SightedBug(NamedTuple):
     """A bug with its sightings."""
 
     bug: Bug
-    sightings: Sequence[Sighting]
+    sightings: Sequence[BugSighting]
 
     @property
     def runs(self) -> set[tuple[str, int]]:
@@ -69,10 +69,10 @@ class Group(NamedTuple):
         return {sighting.run for sighting in self.sightings}
 
     @property
-    def example(self) -> Sighting:
+    def example(self) -> BugSighting:
         """The sighting that is easiest to understand, and to shrink."""
 
-        def difficulty(sighting: Sighting) -> tuple[float, ...]:
+        def difficulty(sighting: BugSighting) -> tuple[float, ...]:
             is_main = sighting.traits.kind == self.bug.name
             families = {fault.kind for fault in sighting.summary.faults}
             config = sighting.config
@@ -83,7 +83,7 @@ class Group(NamedTuple):
 
 def sightings_of(
     config: RunConfig, summary: Summary, known: Sequence[Known] = (), *, with_published: bool = False
-) -> list[Sighting]:
+) -> list[BugSighting]:
     """Return a run's anomalies, each with the known bug that excuses it.
 
     Args:
@@ -103,8 +103,8 @@ def sightings_of(
     for number, anomaly in enumerate(_with_circumstances(summary, record, history), 1):
         assert anomaly.circumstances
         match = published.matching(anomaly, tested, history)
-        traits = Traits(
-            promise=promise_broken_by(anomaly, Run(tested.workload, summary)).name,
+        traits = AnomalyTraits(
+            promise=promise_broken_by(anomaly, PromiseRun(tested.workload, summary)).name,
             kind=anomaly.kind,
             circumstances=anomaly.circumstances,
             message=normalized(anomaly.logged or _quoted_line(anomaly, history)) or _last_words(anomaly, history),
@@ -114,7 +114,7 @@ def sightings_of(
         excuse = next((entry for entry in entries if entry.excuses(traits, anomaly, config, history)), None)
         if excuse is None and with_published and match and match.is_in(tested):
             excuse = Known(system=config.system, version=config.version, note=match.note, source=published.SOURCE)
-        sightings.append(Sighting(config, summary, number, traits, excuse))
+        sightings.append(BugSighting(config, summary, number, traits, excuse))
     return sightings
 
 
@@ -123,9 +123,9 @@ def _width(entry: Known) -> tuple[bool, bool, bool]:
     return entry.is_unconditional, not (bug.requests or bug.life_cycle), not bug.trigger
 
 
-def grouped(sightings: Sequence[Sighting]) -> list[Group]:
+def grouped(sightings: Sequence[BugSighting]) -> list[SightedBug]:
     """Return a bug for each broken promise, crash and published bug of one system, the most frequent first."""
-    groups: list[Group] = []
+    groups: list[SightedBug] = []
     # The narrow bugs come first, because a promise's bug would take their anomalies.
     left = sorted(
         sightings, key=lambda seen: (not seen.traits.published, not seen.traits.place, not seen.traits.message)
@@ -134,11 +134,11 @@ def grouped(sightings: Sequence[Sighting]) -> list[Group]:
         bug = Bug.of(left[0].traits)
         own = [sighting for sighting in left if bug.explains(sighting.traits)]
         left = [sighting for sighting in left if not bug.explains(sighting.traits)]
-        groups.append(Group(replace(bug, kinds=_kinds_of(own)), own))
+        groups.append(SightedBug(replace(bug, kinds=_kinds_of(own)), own))
     return sorted(groups, key=lambda group: -len(group.runs))
 
 
-def _kinds_of(sightings: Sequence[Sighting]) -> tuple[str, ...]:
+def _kinds_of(sightings: Sequence[BugSighting]) -> tuple[str, ...]:
     """Return the kinds of a bug's anomalies in the order of its promise, so that chance does not choose its name."""
     seen = [sighting.traits.kind for sighting in sightings]
     listed = [kind for row in promise_table() if row.name == sightings[0].traits.promise for kind in row.broken_by]
@@ -173,7 +173,7 @@ def _quoted_line(anomaly: Anomaly, history: History) -> str:
 def _last_words(anomaly: Anomaly, history: History) -> str:
     """Return the signal or the exit code of a server that has ended without an alarm, and its last line."""
     events = (history.events[index] for index in anomaly.witness if 0 <= index < len(history.events))
-    ends = [history.value(op, End) for op in events if (op.f, op.type) == (ENDED, "ok")]
+    ends = [history.value(op, EndedEvent) for op in events if (op.f, op.type) == (ENDED, "ok")]
     if not ends:
         return ""
     return ": ".join([how_ended(ends[0].code), *map(normalized, ends[0].log[-1:])])

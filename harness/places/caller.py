@@ -13,7 +13,7 @@ from kingslayer.api.errors import ClusterError, ContractError, InternalError, Us
 from kingslayer.clusters.backends.programs import Program
 from kingslayer.harness.places import messages
 from kingslayer.harness.places.messages import Begun, Ended, Failure, Piece, Progressed, Recorded, Said
-from kingslayer.harness.places.sandbox import Job, Sandbox
+from kingslayer.harness.places.sandbox import Sandbox, SandboxJob
 from kingslayer.harness.run.observer import Result
 from kingslayer.harness.run.runner import Run
 from kingslayer.harness.signals.interrupt import Interrupted, certainly, unless
@@ -28,7 +28,7 @@ class SandboxedRun(Run):
     _its_folder: str = field(init=False, default="")
     _hint: str = field(init=False, default="")
 
-    async def execute_in(self, sandbox: Sandbox, job: Job) -> Result:
+    async def execute_in(self, sandbox: Sandbox, job: SandboxJob) -> Result:
         """Do the run in a sandbox. It raises what `execute` does."""
         self._hint = sandbox.hint
         async with self._started(sandbox, job) as self._program:
@@ -39,7 +39,7 @@ class SandboxedRun(Run):
                 passing.cancel()
 
     @asynccontextmanager
-    async def _started(self, sandbox: Sandbox, job: Job) -> AsyncIterator[Program]:
+    async def _started(self, sandbox: Sandbox, job: SandboxJob) -> AsyncIterator[Program]:
         """Start the sandbox, unless the run is stopped first. No cancellation cuts its removal short."""
         context = sandbox.started(job)
         program = await unless(self.stop, context.__aenter__())

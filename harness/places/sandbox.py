@@ -15,7 +15,7 @@ from kingslayer.compat import forwarding
 from kingslayer.options.config import RunConfig
 
 
-class Job(msgspec.Struct, frozen=True):
+class SandboxJob(msgspec.Struct, frozen=True):
     """One run for a sandbox. Its files have the same absolute paths there as here, so no option is rewritten.
 
     Attributes:
@@ -60,7 +60,7 @@ class Sandbox(ABC):
         """Log the rights that a run takes for nodes with these files and parts, before it starts."""
 
     @abstractmethod
-    def started(self, job: Job) -> AbstractAsyncContextManager[Program]:
+    def started(self, job: SandboxJob) -> AbstractAsyncContextManager[Program]:
         """Let a kingslayer with the job's files call `inside.serve`, and remove the sandbox after the block.
 
         The program's output is what `serve` sends. Its input gets the lines messages.STOP, KEEP and DONE.

@@ -13,7 +13,7 @@ import pytest
 
 from kingslayer.api.errors import AnomalyFound, HarnessError, Inconclusive
 from kingslayer.harness.plugin import options
-from kingslayer.harness.plugin.log import Log
+from kingslayer.harness.plugin.log import PytestLog
 from kingslayer.harness.subjects.described import Described
 from kingslayer.harness.subjects.shared.checks import complete
 from kingslayer.options.settings_files import describes_workers
@@ -72,7 +72,7 @@ class _Check(pytest.Item):
         """Run the worker programs under faults, and raise unless the run is valid."""
         assert isinstance(self.parent, _File)
         # `depth` counts the calls up to the user's line that a warning should name. This test has no such line.
-        complete(partial(self.parent.described.prepare, options.store(self.config), Log()), depth=0)
+        complete(partial(self.parent.described.prepare, options.store(self.config), PytestLog()), depth=0)
 
     def repr_failure(self, excinfo: pytest.ExceptionInfo[BaseException], style: Any = None) -> Any:
         """Show verdicts and harness errors without a traceback, which would contain none of the user's code."""

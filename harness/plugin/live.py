@@ -52,7 +52,7 @@ _BELOW: Final = "\x1bD\x1b[A\x1b7\x1b[E\x1b[?7l{}\x1b[K\x1b[?7h\x1b8"
 """Writes a line below the cursor without wrapping it, and returns to where pytest writes next."""
 
 
-class Live:
+class LiveProgress:
     """The pytest plugin that prints progress. It writes to a copy of stderr, because pytest captures that of tests.
 
     Attributes:

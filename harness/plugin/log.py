@@ -13,7 +13,7 @@ from kingslayer.harness.run.observer import Progress, Result
 from kingslayer.text.printable import visible
 
 
-class Log:
+class PytestLog:
     """Passes a run's messages to pytest's logging. Pytest shows them with a failed test, or live if asked to."""
 
     _logger = logging.getLogger("kingslayer")

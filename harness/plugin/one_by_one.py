@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 
-from kingslayer.harness.plugin.live import Live
+from kingslayer.harness.plugin.live import LiveProgress
 from kingslayer.harness.plugin.shipped import RunShipped
 from kingslayer.harness.plugin.side_by_side import SideBySide
 from kingslayer.harness.run.observer import Result
@@ -19,7 +19,7 @@ class RunInChild(RunShipped):
     """
 
     parts: frozenset[str] = frozenset()
-    live: Live
+    live: LiveProgress
 
     def _on_cluster(self, config: RunConfig) -> Result:
         """Execute the run as a background batch of one, and wait for it as for a run that started ahead."""

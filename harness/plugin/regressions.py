@@ -22,16 +22,16 @@ from kingslayer.clusters.backends.choice import SIMULATED, backend_name
 from kingslayer.harness.batch.hunt.headroom import Headroom, can_look, cpus
 from kingslayer.harness.batch.local_executor import LocalExecutor
 from kingslayer.harness.batch.outcome import Outcome
-from kingslayer.harness.batch.pool import Pool
+from kingslayer.harness.batch.pool import RunPool
 from kingslayer.harness.batch.repeats import RUNS_MIN, UNJUDGED_LEAD, Repetition, repeat
 from kingslayer.harness.batch.sessions.record import Replayed
 from kingslayer.harness.findings import cases
 from kingslayer.harness.findings.cases import RegressionCase
 from kingslayer.harness.findings.checkout import on_build, project_of
 from kingslayer.harness.findings.known import is_same_system
-from kingslayer.harness.findings.sightings import Sighting
+from kingslayer.harness.findings.sightings import BugSighting
 from kingslayer.harness.plugin import options
-from kingslayer.harness.plugin.live import Live
+from kingslayer.harness.plugin.live import LiveProgress
 from kingslayer.harness.plugin.shipped import STOPPED, result_of
 from kingslayer.harness.plugin.side_by_side import JOBS_MAX
 from kingslayer.harness.plugin.text import describe, near, verdict_text
@@ -138,7 +138,7 @@ class CaseTest(pytest.Item):
             why = f"ERROR: the case cannot be judged: {repetition.why_unjudged(outcome)}"
             raise Inconclusive(visible(why), cause=outcome.summary.cause)
 
-    def _report(self, repetition: Repetition, unexcused: Sequence[Sighting]) -> None:
+    def _report(self, repetition: Repetition, unexcused: Sequence[BugSighting]) -> None:
         """Attach the runs to the test, for JUnit and the summary. A run with only excused anomalies is "known"."""
         failed_folders = {sighting.summary.store for sighting in unexcused}
         for outcome in repetition.outcomes:
@@ -156,7 +156,7 @@ class CaseTest(pytest.Item):
         line = cases.known_line(self.path) if self.case.known else 0
         self.replayed = Replayed(self.case.as_known(), repetition.answer, repetition.counts(), line)
 
-    def _failure_message(self, repetition: Repetition, sighting: Sighting) -> str:
+    def _failure_message(self, repetition: Repetition, sighting: BugSighting) -> str:
         """Return the verdict on this one anomaly, and say whether it is the case's bug or another."""
         result = result_of(Outcome(sighting.config, replace(sighting.summary, anomalies=(sighting.anomaly,))))
         what = "This is another bug than that of the case."
@@ -204,10 +204,10 @@ class Regressions:
             stack.enter_context(chdir(tests[0].project))
             possible = self._validate(planned, config)
 
-            pool = stack.enter_context(Pool(_executor(config, possible)))
+            pool = stack.enter_context(RunPool(_executor(config, possible)))
             live = config.pluginmanager.get_plugin("kingslayer-live")
             for outcome in repeat(pool, possible):
-                if isinstance(live, Live):
+                if isinstance(live, LiveProgress):
                     undecided = [case for case in possible if case.running or case.wants_run]
                     live.show_cases(outcome.summary, len(undecided))
             self._is_stopped = pool.is_stopped

@@ -20,7 +20,7 @@ from kingslayer.harness.batch import search
 from kingslayer.harness.findings import cases
 from kingslayer.harness.findings.sightings import sightings_of
 from kingslayer.harness.plugin import options
-from kingslayer.harness.plugin.log import Log
+from kingslayer.harness.plugin.log import PytestLog
 from kingslayer.harness.plugin.old_regressions import is_old_regression, nodes_of
 from kingslayer.harness.plugin.text import describe, failure_text, stopped_text, test_command, verdict_text
 from kingslayer.harness.run.observer import Result
@@ -164,7 +164,7 @@ class RunWorkload:
 
     def _run_alone(self, config: RunConfig) -> Result:
         """Run a simulation on a loop of its own, so that earlier tests do not change it."""
-        log = Log()
+        log = PytestLog()
         try:
             return session.run(config, self._store, log)
         except pytest.fail.Exception as timeout:
@@ -186,7 +186,7 @@ class RunWorkload:
     def _search(self, config: RunConfig, seeds: int) -> Result:
         """Return the first invalid run among `seeds` successive seeds, or else the run of the first seed."""
         if seeds > 1:
-            invalid = search.search(config, seeds, self._store, Log())
+            invalid = search.search(config, seeds, self._store, PytestLog())
             if invalid:
                 return invalid
         return self._run_alone(config)

@@ -24,8 +24,8 @@ from kingslayer.api.errors import ClusterError, HarnessError
 from kingslayer.api.protocols import System
 from kingslayer.api.system_info import info_of
 from kingslayer.harness.plugin import cases, options
-from kingslayer.harness.plugin.live import Live
-from kingslayer.harness.plugin.log import Log
+from kingslayer.harness.plugin.live import LiveProgress
+from kingslayer.harness.plugin.log import PytestLog
 from kingslayer.harness.plugin.one_by_one import RunInChild
 from kingslayer.harness.plugin.own_tests import may_use_cluster
 from kingslayer.harness.plugin.runs import RunWorkload
@@ -107,7 +107,14 @@ class ClusterSession:
     """
 
     def __init__(
-        self, session: Session, config: RunConfig, store: Path, values: Mapping[str, Any], live: Live, *, matrix: bool
+        self,
+        session: Session,
+        config: RunConfig,
+        store: Path,
+        values: Mapping[str, Any],
+        live: LiveProgress,
+        *,
+        matrix: bool,
     ) -> None:
         self.live = live
         self.config = session.fill(config)
@@ -143,7 +150,9 @@ class ClusterSession:
     @functools.cached_property
     def _cluster(self) -> StandingCluster:
         """The shared cluster. It is created at its first use, because `--lf` may still change the seed."""
-        return StandingCluster(self._testbed, self._requested_config, self._store, Log(self.live.show), self.parts)
+        return StandingCluster(
+            self._testbed, self._requested_config, self._store, PytestLog(self.live.show), self.parts
+        )
 
     @functools.cached_property
     def has_own_state(self) -> bool:
@@ -256,7 +265,7 @@ class ClusterSession:
         Skip the test if no such backend works.
         """
         try:
-            testbed = Session.open(self._requested_config, Log())
+            testbed = Session.open(self._requested_config, PytestLog())
         except HarnessError as error:
             pytest.skip(
                 "the `cluster` fixture needs direct network access to the nodes (run_workload "
@@ -266,7 +275,7 @@ class ClusterSession:
         self._testbed = testbed
         self.config = testbed.fill(self._requested_config)
         parts = self.parts.difference(testbed.backend.lacks)
-        self._cluster = StandingCluster(testbed, self._requested_config, self._store, Log(self.live.show), parts)
+        self._cluster = StandingCluster(testbed, self._requested_config, self._store, PytestLog(self.live.show), parts)
 
     def close(self) -> None:
         """Shut down the shared cluster."""
@@ -492,13 +501,13 @@ def open_session(pytest_config: pytest.Config, chosen: Mapping[str, Any]) -> Clu
         config = replace(config, adapts=left_open(options.of_runs(pytest_config, with_defaults=False)))
         plan_run(config)  # wrong names of faults are reported before anything starts
         options.known(pytest_config)  # and so is a malformed known.toml
-        testbed = Session.open(config, Log(), is_local=False, keeps_network=True)
+        testbed = Session.open(config, PytestLog(), is_local=False, keeps_network=True)
     except ClusterError as error:
         pytest.exit(str(error), returncode=error.exit_code)
     except HarnessError as error:
         raise pytest.UsageError(str(error)) from None
     matrix = options.is_on(pytest_config, "--cluster-matrix")
-    live = Live(pytest_config, testbed.system)
+    live = LiveProgress(pytest_config, testbed.system)
     session = ClusterSession(testbed, config, options.store(pytest_config), values, live, matrix=matrix)
     if has_own_state is not None:  # all workers must collect the same tests
         session.has_own_state = has_own_state

@@ -20,7 +20,7 @@ from kingslayer.api.protocols import System
 from kingslayer.api.system_info import info_of
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.plugin import options
-from kingslayer.harness.plugin.log import Log
+from kingslayer.harness.plugin.log import PytestLog
 from kingslayer.harness.plugin.runs import RunWorkload, TimedOut
 from kingslayer.harness.plugin.side_by_side import SideBySide
 from kingslayer.harness.run.observer import Result
@@ -259,7 +259,7 @@ def result_of(outcome: Outcome) -> Result:
 
     # Only a summary crosses the process boundary, so the exception is rebuilt from its problem.
     for warning in outcome.warnings:
-        Log().warn(warning)
+        PytestLog().warn(warning)
     problem = summary.problems[0]
     # REFUSED means that the harness rejected the run's configuration. `family` names the fault concerned, if any.
     kinds: dict[Cause, type[HarnessError]] = {

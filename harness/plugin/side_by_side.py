@@ -22,7 +22,7 @@ from kingslayer.api.errors import HarnessError, UsageError, problem_of
 from kingslayer.harness.batch.hunt.headroom import Headroom, cpus
 from kingslayer.harness.batch.local_executor import LocalExecutor
 from kingslayer.harness.batch.outcome import Outcome
-from kingslayer.harness.batch.pool import Pool
+from kingslayer.harness.batch.pool import RunPool
 from kingslayer.history.causes import Cause
 from kingslayer.history.verdict import Summary
 from kingslayer.options.config import RunConfig
@@ -37,7 +37,7 @@ JOBS_MAX: Final = 8
 """The maximum number of parallel clusters. More would save little time, and could exhaust memory at start-up."""
 
 
-class ActiveRun(NamedTuple):
+class BackgroundRun(NamedTuple):
     """A run that is executing, and when it started by `time.monotonic`."""
 
     config: RunConfig
@@ -77,7 +77,7 @@ class _Executor(LocalExecutor):
         super().__init__(store, jobs, reuses=True, usual_parts=parts)
         self.has_signal = False
         self.started: list[RunConfig] = []
-        self.running: list[ActiveRun] = []
+        self.running: list[BackgroundRun] = []
         self.cancelled: list[RunConfig] = []
 
     def run(self, config: RunConfig) -> Outcome | None:
@@ -86,7 +86,7 @@ class _Executor(LocalExecutor):
             return None
 
         self.started.append(config)
-        active = ActiveRun(config, time.monotonic())
+        active = BackgroundRun(config, time.monotonic())
         self.running.append(active)
         try:
             outcome = super().run(config)
@@ -144,7 +144,7 @@ class SideBySide:
 
         # The pool is entered here, because only the main thread can install its signal handlers.
         self._cleanup = ExitStack()
-        pool = self._cleanup.enter_context(Pool(self.executor))
+        pool = self._cleanup.enter_context(RunPool(self.executor))
         thread = self._cleanup.enter_context(ThreadPoolExecutor(max_workers=1))
         self._background = thread.submit(self._run_all, pool, _Queue(self._planned), until_s)
 
@@ -153,7 +153,7 @@ class SideBySide:
         assert self._headroom is not None
         return min(self._headroom.slots(), JOBS_MAX)
 
-    def _run_all(self, pool: Pool, queue: _Queue, until_s: float) -> None:
+    def _run_all(self, pool: RunPool, queue: _Queue, until_s: float) -> None:
         """Execute the queue, and publish each outcome. This is the background thread."""
         for outcome in pool.as_completed(queue, until_s):
             if self._headroom and outcome.had_stall():

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from kingslayer.api.errors import HarnessError
 from kingslayer.harness.batch.sessions import formats
 from kingslayer.harness.batch.sessions.overview import Overview
-from kingslayer.harness.batch.sessions.record import LATEST, PREFIX, RECORD, Record
+from kingslayer.harness.batch.sessions.record import LATEST, PREFIX, RECORD, SessionRecord
 from kingslayer.harness.plugin import github, options
 from kingslayer.harness.plugin.collection import reports_results
 from kingslayer.harness.plugin.scope import scope_of
@@ -29,7 +29,7 @@ from kingslayer.harness.plugin.text import near
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.platforms.files import point_link
 from kingslayer.primitives.registry import own_sentences
-from kingslayer.promises.standing import State
+from kingslayer.promises.standing import PromiseState
 from kingslayer.reports.words import amount
 from kingslayer.text.printable import one_line, visible
 from kingslayer.text.quoting import command_line
@@ -39,7 +39,7 @@ VALID_LINES_MAX: Final = 20
 """The maximum number of valid runs that the terminal summary lists without `-v`."""
 _SAVE_EVERY_S: Final = 10.0
 """The time between saves while tests pass. Each save rewrites the results of all tests."""
-_COLOURS: Final = {"valid": "green", "invalid": "red", State.HELD: "green", State.BROKEN: "red"}
+_COLOURS: Final = {"valid": "green", "invalid": "red", PromiseState.HELD: "green", PromiseState.BROKEN: "red"}
 
 
 class SessionSummary:
@@ -54,7 +54,7 @@ class SessionSummary:
         self._folder = options.store(config) / f"{PREFIX}{started}"
         self._start_s = time.monotonic()
         self._saved_s = self._start_s
-        self._record: Record | None = None
+        self._record: SessionRecord | None = None
         self._overview: Overview | None = None
         self._last_line = ""
         self._why_stopped = ""
@@ -134,7 +134,7 @@ class SessionSummary:
         if self._record or not reports_results(self._config):
             return
         cluster = self._cluster
-        self._record = Record(
+        self._record = SessionRecord(
             system=cluster.name or cluster.config.system_and_version(),
             header=visible(cluster.pytest_report_header().removeprefix("cluster: ")),
             scope=scope_of(cluster.system, cluster.impossible, cluster.config.nodes),
@@ -163,7 +163,7 @@ class SessionSummary:
                 return False
         return bool(cases)
 
-    def _save_record(self, record: Record) -> Record:
+    def _save_record(self, record: SessionRecord) -> SessionRecord:
         """Add the tests' outcomes so far to the record, write it to session.json, and return it."""
         self._saved_s = time.monotonic()
         record = replace(record, seconds=self._saved_s - self._start_s, cases=tuple(self._tally.cases.values()))
@@ -171,7 +171,7 @@ class SessionSummary:
             RunFolder(self._folder).write_json(RECORD, record)
         return record
 
-    def _write_page(self, record: Record) -> Overview:
+    def _write_page(self, record: SessionRecord) -> Overview:
         """Save the record, write the results page, and keep the page's path for the terminal."""
         overview = Overview([self._save_record(record)])
         with self._writing():

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from kingslayer.api.errors import HistoryError, UsageError
 from kingslayer.harness.batch.outcome import Outcome
-from kingslayer.harness.batch.sessions.record import Case, Replayed, Run, State
+from kingslayer.harness.batch.sessions.record import RecordedRun, RecordedTest, Replayed, State
 from kingslayer.harness.plugin import github
 from kingslayer.harness.plugin.collection import needs_cluster
 from kingslayer.harness.plugin.selection import WHY
@@ -50,7 +50,7 @@ class Tally:
 
     def __init__(self, config: pytest.Config, system: str = "", name: str = "") -> None:
         self._display_names = {system: name}
-        self.cases: dict[str, Case] = {}
+        self.cases: dict[str, RecordedTest] = {}
         self.runs: dict[str, list[RunProperties]] = {}
         self.places: dict[str, tuple[Path, int]] = {}
         self._root = config.rootpath
@@ -139,9 +139,9 @@ class Tally:
             self._unrun[test] = why
             self._case(test, why)
 
-    def _case(self, test: str, why: str = UNREACHED) -> Case:
+    def _case(self, test: str, why: str = UNREACHED) -> RecordedTest:
         """Return a test's entry. A new entry begins as "not run"."""
-        return self.cases.setdefault(test, Case(visible(test), "not run", why))
+        return self.cases.setdefault(test, RecordedTest(visible(test), "not run", why))
 
     def _set_outcome(self, test: str, state: State, why: str) -> None:
         """Record how a test ended. A failure is final, so that no later phase or rerun hides it."""
@@ -160,14 +160,14 @@ class Tally:
             self.cases[test] = replace(case, runs=(*case.runs, *added))
 
 
-def _run_for_page(run: RunProperties, names: Mapping[str, str]) -> Run:
+def _run_for_page(run: RunProperties, names: Mapping[str, str]) -> RecordedRun:
     """Return a run as the results page needs it. `names` maps a system to the name that its description gives it."""
     outcome = _stored_outcome(run) or _outcome_from_properties(run)
     is_scenario = False
     # A scenario's file may be wrong or gone, which must not break the page.
     with suppress(UsageError):
         is_scenario = scenario_in(outcome.config.nemesis) is not None
-    return Run(replace(outcome, name=names.get(outcome.config.system, "")), is_scenario, run.verdict == "known")
+    return RecordedRun(replace(outcome, name=names.get(outcome.config.system, "")), is_scenario, run.verdict == "known")
 
 
 def _stored_outcome(run: RunProperties) -> Outcome | None:

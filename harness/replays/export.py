@@ -65,7 +65,7 @@ def _add(archive: tarfile.TarFile, name: str, file: IO[bytes], size: int) -> Non
     archive.addfile(member, file)
 
 
-def unpack(path: Path, folder: Path) -> replay.Stored:
+def unpack(path: Path, folder: Path) -> replay.StoredExactRun:
     """Put the images of an export into the cache, and its run into an empty folder. Return the run.
 
     Raises:

@@ -19,7 +19,7 @@ from kingslayer.compat.format_version import decoded
 from kingslayer.harness.exact import box, emulator, images, place, run_files
 from kingslayer.harness.exact.place import EXACT, GuestProgram, Inputs
 from kingslayer.harness.places.caller import SandboxedRun
-from kingslayer.harness.places.sandbox import Job
+from kingslayer.harness.places.sandbox import SandboxJob
 from kingslayer.harness.run import stored_paths
 from kingslayer.harness.run.judge import Criteria
 from kingslayer.harness.run.observer import Observer, Result
@@ -46,17 +46,17 @@ OF_RUN: Final = ("servers", "files")
 """The parts that a run does not share with all others."""
 
 
-class Stored(NamedTuple):
+class StoredExactRun(NamedTuple):
     """An exact run in a folder."""
 
     folder: RunFolder
     record: RunRecord
     inputs: Inputs
-    job: Job
+    job: SandboxJob
     history: bytes
 
 
-def read(path: Path) -> Stored:
+def read(path: Path) -> StoredExactRun:
     """Return the exact run in a folder.
 
     Raises:
@@ -74,17 +74,17 @@ def read(path: Path) -> Stored:
     try:
         with folder.open(EXACT) as file, folder.open(HISTORY) as history:
             inputs = decoded(file.read(), Inputs, path / EXACT)
-            job = msgspec.json.decode(inputs.job, type=Job)
+            job = msgspec.json.decode(inputs.job, type=SandboxJob)
             for name in (job.folder, *job.server_files, *job.user_files):
                 stored_paths.require_host_path(name)
             for name in filter(None, (job.config.system, job.config.binary)):
                 stored_paths.require_host_path(os.path.abspath(os.path.join(job.folder, name)))
-            return Stored(folder, record, inputs, job, history.read())
+            return StoredExactRun(folder, record, inputs, job, history.read())
     except (OSError, ValueError, RecursionError) as error:
         raise HistoryError(f"{path} is damaged: {error}", "get an intact copy of the run") from None
 
 
-def require_images(stored: Stored) -> None:
+def require_images(stored: StoredExactRun) -> None:
     """Make sure that the cache has the images of a run. Those that it lacks are built from the files of this host.
 
     Raises:
@@ -106,11 +106,11 @@ def require_images(stored: Stored) -> None:
         )
 
 
-def _missing(stored: Stored, parts: Iterable[str]) -> list[str]:
+def _missing(stored: StoredExactRun, parts: Iterable[str]) -> list[str]:
     return [PARTS[part] for part in parts if not images.cached(getattr(stored.inputs.parts, part))]
 
 
-def changed(stored: Stored) -> list[str]:
+def changed(stored: StoredExactRun) -> list[str]:
     """Return which of the user's own inputs this host has, but not as they were in the run."""
     job = stored.job
     found = []
@@ -122,7 +122,7 @@ def changed(stored: Stored) -> list[str]:
     return found
 
 
-def replay(stored: Stored, store: Path, observer: Observer, until_s: float | None = None) -> tuple[Result, str]:
+def replay(stored: StoredExactRun, store: Path, observer: Observer, until_s: float | None = None) -> tuple[Result, str]:
     """Do a run again, and return its result with a sentence about the comparison.
 
     Args:
@@ -230,7 +230,7 @@ class _Again(place.Exact):
         emulator.require_memory()
         emulator.booted(self._inputs.parts)
 
-    def started(self, job: Job) -> AbstractAsyncContextManager[GuestProgram]:  # type: ignore[override]
+    def started(self, job: SandboxJob) -> AbstractAsyncContextManager[GuestProgram]:  # type: ignore[override]
         return place.running(self._inputs, self._until_s)
 
 

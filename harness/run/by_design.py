@@ -18,7 +18,7 @@ from kingslayer.history.checks import CheckResult
 from kingslayer.history.history import History
 from kingslayer.history.verdict import Anomaly, Summary, Verdict
 from kingslayer.promises.cluster import DURABILITY, LOSSES
-from kingslayer.promises.standing import Run, promise_broken_by
+from kingslayer.promises.standing import PromiseRun, promise_broken_by
 from kingslayer.reports.words import amount
 
 
@@ -41,7 +41,7 @@ class ByDesign:
         self._withdrawals = [*map(Withdrawal.read, design.without)]
         self._reader = CircumstanceReader(history, ())
         so_far = Summary(verdict="invalid", promises=design.promises, faults=history.fault_outcomes())
-        self._run = Run(design.workload, so_far)
+        self._run = PromiseRun(design.workload, so_far)
         self._losing_faults: set[str] = set()
 
     def sifted(self, checker: str, verdict: Verdict) -> Verdict:

@@ -28,7 +28,6 @@ def with_doubts(verdicts: Sequence[Verdict], history: History) -> list[Verdict]:
     # A doubt about old data is rarely justified, so the user hears of it only if it has explained an anomaly.
     shown = tuple(doubt.text for doubt in doubts if doubt.is_always_shown)
     if shown:
-        # A gap is listed as not checked, but does not keep the run from being valid.
         gaps = tuple(checks.gap("set-up", text) for text in shown)
         result.append(Verdict(status="valid", reasons=shown, checks=gaps))
     return result

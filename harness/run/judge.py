@@ -1,9 +1,7 @@
 """Checks a history and decides on the verdict.
 
-A *check* is one question about the history, which has passed, has failed, or could not be answered.
-
-A check without an answer is *missing*, and the run cannot be valid. If that check is optional, it is only shown, as a
-gap. problems.py finds the reasons why a whole run cannot be judged.
+A run cannot be valid while a required check has no answer. problems.py finds the reasons why a whole run cannot be
+judged.
 """
 
 from __future__ import annotations

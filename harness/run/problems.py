@@ -1,7 +1,4 @@
-"""Finds the reasons why a run cannot be judged, such as a fault that was not verified. An anomaly still counts.
-
-It does not *strike* if it waits in vain, for example for a server to reach a failpoint.
-"""
+"""Finds the reasons why a run cannot be judged, such as a fault that was not verified. An anomaly still counts."""
 
 from __future__ import annotations
 

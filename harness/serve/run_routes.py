@@ -17,7 +17,7 @@ from kingslayer.harness.run.store import HISTORY, RUN, RunFolder
 from kingslayer.harness.serve import reading
 from kingslayer.harness.serve.listing import is_running
 from kingslayer.harness.serve.responses import folder_of, html, number, page
-from kingslayer.reports.live import Live
+from kingslayer.reports.live import LiveRun
 from kingslayer.reports.operations import pack
 
 LIVE_S: Final = 0.5
@@ -73,7 +73,7 @@ async def _updates(folder: RunFolder, is_ending: Callable[[], bool]) -> AsyncIte
     reason = ""
     try:
         if record := folder.record():
-            live = Live(record)
+            live = LiveRun(record)
             goes_on = True
             with folder.open(HISTORY) as file:
                 while goes_on and not is_ending():
@@ -88,7 +88,7 @@ async def _updates(folder: RunFolder, is_ending: Callable[[], bool]) -> AsyncIte
         yield b"event: end\ndata: %s\n\n" % msgspec.json.encode(reason)
 
 
-def _catch_up(live: Live, file: BinaryIO) -> bool:
+def _catch_up(live: LiveRun, file: BinaryIO) -> bool:
     """Read new events. Return whether the file may have many more."""
     for _ in range(_CHUNKS_MAX):
         if not (events := reading.next_events(file)):

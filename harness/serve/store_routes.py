@@ -15,7 +15,7 @@ from kingslayer.harness.serve.index import CHOICES, Index
 from kingslayer.harness.serve.listing import RUNNING
 from kingslayer.harness.serve.responses import folder_of, number, page
 from kingslayer.reports import comparison
-from kingslayer.reports.results import Entry, ResultsPage, grids
+from kingslayer.reports.results import CellEntry, ResultsPage, grids
 
 RUNS_MAX: Final = 50
 TESTS_MAX: Final = 200
@@ -51,7 +51,7 @@ def _tests(request: Request) -> Response:
 def _campaign(request: Request) -> Response:
     index, filters, form = _filtered(request)
     entries = [
-        Entry(**cell, text=f"{count:,} {cell['verdict']}", link=f"/?{urlencode(filters | cell)}")
+        CellEntry(**cell, text=f"{count:,} {cell['verdict']}", link=f"/?{urlencode(filters | cell)}")
         for cell, count in index.cells(filters)
     ]
     return page("results.html", results=ResultsPage(grids=grids(entries)), **form)

@@ -24,8 +24,8 @@ from kingslayer.harness.run.runner import Run
 from kingslayer.harness.signals import interrupt
 from kingslayer.harness.signals.watchdog import BLOCKED_S
 from kingslayer.harness.subjects.jobs.run import JobQueue, queue_of
-from kingslayer.harness.subjects.jobs.subject import Queue
-from kingslayer.harness.subjects.library.programs import Program
+from kingslayer.harness.subjects.jobs.subject import QueueSubject
+from kingslayer.harness.subjects.library.programs import WorkerCommand
 from kingslayer.harness.subjects.library.run import Workers, library_of
 from kingslayer.harness.subjects.library.subject import LEADER, LOCK, SEMAPHORE, Library
 from kingslayer.harness.subjects.shared.commands import SERVER, complete
@@ -140,7 +140,7 @@ class Described:
         """
         return Run(*self.prepare(store, observer), observer).complete(BLOCKED_S)
 
-    def prepare(self, store: Path, observer: Observer) -> tuple[Library | Queue, Path]:
+    def prepare(self, store: Path, observer: Observer) -> tuple[Library | QueueSubject, Path]:
         """Build the program, and return the subject of a run with its store.
 
         Raises:
@@ -213,8 +213,8 @@ class Described:
         if words:
             require_program(words[0], self._folder, f"{self._file}: [workers] {key}")
 
-    def _subject(self, store: Path) -> tuple[Library | Queue, Path]:
-        subject: Library | Queue
+    def _subject(self, store: Path) -> tuple[Library | QueueSubject, Path]:
+        subject: Library | QueueSubject
         common = self._arguments | {"server": self._server, "store": store}
         if self.check == "jobs":
             queue = JobQueue(self._submit_job, self._program, **common)
@@ -222,7 +222,7 @@ class Described:
         else:
             elects = self.check == "leader"
             source = f"{self._file}: [workers] program"
-            program = Program(self._name, self._program, elects, self._folder, source)
+            program = WorkerCommand(self._name, self._program, elects, self._folder, source)
             subject, store = library_of(
                 Workers(program, processes=True, **common), _KINDS[self.check], self._table.permits
             )

@@ -16,7 +16,7 @@ _KINDS: Final = {"cluster": "cluster", "maelstrom": "maelstrom", "library": "sha
 """For each subject, the package whose module `kind` has its KIND."""
 
 
-class Kind(ABC):
+class SubjectKind(ABC):
     """One kind of subject. Its methods take the configuration of a run.
 
     Attributes:
@@ -53,7 +53,7 @@ class Kind(ABC):
         return config
 
 
-def kind_of(config: RunConfig) -> Kind:
+def kind_of(config: RunConfig) -> SubjectKind:
     """Return the kind of a run's subject.
 
     Raises:
@@ -62,7 +62,7 @@ def kind_of(config: RunConfig) -> Kind:
     if config.subject not in _KINDS:
         what = f"the stored run is of the kind {config.subject!r}, which this version of kingslayer does not know"
         raise HistoryError(what, "use a newer kingslayer")
-    found: Kind = import_module(f"{__package__}.{_KINDS[config.subject]}.kind").KIND
+    found: SubjectKind = import_module(f"{__package__}.{_KINDS[config.subject]}.kind").KIND
     return found
 
 

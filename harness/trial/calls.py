@@ -47,11 +47,11 @@ class Mistake(msgspec.Struct, frozen=True):
     exchange: tuple[str, ...] = ()
 
 
-class Stopped(Exception):
+class AnswerMissing(Exception):
     """The next calls need an answer that did not come."""
 
 
-class Calls:
+class TrialCalls:
     """The calls of the methods of one facet.
 
     Args:
@@ -164,11 +164,11 @@ class Calls:
                 yield
             return
         except (Blocked, SystemExit, Exception) as error:
-            if isinstance(error, Stopped):
+            if isinstance(error, AnswerMissing):
                 raise
             found.append(_mistake(error, although, self._exchange(method)))
         if needed:
-            raise Stopped
+            raise AnswerMissing
 
 
 def _mistake(error: BaseException, although: str, exchange: tuple[str, ...]) -> Mistake:
@@ -228,5 +228,5 @@ async def closing(make: Callable[..., Facet]) -> AsyncIterator[Callable[..., Fac
                     await facet.close()
 
 
-Trial = Callable[[Calls, Callable[[], Facet]], Awaitable[None]]
+Trial = Callable[[TrialCalls, Callable[[], Facet]], Awaitable[None]]
 """Calls each method of a facet once. The second argument makes a new client of the node, not opened yet."""

@@ -35,7 +35,7 @@ def _address() -> str:
 async def _nothing(facet: Any, text: str) -> None: ...
 
 
-class Change(NamedTuple):
+class ChangingMethod(NamedTuple):
     """A method with an effect.
 
     Each call has a text of its own, by which the proxy knows its request. Other requests may have the text, too.
@@ -57,7 +57,7 @@ class Change(NamedTuple):
     text: Callable[[], str] = _word
 
 
-class Changes(NamedTuple):
+class ChangingMethods(NamedTuple):
     """The changes of a facet.
 
     Attributes:
@@ -68,7 +68,7 @@ class Changes(NamedTuple):
 
     look: str
     ask: Callable[[Any], Awaitable[Any]]
-    all: tuple[Change, ...]
+    all: tuple[ChangingMethod, ...]
 
     async def answers(self, facet: Any) -> None:
         """Return when the server answers, even if another node leads the key that `ask` names."""
@@ -143,45 +143,45 @@ async def _leave(membership: Any, text: str) -> None:
         await membership.leave(text)
 
 
-CHANGES: Final[Mapping[str, Changes]] = {
-    "register": Changes(
+CHANGES: Final[Mapping[str, ChangingMethods]] = {
+    "register": ChangingMethods(
         "read",
         lambda register: register.read("warm"),
         (
-            Change(
+            ChangingMethod(
                 "write",
                 lambda register, text: register.write(_key(text), text),
                 _reads,
                 prepare=lambda register, text: register.write(_key(text), 0),
             ),
-            Change("cas", lambda register, text: register.cas(_key(text), None, text), _reads, prepare=_reads),
+            ChangingMethod("cas", lambda register, text: register.cas(_key(text), None, text), _reads, prepare=_reads),
         ),
     ),
-    "lock": Changes(
+    "lock": ChangingMethods(
         "try_acquire",
         lambda lock: lock.try_acquire(_word(), TTL_S),
         (
-            Change("acquire", lambda lock, text: lock.acquire(text, TTL_S), _is_locked),
-            Change("try_acquire", lambda lock, text: lock.try_acquire(text, TTL_S), _is_locked),
+            ChangingMethod("acquire", lambda lock, text: lock.acquire(text, TTL_S), _is_locked),
+            ChangingMethod("try_acquire", lambda lock, text: lock.try_acquire(text, TTL_S), _is_locked),
         ),
     ),
-    "election": Changes(
+    "election": ChangingMethods(
         "leader",
         lambda election: election.leader("warm"),
-        (Change("campaign", lambda election, text: election.campaign(_key(text), text, TTL_S), _leads),),
+        (ChangingMethod("campaign", lambda election, text: election.campaign(_key(text), text, TTL_S), _leads),),
     ),
-    "leases": Changes("read", lambda leases: leases.read("warm"), (Change("attach", _attach, _reads),)),
-    "watch": Changes(
+    "leases": ChangingMethods("read", lambda leases: leases.read("warm"), (ChangingMethod("attach", _attach, _reads),)),
+    "watch": ChangingMethods(
         "revision",
         lambda watch: watch.revision(),
-        (Change("put", lambda watch, text: watch.put(_key(text), text), _was_put),),
+        (ChangingMethod("put", lambda watch, text: watch.put(_key(text), text), _was_put),),
     ),
-    "tasks": Changes(
+    "tasks": ChangingMethods(
         "status",
         lambda tasks: tasks.status("warm"),
         (
-            Change("submit", lambda tasks, text: tasks.submit(Task(_key(text), payload=text)), _is_task),
-            Change(
+            ChangingMethod("submit", lambda tasks, text: tasks.submit(Task(_key(text), payload=text)), _is_task),
+            ChangingMethod(
                 "claim",
                 lambda tasks, text: tasks.claim(text, [], _key(text)),
                 _claimed,
@@ -189,11 +189,11 @@ CHANGES: Final[Mapping[str, Changes]] = {
             ),
         ),
     ),
-    "transactions": Changes(
+    "transactions": ChangingMethods(
         "transact",
         lambda transactions: transactions.transact([["r", "warm", None]]),
         (
-            Change(
+            ChangingMethod(
                 "transact",
                 lambda transactions, text: transactions.transact([["w", _key(text), text]]),
                 _transacted,
@@ -201,22 +201,28 @@ CHANGES: Final[Mapping[str, Changes]] = {
             ),
         ),
     ),
-    "keyspace": Changes(
+    "keyspace": ChangingMethods(
         "commit",
         lambda keyspace: keyspace.commit([Range("warm", "warm!")]),
-        (Change("commit", lambda keyspace, text: keyspace.commit([Put(_key(text), text)]), _committed),),
+        (ChangingMethod("commit", lambda keyspace, text: keyspace.commit([Put(_key(text), text)]), _committed),),
     ),
-    "queue": Changes("dequeue", lambda queue: queue.dequeue(), ()),  # a look for one value would take the others
-    "log": Changes(
+    "queue": ChangingMethods(
+        "dequeue", lambda queue: queue.dequeue(), ()
+    ),  # a look for one value would take the others
+    "log": ChangingMethods(
         "poll",
         lambda log: log.poll("warm", 1),
-        (Change("send", lambda log, text: log.send(_key(text), int(text)), _was_sent, _was_sent, text=_digits),),
+        (
+            ChangingMethod(
+                "send", lambda log, text: log.send(_key(text), int(text)), _was_sent, _was_sent, text=_digits
+            ),
+        ),
     ),
-    "membership": Changes(
+    "membership": ChangingMethods(
         "members",
         lambda membership: membership.members(),
         (
-            Change(
+            ChangingMethod(
                 "join",
                 lambda membership, text: membership.join(text, text, False),
                 _is_member,
@@ -229,21 +235,21 @@ CHANGES: Final[Mapping[str, Changes]] = {
 """By name of the facet."""
 
 
-def changes_of(kind: str, features: Features) -> Changes:
+def changes_of(kind: str, features: Features) -> ChangingMethods:
     """Return the changes of a facet. Without a method that shows a change, nothing can be proved about it."""
     changes = CHANGES[kind]
     if kind == "tasks" and WHOLE_PROTOCOL not in facts_of(kind, features):
-        submit = Change("submit", lambda tasks, text: tasks.submit(plain_task(text, TTL_S)), _has_status)
+        submit = ChangingMethod("submit", lambda tasks, text: tasks.submit(plain_task(text, TTL_S)), _has_status)
         is_visible = "status" in features and "server_ids" not in features
-        return Changes(
+        return ChangingMethods(
             "submit", lambda tasks: tasks.submit(plain_task(_word(), TTL_S)), (submit,) if is_visible else ()
         )
     if features.has_method(kind, changes.look) and not features.needs_connection and (features.ttl_s or TTL_S) >= TTL_S:
         return changes
     return {
-        "lock": Changes("acquire", lambda lock: lock.acquire(_word(), TTL_S), ()),
-        "election": Changes("campaign", lambda election: election.campaign(_word(), _word(), TTL_S), ()),
-        "leases": Changes("grant", lambda leases: leases.grant(TTL_S), ()),
+        "lock": ChangingMethods("acquire", lambda lock: lock.acquire(_word(), TTL_S), ()),
+        "election": ChangingMethods("campaign", lambda election: election.campaign(_word(), _word(), TTL_S), ()),
+        "leases": ChangingMethods("grant", lambda leases: leases.grant(TTL_S), ()),
     }.get(kind, changes)
 
 

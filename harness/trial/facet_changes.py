@@ -8,17 +8,17 @@ from typing import Final
 
 from kingslayer.api.errors import OpError, describe
 from kingslayer.harness.signals.watchdog import Blocked
-from kingslayer.harness.trial.calls import CALL_S, Calls, Stopped
-from kingslayer.harness.trial.changes import Change, Changes, changes_of
-from kingslayer.harness.trial.lost_messages import Broken
+from kingslayer.harness.trial.calls import CALL_S, AnswerMissing, TrialCalls
+from kingslayer.harness.trial.changes import ChangingMethod, ChangingMethods, changes_of
+from kingslayer.harness.trial.lost_messages import RuleBroken
 from kingslayer.harness.trial.node_relays import Proxies
-from kingslayer.harness.trial.sent_once import HANG_S, SETTLE_S, Connect, Proof, Unprovable
+from kingslayer.harness.trial.sent_once import HANG_S, SETTLE_S, Connect, SentOnceProof, Unprovable
 
 _NO_STATUS: Final = "that needs a `status` that finds a task by the id that `submit` sends, not by the server's own id"
 
 
 async def prove(
-    calls: Calls, proxies: Proxies, connect: Connect, *, hang_s: float = HANG_S, settle_s: float = SETTLE_S
+    calls: TrialCalls, proxies: Proxies, connect: Connect, *, hang_s: float = HANG_S, settle_s: float = SETTLE_S
 ) -> None:
     """Prove that the clients of a facet send each request once.
 
@@ -34,21 +34,21 @@ async def prove(
         why = _NO_STATUS if calls.kind == "tasks" else f"there is no such check for {calls.kind}"
         calls.skipped.append(f"could not check that requests are sent only once: {why}")
         return
-    with suppress(Stopped):
+    with suppress(AnswerMissing):
         await _reach(changes, calls, proxies, connect)
         calls.forget_exchanges()
         sound = [change for change in changes.all if _is_provable(change, calls)]
-        proofs = (Proof(change, changes.answers, proxies, connect, hang_s, settle_s) for change in sound)
+        proofs = (SentOnceProof(change, changes.answers, proxies, connect, hang_s, settle_s) for change in sound)
         await asyncio.gather(*(_note(proof, calls) for proof in proofs))
 
 
-def _is_provable(change: Change, calls: Calls) -> bool:
+def _is_provable(change: ChangingMethod, calls: TrialCalls) -> bool:
     """Return whether the method has made no mistake so far, and can make the change. That of a cas creates a key."""
     can_create = calls.info.has_cas and calls.info.cas_creates
     return not calls.mistakes.get(change.method) and (can_create or change.method != "cas")
 
 
-async def _reach(changes: Changes, calls: Calls, proxies: Proxies, connect: Connect) -> None:
+async def _reach(changes: ChangingMethods, calls: TrialCalls, proxies: Proxies, connect: Connect) -> None:
     """Ask the server through a proxy. A client that blocks the event loop gets no reply there.
 
     Raises:
@@ -64,10 +64,10 @@ async def _reach(changes: Changes, calls: Calls, proxies: Proxies, connect: Conn
                 except Exception as error:
                     why = f"{method} fails when node.ip is the address of a proxy: {_in_words(error)}"
                     calls.skipped.append(f"could not check that requests are sent only once: {why}")
-                    raise Stopped from None
+                    raise AnswerMissing from None
 
 
-async def _note(proof: Proof, calls: Calls) -> None:
+async def _note(proof: SentOnceProof, calls: TrialCalls) -> None:
     """Do a proof, and note what came out."""
     method = proof.change.method
     try:
@@ -75,7 +75,7 @@ async def _note(proof: Proof, calls: Calls) -> None:
     except Blocked as blocked:
         with calls.noting(method):
             raise blocked
-    except Broken as broken:
+    except RuleBroken as broken:
         calls.note_mistake(method, str(broken))
     except Exception as error:
         calls.skipped.append(f"could not check that {method} sends its request only once: {_in_words(error)}")

@@ -29,7 +29,7 @@ from kingslayer.clusters.systems.described.facet_calls import (
     use_writes,
 )
 from kingslayer.clusters.systems.described.symptoms import DescriptionMistake
-from kingslayer.harness.trial.calls import CALL_S, Calls, Stopped, Trial
+from kingslayer.harness.trial.calls import CALL_S, AnswerMissing, Trial, TrialCalls
 from kingslayer.promises.facts import WHOLE_PROTOCOL
 
 TTL_S: Final = 10.0
@@ -47,7 +47,7 @@ class _CheckingCaller:
 
     reads_max = 1
 
-    def __init__(self, calls: Calls, client: Facet) -> None:
+    def __init__(self, calls: TrialCalls, client: Facet) -> None:
         self._calls = calls
         self._client = client
         self.features = calls.features
@@ -74,28 +74,28 @@ class _CheckingCaller:
         """Do nothing: if the system has a description, its boot has already looked for these symptoms."""
 
 
-async def _first_calls(calls: Calls, client: Facet) -> Any:
+async def _first_calls(calls: TrialCalls, client: Facet) -> Any:
     return await FIRST_CALLS[calls.kind](_CheckingCaller(calls, client), calls.key)
 
 
-async def try_register(calls: Calls, make: Make) -> None:
+async def try_register(calls: TrialCalls, make: Make) -> None:
     """Write, read, compare and set. A mistake in one of these does not keep the others from being tried."""
     client = await calls.open(make)
-    with suppress(Stopped):
+    with suppress(AnswerMissing):
         await use_writes(_CheckingCaller(calls, client), calls.key)
     if not calls.info.has_cas:
         calls.skipped.append("cas: there is none, so the workloads set and append are left out")
     else:
-        with suppress(Stopped):
+        with suppress(AnswerMissing):
             await _try_cas(calls, client)
     if not (calls.mistakes.get("write") or calls.mistakes["read"]):
-        with suppress(Stopped):
+        with suppress(AnswerMissing):
             await calls.call("write", client, "try 1", [1, 2])
             await calls.expect("read", client, "try 1", returns=[1, 2], after="after [1, 2] was written")
     await calls.call("close", client)
 
 
-async def _try_cas(calls: Calls, client: Any) -> None:
+async def _try_cas(calls: TrialCalls, client: Any) -> None:
     """Try a cas on an existing key, one that expects an outdated value or version, and one that creates a key."""
     if not calls.mistakes.get("write"):
         await use_cas(_CheckingCaller(calls, client), calls.key)
@@ -112,7 +112,7 @@ async def _try_cas(calls: Calls, client: Any) -> None:
         await use_create(_CheckingCaller(calls, client), "try 2")
 
 
-async def try_lock(calls: Calls, make: Make) -> None:
+async def try_lock(calls: TrialCalls, make: Make) -> None:
     """Take a lock with one client, and then with another client of the same node."""
     client = await calls.open(make)
     two = await calls.open(make)
@@ -131,7 +131,7 @@ async def try_lock(calls: Calls, make: Make) -> None:
     await calls.call("close", two)
 
 
-async def try_election(calls: Calls, make: Make) -> None:
+async def try_election(calls: TrialCalls, make: Make) -> None:
     """Let one candidate win and resign, and then another one."""
     client = await calls.open(make)
     won = await use_election(_CheckingCaller(calls, client), calls.key, TTL_S)
@@ -152,7 +152,7 @@ async def try_election(calls: Calls, make: Make) -> None:
     await calls.call("close", client)
 
 
-async def try_leases(calls: Calls, make: Make) -> None:
+async def try_leases(calls: TrialCalls, make: Make) -> None:
     """Attach a key to a lease, and end the lease."""
     client = await calls.open(make)
     lease = await calls.call("grant", client, TTL_S)
@@ -168,7 +168,7 @@ async def try_leases(calls: Calls, make: Make) -> None:
     await calls.call("close", client)
 
 
-async def try_watch(calls: Calls, make: Make) -> None:
+async def try_watch(calls: TrialCalls, make: Make) -> None:
     """Change two keys, and watch them from the first change on."""
     client = await calls.open(make)
     await _first_calls(calls, client)
@@ -198,7 +198,7 @@ class StoresNothing(Exception):
     """The service stores no changes, so a watch can only begin now."""
 
 
-async def try_tasks(calls: Calls, make: Make) -> None:
+async def try_tasks(calls: TrialCalls, make: Make) -> None:
     """Hand a task from worker to worker, and complete it; let another one fail."""
     client = await calls.open(make)
     await use_tasks(_CheckingCaller(calls, client), "try", TTL_S)
@@ -225,7 +225,7 @@ async def try_tasks(calls: Calls, make: Make) -> None:
     await calls.call("close", client)
 
 
-async def _try_plain_tasks(calls: Calls, client: Any) -> None:
+async def _try_plain_tasks(calls: TrialCalls, client: Any) -> None:
     for end in filter(calls.has, ("complete", "fail")):
         _, claim = await submit_and_claim(_CheckingCaller(calls, client), f"try-{end}", TTL_S)
         if calls.has("offer"):
@@ -236,12 +236,12 @@ async def _try_plain_tasks(calls: Calls, client: Any) -> None:
     await calls.call("close", client)
 
 
-async def _state(calls: Calls, tasks: Any) -> str | None:
+async def _state(calls: TrialCalls, tasks: Any) -> str | None:
     status = await calls.call("status", tasks, "try 1")
     return None if status is None else str(status.state)
 
 
-async def try_membership(calls: Calls, make: Make) -> None:
+async def try_membership(calls: TrialCalls, make: Make) -> None:
     """List the members, and let one join that does not vote."""
     client = await calls.open(make)
     names = sorted(member.name for member in await _first_calls(calls, client))
@@ -258,7 +258,7 @@ async def try_membership(calls: Calls, make: Make) -> None:
     await calls.call("close", client)
 
 
-async def try_transactions(calls: Calls, make: Make) -> None:
+async def try_transactions(calls: TrialCalls, make: Make) -> None:
     """Write two keys, and read them in the same transaction and in another one."""
     client = await calls.open(make)
     await _first_calls(calls, client)
@@ -272,7 +272,7 @@ async def try_transactions(calls: Calls, make: Make) -> None:
     await calls.call("close", client)
 
 
-async def try_keyspace(calls: Calls, make: Make) -> None:
+async def try_keyspace(calls: TrialCalls, make: Make) -> None:
     """Put a key, compare its revision, read it, and delete it."""
     client = await calls.open(make)
     await _first_calls(calls, client)
@@ -292,7 +292,7 @@ async def try_keyspace(calls: Calls, make: Make) -> None:
     await calls.call("close", client)
 
 
-async def try_queue(calls: Calls, make: Make) -> None:
+async def try_queue(calls: TrialCalls, make: Make) -> None:
     """Put a value in, take it out, and acknowledge it."""
     client = await calls.open(make)
     await _first_calls(calls, client)
@@ -312,7 +312,7 @@ async def try_queue(calls: Calls, make: Make) -> None:
     await calls.call("close", client)
 
 
-async def try_log(calls: Calls, make: Make) -> None:
+async def try_log(calls: TrialCalls, make: Make) -> None:
     """Send two messages, and poll from the offset of each."""
     client = await calls.open(make)
     first, second = await use_log(_CheckingCaller(calls, client), "try")

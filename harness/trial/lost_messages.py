@@ -23,11 +23,11 @@ Invoke = Callable[[Any, str], Awaitable[Any]]
 """Makes a change with a facet, such as a write to this key."""
 
 
-class Broken(Exception):
+class RuleBroken(Exception):
     """A client broke a rule. The message is the end of a sentence that begins with the method's name."""
 
 
-class Resent(Broken):
+class Resent(RuleBroken):
     """A client sent a request again. This also explains other rules that it broke.
 
     Attributes:
@@ -44,7 +44,7 @@ async def _read(register: Any) -> None:
 
 
 @dataclass
-class Subject:
+class ClientUnderTest:
     """A client under test.
 
     Attributes:
@@ -119,22 +119,22 @@ class Subject:
             raise Resent(f"sent its request {times}: switch off the retries of the client library", marked)
         if arrived and isinstance(outcome, Definite):
             what = f"raised Definite({outcome.error!r}) after its request was sent"
-            raise Broken(f"{what}, but the server applied the request: raise Indefinite when no reply arrives")
+            raise RuleBroken(f"{what}, but the server applied the request: raise Indefinite when no reply arrives")
         if outcome is None and not arrived:
-            raise Broken(
+            raise RuleBroken(
                 "returned successfully although no reply had arrived: return only when the server has answered"
             )
         return arrived
 
 
-Check = Callable[[Subject, Invoke, str], Awaitable[int]]
+Check = Callable[[ClientUnderTest, Invoke, str], Awaitable[int]]
 """Loses something of a call, and returns how often its change arrived. The text is the key for `invoke`.
 
 Raises Broken if the client broke a rule.
 """
 
 
-async def reply_lost_then_cut(subject: Subject, invoke: Invoke, key: str) -> int:
+async def reply_lost_then_cut(subject: ClientUnderTest, invoke: Invoke, key: str) -> int:
     """The request arrives, but the connection breaks instead of the reply: one arrival, of unknown outcome."""
     facet, pending = await reply_lost(subject, invoke, key)
     subject.proxy.lose()
@@ -142,7 +142,7 @@ async def reply_lost_then_cut(subject: Subject, invoke: Invoke, key: str) -> int
     return await subject.judge(facet, key, await subject.outcome(pending), 1)
 
 
-async def reply_lost_then_gone(subject: Subject, invoke: Invoke, key: str) -> int:
+async def reply_lost_then_gone(subject: ClientUnderTest, invoke: Invoke, key: str) -> int:
     """The same, but then nobody listens any more. The refused connection does not prove that nothing was sent."""
     facet, pending = await reply_lost(subject, invoke, key)
     await subject.proxy.stop()
@@ -152,7 +152,7 @@ async def reply_lost_then_gone(subject: Subject, invoke: Invoke, key: str) -> in
     return await subject.judge(facet, key, outcome, 1)
 
 
-async def reply_lost_then_silence(subject: Subject, invoke: Invoke, key: str) -> int:
+async def reply_lost_then_silence(subject: ClientUnderTest, invoke: Invoke, key: str) -> int:
     """The reply never comes, but the connection stays. The worker cancels the call, and nothing is sent again."""
     facet = await subject.open()
     subject.proxy.lose(replies=True)
@@ -163,7 +163,7 @@ async def reply_lost_then_silence(subject: Subject, invoke: Invoke, key: str) ->
     return await subject.judge(facet, key, outcome, 1)
 
 
-async def request_lost_then_cut(subject: Subject, invoke: Invoke, key: str) -> int:
+async def request_lost_then_cut(subject: ClientUnderTest, invoke: Invoke, key: str) -> int:
     """The request is sent, but does not arrive. The client cannot know that, and does not send it again."""
     facet, pending = await request_lost(subject, invoke, key)
     subject.proxy.lose()
@@ -171,7 +171,7 @@ async def request_lost_then_cut(subject: Subject, invoke: Invoke, key: str) -> i
     return await subject.judge(facet, key, await subject.outcome(pending), 0)
 
 
-async def request_lost_then_silence(subject: Subject, invoke: Invoke, key: str) -> int:
+async def request_lost_then_silence(subject: ClientUnderTest, invoke: Invoke, key: str) -> int:
     """The request does not arrive, and the connection stays. What the client sends after its own timeout arrives.
 
     Here only a second request counts: a client may take the reply to another request for the missing one, because a
@@ -185,7 +185,7 @@ async def request_lost_then_silence(subject: Subject, invoke: Invoke, key: str) 
     return await subject.judge(facet, key, Indefinite("the request was lost"), 0)
 
 
-async def never_left(subject: Subject, invoke: Invoke, key: str) -> int:
+async def never_left(subject: ClientUnderTest, invoke: Invoke, key: str) -> int:
     """Nobody listens when the client is called. It fails, and sends nothing when the node comes back."""
     facet = await subject.open()
     await subject.proxy.stop()
@@ -205,7 +205,7 @@ CHECKS_WITHOUT_COUNT: Final = (*CHECKS[:-1], request_lost_then_silence)
 """For a server that does not count: there, a second arrival shows only if the first one was lost."""
 
 
-async def request_lost(subject: Subject, invoke: Invoke, key: str) -> tuple[Any, asyncio.Future[Any]]:
+async def request_lost(subject: ClientUnderTest, invoke: Invoke, key: str) -> tuple[Any, asyncio.Future[Any]]:
     """Return a client and its request, which was sent and is lost, as all that the client sends after it."""
     facet = await subject.open()
     subject.proxy.lose(requests=True)
@@ -214,7 +214,7 @@ async def request_lost(subject: Subject, invoke: Invoke, key: str) -> tuple[Any,
     return facet, pending
 
 
-async def reply_lost(subject: Subject, invoke: Invoke, key: str) -> tuple[Any, asyncio.Future[Any]]:
+async def reply_lost(subject: ClientUnderTest, invoke: Invoke, key: str) -> tuple[Any, asyncio.Future[Any]]:
     """Return a client and its request, which has arrived, but whose reply is lost.
 
     Raises:

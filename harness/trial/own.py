@@ -14,22 +14,22 @@ from kingslayer.api.facet_values import TRIAL_PREFIX
 from kingslayer.api.facets import Facet
 from kingslayer.checkers.own.checker import OwnPromise
 from kingslayer.harness.signals.computing import computing
-from kingslayer.harness.trial.calls import CALL_S, Calls
+from kingslayer.harness.trial.calls import CALL_S, TrialCalls
 from kingslayer.history.history import History
 from kingslayer.history.op import Call, EventType, Op
 from kingslayer.primitives.primitive import Primitive
 from kingslayer.workloads.own.client import OwnClient
-from kingslayer.workloads.own.keys import Key, Keys
+from kingslayer.workloads.own.keys import Key, OwnKeys
 from kingslayer.workloads.own.target import CLAIMS_MAX
 
 
 class OwnTrial:
     """The calls of one client, with their history."""
 
-    def __init__(self, primitive: Primitive, calls: Calls) -> None:
+    def __init__(self, primitive: Primitive, calls: TrialCalls) -> None:
         self._primitive = primitive
         self._calls = calls
-        self._keys = Keys(primitive, calls.info.features_of(primitive.extends), CALL_S, has_cas=calls.info.has_cas)
+        self._keys = OwnKeys(primitive, calls.info.features_of(primitive.extends), CALL_S, has_cas=calls.info.has_cas)
         self._events: list[Op] = []
         self._begin_ns = time.monotonic_ns()
 

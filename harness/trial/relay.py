@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from kingslayer.api.relays import Direction
-from kingslayer.clusters.relay.forwarding import Connection, Relay
+from kingslayer.clusters.relay.forwarding import Relay, RelayedConnection
 
 MARK_BYTES_MAX: Final = 64
 
@@ -52,7 +52,7 @@ class Proxy(Relay):
     def __init__(self, host: str, *ports: int, ip: str = "") -> None:
         super().__init__([(host, port) for port in ports], ip)
         self._told = (host.encode(), (ip if len(ip) == len(host) else host).encode())
-        self._requests: dict[Connection, _Request] = defaultdict(_Request)
+        self._requests: dict[RelayedConnection, _Request] = defaultdict(_Request)
         self.lose_replies = False
         self.lose_requests = False
         self.spare = 0
@@ -93,7 +93,7 @@ class Proxy(Relay):
         self.marked = 0
         self._count_number += 1
 
-    def passing(self, connection: Connection, direction: Direction, data: bytes) -> bytes:
+    def passing(self, connection: RelayedConnection, direction: Direction, data: bytes) -> bytes:
         """Count a piece, and return what gets through."""
         from_server = direction == "answers"
         if from_server:

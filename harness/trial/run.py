@@ -24,12 +24,12 @@ from kingslayer.harness.signals.interrupt import run as run_loop
 from kingslayer.harness.signals.stop import Stop
 from kingslayer.harness.signals.watchdog import Watchdog
 from kingslayer.harness.subjects.cluster.clients.checked_facets import methods, rule
-from kingslayer.harness.subjects.cluster.clients.processes.child import Address
+from kingslayer.harness.subjects.cluster.clients.processes.child import NodeAddress
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.judging.promised import promises_of
 from kingslayer.harness.subjects.cluster.registry import system_of
 from kingslayer.harness.subjects.cluster.session import Session, check_options, fitting_workloads
-from kingslayer.harness.trial.calls import Calls, Stopped, closing
+from kingslayer.harness.trial.calls import AnswerMissing, TrialCalls, closing
 from kingslayer.harness.trial.facet_changes import prove
 from kingslayer.harness.trial.facets import TRIALS
 from kingslayer.harness.trial.following import Following
@@ -59,7 +59,7 @@ Make = Callable[..., Facet]
 """Makes a client, not opened yet, of the node or of what takes its place at an address."""
 
 
-def try_system(config: RunConfig, observer: Observer) -> Sequence[Calls]:
+def try_system(config: RunConfig, observer: Observer) -> Sequence[TrialCalls]:
     """Boot a cluster, try every facet, and remove the cluster. A system that refuses its size gets one node.
 
     Args:
@@ -77,7 +77,7 @@ def try_system(config: RunConfig, observer: Observer) -> Sequence[Calls]:
     session = Session.open(config, observer, needs_client=True)
     parts = session.usual_parts(session.possible(config))  # as in the suite, so that what works here works there
 
-    async def whole() -> Sequence[Calls]:
+    async def whole() -> Sequence[TrialCalls]:
         stop = Stop()
         with stopped_by_signals(stop, observer.warn, may_block_s(session.system)) as watchdog:
             for count in dict.fromkeys((config.nodes, 1)):
@@ -97,7 +97,9 @@ def promised(config: RunConfig) -> dict[Promise, str]:
     return {row: changes[row.name] for row in promise_table() if row.name in changes}
 
 
-async def _try(cluster: Cluster, config: RunConfig, observer: Observer, watchdog: Watchdog) -> Sequence[Calls] | None:
+async def _try(
+    cluster: Cluster, config: RunConfig, observer: Observer, watchdog: Watchdog
+) -> Sequence[TrialCalls] | None:
     """Return what was found; None if the system may have only one node."""
     try:
         async with asyncio.timeout(LIMIT_S):
@@ -106,7 +108,7 @@ async def _try(cluster: Cluster, config: RunConfig, observer: Observer, watchdog
             watchdog.only_interrupt(BLOCK_S)
             node, answers = await _serving_node(cluster, config)
             clients = {name: partial(_client, name, cluster, config, node) for name in _varieties(cluster)}
-            tried = {name: Calls(name, cluster.names, cluster.info) for name in clients}
+            tried = {name: TrialCalls(name, cluster.names, cluster.info) for name in clients}
             order = [node, *(other for other in cluster.names if other != node)]
             for name, calls in tried.items():
                 make = partial(_client, name, cluster, config)
@@ -163,16 +165,16 @@ def _client(name: str, cluster: Cluster, config: RunConfig, node: str, ip: str =
     """Return a client of a node, or of what takes its place at this address."""
     at = copy.copy(cluster)
     if ip:
-        at.nodes = {**cluster.nodes, node: cast(Node, Address(node, ip, cluster.nodes[node].folder))}
+        at.nodes = {**cluster.nodes, node: cast(Node, NodeAddress(node, ip, cluster.nodes[node].folder))}
     return at.facet(name, node, config.options)
 
 
-async def try_facet(calls: Calls, make: Callable[[], Any], observer: Observer) -> None:
+async def try_facet(calls: TrialCalls, make: Callable[[], Any], observer: Observer) -> None:
     """Call each method of a facet."""
     if calls.kind in OWN:
         observer.phase(f"trying {calls.name}")
         async with closing(make) as connect:
-            with suppress(Stopped):
+            with suppress(AnswerMissing):
                 await OwnTrial(OWN[calls.kind], calls).run(connect)
         return
 
@@ -184,7 +186,7 @@ async def try_facet(calls: Calls, make: Callable[[], Any], observer: Observer) -
     observer.phase(f"trying {calls.name}")
     async with closing(make) as connect:
         try:
-            with suppress(Stopped):
+            with suppress(AnswerMissing):
                 await TRIALS[calls.kind](calls, connect)
         except UnknownTask as error:
             calls.note_mistake("claim", f"failed: {error}")
@@ -200,7 +202,7 @@ async def try_facet(calls: Calls, make: Callable[[], Any], observer: Observer) -
         calls.skipped.append(f"{', '.join(missing)}: not called, because an earlier call failed")
 
 
-async def _prove(tried: Sequence[tuple[Calls, Make]], cluster: Cluster, node: Node) -> None:
+async def _prove(tried: Sequence[tuple[TrialCalls, Make]], cluster: Cluster, node: Node) -> None:
     """Prove that the clients send each request once."""
     ports = [] if backend_name(cluster.backend.name) == SIMULATED else await ports_of(node)
     if not ports:
@@ -208,7 +210,7 @@ async def _prove(tried: Sequence[tuple[Calls, Make]], cluster: Cluster, node: No
             calls.skipped.append("could not check that requests are sent only once: the node has no network")
         return
 
-    async def prove_facet(calls: Calls, make: Make, proxies: Proxies) -> None:
+    async def prove_facet(calls: TrialCalls, make: Make, proxies: Proxies) -> None:
         async with closing(make) as connect:
             await prove(calls, proxies, connect)
 

@@ -16,15 +16,15 @@ from typing import Any, Final, NamedTuple, TypeVar, cast
 from kingslayer.api.errors import NotLeader
 from kingslayer.api.facets import Facet
 from kingslayer.harness.signals.watchdog import Blocked
-from kingslayer.harness.trial.changes import TTL_S, Change
+from kingslayer.harness.trial.changes import TTL_S, ChangingMethod
 from kingslayer.harness.trial.lost_messages import (
     CHECKS_WITHOUT_COUNT,
     POLL_S,
-    Broken,
     Check,
+    ClientUnderTest,
     Invoke,
     Resent,
-    Subject,
+    RuleBroken,
     reply_lost,
     reply_lost_then_cut,
 )
@@ -55,7 +55,7 @@ class Unprovable(Exception):
     """Nothing can be said about a client, for this reason."""
 
 
-class Requests(NamedTuple):
+class MarkedRequests(NamedTuple):
     """The requests of a call in which the text of its change is found.
 
     Attributes:
@@ -68,7 +68,7 @@ class Requests(NamedTuple):
 
 
 @dataclass(frozen=True)
-class Proof:
+class SentOnceProof:
     """The proof for one change.
 
     Attributes:
@@ -80,7 +80,7 @@ class Proof:
         settle_s: how long a client may take to get replies again.
     """
 
-    change: Change
+    change: ChangingMethod
     look: Callable[[Any], Awaitable[Any]]
     proxies: Proxies
     connect: Connect
@@ -100,7 +100,7 @@ class Proof:
         if not any(await _all(self._check(check, first, requests.all) for check, first in checks)):
             raise Unprovable("in the attempts in which the reply was dropped, the write never took effect")
 
-    async def _examine(self) -> Requests:
+    async def _examine(self) -> MarkedRequests:
         """Find out which request makes the change.
 
         Raises:
@@ -131,7 +131,7 @@ class Proof:
                 "its change is made by a request that does not show the text that kingslayer gave the client as a "
                 "marker. Does the client use a transaction?"
             )
-        return Requests(enough.index(True) + 1, count)
+        return MarkedRequests(enough.index(True) + 1, count)
 
     async def _is_enough(self, number: int) -> bool:
         """Lose the reply to this request and all later ones. Return whether the change is made all the same."""
@@ -158,7 +158,7 @@ class Proof:
         """
         try:
             return await self._check_once(check, first, requests)
-        except Broken as broken:
+        except RuleBroken as broken:
             await self._check_once(check, first, requests)
             raise Unprovable(f"the result was not repeatable: in only one of two attempts, the call {broken}") from None
 
@@ -175,7 +175,7 @@ class Proof:
                     "whether the client's retry was safe"
                 ) from None
 
-    def _marked(self, subject: Subject, first: int) -> Invoke:
+    def _marked(self, subject: ClientUnderTest, first: int) -> Invoke:
         """Return a function that makes the change. Losing begins with this one of the requests that have its text."""
 
         async def invoke(facet: Any, text: str) -> Any:
@@ -185,7 +185,7 @@ class Proof:
         return invoke
 
     @asynccontextmanager
-    async def _subject(self) -> AsyncIterator[tuple[Subject, str]]:
+    async def _subject(self) -> AsyncIterator[tuple[ClientUnderTest, str]]:
         """Put clients behind a proxy, and prepare the change with this text. Undo it at the end."""
         async with self.proxies.one() as proxy, asyncio.timeout(LIMIT_S):
             other = self.connect(self.proxies.ip)
@@ -197,7 +197,7 @@ class Proof:
 
             try:
                 yield (
-                    Subject(
+                    ClientUnderTest(
                         proxy,
                         lambda address: self.connect(address.partition(":")[0]),
                         arrivals,
@@ -225,14 +225,14 @@ class Proof:
 async def _all(tries: Iterable[Awaitable[T]]) -> list[T]:
     """Return all results. If there are errors, raise the one that explains the others."""
     found = await asyncio.gather(*tries, return_exceptions=True)
-    for kind in (Blocked, Resent, Broken, BaseException):
+    for kind in (Blocked, Resent, RuleBroken, BaseException):
         for error in found:
             if isinstance(error, kind):
                 raise error
     return cast(list[T], found)
 
 
-async def _is_made(subject: Subject, text: str) -> bool:
+async def _is_made(subject: ClientUnderTest, text: str) -> bool:
     """Return whether other clients see a change in time."""
     until = time.monotonic() + APPLY_S
     while not (made := await subject.arrivals(text)) and time.monotonic() < until:

@@ -10,7 +10,7 @@ from kingslayer.api.errors import NotLeader, OpError, describe, is_unexpected
 from kingslayer.api.facets import Facet
 from kingslayer.api.features import FULL, Features
 from kingslayer.harness.signals.watchdog import Blocked
-from kingslayer.harness.trial.calls import CALL_S, Calls, closing
+from kingslayer.harness.trial.calls import CALL_S, TrialCalls, closing
 from kingslayer.harness.trial.changes import changes_of
 
 POLL_S: Final = 0.2
@@ -57,7 +57,7 @@ async def _ask(kind: str, make: Callable[[str], Facet], node: str, features: Fea
     return None
 
 
-def note(calls: Calls, answers: Answers) -> None:
+def note(calls: TrialCalls, answers: Answers) -> None:
     """Note how the nodes answered, if one of them served."""
     serving = [node for node, error in answers.items() if error is None]
     followers = [node for node, error in answers.items() if isinstance(error, NotLeader)]

@@ -14,7 +14,7 @@ from kingslayer.clusters.systems.described.shared_state import PROBES, why_unrel
 from kingslayer.harness.signals.watchdog import Blocked
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.evidence.recovery import silent_nodes
-from kingslayer.harness.trial.calls import Calls
+from kingslayer.harness.trial.calls import TrialCalls
 from kingslayer.platforms.signals import SIGKILL
 
 ACTION_S: Final = 15.0
@@ -22,9 +22,9 @@ RESTART_S: Final = 60.0
 POLL_S: Final = 0.05
 
 
-async def try_cluster(cluster: Cluster, options: Mapping[str, Any], serving: str) -> Calls:
+async def try_cluster(cluster: Cluster, options: Mapping[str, Any], serving: str) -> TrialCalls:
     """Return what was found. `serving` is a node that serves clients."""
-    calls = Calls("cluster", cluster.names, cluster.info)
+    calls = TrialCalls("cluster", cluster.names, cluster.info)
     calls.skipped += [doubt.text for doubt in cluster.doubts if doubt.is_always_shown]
     for name in cluster.names if cluster.has_status else ():
         with calls.noting("status"):
@@ -42,7 +42,7 @@ async def try_cluster(cluster: Cluster, options: Mapping[str, Any], serving: str
     return calls
 
 
-async def _try_sharing(calls: Calls, cluster: Cluster, options: Mapping[str, Any], serving: str) -> None:
+async def _try_sharing(calls: TrialCalls, cluster: Cluster, options: Mapping[str, Any], serving: str) -> None:
     pair = [serving, *(name for name in cluster.names if name != serving)][:2]
     kind = next((kind for kind in PROBES if kind in cluster.system.facets), None)
     if kind is None or len(pair) < 2:
@@ -56,7 +56,7 @@ async def _try_sharing(calls: Calls, cluster: Cluster, options: Mapping[str, Any
         calls.require("shared state", not why, f"is missing: {why}. Check how the servers find their peers")
 
 
-async def _try_restart(calls: Calls, cluster: Cluster, name: str) -> None:
+async def _try_restart(calls: TrialCalls, cluster: Cluster, name: str) -> None:
     node = cluster.nodes[name]
     ask = partial(cluster.why_silent, name)
     if await ask():

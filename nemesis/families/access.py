@@ -13,7 +13,17 @@ from kingslayer.api.errors import FaultError
 from kingslayer.api.parts import Endpoint
 from kingslayer.api.protocols import Cluster
 from kingslayer.nemesis.family import Family
-from kingslayer.nemesis.link_tests import HINT, Burst, Link, Tally, evidence, objections, send_bursts, sums, wait_healed
+from kingslayer.nemesis.link_tests import (
+    HINT,
+    Burst,
+    Link,
+    LinkStatistics,
+    evidence,
+    objections,
+    send_bursts,
+    sums,
+    wait_healed,
+)
 from kingslayer.nemesis.measure import every, until
 from kingslayer.nemesis.packet_effects import DELAY_MS_MAX, EFFECT_FIELDS, PacketEffects, choose_effects
 from kingslayer.nemesis.targets import LEADER, Target, check_target, pick
@@ -69,7 +79,7 @@ def choose(random: Random, nodes: Sequence[str]) -> AccessParams:
     return AccessParams(target=target, nodes=chosen, otherwise=otherwise, direction=direction, cut=cut, **values)
 
 
-class Access:
+class AccessFault:
     """A fault that cuts or degrades the network between clients and nodes. Test packets verify it."""
 
     def __init__(self, cluster: Cluster, params: AccessParams) -> None:
@@ -98,27 +108,27 @@ class Access:
         params = self._params
         ends = self._endpoints()
         burst = Burst() if params.cut else Burst.of(params)
-        tallies = {link: Tally() for link in self._links()}
+        tallies = {link: LinkStatistics() for link in self._links()}
 
         async def find_mismatches() -> list[str]:
-            open_links = {link: Tally() for link in tallies if not self._is_affected(link)}
-            tallies.update(open_links)  # all packets of one look must arrive here, whatever happened before
+            open_links = {link: LinkStatistics() for link in tallies if not self._is_affected(link)}
+            tallies.update(open_links)  # all packets of one poll must arrive here, whatever happened before
             await send_bursts(ends, tallies, burst, open_links)
             dropped = await self._dropped()
 
-            def judge(link: Link, tally: Tally) -> list[str]:
+            def judge(link: Link, tally: LinkStatistics) -> list[str]:
                 if not self._is_affected(link):
                     return tally.healed(NO_EFFECTS)
                 return tally.cut(dropped[link]) if params.cut else tally.shaped(params, burst.spread_ms)
 
             return objections(tallies, judge)
 
-        looks = await until(
+        polls = await until(
             find_mismatches, "the fault did not take effect on test packets between the clients and the nodes", HINT
         )
         counts = {name: (await self._nodes[name].packets.shaped_clients()).links for name in self._targets}
         hit = {link: tally for link, tally in tallies.items() if self._is_affected(link)}
-        return evidence(hit, looks) | {"counted": sums(counts), "open": len(tallies) - len(hit)}
+        return evidence(hit, polls) | {"counted": sums(counts), "open": len(tallies) - len(hit)}
 
     async def heal(self) -> dict[str, Any]:
         """Restore the network between clients and the target nodes, and check that all test packets arrive again."""
@@ -176,9 +186,9 @@ FAMILY = Family(
     summary="cuts the links between clients and nodes, or delays and drops their packets",
     params=AccessParams,
     choose=choose,
-    build=Access,
+    build=AccessFault,
     effects=(),
-    holds=("access",),
+    resources=("access",),
     spans_ms={"delay_ms": (0, DELAY_MS_MAX)},
     uses=("packets", "probes"),
 )

@@ -31,9 +31,9 @@ RATE: Final = (0.01, 0.5)
 WALK_MS: Final = (5.0, 60_000.0)
 """The ranges from which random plans draw an offset, a period, a drift, and the step size of a walk."""
 WALK_STEPS: Final = 64
-LAST_LOOKS: Final = 10
+LAST_POLLS: Final = 10
 """How many polls may find a skew missing at the heal before it counts as lost."""
-DEAD_LOOKS: Final = 1500
+DEAD_POLLS: Final = 1500
 """The number of polls (30 s) to wait until at least one target server is alive."""
 DEAD_TRIES: Final = 3
 """The number of attempts to verify a skew while other faults keep killing all target servers. Each waits up to 30 s."""
@@ -139,7 +139,7 @@ class HasNodes(Protocol):
         """The nodes by name."""
 
 
-class Skew:
+class ClockFault:
     """A fault that skews the clocks of servers until the heal. The skew survives server restarts."""
 
     def __init__(self, cluster: HasNodes, params: ClockParams) -> None:
@@ -167,7 +167,7 @@ class Skew:
         """
         for tries_left in reversed(range(DEAD_TRIES)):
             await until(
-                self._all_dead, "cannot skew the clocks", "did the server crash? look at its log", looks_max=DEAD_LOOKS
+                self._all_dead, "cannot skew the clocks", "did the server crash? look at its log", polls_max=DEAD_POLLS
             )
             try:
                 evidence = await self._measure(skewed=True)
@@ -186,7 +186,7 @@ class Skew:
         """
         nodes = self._cluster.nodes
         last = await self._read_clocks()
-        for _ in range(LAST_LOOKS):
+        for _ in range(LAST_POLLS):
             lost = self._lost_skews(last) if self._verified else []  # a skew that never came is reported already
             if not lost:
                 break
@@ -231,14 +231,14 @@ class Skew:
             ]
 
         what = "the skew did not take effect" if skewed else "the clocks are still wrong after the heal"
-        looks = await until(find_mismatches, what, HINT)
+        polls = await until(find_mismatches, what, HINT)
         errors = [
             reading.error_ns for clocks in measured.values() for clock in clocks for reading in clock.readings.values()
         ]
         return {
             "offsets_ms": _offsets(measured, self._params.clocks[0]),
             "error_ms": round(max(errors, default=0) / 1e6, 3),
-            "looks": looks,
+            "looks": polls,
         }
 
     async def _dead(self) -> list[str]:
@@ -334,9 +334,9 @@ FAMILY = Family(
     summary="skews the time that servers see: offset, strobe, drift, walk",
     params=ClockParams,
     choose=choose,
-    build=Skew,
+    build=ClockFault,
     effects=(Effect.SKEWS_CLOCKS,),
-    holds=("clocks",),
+    resources=("clocks",),
     uses=("clock",),
     wording=Wording(_describe, _measured),
 )

@@ -21,7 +21,7 @@ from kingslayer.api.errors import FaultError
 from kingslayer.api.parts import Damaged
 from kingslayer.api.protocols import CanBeDamaged, Cluster
 from kingslayer.history.effects import Effect
-from kingslayer.nemesis.families.membership import Membership, MembershipParams
+from kingslayer.nemesis.families.membership import MembershipFault, MembershipParams
 from kingslayer.nemesis.families.membership import choose as choose_member
 from kingslayer.nemesis.family import Family
 from kingslayer.nemesis.measure import log_sizes, require_running, signal_servers, states, wait_states
@@ -135,7 +135,7 @@ class Damage:
         if not self._targets:
             return {"states": before}
         # The injection of a membership fault removes the node, and its heal adds the node again.
-        change = Membership(self._cluster, MembershipParams("one", self._targets, shares=self._params.shares))
+        change = MembershipFault(self._cluster, MembershipParams("one", self._targets, shares=self._params.shares))
         await change.inject()
         await change.verify()
         return {"before": before} | await log_sizes(self._cluster, self._targets) | await change.heal()
@@ -148,7 +148,7 @@ FAMILY = Family(
     choose=choose,
     build=Damage,
     effects=(Effect.RESTARTS, Effect.REPLACES_NODE, Effect.DAMAGES_DATA),
-    holds=("servers", "flushes", "links", "packets"),  # the heal changes the members
+    resources=("servers", "flushes", "links", "packets"),  # the heal changes the members
     cluster_wide=True,
     nodes_min=3,
     needs=CanBeDamaged,

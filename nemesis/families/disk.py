@@ -71,7 +71,7 @@ def choose(random: Random, nodes: Sequence[str]) -> DiskParams:
     return DiskParams(target, chosen, otherwise, trouble=trouble, hold_ms=hold_ms)
 
 
-class Disk(Combining):
+class DiskFault(Combining):
     """A fault that makes the disks of running servers full or read-only until the heal, or any disks slow."""
 
     def __init__(self, cluster: Cluster, params: DiskParams) -> None:
@@ -154,7 +154,7 @@ class Disk(Combining):
 
     def _left_alone(self) -> list[str]:
         """Return the target nodes whose servers no other fault has stopped or killed. That fault brings them back."""
-        others = [neighbour for neighbour in self.neighbours() if "servers" in neighbour.family.holds]
+        others = [neighbour for neighbour in self.neighbours() if "servers" in neighbour.family.resources]
         return [name for name in self._targets if not any(name in other.nodes for other in others)]
 
     async def _test_writes(self, objection: Callable[[WriteTest], str], what: str) -> dict[str, Any]:
@@ -188,9 +188,9 @@ FAMILY = Family(
     summary="makes disks full, read-only or slow",
     params=DiskParams,
     choose=choose,
-    build=Disk,
+    build=DiskFault,
     effects=(Effect.RESTARTS, Effect.FAILS_DISK, Effect.SLOWS_DISK),
-    holds=("servers", "flushes"),
+    resources=("servers", "flushes"),
     waives=_waived_resources,
     spans_ms={"hold_ms": HOLD_MS},
     uses=("disk", "flush_delay"),

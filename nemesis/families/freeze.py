@@ -92,7 +92,7 @@ FAMILY = Family(
     choose=choose,
     build=Freeze,
     effects=(),
-    holds=("clients",),
+    resources=("clients",),
     cluster_wide=True,
     uses=(CLIENT_PROCESSES,),
 )

@@ -58,7 +58,7 @@ FAMILY = Family(
     choose=lambda random, nodes: IdleParams(),
     build=Idle,
     effects=(),
-    holds=("clients",),
+    resources=("clients",),
     cluster_wide=True,
     why_not_in_all="it only helps other faults; scenarios and schedules use it",
 )

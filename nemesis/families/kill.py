@@ -55,5 +55,5 @@ FAMILY = Family(
     choose=choose,
     build=Kill,
     effects=(Effect.RESTARTS, Effect.KILLS),
-    holds=("servers",),
+    resources=("servers",),
 )

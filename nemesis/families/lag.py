@@ -26,7 +26,15 @@ from kingslayer.nemesis.families.crash_point import Action, CrashPoint, CrashPoi
 from kingslayer.nemesis.families.pause import Pause, PauseParams
 from kingslayer.nemesis.family import Family
 from kingslayer.nemesis.measure import PAUSE_S
-from kingslayer.nemesis.points import WHY_NOT_IN_ALL, WORDING, Stage, administer, choose_during, choose_hold_ms, summed
+from kingslayer.nemesis.points import (
+    WHY_NOT_IN_ALL,
+    WORDING,
+    WaitPhase,
+    administer,
+    choose_during,
+    choose_hold_ms,
+    summed,
+)
 from kingslayer.nemesis.targets import pick_nodes
 
 ACTIONS: Final[tuple[Action, ...]] = ("kill", "kill", "power", "fail", "delay", "delay", "delay")
@@ -81,7 +89,7 @@ def choose(random: Random, nodes: Sequence[str]) -> LagParams:
     return LagParams(*target, action=action, hold_ms=hold_ms, nth=nth, during=during)
 
 
-class Lag(CrashPoint):
+class LagFault(CrashPoint):
     """A fault that pauses a server until it lags, resumes it, and triggers a failpoint while it catches up."""
 
     def __init__(self, cluster: Cluster, params: LagParams) -> None:
@@ -113,7 +121,7 @@ class Lag(CrashPoint):
         """Return whether to wait for the end of the catch-up, which may never come after a crash or an I/O error."""
         return name not in self.hits or self.hits[name].action == "delay"
 
-    async def _plan_stages(self) -> list[Stage]:
+    async def _plan_stages(self) -> list[WaitPhase]:
         """Pause the server until it lags, and return a plan for arming failpoints in the file I/O of its catch-up.
 
         The system calls that the other servers make during the pause count as routine, and not as part of a catch-up.
@@ -134,7 +142,10 @@ class Lag(CrashPoint):
         )
         # With `after`, counting starts at the first site that is not routine. The second stage lasts for the rest of
         # the wait.
-        return [Stage(CATCH_UP_STAGE_END, params.nth, params.site, after=routine_sites), Stage(1.0, site=params.site)]
+        return [
+            WaitPhase(CATCH_UP_STAGE_END, params.nth, params.site, after=routine_sites),
+            WaitPhase(1.0, site=params.site),
+        ]
 
     async def _fill_log(self) -> None:
         """Grow the log through another node, if the system can, so that the paused server falls far behind."""
@@ -178,9 +189,9 @@ FAMILY = Family(
     summary="pauses one server until it is far behind; a failpoint hits it while it catches up",
     params=LagParams,
     choose=choose,
-    build=Lag,
+    build=LagFault,
     effects=(Effect.PAUSES, Effect.RESTARTS, Effect.COMPACTS, Effect.FAILS_CALLS),
-    holds=("servers", "flushes"),
+    resources=("servers", "flushes"),
     cluster_wide=True,  # the others must go on
     nodes_min=3,
     why_not_in_all=WHY_NOT_IN_ALL,

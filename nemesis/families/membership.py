@@ -17,10 +17,10 @@ from kingslayer.api.errors import ClusterError, FaultError
 from kingslayer.api.protocols import Cluster, HasMembership
 from kingslayer.history.effects import Effect
 from kingslayer.nemesis.family import HEALTH, Family
-from kingslayer.nemesis.measure import LOGS, LOOKS_MAX, until, wait_states
+from kingslayer.nemesis.measure import LOGS, POLLS_MAX, until, wait_states
 from kingslayer.nemesis.targets import LEADER, TargetParams
 
-SHARED_LOOKS_MAX: Final = 1500
+SHARED_POLLS_MAX: Final = 1500
 """The number of polls (30 s) for members to agree on a change while a network fault may overlap it."""
 
 
@@ -50,7 +50,7 @@ def choose(random: Random, nodes: Sequence[str]) -> MembershipParams:
     return random.choice((MembershipParams("one", (chosen,)), MembershipParams("leader", (LEADER,), chosen)))
 
 
-class Membership:
+class MembershipFault:
     """A fault that removes a node from the cluster. The heal adds it again as a new member with an empty disk."""
 
     def __init__(self, cluster: Cluster, params: MembershipParams) -> None:
@@ -58,7 +58,7 @@ class Membership:
         self._targets = params.nodes
         self._is_refused = False
         self._may_meet_election = bool(params.shares)
-        self._looks_max = SHARED_LOOKS_MAX if params.shares else LOOKS_MAX
+        self._polls_max = SHARED_POLLS_MAX if params.shares else POLLS_MAX
 
     async def inject(self) -> dict[str, Any]:
         """Remove the node from the cluster.
@@ -127,7 +127,7 @@ class Membership:
             find_mismatches,
             f"the nodes do not all report the expected members {', '.join(names)}",
             LOGS,
-            looks_max=self._looks_max,
+            polls_max=self._polls_max,
         )
         return names
 
@@ -137,9 +137,9 @@ FAMILY = Family(
     summary="takes a node out of the cluster and adds it again with an empty disk",
     params=MembershipParams,
     choose=choose,
-    build=Membership,
+    build=MembershipFault,
     effects=(Effect.RESTARTS, Effect.REPLACES_NODE),
-    holds=HEALTH,  # the other nodes must run, and must hear each other and the harness
+    resources=HEALTH,  # the other nodes must run, and must hear each other and the harness
     cluster_wide=True,
     nodes_min=3,
     needs=HasMembership,

@@ -37,7 +37,7 @@ OUTSIDE_STANDARD_LIBRARY: Final = (
 )
 """Matches Go functions outside the standard library. That includes dependencies, such as a Raft library."""
 METHOD: Final = re.compile(r"(.*\.\(\*.+\))\.\w+")
-LOOK_S: Final = 0.15
+TRACE_S: Final = 0.15
 """The length of one period of tracing."""
 ELECTION_WAITS: Final = 2
 """The timeout for electing a new leader, as a multiple of `within_s`. It allows for a split vote."""
@@ -79,7 +79,7 @@ def choose(random: Random, nodes: Sequence[str]) -> OversleepParams:
     return OversleepParams(*pick_nodes(random, nodes, "leader"), seed=random.randrange(10**6))
 
 
-def next_function(looks: Sequence[Set[str]], followers: Set[str], hits: Mapping[str, int], seed: int) -> str:
+def next_function(traces: Sequence[Set[str]], followers: Set[str], hits: Mapping[str, int], seed: int) -> str:
     """Choose the Go function in which to suspend a thread of the leader; return "" if there is no candidate.
 
     Candidates are the functions that only the leader runs, and that earlier faults have used least often (`hits`).
@@ -88,11 +88,11 @@ def next_function(looks: Sequence[Set[str]], followers: Set[str], hits: Mapping[
     has methods that only followers run.
 
     Args:
-        looks: the functions that the leader ran, in each of several periods.
+        traces: the functions that the leader ran, in each of several periods.
         followers: the functions that any follower ran meanwhile.
     """
-    run_by_leader = {name for look in looks for name in look}
-    leader_only = sorted(name for name in run_by_leader - followers if all(name in look for look in looks))
+    run_by_leader = {name for trace in traces for name in trace}
+    leader_only = sorted(name for name in run_by_leader - followers if all(name in trace for trace in traces))
     if not leader_only:
         return ""
     fewest_hits = min(hits.get(name, 0) for name in leader_only)
@@ -179,19 +179,19 @@ class Oversleep:
 
         The leader is traced twice, to exclude rarely called functions.
         """
-        looks = []
+        traces = []
         for names in (list(self._points), [self._target]):
             watches = (self._points[name].watch(self._params.watched()) for name in names)
             await every(watches, "could not start tracing the servers")
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(TRACE_S)
             leader_sites = await self._points[self._target].sites()
-            looks.append({name for name, site in leader_sites.items() if site.recent})
+            traces.append({name for name, site in leader_sites.items() if site.recent})
 
         await every((points.disarm() for points in self._points.values()), "could not stop tracing the servers")
         follower_sites = summed([await self._points[name].sites() for name in self._others])
         hits = {name: site.hits for name, site in summed([leader_sites, follower_sites]).items()}
         return next_function(
-            looks, {name for name, site in follower_sites.items() if site.recent}, hits, self._params.seed
+            traces, {name for name, site in follower_sites.items() if site.recent}, hits, self._params.seed
         )
 
     async def _replace_leader(self) -> None:
@@ -224,12 +224,12 @@ class Oversleep:
         return False
 
 
-async def _wait(look: Callable[[], Awaitable[object]], within_s: float) -> bool:
-    """Poll `look` until it returns a true value. Return False on timeout."""
+async def _wait(condition: Callable[[], Awaitable[object]], within_s: float) -> bool:
+    """Poll `condition` until it returns a true value. Return False on timeout."""
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(within_s):
             while True:
-                if await look():
+                if await condition():
                     return True
                 await asyncio.sleep(PAUSE_S)
     return False
@@ -242,7 +242,7 @@ FAMILY = Family(
     choose=choose,
     build=Oversleep,
     effects=(Effect.RESTARTS, Effect.CUTS_LINKS),
-    holds=HEALTH,
+    resources=HEALTH,
     cluster_wide=True,
     nodes_min=3,
     needs=HasStatus,

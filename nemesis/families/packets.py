@@ -16,7 +16,17 @@ from kingslayer.nemesis.combining import Combining
 from kingslayer.nemesis.families.partition import cut_by
 from kingslayer.nemesis.family import Family
 from kingslayer.nemesis.grudge import Grudge, Shape, check_order, grudge, possible_shapes
-from kingslayer.nemesis.link_tests import HINT, Burst, Link, Tally, evidence, objections, send_bursts, sums, wait_healed
+from kingslayer.nemesis.link_tests import (
+    HINT,
+    Burst,
+    Link,
+    LinkStatistics,
+    evidence,
+    objections,
+    send_bursts,
+    sums,
+    wait_healed,
+)
 from kingslayer.nemesis.measure import every, until
 from kingslayer.nemesis.packet_effects import DELAY_MS_MAX, EFFECT_FIELDS, PacketEffects, choose_effects
 from kingslayer.nemesis.targets import NO_LEADER
@@ -50,7 +60,7 @@ def choose(random: Random, nodes: Sequence[str]) -> PacketsParams:
     return PacketsParams(shape=shape, order=tuple(random.sample(list(nodes), len(nodes))), **values)
 
 
-class Packets(Combining):
+class PacketFault(Combining):
     """A fault that delays, drops or otherwise degrades packets between nodes. It also works if servers are down."""
 
     def __init__(self, cluster: Cluster, params: PacketsParams) -> None:
@@ -91,13 +101,13 @@ class Packets(Combining):
         """
         params = self._params
         burst = Burst.of(self._params)
-        tallies = {link: Tally() for link in self._links()}
+        tallies = {link: LinkStatistics() for link in self._links()}
 
         async def find_mismatches() -> list[str]:
             await send_bursts(self._nodes, tallies, burst)
             return objections(tallies, lambda _, tally: tally.shaped(params, burst.spread_ms))
 
-        looks = await until(find_mismatches, "the fault did not take effect on test packets between the nodes", HINT)
+        polls = await until(find_mismatches, "the fault did not take effect on test packets between the nodes", HINT)
         counts = {
             name: (await self._nodes[name].packets.shaped()).links for name, senders in self._senders.items() if senders
         }
@@ -111,7 +121,7 @@ class Packets(Combining):
         if unshaped:
             raise FaultError(f"{unshaped[0]} has no packet-shaping rule for a link that a partition has cut", HINT)
 
-        measurements = evidence(tallies, looks) | {"counted": sums(counts)}
+        measurements = evidence(tallies, polls) | {"counted": sums(counts)}
         if cut_links:
             measurements["cut"] = len(cut_links)
         return measurements
@@ -143,9 +153,9 @@ FAMILY = Family(
     summary="shapes links between nodes: delay, loss, duplicate, reorder, corrupt, rate",
     params=PacketsParams,
     choose=choose,
-    build=Packets,
+    build=PacketFault,
     effects=(),
-    holds=("packets",),
+    resources=("packets",),
     spans_ms={"delay_ms": (0, DELAY_MS_MAX)},
     cluster_wide=True,
     nodes_min=2,

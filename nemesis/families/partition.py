@@ -17,14 +17,14 @@ from kingslayer.nemesis import sentences
 from kingslayer.nemesis.combining import Combining, Neighbour
 from kingslayer.nemesis.family import Family, Wording
 from kingslayer.nemesis.grudge import Grudge, Shape, check_order, grudge, possible_shapes
-from kingslayer.nemesis.measure import LOOKS_MAX, PAUSE_S, every, until
+from kingslayer.nemesis.measure import PAUSE_S, POLLS_MAX, every, until
 from kingslayer.nemesis.packet_effects import DELAY_MS_MAX
 from kingslayer.nemesis.targets import NO_LEADER, Params
 from kingslayer.text.short_forms import plain
 
 HINT = "the firewall rules do not work as they should: try --backend netns, and report it if it happens again"
 
-SHAPED_LOOKS_MAX = LOOKS_MAX + int(2 * DELAY_MS_MAX / 1000 / PAUSE_S)
+SHAPED_POLLS_MAX = POLLS_MAX + int(2 * DELAY_MS_MAX / 1000 / PAUSE_S)
 """Enough polls for the longest delay of packets, with its jitter."""
 
 T = TypeVar("T")
@@ -112,8 +112,8 @@ class Partition(Combining):
     async def _measure(self, what: str) -> dict[str, Any]:
         """Check that exactly the links of the active partitions are cut. Wait longer if a fault delays packets."""
         others = self.neighbours()
-        looks_max = SHAPED_LOOKS_MAX if any("packets" in other.family.holds for other in others) else LOOKS_MAX
-        return await measure_links(self._group.nodes, cut_by(others, self.cut), what, looks_max)
+        polls_max = SHAPED_POLLS_MAX if any("packets" in other.family.resources for other in others) else POLLS_MAX
+        return await measure_links(self._group.nodes, cut_by(others, self.cut), what, polls_max)
 
 
 def cut_by(faults: Iterable[Neighbour], own: Grudge | None = None) -> Grudge:
@@ -127,7 +127,7 @@ def cut_by(faults: Iterable[Neighbour], own: Grudge | None = None) -> Grudge:
 
 
 async def measure_links(
-    nodes: Mapping[str, LinkedNode], cut: Grudge, what: str, looks_max: int = LOOKS_MAX
+    nodes: Mapping[str, LinkedNode], cut: Grudge, what: str, polls_max: int = POLLS_MAX
 ) -> dict[str, Any]:
     """Send test packets until exactly the links in `cut` are blocked. Return the counts of open and blocked links.
 
@@ -153,9 +153,9 @@ async def measure_links(
 
     # Discard the packets from before the change.
     await _concurrently(node.probes.received() for node in nodes.values())
-    looks = await until(find_mismatches, what, HINT, looks_max=looks_max)
+    polls = await until(find_mismatches, what, HINT, polls_max=polls_max)
     dropped = sum(map(len, cut.values()))
-    return {"heard": len(nodes) * (len(nodes) - 1) - dropped, "dropped": dropped, "looks": looks}
+    return {"heard": len(nodes) * (len(nodes) - 1) - dropped, "dropped": dropped, "looks": polls}
 
 
 async def _concurrently(actions: Iterable[Awaitable[T]]) -> list[T]:
@@ -215,7 +215,7 @@ FAMILY = Family(
     choose=choose,
     build=Partition,
     effects=(Effect.CUTS_LINKS,),
-    holds=("links",),
+    resources=("links",),
     cluster_wide=True,
     nodes_min=2,
     uses=("links", "probes"),

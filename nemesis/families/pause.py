@@ -60,5 +60,5 @@ FAMILY = Family(
     choose=choose,
     build=Pause,
     effects=(Effect.PAUSES,),
-    holds=("servers",),
+    resources=("servers",),
 )

@@ -81,6 +81,6 @@ FAMILY = Family(
     choose=choose,
     build=Power,
     effects=(Effect.RESTARTS, Effect.KILLS),
-    holds=("servers",),
+    resources=("servers",),
     uses=("disk",),
 )

@@ -54,7 +54,7 @@ OWN_SIGNALS: Final = ("SIGSTOP", "SIGCONT", "SIGKILL", "SIGTRAP")
 SLACK_BYTES: Final = 64 << 20
 """The allowed gap between a server's memory use and its limit. It may free memory after the limit is set."""
 
-STOP_LOOKS: Final = 1000
+STOP_POLLS: Final = 1000
 """The number of polls (20 s) to wait for a graceful shutdown. A Redis master waits 10 s for its replicas."""
 
 STOP_REQUESTS: Final = 5
@@ -120,7 +120,7 @@ def choose(random: Random, nodes: Sequence[str]) -> ProcessParams:
     return ProcessParams(target, chosen, otherwise, action=action, **values)
 
 
-class Process:
+class ProcessFault:
     """A fault that stops, signals, throttles, crash-loops or memory-limits running servers until the heal."""
 
     def __init__(self, cluster: Cluster, params: ProcessParams) -> None:
@@ -212,10 +212,10 @@ class Process:
         """Return the log sizes if the action may make a correct server panic, so that checkers can excuse that."""
         return await log_sizes(self._cluster, names) if self._params.action in ("stop", "signal", "memory") else {}
 
-    async def _wait(self, look: Callable[[], Awaitable[list[str]]], what: str) -> dict[str, Any]:
-        """Poll until `look` reports no problem, and return the number of polls as evidence."""
+    async def _wait(self, find_mismatches: Callable[[], Awaitable[list[str]]], what: str) -> dict[str, Any]:
+        """Poll until `find_mismatches` reports no problem, and return the number of polls as evidence."""
         hint = "the machine may be overloaded; look at these nodes' logs"
-        return {"looks": await until(look, what, hint, looks_max=STOP_LOOKS)}
+        return {"looks": await until(find_mismatches, what, hint, polls_max=STOP_POLLS)}
 
     async def _undelivered(self) -> list[str]:
         """Return a message for each node on which the signal is still pending."""
@@ -239,12 +239,12 @@ class Process:
 
     async def _wait_until_stopped(self) -> dict[str, str]:
         """Wait until the servers are dead, and ask them to stop again from time to time."""
-        looks = STOP_LOOKS // STOP_REQUESTS
+        polls = STOP_POLLS // STOP_REQUESTS
         for _ in range(STOP_REQUESTS - 1):
             with contextlib.suppress(FaultError):
-                return await wait_states(self._nodes, self._targets, {"dead"}, "not stopped", looks_max=looks)
+                return await wait_states(self._nodes, self._targets, {"dead"}, "not stopped", polls_max=polls)
             await signal_servers(self._nodes, self._targets, signal.SIGTERM)
-        return await wait_states(self._nodes, self._targets, {"dead"}, "not stopped", looks_max=looks)
+        return await wait_states(self._nodes, self._targets, {"dead"}, "not stopped", polls_max=polls)
 
     async def _without_cycle(self) -> list[str]:
         """Return a message for each node without a complete cycle. If a crash loop has failed, raise its error."""
@@ -287,8 +287,8 @@ FAMILY = Family(
     summary="signals, slows or starves servers: stop, signal, burst, slow, restarts, memory",
     params=ProcessParams,
     choose=choose,
-    build=Process,
+    build=ProcessFault,
     effects=(Effect.RESTARTS, Effect.PAUSES, Effect.SIGNALS, Effect.LIMITS_MEMORY),
-    holds=("servers",),
+    resources=("servers",),
     uses=("cpu", "memory"),
 )

@@ -96,7 +96,7 @@ FAMILY = Family(
     choose=choose,
     build=QueryPause,
     effects=(Effect.RESTARTS, Effect.PAUSES, Effect.LOSES_SERVICE),
-    holds=("servers",),
+    resources=("servers",),
     needs=HasServices,
     uses=("queries",),
 )

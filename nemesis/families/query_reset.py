@@ -76,7 +76,7 @@ FAMILY = Family(
     choose=choose,
     build=QueryReset,
     effects=(Effect.RESTARTS, Effect.LOSES_SERVICE),
-    holds=("servers",),
+    resources=("servers",),
     needs=HasServices,
     uses=("queries",),
 )

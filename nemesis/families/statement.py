@@ -158,7 +158,7 @@ class AtStatements:
 
         await self._arm(())
         await until(
-            find_mismatches, "the relay still holds sessions", LOGS, looks_max=int(2 * HOLD_MS_MAX / 1000 / PAUSE_S)
+            find_mismatches, "the relay still holds sessions", LOGS, polls_max=int(2 * HOLD_MS_MAX / 1000 / PAUSE_S)
         )
         await self._relays.release()
         await asyncio.sleep(self._sessions_end_s - self._clock())
@@ -279,7 +279,7 @@ FAMILY = Family(
     choose=choose,
     build=AtStatements,
     effects=(Effect.RESTARTS, Effect.PAUSES, Effect.LOSES_SERVICE),
-    holds=("servers",),
+    resources=("servers",),
     cluster_wide=True,
     needs=HasServices,
     why_not_in_all="it puts a relay in front of the database for the whole run",

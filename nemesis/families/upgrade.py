@@ -22,7 +22,7 @@ from kingslayer.nemesis.measure import LOGS, restart_dead, signal_servers, until
 from kingslayer.nemesis.targets import Params
 from kingslayer.platforms.signals import SIGKILL
 
-VERSION_LOOKS_MAX: Final = 3000
+VERSION_POLLS_MAX: Final = 3000
 """The number of polls (about a minute) for a restarted server's version. Some report it only once they are ready."""
 
 
@@ -109,7 +109,7 @@ class Upgrade:
             return [] if evidence["version"] == self._version else [f"the server reports version {evidence['version']}"]
 
         await until(
-            find_mismatches, f"{node.name} does not run version {self._version}", LOGS, looks_max=VERSION_LOOKS_MAX
+            find_mismatches, f"{node.name} does not run version {self._version}", LOGS, polls_max=VERSION_POLLS_MAX
         )
         return evidence
 
@@ -121,7 +121,7 @@ FAMILY = Family(
     choose=choose,
     build=Upgrade,
     effects=(Effect.RESTARTS, Effect.KILLS),
-    holds=HEALTH,  # the new server must be able to serve
+    resources=HEALTH,  # the new server must be able to serve
     cluster_wide=True,
     needs=HasUpgrades,
     tables="[upgrade]",

@@ -1,7 +1,4 @@
-"""The generator that executes a fault schedule, by emitting the nemesis's await, inject and heal calls on time.
-
-The holds here are not grants, but the resources that a fault needs for itself; see `Family.holds`.
-"""
+"""The generator that executes a fault schedule, by emitting the nemesis's await, inject and heal calls on time."""
 
 from __future__ import annotations
 
@@ -20,7 +17,7 @@ from kingslayer.history.op import AWAIT, HEAL, INJECT, Call, EventType
 from kingslayer.nemesis.families import family
 from kingslayer.nemesis.schedule.file import latest_s
 from kingslayer.nemesis.schedule.moments import WRITE
-from kingslayer.nemesis.schedule.overlap import share_a_hold
+from kingslayer.nemesis.schedule.overlap import share_a_resource
 from kingslayer.options.config import Schedule, Step
 from kingslayer.units import SECOND_NS
 
@@ -232,7 +229,7 @@ class _Source(Source):
             if earlier.step.stop_s > step.start_s:
                 continue
             is_of_earlier_episode = 0 < earlier.step.episode < step.episode
-            if has_gate or is_of_earlier_episode or share_a_hold(fault_family, family(earlier.step.kind)):
+            if has_gate or is_of_earlier_episode or share_a_resource(fault_family, family(earlier.step.kind)):
                 predecessors.append(earlier)
         return predecessors
 

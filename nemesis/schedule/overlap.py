@@ -1,10 +1,10 @@
 """Decides which faults may overlap: those that need no common exclusive resource. Pure functions.
 
-Each fault family lists the resources that it holds exclusively (`Family.holds`), such as links or servers. Two
-faults that hold the same thing would undo each other. For example, a kill ends the pause of the same server, and the
+Each fault family lists the resources that it reserves (`Family.resources`), such as links or servers. Two
+faults that reserve the same thing would undo each other. For example, a kill ends the pause of the same server, and the
 heal of one partition opens the links that another one has cut. Such faults may still overlap on different nodes, unless
-one of them is cluster-wide (`Family.cluster_wide`). Faults that hold different things may always overlap. A single
-fault may hold less than its family: see `Family.given`.
+one of them is cluster-wide (`Family.cluster_wide`). Faults that reserve different things may always overlap. A single
+fault may reserve less than its family: see `Family.given`.
 
 A schedule that breaks this rule is refused. Some faults learn their nodes only at run time, from the current leader or
 from a trigger event. If two of those meet, the nemesis does not inject the later one, and records that.
@@ -28,9 +28,9 @@ def family_of(step: Step) -> Family:
     return family(step.kind).given(step.params)
 
 
-def share_a_hold(one: Family, other: Family) -> bool:
+def share_a_resource(one: Family, other: Family) -> bool:
     """Return whether two families need the same exclusive resource."""
-    return not set(one.holds).isdisjoint(other.holds)
+    return not set(one.resources).isdisjoint(other.resources)
 
 
 def conflict(one: Family, one_nodes: Iterable[str], other: Family, other_nodes: Iterable[str]) -> str:
@@ -42,7 +42,7 @@ def conflict(one: Family, one_nodes: Iterable[str], other: Family, other_nodes: 
         other: the family of the other fault.
         other_nodes: the nodes that the other fault hits.
     """
-    common = [hold for hold in one.holds if hold in other.holds]
+    common = [resource for resource in one.resources if resource in other.resources]
     if not common:
         return ""
     if one.cluster_wide or other.cluster_wide:

@@ -26,7 +26,7 @@ import msgspec
 from kingslayer.api.errors import UsageError
 from kingslayer.nemesis.families import family
 from kingslayer.nemesis.family import Family
-from kingslayer.nemesis.schedule.overlap import check_count, family_of, share_a_hold
+from kingslayer.nemesis.schedule.overlap import check_count, family_of, share_a_resource
 from kingslayer.options.config import Schedule, Step
 
 LEAD_S_MAX: Final = 3.0
@@ -71,9 +71,9 @@ def plan(phases: Sequence[Phase], fixed: Sequence[Step], nodes: Sequence[str], r
     """
     steps = [*fixed]
     check_count(len(fixed) + sum(_slots(phase) for phase in phases))
-    held = _Reservations(fixed)
+    reserved = _Reservations(fixed)
     for phase in phases:
-        steps += _Planner(phase, held, nodes, random).steps()
+        steps += _Planner(phase, reserved, nodes, random).steps()
     steps.sort(key=lambda step: step.start_s)
     return Schedule(tuple(msgspec.structs.replace(step, fault=number) for number, step in enumerate(steps)))
 
@@ -125,16 +125,16 @@ class _Reservations:
         self._starts: dict[str, list[float]] = defaultdict(list)
         self._latest_stops: dict[str, list[float]] = defaultdict(list)
         for step in sorted((step for step in fixed if not step.when), key=lambda step: step.start_s):
-            for hold in family_of(step).holds:
-                self._starts[hold].append(step.start_s)
-                self._latest_stops[hold].append(max([step.stop_s, *self._latest_stops[hold][-1:]]))
+            for resource in family_of(step).resources:
+                self._starts[resource].append(step.start_s)
+                self._latest_stops[resource].append(max([step.stop_s, *self._latest_stops[resource][-1:]]))
 
     def conflicts(self, fault_family: Family, start_s: float, stop_s: float) -> bool:
         """Return whether a resource that this family needs is reserved in this period, on whichever node."""
-        for hold in fault_family.holds:
+        for resource in fault_family.resources:
             # Of the faults that begin before the period ends, one overlaps it if the latest end is after its start.
-            begun = bisect_left(self._starts[hold], stop_s)
-            if begun and self._latest_stops[hold][begun - 1] > start_s:
+            begun = bisect_left(self._starts[resource], stop_s)
+            if begun and self._latest_stops[resource][begun - 1] > start_s:
                 return True
         return False
 
@@ -155,7 +155,7 @@ class _Planner:
     """Generates the random faults of one phase of a schedule."""
 
     phase: Phase
-    held: _Reservations
+    reserved: _Reservations
     nodes: Sequence[str]
     random: Random
 
@@ -210,7 +210,11 @@ class _Planner:
             start_s = first_s + slot_s * (slot + start)
             stop_s = first_s + slot_s * (slot + end)
             fitting = next(
-                (fault_family for fault_family in remaining if not self.held.conflicts(fault_family, start_s, stop_s)),
+                (
+                    fault_family
+                    for fault_family in remaining
+                    if not self.reserved.conflicts(fault_family, start_s, stop_s)
+                ),
                 None,
             )
             if fitting is not None:
@@ -232,10 +236,10 @@ class _Planner:
                 active = [other for other in recent if other.last >= slot]
                 starting = [by_slot[slot]] if slot in by_slot else []
                 has_room = slot <= faults[-1].slot and len(active) + len(starting) < self.phase.overlap
-                if not has_room or any(share_a_hold(fault.family, other.family) for other in starting):
+                if not has_room or any(share_a_resource(fault.family, other.family) for other in starting):
                     break
                 stop_s = first_s + slot_s * (slot + fault.end)
-                if self.held.conflicts(fault.family, fault.start_s, stop_s):
+                if self.reserved.conflicts(fault.family, fault.start_s, stop_s):
                     break
                 faults[index] = replace(faults[index], last=slot)
         return faults

@@ -35,7 +35,7 @@ _SCRIPT_OPTIONS: Final = {
 """By the names of programs, the options that take a script."""
 
 
-class Ended(NamedTuple):
+class CommandEnd(NamedTuple):
     """How a command ended.
 
     Attributes:
@@ -109,7 +109,7 @@ async def run(
     until_s: Callable[[], float] = lambda: inf,
     pauses: bool = False,
     is_talking: bool = False,
-) -> Ended:
+) -> CommandEnd:
     """Run a command until it ends. If this is cancelled, or this process dies, the command is ended.
 
     Args:
@@ -156,7 +156,7 @@ async def run(
             task.cancel()
     code = process.returncode or 0
     cut = f"[the first {stdout.dropped:,} bytes are left out]\n" if stdout.dropped else ""
-    return Ended(code if code >= 0 else 128 - code, tail.text, cut + stdout.text)
+    return CommandEnd(code if code >= 0 else 128 - code, tail.text, cut + stdout.text)
 
 
 async def ended(ending: asyncio.Task[Any]) -> None:

@@ -24,8 +24,8 @@ from kingslayer.team.holds.patterns import choices_of, conflict, cover_of
 from kingslayer.team.leases.belief import machine
 from kingslayer.team.leases.keeping import LeasedKey, LeaseLostError
 from kingslayer.team.limits import LEASE_S, NAMES_MAX
-from kingslayer.team.storage.calls import LOG, Calls, UnreachableError
-from kingslayer.team.storage.records import Records
+from kingslayer.team.storage.calls import LOG, FacetClients, UnreachableError
+from kingslayer.team.storage.records import ProjectRecords
 
 HOLDS: Final = "holds"
 POLL_S: Final = 0.5
@@ -87,7 +87,7 @@ class FileHolds:
     """
 
     def __init__(
-        self, me: str, leases: Calls, records: Records, now_s: Callable[[], float],
+        self, me: str, leases: FacetClients, records: ProjectRecords, now_s: Callable[[], float],
         wanting: Callable[[Sequence[str]], AbstractContextManager[object]] = nullcontext,
     ) -> None:  # fmt: skip
         self._wanting = wanting

@@ -22,8 +22,8 @@ from kingslayer.team.leaders.leader_state import LeaderEvent, LeaderState, Term
 from kingslayer.team.leases.belief import machine
 from kingslayer.team.leases.keeping import LeasedKey, LeaseLostError
 from kingslayer.team.limits import LEASE_S
-from kingslayer.team.storage.calls import Calls, UnreachableError
-from kingslayer.team.storage.records import Records
+from kingslayer.team.storage.calls import FacetClients, UnreachableError
+from kingslayer.team.storage.records import ProjectRecords
 
 POLL_S: Final = 0.5
 _NAMES: Final = "elections"
@@ -34,7 +34,7 @@ _EPOCH_MIN: Final = "epoch-min"
 Change = Callable[[LeaderState], LeaderState]
 
 
-class Elections:
+class TeamElections:
     """All elections, as anybody can see them.
 
     Args:
@@ -43,7 +43,7 @@ class Elections:
         now_s: the clock; see belief.now_s.
     """
 
-    def __init__(self, leases: Calls, records: Records, now_s: Callable[[], float]) -> None:
+    def __init__(self, leases: FacetClients, records: ProjectRecords, now_s: Callable[[], float]) -> None:
         self._leases = leases
         self._records = records
         self._now_s = now_s
@@ -208,7 +208,7 @@ def replaced(state: LeaderState, epoch: int) -> LeaseLostError:
     )
 
 
-async def skip_epochs(records: Records) -> None:
+async def skip_epochs(records: ProjectRecords) -> None:
     """Let further epochs be greater than all that a restore has forgotten: at least the seconds since 1970."""
     least = int(time.time())
     await records.update(_EPOCH_MIN, int, lambda old: max(old or 0, least))

@@ -14,7 +14,7 @@ EVENTS_MAX: Final = 50
 NOTES_CHARS_MAX: Final = 10_000
 
 
-class Event(msgspec.Struct, frozen=True):
+class LeadershipEvent(msgspec.Struct, frozen=True):
     """Something that happened.
 
     Attributes:
@@ -81,7 +81,7 @@ class LeaderState(msgspec.Struct, frozen=True, omit_defaults=True):
     needs: tuple[str, ...] = ()
     wish: str = ""
     notes: str = ""
-    events: tuple[Event, ...] = ()
+    events: tuple[LeadershipEvent, ...] = ()
     terms: tuple[Term, ...] = ()
     votes: dict[str, str] = {}
     successor: str = ""
@@ -103,9 +103,9 @@ class LeaderState(msgspec.Struct, frozen=True, omit_defaults=True):
             successor="",
             free_s={},
         )
-        return now.after(Event(at_s, epoch, f"{agent} leads"))
+        return now.after(LeadershipEvent(at_s, epoch, f"{agent} leads"))
 
-    def after(self, event: Event) -> LeaderState:
+    def after(self, event: LeadershipEvent) -> LeaderState:
         """Return the state with one more event, unless it has this event already."""
         if event in self.events:
             return self

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Collection, Mapping
 from contextlib import asynccontextmanager
 from typing import Final
 
-from kingslayer.team.leaders.elections import Elections, replaced
+from kingslayer.team.leaders.elections import TeamElections, replaced
 from kingslayer.team.storage.store import Store, Transaction
 
 LEADER: Final = "leader:"
@@ -22,7 +22,7 @@ class Leaderships:
         inherited: by election, the epoch of the leader whose command this process is.
     """
 
-    def __init__(self, elections: Elections, store: Store, inherited: Mapping[str, int] = {}) -> None:
+    def __init__(self, elections: TeamElections, store: Store, inherited: Mapping[str, int] = {}) -> None:
         self._elections = elections
         self._store = store
         self._epochs = dict(inherited)

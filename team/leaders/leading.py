@@ -11,14 +11,14 @@ from typing import Final
 import msgspec
 
 from kingslayer.api.errors import HarnessError, OpError, UsageError
-from kingslayer.team.leaders.elections import POLL_S, Elections
-from kingslayer.team.leaders.leader_state import NOTES_CHARS_MAX, Event, LeaderState, best
+from kingslayer.team.leaders.elections import POLL_S, TeamElections
+from kingslayer.team.leaders.leader_state import NOTES_CHARS_MAX, LeadershipEvent, LeaderState, best
 from kingslayer.team.leaders.leaderships import Leaderships
 from kingslayer.team.leases.keeping import LeasedKey, LeaseLostError
 from kingslayer.team.leases.roster import Agent, Roster
 from kingslayer.team.limits import require_lease, require_names
 from kingslayer.team.storage.calls import LOG, UnreachableError
-from kingslayer.team.tasks.board import Board
+from kingslayer.team.tasks.board import TaskBoard
 from kingslayer.team.tasks.cleaning import clean_up
 
 PATIENCE_S: Final = 2.0
@@ -43,7 +43,7 @@ class Leading:
         key: exists as long as the leadership.
     """
 
-    def __init__(self, state: LeaderState, key: LeasedKey, elections: Elections, roster: Roster) -> None:
+    def __init__(self, state: LeaderState, key: LeasedKey, elections: TeamElections, roster: Roster) -> None:
         self._roster = roster
         self.epoch = state.epoch
         self.notes = state.notes
@@ -75,7 +75,7 @@ class Leading:
             LeaseLostError: another agent was elected.
             UnreachableError: the service does not answer.
         """
-        event = Event(time.time(), self.epoch, text)
+        event = LeadershipEvent(time.time(), self.epoch, text)
         await self._elections.change(self._name, self.epoch, lambda now: now.after(event))
 
     async def note(self, text: str) -> None:
@@ -104,7 +104,7 @@ async def require_candidate(roster: Roster, name: str, agent: str) -> None:
         )
 
 
-async def write_notes(elections: Elections, name: str, epoch: int, text: str) -> None:
+async def write_notes(elections: TeamElections, name: str, epoch: int, text: str) -> None:
     """Store the notes of the leader of an epoch; see Leading.note."""
     if len(text) > NOTES_CHARS_MAX:
         raise UsageError(
@@ -125,9 +125,9 @@ class Candidate:
     def __init__(
         self,
         name: str,
-        elections: Elections,
+        elections: TeamElections,
         roster: Roster,
-        board: Board,
+        board: TaskBoard,
         leaderships: Leaderships,
         now_s: Callable[[], float],
     ) -> None:
@@ -236,7 +236,7 @@ class Candidate:
     async def _clean_up(self, epoch: int) -> None:
         """Write down which agents are gone, and which of their tasks are free again."""
         async for text in clean_up(self._roster, self._board):
-            event = Event(time.time(), epoch, text)
+            event = LeadershipEvent(time.time(), epoch, text)
             await self._elections.change(self._name, epoch, lambda now, event=event: now.after(event))  # type: ignore[misc]
 
     async def _make_way(self, epoch: int, load_max: float) -> None:
@@ -266,7 +266,7 @@ class Candidate:
         better = self._best(state, present, for_relief=not state.wish)
         steps_down = better != self._me
         what = f"{self._me} {f'makes way for {better}' if steps_down else 'goes on leading'}: {reason}"
-        event = Event(time.time(), epoch, what)
+        event = LeadershipEvent(time.time(), epoch, what)
 
         def answered(now: LeaderState) -> LeaderState:
             """A wish stays until the next leader is elected, and so does one that has come meanwhile."""

@@ -9,8 +9,8 @@ from typing import Any, Final
 
 from kingslayer.api.errors import Definite, HarnessError, OpError
 from kingslayer.team.leases.belief import Belief
-from kingslayer.team.storage.calls import ANSWER_S, LOG, PAUSE_S, Calls
-from kingslayer.team.threads.background import Job
+from kingslayer.team.storage.calls import ANSWER_S, LOG, PAUSE_S, FacetClients
+from kingslayer.team.threads.background import BackgroundJob
 
 RENEWALS: Final = 5
 """How often a lease is renewed in its time to live. Stopping may take as long as the time between two renewals."""
@@ -38,7 +38,7 @@ class LeasedKey:
         ttl_s: the time to live that the service chose: `lease_s` or more.
     """
 
-    def __init__(self, leases: Calls, name: str, lease_s: float, now_s: Callable[[], float]) -> None:
+    def __init__(self, leases: FacetClients, name: str, lease_s: float, now_s: Callable[[], float]) -> None:
         self.name = name
         self.stop_s = lease_s / RENEWALS
         self._leases = leases
@@ -160,7 +160,7 @@ class LeasedKey:
         Args:
             lost: raised if the body was cancelled because the key may be gone soon.
         """
-        renewing = Job(self._leases.background, self._renew_always)
+        renewing = BackgroundJob(self._leases.background, self._renew_always)
         watching = None
         try:
             async with asyncio.timeout(None) as limit:

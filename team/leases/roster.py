@@ -17,10 +17,10 @@ from kingslayer.platforms import load_average
 from kingslayer.team.leases.belief import host
 from kingslayer.team.leases.keeping import RENEWALS, LeasedKey
 from kingslayer.team.limits import LEASE_S
-from kingslayer.team.storage.calls import Calls, UnreachableError
-from kingslayer.team.storage.records import Records
+from kingslayer.team.storage.calls import FacetClients, UnreachableError
+from kingslayer.team.storage.records import ProjectRecords
 from kingslayer.team.storage.versions import UnreadableError, decode, encode
-from kingslayer.team.threads.background import Job
+from kingslayer.team.threads.background import BackgroundJob
 
 LEAVE_S: Final = 1.0
 ARRIVAL_POLL_S: Final = 0.05
@@ -72,7 +72,7 @@ class Roster:
     """
 
     def __init__(
-        self, me: str, leases: Calls, records: Records, now_s: Callable[[], float], worktree: str = "", *,
+        self, me: str, leases: FacetClients, records: ProjectRecords, now_s: Callable[[], float], worktree: str = "", *,
         is_nested: bool = False,
     ) -> None:  # fmt: skip
         self._me = Agent(me, time.time(), host=host(), worktree=worktree)
@@ -81,7 +81,7 @@ class Roster:
         self._records = records
         self._now_s = now_s
         self._changed = asyncio.Event()
-        self._staying: Job | None = None
+        self._staying: BackgroundJob | None = None
 
     @property
     def me(self) -> Agent:
@@ -101,7 +101,7 @@ class Roster:
         can, stands = (tuple(sorted({*old, *new})) for old, new in ((before.can, can), (before.stands, stands)))
         self._me = msgspec.structs.replace(before, can=can, stands=stands, lease_s=min(before.lease_s, lease_s))
         if self._staying is None:
-            self._staying = Job(self._leases.background, self._stay)
+            self._staying = BackgroundJob(self._leases.background, self._stay)
         elif self._me != before:
             self._leases.background.call(self._changed.set)
 

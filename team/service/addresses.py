@@ -20,7 +20,7 @@ _ADDRESS: Final = re.compile(rf"(coordinator|etcds?)://(?:(.+?)@)?({_NODE}(?:,{_
 _FILES: Final = ("ca", "cert", "key")
 
 
-class Address(NamedTuple):
+class ServiceAddress(NamedTuple):
     """The parts of an address.
 
     Attributes:
@@ -44,7 +44,7 @@ class Address(NamedTuple):
         return f"{url}?{query}" if query else url
 
 
-def parse(address: str) -> Address:
+def parse(address: str) -> ServiceAddress:
     """Return the parts of an address.
 
     Raises:
@@ -60,7 +60,7 @@ def parse(address: str) -> Address:
             f"only etcds:// takes options (ca, cert and key), and cert and key must be given together. Write {FORMS}",
         )
     paths = {name: Path(unquote(path)).expanduser().absolute() for name, path in files.items()}
-    return Address(found[1], found[2] or "", tuple(found[3].split(",")), paths)
+    return ServiceAddress(found[1], found[2] or "", tuple(found[3].split(",")), paths)
 
 
 def without_secret(address: str) -> str:

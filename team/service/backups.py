@@ -16,14 +16,14 @@ import msgspec
 from msgspec.structs import replace
 
 from kingslayer.api.errors import UsageError
-from kingslayer.team.leaders.elections import Elections, skip_epochs
+from kingslayer.team.leaders.elections import TeamElections, skip_epochs
 from kingslayer.team.leaders.leader_state import LeaderState
 from kingslayer.team.limits import PAYLOAD_BYTES_MAX, as_json, require_id
-from kingslayer.team.storage.records import Records
+from kingslayer.team.storage.records import ProjectRecords
 from kingslayer.team.storage.store import REMOVED, Transaction, below
 from kingslayer.team.storage.values import VALUE_BYTES_MAX, Value, Values, require_key
 from kingslayer.team.storage.versions import FORMAT, decode, encode
-from kingslayer.team.tasks.board import EDITS, Board
+from kingslayer.team.tasks.board import EDITS, TaskBoard
 from kingslayer.team.tasks.card_index import CardIndex
 from kingslayer.team.tasks.cards import Card
 from kingslayer.team.tasks.old_tasks import CHECKED, COUNT
@@ -49,7 +49,7 @@ class _Line(msgspec.Struct, frozen=True):
     lines: int | None = None
 
 
-class Part(NamedTuple):
+class ProjectBackup(NamedTuple):
     """One project in a backup.
 
     Attributes:
@@ -71,10 +71,10 @@ class Backups(NamedTuple):
     """Exports and imports one project."""
 
     project: str
-    board: Board
+    board: TaskBoard
     cards: CardIndex
-    records: Records
-    elections: Elections
+    records: ProjectRecords
+    elections: TeamElections
     values: Values
 
     async def export(self, projects: int = 0) -> bytes:
@@ -106,7 +106,7 @@ class Backups(NamedTuple):
             hint = "a backup can be imported only into an empty project: choose one with --project"
             raise UsageError(f"the project {self.project} already has tasks", hint)
 
-    async def fill(self, part: Part, checksum: str) -> None:
+    async def fill(self, part: ProjectBackup, checksum: str) -> None:
         """Add what a part of a backup has, unless it is there."""
         await self.cards.store.put(_IMPORT, checksum)
         newest = await self.records.update(COUNT, int, lambda old: max(old or 0, part.newest))
@@ -167,7 +167,7 @@ async def restore(data: bytes, name: str, backups_of: Callable[[str], Backups], 
     return sum(len(part.tasks) for _, part in targets)
 
 
-def parts_of(data: bytes, name: str) -> list[Part]:
+def parts_of(data: bytes, name: str) -> list[ProjectBackup]:
     """Return the projects in a backup.
 
     Raises:
@@ -191,14 +191,14 @@ def parts_of(data: bytes, name: str) -> list[Part]:
         tasks = _tasks(body, name)
         newest = max([head.newest or 0, *(card.number for card, _ in tasks)])
         others = [line for line in body if line.election or line.value]
-        parts.append(Part(head.project, head.projects > 0, newest, tasks, others))
+        parts.append(ProjectBackup(head.project, head.projects > 0, newest, tasks, others))
     counts = {len(parts), len({part.project for part in parts}), *(lines[start].projects or 1 for start in starts)}
     if len(counts) > 1:
         raise UsageError(f"{name} is not complete, or is a concatenation of several backups", _HINT)
     return parts
 
 
-def loss(old: bytes, new: Sequence[Part]) -> str:
+def loss(old: bytes, new: Sequence[ProjectBackup]) -> str:
     """Return why a new backup must not replace a file that has content; "" if it may."""
     try:
         before = parts_of(old, "")
@@ -215,7 +215,7 @@ def loss(old: bytes, new: Sequence[Part]) -> str:
     return ""
 
 
-def _check(part: Part, name: str) -> None:
+def _check(part: ProjectBackup, name: str) -> None:
     """Check the limits of everything that an import would write."""
     for card, line in part.tasks:
         card.check()

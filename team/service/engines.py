@@ -13,7 +13,7 @@ from typing import Any, Final
 from urllib.parse import unquote
 
 from kingslayer.api.errors import UsageError
-from kingslayer.team.service.addresses import Address, parse, without_secret
+from kingslayer.team.service.addresses import ServiceAddress, parse, without_secret
 
 Facets = Mapping[str, Sequence[Callable[[], Any]]]
 """By the name of a facet, what makes a client of it at each node. Real services also have "health"."""
@@ -81,14 +81,14 @@ _Kinds = Mapping[str, Callable[[str, str], Any]]
 """By the name of a facet, what makes a client of it from "ip:port" and the name of that host."""
 
 
-def _etcd(address: Address) -> _Kinds:
+def _etcd(address: ServiceAddress) -> _Kinds:
     os.environ.setdefault("GRPC_VERBOSITY", "NONE")  # or each failed handshake prints lines of its own
-    from kingslayer.clusters.systems.etcd.access import Access
+    from kingslayer.clusters.systems.etcd.access import ClusterCredentials
     from kingslayer.clusters.systems.etcd.system import Etcd
 
     user, _, password = address.secret.partition(":")
     ca, cert, key = _certificates(address.files)
-    access = Access(address.scheme == "etcds", ca, cert, key, unquote(user), unquote(password))
+    access = ClusterCredentials(address.scheme == "etcds", ca, cert, key, unquote(user), unquote(password))
 
     def client(kind: Any, node: str, host: str) -> Any:
         return kind(node).secured(access, host)
@@ -119,7 +119,7 @@ def _certificates(files: Mapping[str, Path]) -> list[bytes | None]:
     return found
 
 
-def _coordinator(address: Address) -> _Kinds:
+def _coordinator(address: ServiceAddress) -> _Kinds:
     from kingslayer.clusters.systems.coordinator.connection import Connection
     from kingslayer.clusters.systems.coordinator.health import CoordinatorHealth
     from kingslayer.clusters.systems.coordinator.keyspace import CoordinatorKeyspace

@@ -10,7 +10,7 @@ import msgspec
 
 from kingslayer.api.errors import OpError, UsageError
 from kingslayer.api.facets import Member
-from kingslayer.team.storage.calls import Calls
+from kingslayer.team.storage.calls import FacetClients
 from kingslayer.team.threads.background import Background
 
 ANSWER_S: Final = 3.0
@@ -66,8 +66,8 @@ class Nodes:
     """
 
     def __init__(self, nodes: Sequence[Callable[[], Any]], where: str, background: Background) -> None:
-        self._each = [Calls([node], where, background) for node in nodes]
-        self._any = Calls(nodes, where, background) if nodes else None
+        self._each = [FacetClients([node], where, background) for node in nodes]
+        self._any = FacetClients(nodes, where, background) if nodes else None
         self._where = where
 
     async def health(self) -> Health:

@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from kingslayer.api.errors import ClusterError, UsageError
 from kingslayer.platforms.files import lock
 from kingslayer.team.commands import commands
-from kingslayer.team.service.addresses import Address, parse, without_secret
+from kingslayer.team.service.addresses import ServiceAddress, parse, without_secret
 from kingslayer.team.service.engines import client_address, facets_at, node_command
 from kingslayer.team.service.node_health import Health
 from kingslayer.team.service.places import OWN_ADDRESS, address_file, remember_service, text_in, write_private
@@ -90,7 +90,7 @@ async def serve(
             secret = parse(member).secret
         else:
             secret = _secret(folder / "secret")
-        address = Address("coordinator", secret, (f"{ip}:{port}",))
+        address = ServiceAddress("coordinator", secret, (f"{ip}:{port}",))
         if is_alone:
             member = member and address.text
             write_private(folder / (MEMBER if member else "secret"), member or secret)
@@ -127,7 +127,7 @@ def address_for_others() -> str:
     return "" if ipaddress.ip_address(found).is_loopback else found
 
 
-async def _attend(folder: Path, address: Address, ready: Callable[[str], None], log_start: int) -> None:
+async def _attend(folder: Path, address: ServiceAddress, ready: Callable[[str], None], log_start: int) -> None:
     """Tell commands where the node is as soon as it listens, and tell people when nodes fail or come back."""
     team = Team(await facets_at(address.text), without_secret(address.text))
     now_s = asyncio.get_running_loop().time
@@ -165,7 +165,7 @@ async def _open(team: Team, folder: Path) -> None:
         MESSAGES.warning("This data may lack the last changes, so new epochs will start at a much greater number")
 
 
-def _publish(folder: Path, address: Address, health: Health, *, is_first: bool) -> None:
+def _publish(folder: Path, address: ServiceAddress, health: Health, *, is_first: bool) -> None:
     """Let the commands on this machine know all nodes, so that they go on if this one fails."""
     nodes = (*address.nodes, *(client_address(member.name) for member in health.members))
     text = address._replace(nodes=tuple(dict.fromkeys(nodes))).text

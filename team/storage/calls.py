@@ -41,7 +41,7 @@ class ConflictError(Exception):
     """Another agent changed the same data first. The change had no effect."""
 
 
-class Calls:
+class FacetClients:
     """Clients of one facet, which connect when they are needed. Each does one call at a time.
 
     All talk to the same node of the service. If it does not answer, they go on to the next one.

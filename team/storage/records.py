@@ -8,14 +8,14 @@ from typing import Any, Final, TypeVar
 import msgspec
 
 from kingslayer.api.errors import Definite
-from kingslayer.team.storage.calls import Calls, ConflictError
+from kingslayer.team.storage.calls import ConflictError, FacetClients
 from kingslayer.team.storage.versions import decode, encode
 
 T = TypeVar("T")
 DEFAULT_PROJECT: Final = "default"
 
 
-class Records:
+class ProjectRecords:
     """The records of one project, by their names.
 
     Args:
@@ -26,13 +26,13 @@ class Records:
         prefix: the common prefix of the project's keys.
     """
 
-    def __init__(self, register: Calls, project: str = DEFAULT_PROJECT) -> None:
+    def __init__(self, register: FacetClients, project: str = DEFAULT_PROJECT) -> None:
         self._register = register
         self.prefix = "team/" if project == DEFAULT_PROJECT else f"teams/{project}/"
 
-    def of_service(self) -> Records:
+    def of_service(self) -> ProjectRecords:
         """Return the records that all projects of the service share."""
-        return Records(self._register, "*")
+        return ProjectRecords(self._register, "*")
 
     async def read(self, name: str, kind: type[T]) -> T | None:
         """Return a record; None if there is none.

@@ -7,7 +7,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 from kingslayer.api.errors import Definite
 from kingslayer.api.facets import Compare, Delete, Entry, Part, Put
-from kingslayer.team.storage.calls import Calls, ConflictError
+from kingslayer.team.storage.calls import ConflictError, FacetClients
 
 PAGE: Final = 300
 SPANS_MAX: Final = 100
@@ -19,7 +19,7 @@ _KEYSPACE: Final = "keyspace/"
 T = TypeVar("T")
 
 
-class Span(NamedTuple):
+class KeyRange(NamedTuple):
     """The first `limit` keys from `first` on and before `end`."""
 
     first: str
@@ -27,14 +27,14 @@ class Span(NamedTuple):
     limit: int
 
 
-def only(key: str) -> Span:
+def only(key: str) -> KeyRange:
     """Return the span of one key."""
-    return Span(key, f"{key}\0", 1)
+    return KeyRange(key, f"{key}\0", 1)
 
 
-def below(prefix: str, limit: int = PAGE, after: str = "") -> Span:
+def below(prefix: str, limit: int = PAGE, after: str = "") -> KeyRange:
     """Return the span of the keys with a prefix, or of those that come after one of them."""
-    return Span(f"{after}\0" if after else prefix, prefix + "\U0010ffff", limit)
+    return KeyRange(f"{after}\0" if after else prefix, prefix + "\U0010ffff", limit)
 
 
 class Store:
@@ -45,7 +45,7 @@ class Store:
         project: its name.
     """
 
-    def __init__(self, keyspace: Calls, project: str) -> None:
+    def __init__(self, keyspace: FacetClients, project: str) -> None:
         self._keyspace = keyspace
         self._root = f"{_TEAMS}{project}/"
 
@@ -53,7 +53,7 @@ class Store:
         """Return the name under which the facet "leases" sets this key."""
         return _KEYSPACE + self._root + key
 
-    async def scan(self, *spans: Span) -> list[list[Entry]]:
+    async def scan(self, *spans: KeyRange) -> list[list[Entry]]:
         """Return the entries of each span. Up to SPANS_MAX spans are read at one moment.
 
         Raises:
@@ -121,7 +121,7 @@ class Store:
         await self.transact(plan)
 
 
-async def projects_in(keyspace: Calls) -> list[str]:
+async def projects_in(keyspace: FacetClients) -> list[str]:
     """Return the names of the projects that have a key. This reads one key of each."""
     names: list[str] = []
     while True:

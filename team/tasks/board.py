@@ -15,9 +15,9 @@ from msgspec.structs import replace
 from kingslayer.api.errors import UsageError
 from kingslayer.team.limits import PAYLOAD_BYTES_MAX, RESULT_BYTES_MAX, as_json
 from kingslayer.team.storage.calls import UnreachableError
-from kingslayer.team.storage.records import Records
+from kingslayer.team.storage.records import ProjectRecords
 from kingslayer.team.storage.store import Fence, Transaction, below, no_fence
-from kingslayer.team.tasks.card_index import CardIndex, Held, NoTaskError, Stored, card_key
+from kingslayer.team.tasks.card_index import CardHolders, CardIndex, NoTaskError, StoredCard, card_key
 from kingslayer.team.tasks.cards import TRIES, Card, Event, State
 from kingslayer.team.tasks.old_tasks import CHECKED, COUNT, OldTasks
 from kingslayer.team.tasks.plans import reachable
@@ -76,7 +76,7 @@ class TaskInfo(msgspec.Struct, frozen=True, omit_defaults=True):
 _FROM_CARD: Final = [name for name in TaskInfo.__struct_fields__ if hasattr(Card, name)]
 
 
-class Board:
+class TaskBoard:
     """All tasks of one project.
 
     Args:
@@ -86,7 +86,7 @@ class Board:
     """
 
     def __init__(
-        self, me: str, cards: CardIndex, records: Records, old: OldTasks | None = None, fence: Fence = no_fence
+        self, me: str, cards: CardIndex, records: ProjectRecords, old: OldTasks | None = None, fence: Fence = no_fence
     ) -> None:
         self._me = me
         self._cards = cards
@@ -146,10 +146,10 @@ class Board:
         await self.follow_old()
         shards, held = await self._store.scan(below("count/"), below("held/", AGENTS_MAX))
         counts = sum(map(Counter, self._cards.readable(shards, dict[str, int])), Counter[str]())
-        names = [record.id for record in self._cards.readable(held, Held) if record.claim]
+        names = [record.id for record in self._cards.readable(held, CardHolders) if record.claim]
         entries = [entry for entry in await self._store.get(*map(card_key, names)) if entry]
         tasks = await self._infos(
-            [Stored(card, None, None, entry) for entry in entries for card in self._cards.readable([entry], Card)]
+            [StoredCard(card, None, None, entry) for entry in entries for card in self._cards.readable([entry], Card)]
         )
         counts.subtract({"claimed": len(tasks)})
         counts.update(task.state for task in tasks)
@@ -238,7 +238,7 @@ class Board:
         if self._old:
             await self._old.follow(take=take)
 
-    async def _remove(self, task: Stored) -> bool:
+    async def _remove(self, task: StoredCard) -> bool:
         """Remove a task unless it has changed. Return whether it is gone."""
 
         async def plan(transaction: Transaction) -> bool:
@@ -326,7 +326,7 @@ class Board:
         (live,) = await self._store.scan(below("live/", AGENTS_MAX)) if keys else ([],)
         return keys - {entry.key.removeprefix("live/") for entry in live}
 
-    async def _infos(self, tasks: list[Stored]) -> list[TaskInfo]:
+    async def _infos(self, tasks: list[StoredCard]) -> list[TaskInfo]:
         gone = await self._gone([task.card for task in tasks])
         now_s = self._cards.time_s()
         ordered = sorted(tasks, key=lambda task: task.card.number)

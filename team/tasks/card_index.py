@@ -34,7 +34,7 @@ from kingslayer.team.limits import ID, LEASE_S, TIME_MAX_S
 from kingslayer.team.storage.calls import LOG
 from kingslayer.team.storage.store import REMOVED, Fence, Store, Transaction, below, no_fence
 from kingslayer.team.storage.versions import UnreadableError, decode, encode, plain
-from kingslayer.team.tasks.cards import PRIORITY_MAX, Card, Claim
+from kingslayer.team.tasks.cards import PRIORITY_MAX, Card, CardClaim
 
 SHARDS: Final = 16
 WRITES_KEPT: Final = 16
@@ -80,12 +80,12 @@ class Ticket(msgspec.Struct, frozen=True, omit_defaults=True):
         return f"it is offered to {self.only}" if self.only not in ("", agent) else ""
 
 
-class Held(msgspec.Struct, frozen=True, omit_defaults=True):
+class CardHolders(msgspec.Struct, frozen=True, omit_defaults=True):
     """The part of a card that says which agents may be working on the task."""
 
     id: str
     lease_s: float
-    claim: Claim | None = None
+    claim: CardClaim | None = None
     stopping: tuple[str, ...] = ()
 
     @property
@@ -94,7 +94,7 @@ class Held(msgspec.Struct, frozen=True, omit_defaults=True):
         return {*self.stopping, *([self.claim.key] if self.claim and self.claim.key else [])}
 
 
-class Stored(NamedTuple):
+class StoredCard(NamedTuple):
     """A whole task. `entry` is the card as the service has it."""
 
     card: Card
@@ -125,7 +125,7 @@ def index_of(card: Card | None) -> dict[str, Any]:
     index: dict[str, Any] = {number_key(card.number): card.id}
     if card.state == "claimed" or card.stopping:
         claim = card.claim if card.state == "claimed" else None
-        index[f"held/{card.id}"] = Held(card.id, card.lease_s, claim, card.stopping)
+        index[f"held/{card.id}"] = CardHolders(card.id, card.lease_s, claim, card.stopping)
     if card.is_mirror:
         return index
     ticket = Ticket.of(card)
@@ -185,12 +185,12 @@ class CardIndex:
         (entry,) = await self.store.get(card_key(name)) if ID.fullmatch(name) else (None,)
         return _card(name, entry)
 
-    async def whole(self, name: str) -> Stored:
+    async def whole(self, name: str) -> StoredCard:
         """Return a task; see `card`."""
         (entries,) = await self.store.scan(below(f"task/{name}/")) if ID.fullmatch(name) else ([],)
         return _whole(name, {entry.key.rpartition("/")[2]: entry for entry in entries})
 
-    async def all(self) -> AsyncIterator[Stored]:
+    async def all(self) -> AsyncIterator[StoredCard]:
         """Yield every task that can be read, in the order of the ids."""
         tasks: dict[str, dict[str, Entry]] = {}
         async for entry in self.store.entries("task/"):
@@ -314,7 +314,7 @@ def _card(name: str, entry: Entry | None) -> Card:
     return card
 
 
-def _whole(name: str, parts: Mapping[str, Entry]) -> Stored:
+def _whole(name: str, parts: Mapping[str, Entry]) -> StoredCard:
     card = _card(name, parts.get("card"))
     payload, result = (parts[part].value if part in parts else None for part in ("payload", "result"))
-    return Stored(card, payload, result if card.state == "completed" else None, parts["card"])
+    return StoredCard(card, payload, result if card.state == "completed" else None, parts["card"])

@@ -57,7 +57,7 @@ class Event(msgspec.Struct, frozen=True, omit_defaults=True):
     text: str = ""
 
 
-class Claim(msgspec.Struct, frozen=True, omit_defaults=True):
+class CardClaim(msgspec.Struct, frozen=True, omit_defaults=True):
     """An agent's right to do a task.
 
     Attributes:
@@ -120,7 +120,7 @@ class Card(msgspec.Struct, frozen=True, omit_defaults=True):
     waits_for: str = ""
     is_awaited: bool = False
     epoch: int = 0
-    claim: Claim | None = None
+    claim: CardClaim | None = None
     stopping: tuple[str, ...] = ()
     not_before_s: float | None = None
     offer: Offer | None = None
@@ -211,7 +211,7 @@ class Card(msgspec.Struct, frozen=True, omit_defaults=True):
             card = card.after_event("failed", Event("expired", "", card.deadline_s, "its deadline has passed"))
         return card
 
-    def claimed(self, claim: Claim) -> Card:
+    def claimed(self, claim: CardClaim) -> Card:
         """Return the card after a claim. If another agent has the task, that one must stop."""
         card = self
         if self.state == "claimed" and self.claim:
@@ -324,7 +324,7 @@ class Card(msgspec.Struct, frozen=True, omit_defaults=True):
         deadline_s = self.deadline_s if self.deadline_s and self.deadline_s > now_s else None
         return replace(card, failures=0, silences=0, postponements=0, deadline_s=deadline_s)
 
-    def after_silence(self, claim: Claim, now_s: float) -> Card:
+    def after_silence(self, claim: CardClaim, now_s: float) -> Card:
         """Return the card after its claim has lapsed. That uses up a try."""
         card = self.after_event("ready", Event("silent", claim.agent, now_s))
         if self.failures + self.silences + 1 >= self.tries:
@@ -349,11 +349,11 @@ class Card(msgspec.Struct, frozen=True, omit_defaults=True):
         return float(min(self.pause_s * 2 ** min(doublings, 30), max(self.pause_s, PAUSE_MAX_S)))
 
 
-def has_lapsed(claim: Claim, lease_s: float, now_s: float, gone: Collection[str]) -> bool:
+def has_lapsed(claim: CardClaim, lease_s: float, now_s: float, gone: Collection[str]) -> bool:
     """Return whether a claim's agent was silent for too long. The first lease is owed even if the service ends it."""
     if claim.until_s is not None:
         return claim.until_s <= now_s
     return claim.key in gone and not claim.since_s <= now_s < claim.since_s + lease_s
 
 
-__all__ = ["LEASE_S", "OPEN", "STATES", "TRIES", "Card", "Claim", "Event", "LostError", "State", "has_lapsed"]
+__all__ = ["LEASE_S", "OPEN", "STATES", "TRIES", "Card", "CardClaim", "Event", "LostError", "State", "has_lapsed"]

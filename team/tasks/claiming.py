@@ -11,11 +11,11 @@ from typing import Final, NamedTuple
 from kingslayer.api.errors import HarnessError
 from kingslayer.api.facets import Entry
 from kingslayer.team.leases.keeping import LeasedKey
-from kingslayer.team.storage.store import Span, below
+from kingslayer.team.storage.store import KeyRange, below
 from kingslayer.team.storage.versions import NewerError, UnreadableError
 from kingslayer.team.tasks.board import AGENTS_MAX
-from kingslayer.team.tasks.card_index import CardIndex, Held, NoTaskError, Ticket, time_key
-from kingslayer.team.tasks.cards import Card, Claim, has_lapsed
+from kingslayer.team.tasks.card_index import CardHolders, CardIndex, NoTaskError, Ticket, time_key
+from kingslayer.team.tasks.cards import Card, CardClaim, has_lapsed
 from kingslayer.team.tasks.claims import ClaimedTask, ClaimKeys, check_s
 
 WINDOW: Final = 32
@@ -31,7 +31,7 @@ class NotFreeError(HarnessError):
     exit_code = 1
 
 
-class Queue(NamedTuple):
+class QueueHead(NamedTuple):
     """The beginning of the queue.
 
     Attributes:
@@ -110,7 +110,7 @@ class Claimer:
     ) -> ClaimedTask | None:
         """Take over a task that an agent has had for this long; see Team.steal."""
         (entries,) = await self._store.scan(below("held/", AGENTS_MAX))
-        claims = [(held.claim, held.id) for held in self._cards.readable(entries, Held) if held.claim]
+        claims = [(held.claim, held.id) for held in self._cards.readable(entries, CardHolders) if held.claim]
         for claim, name in sorted(claims, key=lambda pair: pair[0].since_s):
             is_late = not after_s or self._cards.time_s() - claim.since_s >= after_s
             if is_late and claim.token and claim.agent != self._me and agent in ("", claim.agent):
@@ -132,7 +132,7 @@ class Claimer:
             raise NotFreeError(f"{self._me} has not claimed the task {name}: {why}", hint)
         return ClaimedTask(card, payload, self._cards, self._keys, None)
 
-    async def queue(self, *, is_claiming: bool = False) -> Queue:
+    async def queue(self, *, is_claiming: bool = False) -> QueueHead:
         """Return the beginning of the queue, after freeing what time has freed.
 
         Args:
@@ -142,7 +142,7 @@ class Claimer:
         while True:
             due_before = time_key("due/", self._cards.time_s()) + "~"
             ready, paused, due, held, live = await self._store.scan(
-                below("ready/", WINDOW), below("paused/", WINDOW), Span("due/", due_before, WINDOW),
+                below("ready/", WINDOW), below("paused/", WINDOW), KeyRange("due/", due_before, WINDOW),
                 below("held/", AGENTS_MAX), below("live/", AGENTS_MAX),
             )  # fmt: skip
             alive = {entry.key.removeprefix("live/") for entry in live}
@@ -151,7 +151,7 @@ class Claimer:
             gone: set[str] = set()
             grace_s = 0.0
             for entry in held if is_claiming else ():
-                for record in self._cards.readable([entry], Held):
+                for record in self._cards.readable([entry], CardHolders):
                     missing = record.keys - alive
                     is_silent = record.claim and has_lapsed(record.claim, record.lease_s, now_s, missing)
                     if (is_silent or missing & {*record.stopping}) and (entry.key, entry.revision) not in seen:
@@ -161,7 +161,7 @@ class Claimer:
                         grace_s = max(grace_s, 2 * check_s(record.lease_s) if is_renewed else 0)
             ripe = [entry for entry in ripe if (entry.key, entry.revision) not in seen]
             if not ripe:
-                return Queue(await self._heads(ready), self._cards.readable(paused, Ticket))
+                return QueueHead(await self._heads(ready), self._cards.readable(paused, Ticket))
             seen |= {(entry.key, entry.revision) for entry in ripe}
             await asyncio.sleep(grace_s)  # etcd can end a lease early. Then its agent makes a new key meanwhile
             for entry in ripe:
@@ -246,7 +246,7 @@ class Claimer:
             card = card.at(now_s)
             self._require_free(card, can, victim)
             until_s = now_s + min(for_s, card.timeout_s or for_s) if for_s else None
-            return card.claimed(Claim(self._me, token, now_s, ClaimKeys.name_of(key), until_s))
+            return card.claimed(CardClaim(self._me, token, now_s, ClaimKeys.name_of(key), until_s))
 
         affinity = {f"affinity/{ticket.affinity}": self._me} if ticket.affinity else {}
         card = await self._cards.change(ticket.id, claimed, affinity)

@@ -14,12 +14,12 @@ from msgspec.structs import replace
 from kingslayer.api.errors import OpError, UsageError, describe
 from kingslayer.team.leases.keeping import RENEWALS, LeasedKey
 from kingslayer.team.limits import RESULT_BYTES_MAX, as_json, require_lease, require_names, require_time
-from kingslayer.team.storage.calls import LOG, PAUSE_S, Calls, UnreachableError
+from kingslayer.team.storage.calls import LOG, PAUSE_S, FacetClients, UnreachableError
 from kingslayer.team.storage.store import Store
 from kingslayer.team.storage.versions import UnreadableError
 from kingslayer.team.tasks.card_index import CardIndex, NoTaskError
 from kingslayer.team.tasks.cards import Card, Event, LostError
-from kingslayer.team.threads.background import Job
+from kingslayer.team.threads.background import BackgroundJob
 
 CHECK_S: Final = 1.0
 GIVE_BACK_S: Final = 3.0
@@ -42,7 +42,9 @@ class ClaimKeys:
         is_renewing: whether claims renew their keys in the background. A workload lets them lapse.
     """
 
-    def __init__(self, leases: Calls, store: Store, now_s: Callable[[], float], *, is_renewing: bool = True) -> None:
+    def __init__(
+        self, leases: FacetClients, store: Store, now_s: Callable[[], float], *, is_renewing: bool = True
+    ) -> None:
         self.is_renewing = is_renewing
         self.leases = leases
         self.now_s = now_s
@@ -112,7 +114,7 @@ class ClaimedTask:
         self.loop = asyncio.get_running_loop()
         self._overdue_s = inf if card.timeout_s is None or card.stopping else keys.now_s() + card.timeout_s
         self._is_overdue = False
-        self._renewal = Job(keys.leases.background, self._keep) if key and keys.is_renewing else None
+        self._renewal = BackgroundJob(keys.leases.background, self._keep) if key and keys.is_renewing else None
 
     async def __aenter__(self) -> Self:
         return self

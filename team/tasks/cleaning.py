@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 
 from kingslayer.team.leases.roster import Roster
-from kingslayer.team.tasks.board import Board, TaskInfo
+from kingslayer.team.tasks.board import TaskBoard, TaskInfo
 
 
-async def clean_up(roster: Roster, board: Board) -> AsyncIterator[str]:
+async def clean_up(roster: Roster, board: TaskBoard) -> AsyncIterator[str]:
     """Yield what happened to each agent that is gone, and forget it then. Agents that still have a task come later.
 
     Raises:

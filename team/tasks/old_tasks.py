@@ -19,12 +19,12 @@ import msgspec
 from kingslayer.api import facets
 from kingslayer.api.errors import OpError
 from kingslayer.team.limits import LEASE_S
-from kingslayer.team.storage.calls import LOG, Calls
-from kingslayer.team.storage.records import Records
+from kingslayer.team.storage.calls import LOG, FacetClients
+from kingslayer.team.storage.records import ProjectRecords
 from kingslayer.team.storage.store import REMOVED, Transaction, below, only
 from kingslayer.team.storage.versions import UnreadableError, decode
 from kingslayer.team.tasks.card_index import CardIndex, number_key
-from kingslayer.team.tasks.cards import OPEN, Card, Claim, Event, State
+from kingslayer.team.tasks.cards import OPEN, Card, CardClaim, Event, State
 from kingslayer.team.tasks.sure_tasks import VerifiedTasks
 
 COUNT: Final = "tasks"
@@ -63,7 +63,7 @@ class OldTasks:
         tasks: calls of the facet "tasks".
     """
 
-    def __init__(self, me: str, tasks: Calls, records: Records, cards: CardIndex) -> None:
+    def __init__(self, me: str, tasks: FacetClients, records: ProjectRecords, cards: CardIndex) -> None:
         self._me = me
         self._tasks = tasks
         self._verified = VerifiedTasks(tasks)
@@ -176,5 +176,6 @@ def _card(number: int, record: _Record, status: facets.TaskStatus, outcome: _Out
         f"T-{number}", number, "ready" if outcome == MOVED else state,
         needs=tuple(need for need in record.needs if need != UPGRADE),
         priority=record.priority, lease_s=record.lease_s, epoch=status.epoch,
-        claim=Claim(agent, "", since_s) if agent else None, failures=failures, events=events, is_mirror=state in OPEN,
+        claim=CardClaim(agent, "", since_s) if agent else None, failures=failures, events=events,
+        is_mirror=state in OPEN,
     )  # fmt: skip

@@ -6,7 +6,7 @@ from typing import Any, Final
 
 from kingslayer.api.errors import OpError
 from kingslayer.api.facets import Claim, Task, TaskStatus
-from kingslayer.team.storage.calls import Calls
+from kingslayer.team.storage.calls import FacetClients
 
 GIVE_BACK: Final = object()
 """In the place of a result: others can try the task again."""
@@ -19,7 +19,7 @@ class VerifiedTasks:
         tasks: calls of the facet "tasks".
     """
 
-    def __init__(self, tasks: Calls) -> None:
+    def __init__(self, tasks: FacetClients) -> None:
         self._tasks = tasks
 
     async def submit(self, task: Task) -> None:

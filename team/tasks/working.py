@@ -13,7 +13,7 @@ from kingslayer.team.leaders.leaderships import Leaderships
 from kingslayer.team.leases.roster import Roster
 from kingslayer.team.limits import require_lease
 from kingslayer.team.storage.calls import LOG, UnreachableError
-from kingslayer.team.tasks.board import Board
+from kingslayer.team.tasks.board import TaskBoard
 from kingslayer.team.tasks.card_index import Ticket
 from kingslayer.team.tasks.claiming import Claimer
 from kingslayer.team.tasks.claims import OUTAGE_S, ClaimedTask
@@ -26,7 +26,7 @@ OLD_TASKS_S: Final = 5.0
 LEFT_S: Final = 0.05
 
 
-class Worker:
+class TaskWorker:
     """This agent as one that does tasks.
 
     Args:
@@ -34,7 +34,7 @@ class Worker:
     """
 
     def __init__(
-        self, claimer: Claimer, board: Board, roster: Roster, leaderships: Leaderships, now_s: Callable[[], float]
+        self, claimer: Claimer, board: TaskBoard, roster: Roster, leaderships: Leaderships, now_s: Callable[[], float]
     ) -> None:
         self._claimer = claimer
         self._board = board

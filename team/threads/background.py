@@ -41,7 +41,7 @@ class Background:
             self._loop.call_soon_threadsafe(function)
 
 
-class Job:
+class BackgroundJob:
     """A coroutine that runs in the background until it ends or is cancelled."""
 
     _task: asyncio.Task[None]

@@ -36,9 +36,9 @@ from kingslayer.clusters.systems.shared.server import LOG
 from kingslayer.clusters.systems.zookeeper import ZooKeeper
 from kingslayer.clusters.systems.zookeeper import system as zookeeper_system
 from kingslayer.clusters.systems.zookeeper.connection import path_of as zookeeper_path
-from kingslayer.clusters.systems.zookeeper.protocol import Session
+from kingslayer.clusters.systems.zookeeper.protocol import ZooKeeperSession
 from kingslayer.clusters.systems.zookeeper.register import ZooKeeperRegister
-from kingslayer.harness.trial.lost_messages import Subject
+from kingslayer.harness.trial.lost_messages import ClientUnderTest
 from kingslayer.harness.trial.relay import proxied
 from tests.contract import local_coordinator
 from tests.contract.local_etcd import version
@@ -85,7 +85,7 @@ async def etcd_arrivals(node: LocalNode, key: str) -> int:
 
 async def zookeeper_arrivals(node: LocalNode, key: str) -> int:
     """Return ZooKeeper's own count of the sets of a key's node since it was created."""
-    session = Session()
+    session = ZooKeeperSession()
     await session.open(f"{node.ip}:{zookeeper_system.CLIENT_PORT}", 5)
     _, stat = await session.call(GetData(zookeeper_path(key), None))
     session.abort()
@@ -200,14 +200,14 @@ REGISTERS = {
 @asynccontextmanager
 async def behind_proxy(
     contract: Contract, node: LocalNode, key: str, *, resend: bool = False, spare: int = 0
-) -> AsyncIterator[Subject]:
+) -> AsyncIterator[ClientUnderTest]:
     """Give the registers of a system through a proxy. With `resend`, they break the contract."""
     if contract.prepared:
         async with opened(contract.system(), node, "register") as (register,):
             await register.write(key, None)
     async with proxied(node.ip, contract.port, spare=spare) as proxy:
         connect = resending(contract.connect) if resend else contract.connect
-        yield Subject(proxy, connect, lambda key: contract.arrivals(node, key))
+        yield ClientUnderTest(proxy, connect, lambda key: contract.arrivals(node, key))
 
 
 def resending(connect: Callable[[str], Register]) -> Callable[[str], Register]:

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from kingslayer.coordinator.machine.keys import Change
-from kingslayer.coordinator.node.watches import PART_CHARACTERS, Watch
+from kingslayer.coordinator.machine.keys import KeyChange
+from kingslayer.coordinator.node.watches import PART_CHARACTERS, ClientWatch
 from tests.contract.local_coordinator import Asking
 from tests.contract.local_node import LocalNode
 
@@ -122,6 +122,11 @@ def test_a_claim_ends_although_nobody_writes(node: Asking) -> None:
 
 def test_a_watch_tells_all_changes_of_one_revision() -> None:
     """This also holds after a change of another key, and after one that fills a whole part."""
-    changes = [Change(1, "a", "1"), Change(1, "w1", "1" * PART_CHARACTERS), Change(1, "w2", "1"), Change(2, "w3", "1")]
-    watch = Watch("w", 1)
+    changes = [
+        KeyChange(1, "a", "1"),
+        KeyChange(1, "w1", "1" * PART_CHARACTERS),
+        KeyChange(1, "w2", "1"),
+        KeyChange(2, "w3", "1"),
+    ]
+    watch = ClientWatch("w", 1)
     assert [watch.tell(changes).count("\n") for _ in range(3)] == [2, 1, 0]

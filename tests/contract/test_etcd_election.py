@@ -15,7 +15,7 @@ from kingslayer.clusters.systems.etcd import Etcd
 from kingslayer.clusters.systems.etcd.election import EtcdElection, EtcdElectionRecipe, EtcdElectionService
 from kingslayer.clusters.systems.etcd.system import CLIENT_PORT
 from kingslayer.harness.trial import lost_messages
-from kingslayer.harness.trial.lost_messages import Subject
+from kingslayer.harness.trial.lost_messages import ClientUnderTest
 from kingslayer.harness.trial.relay import Proxy
 from tests.contract.local_node import LocalNode
 from tests.contract.test_etcd_lock import started
@@ -109,7 +109,7 @@ def test_one_invoke_is_at_most_one_arrival(
             return await started(node, method) - before
 
         try:
-            await check(Subject(proxy, through, arrivals), lambda made, key: act(made.election, key), key)
+            await check(ClientUnderTest(proxy, through, arrivals), lambda made, key: act(made.election, key), key)
         finally:
             await proxy.stop()
 

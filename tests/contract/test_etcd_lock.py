@@ -18,7 +18,7 @@ from kingslayer.clusters.systems.etcd.lock import EtcdLock
 from kingslayer.clusters.systems.etcd.system import CLIENT_PORT
 from kingslayer.clusters.systems.etcd.wire import kv
 from kingslayer.harness.trial import lost_messages
-from kingslayer.harness.trial.lost_messages import Subject
+from kingslayer.harness.trial.lost_messages import ClientUnderTest
 from kingslayer.harness.trial.relay import Proxy
 from tests.contract.local_node import LocalNode, booted
 from tests.direct import DIRECT
@@ -124,7 +124,7 @@ def test_one_invoke_is_at_most_one_arrival(
             return await started(node, method) - before
 
         try:
-            subject = Subject(proxy, lambda address: Through(variety, address), arrivals)
+            subject = ClientUnderTest(proxy, lambda address: Through(variety, address), arrivals)
             await check(subject, lambda through, key: act(through.lock, grant, key), key)
         finally:
             await proxy.stop()

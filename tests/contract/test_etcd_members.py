@@ -16,7 +16,7 @@ from kingslayer.clusters.systems.etcd.membership import EtcdMembership
 from kingslayer.clusters.systems.etcd.system import CLIENT_PORT
 from kingslayer.clusters.systems.etcd.wire.membership import ClusterMember
 from kingslayer.harness.trial import lost_messages
-from kingslayer.harness.trial.lost_messages import Subject
+from kingslayer.harness.trial.lost_messages import ClientUnderTest
 from kingslayer.harness.trial.relay import Proxy
 from tests.contract.local_etcd import ask
 from tests.contract.local_node import LocalNode, booted
@@ -91,7 +91,7 @@ def test_one_invoke_is_at_most_one_arrival(
             return await started(node, method) - before
 
         try:
-            await check(Subject(proxy, through, arrivals), lambda facet, _: act(facet, node), "members")
+            await check(ClientUnderTest(proxy, through, arrivals), lambda facet, _: act(facet, node), "members")
         finally:
             await proxy.stop()
 

@@ -15,7 +15,7 @@ from kingslayer.clusters.systems.etcd.system import CLIENT_PORT
 from kingslayer.clusters.systems.etcd.tasks import CLAIM, OPEN, EtcdTasks
 from kingslayer.clusters.systems.etcd.wire.kv import get
 from kingslayer.harness.trial import lost_messages
-from kingslayer.harness.trial.lost_messages import Subject
+from kingslayer.harness.trial.lost_messages import ClientUnderTest
 from kingslayer.harness.trial.relay import Proxy
 from tests.contract.local_etcd import ask, version
 from tests.contract.local_node import LocalNode
@@ -123,7 +123,7 @@ def test_one_invoke_is_at_most_one_arrival(
                 return max(0, await version(node, prefix + task.encode()) - BEFORE[call])
 
             try:
-                await check(Subject(proxy, connect, arrivals), getattr(ahead, call), key)
+                await check(ClientUnderTest(proxy, connect, arrivals), getattr(ahead, call), key)
             finally:
                 await proxy.stop()
 

@@ -84,7 +84,7 @@ def test_the_contract_finds_a_client_that_resends(node: LocalNode, contract: Con
 
     async def main() -> None:
         async with behind_proxy(contract, node, key, resend=True) as subject:
-            with pytest.raises(lost_messages.Broken, match="sent its request 2 times"):
+            with pytest.raises(lost_messages.RuleBroken, match="sent its request 2 times"):
                 await lost_messages.reply_lost_then_cut(subject, write, key)
 
     asyncio.run(main())

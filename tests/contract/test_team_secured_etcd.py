@@ -19,7 +19,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from kingslayer.api.errors import UsageError
-from kingslayer.clusters.systems.etcd.access import Access
+from kingslayer.clusters.systems.etcd.access import ClusterCredentials
 from kingslayer.clusters.systems.etcd.election import EtcdElectionService
 from kingslayer.clusters.systems.etcd.install import install
 from kingslayer.clusters.systems.etcd.system import Etcd
@@ -149,7 +149,7 @@ def test_streams_send_the_token(address):
     """The harness's watch of keys and its watch of an election work on an etcd that asks for a password."""
     place = urlsplit(address())
     files = {name: Path(path).read_bytes() for name, path in parse_qsl(place.query)}
-    access, node = Access(True, **files, user="root", password="p@ss"), f"{place.hostname}:{place.port}"
+    access, node = ClusterCredentials(True, **files, user="root", password="p@ss"), f"{place.hostname}:{place.port}"
 
     async def main():
         keys, election = EtcdWatch(node).secured(access), EtcdElectionService(node).secured(access)

@@ -20,7 +20,7 @@ from kingslayer.clusters.systems.etcd import system as etcd_system
 from kingslayer.clusters.systems.etcd.leases import EtcdLeases
 from kingslayer.clusters.systems.etcd.watch import EtcdWatch
 from kingslayer.harness.trial import lost_messages
-from kingslayer.harness.trial.lost_messages import Subject
+from kingslayer.harness.trial.lost_messages import ClientUnderTest
 from kingslayer.harness.trial.relay import proxied
 from tests.contract import local_coordinator, local_etcd
 from tests.contract.local_node import LocalNode
@@ -256,7 +256,7 @@ def test_one_invoke_is_at_most_one_arrival(
 
         connect = served.watch if invoke is put else served.leases
         async with proxied(served.node.ip, served.port) as proxy:
-            subject = Subject(
+            subject = ClientUnderTest(
                 proxy, lambda address: Through(connect(address), lease), lambda key: served.version(served.node, key)
             )
             await check(subject, invoke, key)

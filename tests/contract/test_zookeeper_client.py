@@ -11,7 +11,7 @@ from kazoo.protocol.serialization import Exists, GetData
 
 from kingslayer.api.errors import Definite, Indefinite
 from kingslayer.clusters.systems.zookeeper import ZooKeeper
-from kingslayer.clusters.systems.zookeeper.protocol import Session
+from kingslayer.clusters.systems.zookeeper.protocol import ZooKeeperSession
 from kingslayer.clusters.systems.zookeeper.register import ZooKeeperRegister
 from kingslayer.clusters.systems.zookeeper.system import CLIENT_PORT
 from tests.contract.local_node import LocalNode, opened
@@ -114,7 +114,7 @@ def test_a_session_answers_in_order_and_ends(node: LocalNode, key: str) -> None:
     """Pings and requests can wait at the same time. After the end, nothing can be sent."""
 
     async def main() -> None:
-        session = Session()
+        session = ZooKeeperSession()
         await session.open(f"{node.ip}:{CLIENT_PORT}", 5)
         await asyncio.gather(session.ping(), session.ping(), session.call(Exists("/", None)))
         await session.end()

@@ -15,11 +15,11 @@ from msgspec import UNSET
 from kingslayer.api.errors import Definite
 from kingslayer.api.facets import FROM_NOW, Change
 from kingslayer.clusters.systems.zookeeper import ZooKeeper
-from kingslayer.clusters.systems.zookeeper.protocol import Session
+from kingslayer.clusters.systems.zookeeper.protocol import ZooKeeperSession
 from kingslayer.clusters.systems.zookeeper.system import CLIENT_PORT
 from kingslayer.clusters.systems.zookeeper.watch import ZooKeeperWatch, key_path
 from kingslayer.harness.trial import lost_messages
-from kingslayer.harness.trial.lost_messages import Subject
+from kingslayer.harness.trial.lost_messages import ClientUnderTest
 from kingslayer.harness.trial.relay import Proxy
 from tests.contract.local_node import LocalNode, open_patiently
 from tests.wording import gives
@@ -173,7 +173,7 @@ class Through(ZooKeeperWatch):
 
 async def arrivals(node: LocalNode, key: str) -> int:
     """Return ZooKeeper's own count of the sets of a key's node since it was created."""
-    connection = Session()
+    connection = ZooKeeperSession()
     await connection.open(f"{node.ip}:{CLIENT_PORT}", 5)
     _, stat = await connection.call(GetData(key_path(key), None))
     connection.abort()
@@ -194,7 +194,7 @@ def test_one_put_is_at_most_one_arrival(node: LocalNode, key: str, check: Callab
         proxy = Proxy(node.ip, CLIENT_PORT)
         await proxy.start()
         try:
-            await check(Subject(proxy, Through, lambda key: arrivals(node, key)), put, key)
+            await check(ClientUnderTest(proxy, Through, lambda key: arrivals(node, key)), put, key)
         finally:
             await proxy.stop()
 

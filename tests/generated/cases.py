@@ -10,7 +10,7 @@ from random import Random
 from kingslayer import Definite, Features
 from kingslayer.api.facets import Task
 from kingslayer.checkers.locks import specification as holds
-from kingslayer.checkers.specifications import NO, NOBODY, YES, Step
+from kingslayer.checkers.specifications import NO, NOBODY, YES, AnsweredRequest
 from kingslayer.checkers.tasks import specification as tasks
 from kingslayer.history.history import Operation
 from kingslayer.history.op import Op
@@ -115,7 +115,7 @@ def is_forbidden(case, walks=1500):
     """Return whether the specification rejects the server on some random walk. This does not involve the suite."""
     specification = specification_of(case["facet"], case["features"])
     for seed in range(walks):
-        states = {specification.submitted(0) if case["facet"] == "tasks" else holds.State()}
+        states = {specification.submitted(0) if case["facet"] == "tasks" else holds.KeyState()}
         for step in walk(case, Random(seed)):
             states = {following for state in states for following in specification.step(state, step)}
             if not states:
@@ -167,7 +167,7 @@ def walk(case, random):
         valid_until_ns = now_ns + ttl_s * SECOND_NS - 1000
         may_be_last = "retries" in service.features and len(grants) > retries
         is_repeat = number in ended
-        yield Step(
+        yield AnsweredRequest(
             Operation(0, *events, 0, 1),
             request,
             answer,

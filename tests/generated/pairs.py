@@ -16,7 +16,7 @@ from random import Random
 
 from kingslayer.clusters.systems.memory.bugs import BUGS_BY_FACET
 from kingslayer.harness.run.store import RunFolder
-from kingslayer.promises.standing import Run, promise_broken_by
+from kingslayer.promises.standing import PromiseRun, promise_broken_by
 from tests.generated.cases import cases
 from tests.generated.servers import WORKLOADS
 
@@ -74,7 +74,7 @@ class Release:
         code = self.call(project, "pytest", "-q", "--tb=line", *cluster, "-k", tests, *more)
 
         summaries = [RunFolder(path.parent).summary() for path in folder.glob("store/*/*/verdict.json")]
-        runs = [Run(workload, summary) for summary in summaries]
+        runs = [PromiseRun(workload, summary) for summary in summaries]
         return code, {promise_broken_by(anomaly, run).name for run in runs for anomaly in run.summary.anomalies}
 
     def scores(self, project, system, workload, builds, seed):

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from kingslayer.harness.subjects.cluster import session
-from kingslayer.promises.standing import Run, State, standings
+from kingslayer.promises.standing import PromiseRun, PromiseState, standings
 from tests.generated import racy
 from tests.generated.cases import cases
 from tests.generated.servers import WORKLOADS
@@ -52,8 +52,8 @@ def test_a_service_may_have_limits_and_its_own_rule_for_ids(service, promises, t
     assert summary.verdict == "valid", (summary.anomalies[:2], summary.reasons)
     (counts,) = (check.counts for check in summary.checks if check.name == "races and crowds" and check.counts)
     assert min(counts["races_on_one_node"], counts["races_across_nodes"], counts["keys_in_crowds"]) > 40
-    states = {found.promise.name: found.state for found in standings([Run(config.workload, summary)], {})}
-    assert all(states[f"tasks.{promise}"] is State.HELD for promise in promises)
+    states = {found.promise.name: found.state for found in standings([PromiseRun(config.workload, summary)], {})}
+    assert all(states[f"tasks.{promise}"] is PromiseState.HELD for promise in promises)
 
 
 def test_a_submit_of_unknown_outcome_may_make_a_second_task(tmp_path):

@@ -8,7 +8,7 @@ from kingslayer.primitives import tasks
 from kingslayer.primitives.election import ELECTION_LASTS
 from kingslayer.primitives.leases import LEASE_LASTS
 from kingslayer.primitives.lock import LOCK_EXCLUSION, LOCK_EXPIRY, LOCK_LASTS, LOCK_RELEASE, LOCK_TOKENS
-from kingslayer.promises.standing import Run, State, standings, times_tested
+from kingslayer.promises.standing import PromiseRun, PromiseState, standings, times_tested
 from tests.generated.recoveries import config, correct_servers, run, wrong_servers
 from tests.generated.servers import WORKLOADS
 
@@ -36,9 +36,9 @@ CORRECT = correct_servers()
 )
 def test_a_mistake_of_recovery_breaks_its_cell_of_the_grid(name, promise, fault):
     """`python -m tests.generated.recoveries` runs all such servers."""
-    played = Run(WORKLOADS[WRONG[name]["facet"]], run(name, WRONG[name]))
+    played = PromiseRun(WORKLOADS[WRONG[name]["facet"]], run(name, WRONG[name]))
     (standing,) = (found for found in standings([played], {}) if found.promise is promise)
-    assert standing.cells[fault].state is State.BROKEN, played.summary.anomalies[:2]
+    assert standing.cells[fault].state is PromiseState.BROKEN, played.summary.anomalies[:2]
 
 
 @pytest.mark.parametrize(

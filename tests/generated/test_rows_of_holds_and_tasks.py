@@ -33,7 +33,7 @@ from kingslayer.primitives.lock import (
 )
 from kingslayer.primitives.primitive import Trait
 from kingslayer.primitives.registry import facets_with
-from kingslayer.promises.standing import Run, State, standings
+from kingslayer.promises.standing import PromiseRun, PromiseState, standings
 from tests.generated import racy
 from tests.generated.cases import FULLEST, case, cases
 from tests.generated.servers import WORKLOADS, run
@@ -113,7 +113,7 @@ SERVERS = {
 
 
 def states(workload, summary):
-    return {standing.promise: standing.state for standing in standings([Run(workload, summary)], {})}
+    return {standing.promise: standing.state for standing in standings([PromiseRun(workload, summary)], {})}
 
 
 @pytest.mark.parametrize(
@@ -125,14 +125,14 @@ def test_a_broken_server_breaks_its_promise(promise, tmp_path):
     """The results name this very promise."""
     (workload,) = promise.workloads
     summary = session.run(replace(SERVERS[promise], workload=workload), tmp_path, has_report=False).summary
-    assert states(workload, summary).get(promise) is State.BROKEN, summary.anomalies[:2]
+    assert states(workload, summary).get(promise) is PromiseState.BROKEN, summary.anomalies[:2]
 
 
 @pytest.mark.parametrize("facet", FULLEST)
 def test_the_life_cycles_test_each_promise_of_a_correct_server(facet):
     """They need no fault."""
     found = states(WORKLOADS[facet], run(case(facet, FULLEST[facet])))
-    assert {found[row] for row in BUILT_IN[facet].promises if row in found} == {State.HELD}
+    assert {found[row] for row in BUILT_IN[facet].promises if row in found} == {PromiseState.HELD}
 
 
 @pytest.mark.parametrize(
@@ -144,8 +144,8 @@ def test_the_life_cycles_test_what_a_small_description_allows(form, tmp_path):
     config = replace(usual, options=usual.options | {"cycles": "all"}, time_limit_s=5.0, concurrency=20)
     summary = session.run(config, tmp_path, has_report=False).summary
     rows = set(BUILT_IN[FORMS[form][0]].promises) - {tasks.PRIORITIES}
-    found = [standing for standing in standings([Run(config.workload, summary)], {}) if standing.promise in rows]
+    found = [standing for standing in standings([PromiseRun(config.workload, summary)], {}) if standing.promise in rows]
     assert found
     assert [
-        standing.promise.name for standing in found if standing.state is not State.HELD and not standing.obstacle
+        standing.promise.name for standing in found if standing.state is not PromiseState.HELD and not standing.obstacle
     ] == []

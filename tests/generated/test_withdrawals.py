@@ -9,7 +9,7 @@ from kingslayer.api.errors import UsageError
 from kingslayer.harness.run.by_design import Design
 from kingslayer.harness.run.withdrawals import advice
 from kingslayer.history.verdict import Anomaly, Circumstances
-from kingslayer.promises.standing import Run, State, promise_broken_by, standings
+from kingslayer.promises.standing import PromiseRun, PromiseState, promise_broken_by, standings
 from tests.generated import recoveries, slower
 from tests.unit.checkers.histories import Did, fault, history
 
@@ -19,7 +19,7 @@ FREES_CLAIMS = "tasks: resets the expiry at a restart"
 def run(without=(), seed=1, **mistakes):
     server = recoveries.wrong_servers()[FREES_CLAIMS] | {"outage_s": 1.0} | mistakes
     server["features"] = server["features"] | {"without": without}
-    return Run("task-claim", recoveries.run(FREES_CLAIMS, server, seed))
+    return PromiseRun("task-claim", recoveries.run(FREES_CLAIMS, server, seed))
 
 
 def entries_in(sentence):
@@ -34,8 +34,11 @@ def test_the_printed_line_withdraws_a_promise_only_under_its_faults():
     second = run(without, seed=2)
     cells = {standing.promise.name: standing.cells for standing in standings([second], {})}
     assert second.summary.verdict == "valid"
-    assert [cells["tasks.exclusion"][fault].state for fault in ("none", "kill")] == [State.HELD, State.WITHDRAWN]
-    assert cells["tasks.delivery"]["kill"].state is State.HELD
+    assert [cells["tasks.exclusion"][fault].state for fault in ("none", "kill")] == [
+        PromiseState.HELD,
+        PromiseState.WITHDRAWN,
+    ]
+    assert cells["tasks.delivery"]["kill"].state is PromiseState.HELD
 
     broken = run(without, unstored=["submit"])
     assert "tasks.delivery" in {promise_broken_by(anomaly, broken).name for anomaly in broken.summary.anomalies}

@@ -10,7 +10,7 @@ import msgspec
 from kingslayer.api.errors import Definite, Indefinite
 from kingslayer.clusters.systems.coordinator.system import Coordinator
 from kingslayer.clusters.systems.described.methods import methods_of
-from kingslayer.harness.subjects.cluster.clients.processes.child import Address
+from kingslayer.harness.subjects.cluster.clients.processes.child import NodeAddress
 
 
 class Bridge:
@@ -22,8 +22,8 @@ class Bridge:
         """Return the result of a request."""
         if f == "open":
             system = Coordinator()
-            system.nodes = [Address(name, ip, "") for name, ip in given["nodes"].items()]
-            self.facet = system.facets[facet](Address(given["node"], given["ip"], ""), {})
+            system.nodes = [NodeAddress(name, ip, "") for name, ip in given["nodes"].items()]
+            self.facet = system.facets[facet](NodeAddress(given["node"], given["ip"], ""), {})
             return await self.facet.open()
         if f == "next":
             return await self._next(given["wait_s"])

@@ -13,7 +13,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from kingslayer.clusters.agent.statement_relay import Aim, StatementRelay
+from kingslayer.clusters.agent.statement_relay import StatementAim, StatementRelay
 from kingslayer.clusters.systems.described import postgres
 from kingslayer.clusters.systems.redis import install
 
@@ -100,7 +100,7 @@ class Relayed(StatementRelay):
         """End the last fault, and hit these statements. Held sessions wait for the next call."""
         with self._lock:
             self.release()
-            self.aim = Aim(action, [HOST], statements, 600, leaves_open)
+            self.aim = StatementAim(action, [HOST], statements, 600, leaves_open)
 
     def _serve(self):
         while not self._stop.wait(0.001):

@@ -13,7 +13,7 @@ import pytest
 
 from kingslayer.clusters.agent.architectures import X86_64
 from kingslayer.clusters.agent.processes import Refused
-from kingslayer.clusters.agent.vdso import Image
+from kingslayer.clusters.agent.vdso import VdsoImage
 from tests.real.clock_servers import HOUR_NS, Server, clock_of, kernels_bytes, near, reads_offset
 from tests.wording import gives
 
@@ -128,9 +128,9 @@ def test_a_drift_and_a_programme_of_steps_are_followed(busy: Server) -> None:
 
 def test_without_zeros_the_section_headers_give_room(busy: Server) -> None:
     """If the vDSO has too few unused bytes, our code replaces its section headers, and the heal restores them."""
-    own = Image.own()
+    own = VdsoImage.own()
     too_long = X86_64.probe.ljust(len(own.original) - own.probe + 1, b"\0")
-    image = Image(X86_64._replace(probe=too_long), own.original)
+    image = VdsoImage(X86_64._replace(probe=too_long), own.original)
     assert image.payload < own.payload
     clock = clock_of(busy)
     clock.image = image
@@ -141,7 +141,7 @@ def test_without_zeros_the_section_headers_give_room(busy: Server) -> None:
     assert kernels_bytes(busy.pid)
     assert near(busy.offset_ns(), 0)
     with pytest.raises(Refused) as caught:
-        Image(X86_64._replace(code=bytes(1 << 20)), own.original)
+        VdsoImage(X86_64._replace(code=bytes(1 << 20)), own.original)
     assert gives(caught.value, "vDSO", "room")
 
 

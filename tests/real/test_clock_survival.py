@@ -18,7 +18,7 @@ import pytest
 from kingslayer.clusters.agent import ptrace
 from kingslayer.clusters.agent.architectures import X86_64
 from kingslayer.clusters.agent.processes import Refused, thread_states
-from kingslayer.clusters.agent.vdso import Image, Skew, Target
+from kingslayer.clusters.agent.vdso import Skew, SkewedProcess, VdsoImage
 from tests.real.clock_servers import HOUR_NS, PYTHON, Server, clock_of, kernels_bytes, near, reads_offset
 from tests.real.waiting import until_now
 from tests.wording import gives
@@ -62,12 +62,12 @@ def test_many_skews_under_load_leave_the_server_as_it_was(busy: Server) -> None:
 def test_an_injector_killed_at_any_time_harms_nobody(busy: Server) -> None:
     """If the agent is killed at any time, the server runs on, and the next agent restores its clocks."""
     chance = random.Random(5)
-    image = Image.own()
+    image = VdsoImage.own()
     for _ in range(CYCLES):
         child = os.fork()
         if not child:
             try:
-                target = Target(image, busy.pid)
+                target = SkewedProcess(image, busy.pid)
                 while True:
                     target.patch()
                     target.update(Skew(HOUR_NS), Skew())
@@ -81,33 +81,33 @@ def test_an_injector_killed_at_any_time_harms_nobody(busy: Server) -> None:
         os.waitpid(child, 0)
         busy.tells()
         assert "t" not in thread_states(busy.pid)
-    ptrace.in_child(lambda: Target(image, busy.pid).restore())
+    ptrace.in_child(lambda: SkewedProcess(image, busy.pid).restore())
     assert kernels_bytes(busy.pid)
     assert near(busy.offset_ns(), 0)
 
 
-def read_until(image: Image, pid: int, last: int) -> None:
+def read_until(image: VdsoImage, pid: int, last: int) -> None:
     """Read a process's clocks, and kill this process just before a certain step."""
-    plain, visit, steps = ptrace.ptrace, ptrace.Stopped.visit, itertools.count()
+    plain, visit, steps = ptrace.ptrace, ptrace.StoppedThreads.visit, itertools.count()
 
     def step(*args: Any) -> None:
         if next(steps) == last:
             os.kill(os.getpid(), signal.SIGKILL)
         plain(*args)
 
-    def counted(stopped: ptrace.Stopped, *args: Any) -> Any:
+    def counted(stopped: ptrace.StoppedThreads, *args: Any) -> Any:
         ptrace.ptrace = step  # type: ignore[assignment]
         return visit(stopped, *args)
 
-    ptrace.Stopped.visit = counted  # type: ignore[method-assign, assignment]
-    Target(image, pid).clocks()
+    ptrace.StoppedThreads.visit = counted  # type: ignore[method-assign, assignment]
+    SkewedProcess(image, pid).clocks()
 
 
 def test_a_reader_killed_at_any_step_harms_nobody(start: Start) -> None:
     """If the agent is killed at any step of a reading, the thread that ran for it goes on as before."""
     waits = "import select; e = select.epoll(); e.register(0, select.EPOLLIN); print('up', flush=True); "
     waits += "print(len(e.poll()))"
-    server, image = start(["python3", "-c", waits]), Image.own()
+    server, image = start(["python3", "-c", waits]), VdsoImage.own()
     for last in itertools.count():
         child = os.fork()
         if not child:
@@ -127,10 +127,10 @@ def test_a_reader_killed_at_any_step_harms_nobody(start: Start) -> None:
 
 def test_the_patch_of_another_version_is_undone(busy: Server) -> None:
     """A patch of another version is recognised by its place, and is replaced or removed."""
-    image = Image.own()
-    other = Image(X86_64._replace(code=X86_64.code[:-2] + b"\x90\x90"), image.original)
-    ptrace.in_child(lambda: Target(other, busy.pid).patch())
-    target = Target(image, busy.pid)
+    image = VdsoImage.own()
+    other = VdsoImage(X86_64._replace(code=X86_64.code[:-2] + b"\x90\x90"), image.original)
+    ptrace.in_child(lambda: SkewedProcess(other, busy.pid).patch())
+    target = SkewedProcess(image, busy.pid)
     assert not target.patched()
     clock = clock_of(busy)
     clock.do_skew([(1000, HOUR_NS, 0)], ["realtime"])
@@ -143,8 +143,8 @@ def test_the_patch_of_another_version_is_undone(busy: Server) -> None:
 def test_a_vdso_that_is_not_the_kernels_is_refused(start: Start) -> None:
     """A process whose vDSO was changed by another program is refused with a clear message, and not changed."""
     server = start([sys.executable, "-c", PYTHON])
-    image = Image.own()
-    target = Target(image, server.pid)
+    image = VdsoImage.own()
+    target = SkewedProcess(image, server.pid)
     with open(f"/proc/{server.pid}/mem", "r+b", buffering=0) as memory:
         memory.seek(target.start + 0x30)
         memory.write(b"\x01")
@@ -167,7 +167,7 @@ while ctypes.CDLL(None).syscall(0, 0, byte, 1, 0, 0, 0, word, word) == 1:
 
 def test_a_dead_frame_above_a_sleeping_thread_harms_nobody(start: Start) -> None:
     """If a sleeper's stack seems to return into our code, skews still come and go, and the process lives."""
-    server = start([sys.executable, "-c", SLEEPER, str(Image.own().payload + 7)])
+    server = start([sys.executable, "-c", SLEEPER, str(VdsoImage.own().payload + 7)])
     clock = clock_of(server)
     for _ in range(2):
         until_now(lambda: thread_states(server.pid) == ["S"], "sleeps")
@@ -182,7 +182,7 @@ def test_a_dead_frame_above_a_sleeping_thread_harms_nobody(start: Start) -> None
 
 def test_a_sleeper_that_may_return_into_a_jump_is_left_alone(start: Start) -> None:
     """The skew is refused, nothing is changed, and the process lives."""
-    server = start([sys.executable, "-c", SLEEPER, str(Image.own().jumps()[0][0] + 1)])
+    server = start([sys.executable, "-c", SLEEPER, str(VdsoImage.own().jumps()[0][0] + 1)])
     until_now(lambda: thread_states(server.pid) == ["S"], "sleeps")
     with pytest.raises(Refused) as caught:
         clock_of(server).do_skew([(1000, HOUR_NS, 0)], ["realtime"])
@@ -229,7 +229,7 @@ def test_a_thread_that_saves_its_flags_survives_single_steps(start: Start) -> No
     server = start([sys.executable, "-c", SAVES_FLAGS])
 
     def step_all() -> None:
-        with ptrace.Stopped(server.pid, X86_64) as stopped:
+        with ptrace.StoppedThreads(server.pid, X86_64) as stopped:
             for tid in set(stopped.tids) - {server.pid}:
                 steps = itertools.count()
                 stopped.step(tid, lambda _, steps=steps: next(steps) == 9)

@@ -176,7 +176,7 @@ async def unverified(backend: Backend, nodes: Sequence[Node]) -> None:
 
     await until(dead, "killed")
     with (
-        patch.object(clock, "DEAD_LOOKS", 10),  # 30 s otherwise, in which another fault's heal might start it
+        patch.object(clock, "DEAD_POLLS", 10),  # 30 s otherwise, in which another fault's heal might start it
         pytest.raises(FaultError) as caught,
     ):
         await nemesis.invoke(Call("inject", 2, fault(shape="offset", offset_ms=500)))

@@ -18,7 +18,7 @@ import pytest
 
 from kingslayer.api.protocols import Node
 from kingslayer.clusters.backends.ssh.backend import SshBackend
-from kingslayer.clusters.backends.ssh.connection import Connection
+from kingslayer.clusters.backends.ssh.connection import SshConnection
 from kingslayer.clusters.backends.ssh.hosts import Host, read_hosts
 from kingslayer.clusters.backends.ssh.machine import clean
 from kingslayer.clusters.packages.foreign_image import unpack_image
@@ -285,7 +285,7 @@ def test_settings_mean_what_they_mean_to_ssh(hosts: Hosts, home: Path, settings:
     (ssh / "more").write_text("\n".join(["Host far", *lines, settings.format(ssh=ssh), ""]))
     (ssh / "config").write_text(f"Include {ssh}/more\n{config}")
     try:
-        connection = Connection(Host(name="far"))
+        connection = SshConnection(Host(name="far"))
     finally:
         (ssh / "config").write_text(config)
     name, client, *_ = connection.run("cat /etc/hostname; echo $SSH_CONNECTION")[1].split()

@@ -24,7 +24,7 @@ from kingslayer import check
 from kingslayer.clusters.systems.described.description import read_description
 from kingslayer.clusters.systems.shared.members import MemberSystem
 from kingslayer.compat.format_version import decoded
-from kingslayer.harness.batch.sessions.record import Record
+from kingslayer.harness.batch.sessions.record import SessionRecord
 from kingslayer.harness.findings.cases import read_case
 from kingslayer.harness.replays import replay
 from kingslayer.harness.run import last_phase, runner
@@ -234,7 +234,7 @@ def test_a_pytest_session_opens_whole(release, tmp_path, monkeypatch):
     """Each member of session.json is read, and its page can be written again."""
     monkeypatch.chdir(shutil.copytree(release / "session", tmp_path / "session"))
     (path,) = Path("sessions").glob("session-*/session.json")
-    assert holds(as_json(decoded(path.read_bytes(), Record, path)), stored_json(path))
+    assert holds(as_json(decoded(path.read_bytes(), SessionRecord, path)), stored_json(path))
     assert kingslayer(f"report {path.parent}") == 0
     assert "internal contradiction" in path.with_name("results.html").read_text()
 
@@ -243,7 +243,7 @@ def test_a_sessions_promises_stand_as_they_did(tmp_path, monkeypatch):
     """Each promise that had held still has, and as often."""
     monkeypatch.chdir(shutil.copytree(V0_6 / "standings", tmp_path / "standings"))
     (path,) = Path("sessions").glob("session-*/session.json")
-    assert holds(as_json(decoded(path.read_bytes(), Record, path)), stored_json(path))
+    assert holds(as_json(decoded(path.read_bytes(), SessionRecord, path)), stored_json(path))
 
     summary = path.with_name("summary.md")
     held = re.compile(r"- held: .*: (\d+) times")

@@ -13,8 +13,8 @@ import time
 from itertools import count
 from pathlib import Path
 
-from kingslayer.coordinator.bugs import BUGS, Bug
-from kingslayer.coordinator.node.parts import Parts
+from kingslayer.coordinator.bugs import BUGS, PlantedBug
+from kingslayer.coordinator.node.parts import NodeComponents
 from tests.simulated.invariants import Violation
 from tests.simulated.search import search
 from tests.simulated.services import WORKLOADS, simulate
@@ -30,7 +30,9 @@ def find(seed: int, bug: str) -> str | None:
     workload = [*WORKLOADS][seed % len(WORKLOADS)]
     with tempfile.TemporaryDirectory() as folder:
         try:
-            summary, world = simulate(workload, seed, Path(folder), BUGS[bug] if bug else Bug("", Parts()))
+            summary, world = simulate(
+                workload, seed, Path(folder), BUGS[bug] if bug else PlantedBug("", NodeComponents())
+            )
         except Violation as error:
             return f"{error}\n{workload}"
     if summary.anomalies:

@@ -5,10 +5,10 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from kingslayer.coordinator.node.replica import Replica, Turn
-from kingslayer.coordinator.raft.contract import Role
+from kingslayer.coordinator.node.replica import Replica, StepOutput
+from kingslayer.coordinator.raft.contract import RaftRole
 from kingslayer.coordinator.raft.members import decode
-from kingslayer.coordinator.raft.messages import Entry, VoteReply, VoteRequest
+from kingslayer.coordinator.raft.messages import LogEntry, VoteReply, VoteRequest
 
 
 class Violation(AssertionError):
@@ -22,7 +22,9 @@ class Invariants:
         self._votes: dict[tuple[int, int], int] = {}
         self._leaders: dict[int, int] = {}
         self._entries: dict[tuple[int, int], tuple[int | None, bytes]] = {}
-        self._committed: dict[int, tuple[Entry, int]] = {}  # each with a term whose leader knew that it was committed
+        self._committed: dict[
+            int, tuple[LogEntry, int]
+        ] = {}  # each with a term whose leader knew that it was committed
         self._digests: dict[int, int] = {}
         self._checked: dict[int, int] = {}
 
@@ -40,7 +42,7 @@ class Invariants:
             if (other := self._votes.setdefault((node, message.term), target)) != target:
                 raise Violation(f"one vote: n{node} votes for n{other} and for n{target} in term {message.term}")
 
-    def check(self, node: int, replica: Replica, turn: Turn) -> None:
+    def check(self, node: int, replica: Replica, turn: StepOutput) -> None:
         """Check what a node has done in its last turn."""
         raft = replica.raft
         if turn.entries:
@@ -53,7 +55,7 @@ class Invariants:
                 self._check_committed(node, entry, raft.term)
             if self._digests.setdefault(raft.commit, replica.state.digest) != replica.state.digest:
                 raise Violation(f"state machine safety: n{node} has another state after entry {raft.commit}")
-        if raft.role is Role.LEADER and self._leaders.get(raft.term) != node:
+        if raft.role is RaftRole.LEADER and self._leaders.get(raft.term) != node:
             self._check_leader(node, replica)
 
     def requests(self) -> list[int]:
@@ -61,7 +63,7 @@ class Invariants:
         logs = (json.loads(entry.data) for entry, _ in self._committed.values() if decode(entry.data) is None)
         return [number for _, _, _, *requests in logs for number, *_ in requests]
 
-    def _check_entry(self, node: int, replica: Replica, entry: Entry) -> None:
+    def _check_entry(self, node: int, replica: Replica, entry: LogEntry) -> None:
         log = replica.raft.log
         if log.term(entry.index) != entry.term:
             return  # replaced in the same turn
@@ -71,7 +73,7 @@ class Invariants:
         if known != (previous, entry.data):
             raise Violation(f"log matching: n{node} has another entry {entry.index} of term {entry.term}")
 
-    def _check_committed(self, node: int, entry: Entry, term: int) -> None:
+    def _check_committed(self, node: int, entry: LogEntry, term: int) -> None:
         known, _ = self._committed.setdefault(entry.index, (entry, term))
         if known != entry:
             raise Violation(

@@ -25,7 +25,7 @@ from msgspec.structs import replace
 from kingslayer import Definite, Indefinite, NodeDigest, NodeStatus, workloads
 from kingslayer.api.errors import ContractError
 from kingslayer.api.nodes import ServerEnd
-from kingslayer.clusters.systems.memory.machine import Machine
+from kingslayer.clusters.systems.memory.machine import MemoryMachine
 from kingslayer.clusters.systems.memory.system import Memory
 from kingslayer.harness.plugin.shipped import RATE
 from kingslayer.harness.subjects.cluster import session
@@ -171,7 +171,7 @@ class Circumstances:
         if is_first:
             self.victim, self.stuck_at, self.started_s = node, self.changes, asyncio.get_running_loop().time()
         if self.errs("forgets", is_first):
-            self._replicas.install(Machine(self._random))
+            self._replicas.install(MemoryMachine(self._random))
             if isinstance(self, Plain):
                 self.service.rows.clear()
         await super().start(node)

@@ -9,8 +9,8 @@ from unittest.mock import patch
 
 from kingslayer.coordinator.bugs import BUGS
 from kingslayer.coordinator.node.messages import RequestMessage
-from kingslayer.coordinator.node.parts import Parts
-from kingslayer.coordinator.node.replica import Replica, Turn
+from kingslayer.coordinator.node.parts import NodeComponents
+from kingslayer.coordinator.node.replica import Replica, StepOutput
 from kingslayer.coordinator.raft import replication
 from kingslayer.coordinator.raft.messages import Message
 from tests.simulated.faults import Faults
@@ -32,11 +32,11 @@ class RaftOnly(Replica):
     def receive(self, source: int, message: Message | RequestMessage) -> None:
         self.raft.step(source, message)  # type: ignore[arg-type]
 
-    def turn(self, now_us: Callable[[], int]) -> Turn:
+    def turn(self, now_us: Callable[[], int]) -> StepOutput:
         effects = self.raft.take()
         if self.raft.commit - self.raft.log.base > self._entries_max:
             self.raft.compact(self.state.dump(), self._entries_max // 2)
-        return Turn(effects.vote, effects.entries, effects.snapshot, *self.parts.order(effects), (), ())
+        return StepOutput(effects.vote, effects.entries, effects.snapshot, *self.parts.order(effects), (), ())
 
 
 class _Writers:
@@ -64,7 +64,7 @@ def search(events: int, seed: int, bug: str = "") -> str | None:
     Returns:
         The first violation with its trace; None if there was none in so many events.
     """
-    parts = BUGS[bug].parts if bug else Parts()
+    parts = BUGS[bug].parts if bug else NodeComponents()
     for number in range(max(1, events // EVENTS_PER_RUN)):
         name = f"{seed}/{number}"
         timer = Heap()

@@ -21,11 +21,11 @@ from kingslayer.clusters.systems.coordinator.membership import CoordinatorMember
 from kingslayer.clusters.systems.coordinator.register import CoordinatorRegister
 from kingslayer.clusters.systems.coordinator.tasks import CoordinatorTasks
 from kingslayer.clusters.systems.coordinator.watch import CoordinatorWatch
-from kingslayer.coordinator.bugs import Bug
-from kingslayer.coordinator.machine.outcome import Outcome
-from kingslayer.coordinator.machine.state import State
+from kingslayer.coordinator.bugs import PlantedBug
+from kingslayer.coordinator.machine.outcome import RequestOutcome
+from kingslayer.coordinator.machine.state import ReplicatedState
 from kingslayer.coordinator.node.api import handle, watch_fields
-from kingslayer.coordinator.node.replica import Turn
+from kingslayer.coordinator.node.replica import StepOutput
 from kingslayer.generator import stagger, time_limit
 from kingslayer.harness.run.judge import judge
 from kingslayer.harness.run.recorder import Recorder
@@ -111,11 +111,11 @@ class SimulatedConnection(Connection):
         lines: asyncio.Queue[str | None] = asyncio.Queue()
         start = self._node.start
 
-        def tell(node: Node, turn: Turn) -> None:
+        def tell(node: Node, turn: StepOutput) -> None:
             if node is self._node:
                 lines.put_nowait(None if turn.changes is None or node.start != start else watch.tell(turn.changes))
 
-        def begin(state: State) -> Outcome:
+        def begin(state: ReplicatedState) -> RequestOutcome:
             self._world.watching.append(tell)
             begun = watch.begin(state)
             lines.put_nowait(watch.tell(state.keys.changes(watch.next)))
@@ -135,10 +135,10 @@ class SimulatedConnection(Connection):
                 self._world.watching.remove(tell)
         raise Definite("the server ended the watch")
 
-    async def _send(self, request: Callable[[Any, Hashable], Outcome | None]) -> Outcome:
+    async def _send(self, request: Callable[[Any, Hashable], RequestOutcome | None]) -> RequestOutcome:
         if self._start != self._node.start or self._node.replica is None:
             await self._reopen()
-        waiting: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
+        waiting: asyncio.Future[RequestOutcome] = asyncio.get_running_loop().create_future()
         delay = self._world.random.randrange(WIRE_US)
         self._world.timer.later(delay, self._arrive, self._node.start, request, waiting)
         return await waiting
@@ -150,7 +150,10 @@ class SimulatedConnection(Connection):
             raise Definite(f"no connection: {error}") from None
 
     def _arrive(
-        self, start: int, request: Callable[[Any, Hashable], Outcome | None], waiting: asyncio.Future[Outcome]
+        self,
+        start: int,
+        request: Callable[[Any, Hashable], RequestOutcome | None],
+        waiting: asyncio.Future[RequestOutcome],
     ) -> None:
         node, world = self._node, self._world
         if world.runs(node, start, self._arrive, start, request, waiting):
@@ -162,7 +165,7 @@ class SimulatedConnection(Connection):
             answered(waiting, Indefinite("the connection was lost"))
 
 
-def answered(client: Hashable, outcome: Outcome | Exception) -> None:
+def answered(client: Hashable, outcome: RequestOutcome | Exception) -> None:
     """Give a waiting client its answer."""
     if isinstance(client, asyncio.Future) and not client.done():
         if isinstance(outcome, Exception):
@@ -171,7 +174,7 @@ def answered(client: Hashable, outcome: Outcome | Exception) -> None:
             client.set_result(outcome)
 
 
-def simulate(workload_name: str, seed: int, folder: Path, bug: Bug) -> tuple[Summary, World]:
+def simulate(workload_name: str, seed: int, folder: Path, bug: PlantedBug) -> tuple[Summary, World]:
     """Run a workload on a simulated cluster with random faults.
 
     Args:

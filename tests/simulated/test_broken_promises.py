@@ -21,7 +21,7 @@ from kingslayer.primitives.registry import facets_with, promise_table
 from kingslayer.primitives.transactions import ISOLATION
 from kingslayer.primitives.watch import WATCH_DELIVERY
 from kingslayer.promises import cluster
-from kingslayer.promises.standing import Run, State, standings
+from kingslayer.promises.standing import PromiseRun, PromiseState, standings
 from tests.unit.harness.silent import Silent
 
 
@@ -115,7 +115,7 @@ def state_after_a_run(promise, store, system, options, faults):
     values |= {"workload": workload, "options": options, "nemesis": () if faults == "none" else (faults,)}
     summary = session.run(configure(system, values), store, Silent()).summary
 
-    states = {found.promise: found.state for found in standings([Run(workload, summary)], {})}
+    states = {found.promise: found.state for found in standings([PromiseRun(workload, summary)], {})}
     assert states.keys() <= {*promise_table()}
     return states[promise]
 
@@ -125,8 +125,8 @@ def test_a_promise_tells_a_broken_server_from_a_correct_one(promise, tmp_path):
     """The same run shows it as held for one, and as broken for the other."""
     correct, wrong, faults = SERVERS[promise]
     system, options = (wrong, {}) if ":" in wrong else (correct, {"bug": wrong})
-    assert state_after_a_run(promise, tmp_path, correct, {}, faults) is State.HELD
-    assert state_after_a_run(promise, tmp_path, system, options, faults) is State.BROKEN
+    assert state_after_a_run(promise, tmp_path, correct, {}, faults) is PromiseState.HELD
+    assert state_after_a_run(promise, tmp_path, system, options, faults) is PromiseState.BROKEN
 
 
 def test_no_promise_lacks_a_broken_server():

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from kingslayer.coordinator.machine.outcome import DONE, outcome
-from kingslayer.coordinator.raft.messages import Append
+from kingslayer.coordinator.raft.messages import AppendEntries
 from tests.simulated.test_schedules import Table
 
 
@@ -48,4 +48,4 @@ def test_only_idle_followers_get_heartbeats(table: Table) -> None:
     for expected in ([3], [2, 3]):
         table.mail.clear()
         table.tick(1, 1)
-        assert [to for (_, to), mail in table.mail.items() if Append in map(type, mail)] == expected
+        assert [to for (_, to), mail in table.mail.items() if AppendEntries in map(type, mail)] == expected

@@ -11,7 +11,7 @@ from kingslayer.harness.findings.cases import read_case
 from kingslayer.harness.subjects.cluster.configure import configure
 from kingslayer.history.scripts import played_scripts
 from kingslayer.primitives.registry import OWN
-from kingslayer.promises.standing import Run, State, standings
+from kingslayer.promises.standing import PromiseRun, PromiseState, standings
 from kingslayer.workloads.own.classes import LOADED
 from tests.simulated import own_system
 from tests.source import ROOT
@@ -48,8 +48,8 @@ def test_a_stored_run_shows_its_evidence_without_its_code_and_loads_none(run):
     assert kingslayer.check(result.folder.path)[0].verdict == "valid"
     OWN.clear()
 
-    standing = standings([Run("semaphore", result.summary)], {})[0]
-    assert (standing.promise.name, standing.cells["kill"].state) == (PERMITS, State.HELD)
+    standing = standings([PromiseRun("semaphore", result.summary)], {})[0]
+    assert (standing.promise.name, standing.cells["kill"].state) == (PERMITS, PromiseState.HELD)
     assert kingslayer.check(result.folder.path)[0].verdict == "unknown"
     assert not OWN
 

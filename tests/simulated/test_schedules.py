@@ -9,15 +9,15 @@ from typing import Any
 
 import pytest
 
-from kingslayer.coordinator.bugs import BUGS, Bug
-from kingslayer.coordinator.machine.outcome import REFUSED, Outcome, outcome
-from kingslayer.coordinator.node.parts import Parts
-from kingslayer.coordinator.raft.contract import Role, Saved, Timing
+from kingslayer.coordinator.bugs import BUGS, PlantedBug
+from kingslayer.coordinator.machine.outcome import REFUSED, RequestOutcome, outcome
+from kingslayer.coordinator.node.parts import NodeComponents
+from kingslayer.coordinator.raft.contract import RaftRole, RaftTiming, Saved
 from kingslayer.coordinator.raft.core import Raft
 from kingslayer.coordinator.raft.members import founded
-from kingslayer.coordinator.raft.messages import Append, Entry, Install
+from kingslayer.coordinator.raft.messages import AppendEntries, Install, LogEntry
 
-TIMING = Timing(heartbeat=1, election=10)
+TIMING = RaftTiming(heartbeat=1, election=10)
 TICK_US = 20_000
 ENTRIES_MAX = 4
 MEMBERS = founded(("one", "two", "three"))
@@ -36,12 +36,12 @@ class Table:
     """Three nodes. Time passes, and messages arrive, only where the schedule says so. Disks are fast."""
 
     def __init__(self, name: str) -> None:
-        bug = BUGS[name] if name else Bug("", Parts())
+        bug = BUGS[name] if name else PlantedBug("", NodeComponents())
         self.nodes = {
             number: bug.replica(number, MEMBERS, Saved(), Patient(number), TIMING, bug.parts, ENTRIES_MAX)
             for number in (1, 2, 3)
         }
-        self.answers: dict[Hashable, Outcome] = {}
+        self.answers: dict[Hashable, RequestOutcome] = {}
         self.mail: dict[tuple[int, int], list[Any]] = defaultdict(list)
         self.sent: dict[tuple[int, int], list[Any]] = defaultdict(list)
         self._now_us = 0
@@ -79,7 +79,7 @@ class Table:
             self.tick(candidate, 1)
             self.deliver(candidate, voter)
             self.deliver(voter, candidate)
-            if self.nodes[candidate].raft.role is Role.LEADER:
+            if self.nodes[candidate].raft.role is RaftRole.LEADER:
                 return True
         return False
 
@@ -221,19 +221,19 @@ def test_a_node_that_removes_itself_leads_until_that_is_committed() -> None:
     table.pass_time(1)
     assert list(table.nodes[2].state.members.now.members) == [2]
     assert table.nodes[1].is_removed
-    assert table.nodes[2].raft.role is Role.LEADER
+    assert table.nodes[2].raft.role is RaftRole.LEADER
 
 
 def test_a_late_flush_confirms_no_newer_write() -> None:
     """An entry was replaced, and came back with the next leader. Its first write says nothing about the last one."""
-    old, other = Entry(2, 1, b"old"), Entry(3, 1, b"other")
+    old, other = LogEntry(2, 1, b"old"), LogEntry(3, 1, b"other")
     node = Raft(1, MEMBERS, Saved(), Patient(), TIMING)
     for term, entry in ((2, old), (3, other), (4, old)):
-        node.step(term - 1, Append(term, 1, 0, 0, 0, [entry]))
+        node.step(term - 1, AppendEntries(term, 1, 0, 0, 0, [entry]))
         node.take()
     for waits in (True, True, False):  # a power cut after the second write would leave the other entry
         node.stored()
-        node.step(3, Append(4, 2, 1, 2, 0, ()))
+        node.step(3, AppendEntries(4, 2, 1, 2, 0, ()))
         assert bool(node.take().promises) == waits
 
 

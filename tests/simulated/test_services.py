@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from kingslayer.coordinator.bugs import BUGS, Bug
-from kingslayer.coordinator.node.parts import Parts
+from kingslayer.coordinator.bugs import BUGS, PlantedBug
+from kingslayer.coordinator.node.parts import NodeComponents
 from tests.simulated.invariants import Violation
 from tests.simulated.services import WORKLOADS, simulate
 
@@ -31,7 +31,7 @@ def test_a_correct_cluster_is_valid(workload: str, tmp_path: Path) -> None:
 
     No request is carried out twice, whichever nodes have passed it on.
     """
-    summary, world = simulate(workload, 2, tmp_path, Bug("", Parts()))
+    summary, world = simulate(workload, 2, tmp_path, PlantedBug("", NodeComponents()))
     assert summary.verdict == "valid", "\n".join([*world.trace, str(summary)])
     requests = world.invariants.requests()
     assert len(requests) == len(set(requests)) > 100
@@ -40,7 +40,7 @@ def test_a_correct_cluster_is_valid(workload: str, tmp_path: Path) -> None:
 def test_changes_that_expire_are_no_anomaly(tmp_path: Path, monkeypatch) -> None:
     """The coordinator drops old changes without a compaction, and may then refuse a watch."""
     monkeypatch.setattr("kingslayer.coordinator.machine.keys.CHANGES_KEPT", 15)
-    summary, _ = simulate("watch", 2, tmp_path, Bug("", Parts()))
+    summary, _ = simulate("watch", 2, tmp_path, PlantedBug("", NodeComponents()))
     assert summary.verdict == "valid", summary
 
 

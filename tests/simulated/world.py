@@ -11,11 +11,11 @@ from itertools import count
 from random import Random
 from typing import Any, Final, Protocol
 
-from kingslayer.coordinator.machine.outcome import Outcome
-from kingslayer.coordinator.node.messages import Forward
-from kingslayer.coordinator.node.parts import Parts, monotonic_us
-from kingslayer.coordinator.node.replica import Replica, Turn
-from kingslayer.coordinator.raft.contract import Role, Saved, Timing
+from kingslayer.coordinator.machine.outcome import RequestOutcome
+from kingslayer.coordinator.node.messages import ForwardedWrites
+from kingslayer.coordinator.node.parts import NodeComponents, monotonic_us
+from kingslayer.coordinator.node.replica import Replica, StepOutput
+from kingslayer.coordinator.raft.contract import RaftRole, RaftTiming, Saved
 from kingslayer.coordinator.raft.members import Change, Configuration, founded
 from kingslayer.coordinator.raft.messages import TakeOver
 from tests.simulated.invariants import Invariants
@@ -60,7 +60,7 @@ class Disk:
 
     def __init__(self) -> None:
         self.saved = Saved()
-        self._unflushed: list[Turn] = []
+        self._unflushed: list[StepOutput] = []
 
     @property
     def last(self) -> int:
@@ -68,7 +68,7 @@ class Disk:
         _, entries, snapshot = self.saved
         return entries[-1].index if entries else 0 if snapshot is None else snapshot.index
 
-    def write(self, turn: Turn) -> None:
+    def write(self, turn: StepOutput) -> None:
         """Write a vote and entries, without a flush."""
         self._unflushed.append(turn)
 
@@ -103,7 +103,7 @@ class Node:
         self.replica: Replica | None = None
         self.start = 0
         self.frozen_until = 0
-        self.writing: list[Turn] = []
+        self.writing: list[StepOutput] = []
         self.is_flushing = False
         self.clock_zero_us = random.randrange(10**12)
         self.wall_skew_us = 0
@@ -125,9 +125,9 @@ class World:
         self,
         random: Random,
         timer: Timer,
-        parts: Parts,
+        parts: NodeComponents,
         replica_type: type[Replica] = Replica,
-        answer: Callable[[Hashable, Outcome], None] = lambda client, outcome: None,
+        answer: Callable[[Hashable, RequestOutcome], None] = lambda client, outcome: None,
     ) -> None:
         self.random = random
         self.timer = timer
@@ -141,9 +141,9 @@ class World:
         self.cut: set[tuple[int, int]] = set()
         self.trace: list[str] = []
         self.on_moment: Callable[[str, Node], None] = lambda moment, node: None
-        self.watching: list[Callable[[Node, Turn], None]] = []
+        self.watching: list[Callable[[Node, StepOutput], None]] = []
         # Variety finds more than volume, so each run draws its own habits.
-        self._timing = Timing(heartbeat=random.choice((1, 2)), election=random.choice((4, 6, 10)))
+        self._timing = RaftTiming(heartbeat=random.choice((1, 2)), election=random.choice((4, 6, 10)))
         self.election_us = self._timing.election * TICK_US
         self._delay_us = self.election_us // random.choice((10, 50, 400))
         self._trouble = random.choice((0.0, 0.01, 0.1))
@@ -162,7 +162,7 @@ class World:
     @property
     def leaders(self) -> list[Node]:
         """The nodes that take themselves for the leader."""
-        return [node for node in self.nodes if node.replica and node.replica.raft.role is Role.LEADER]
+        return [node for node in self.nodes if node.replica and node.replica.raft.role is RaftRole.LEADER]
 
     def boot(self, node: Node) -> None:
         """Start a node with what is on its disk, unless it was removed for good."""
@@ -252,7 +252,7 @@ class World:
         assert replica is not None
         turn = replica.turn(lambda: self.now_of(node))
         self.invariants.check(node.number, replica, turn)
-        if node.leads != (replica.raft.role is Role.LEADER):
+        if node.leads != (replica.raft.role is RaftRole.LEADER):
             self._tell_role(node, replica)
         members = replica.raft.members.committed(replica.raft.commit)
         if members is not node.members:
@@ -289,7 +289,7 @@ class World:
             delay = int(self.random.random() * self._flush_us) + 1
             self.timer.later(delay, self._flushed, node, node.start, writing)
 
-    def _flushed(self, node: Node, start: int, written: list[Turn]) -> None:
+    def _flushed(self, node: Node, start: int, written: list[StepOutput]) -> None:
         if not self.runs(node, start, self._flushed, node, start, written):
             return
         assert node.replica is not None
@@ -317,7 +317,7 @@ class World:
             if trouble == "lost":
                 return
             # A forwarded request arrives once at most; TCP sees to that. Raft bears everything.
-            if trouble == "twice" and not isinstance(message, Forward):
+            if trouble == "twice" and not isinstance(message, ForwardedWrites):
                 self._deliver(delay, node, target, message)
             delay += self.random.random() * self._late_us
         self._deliver(delay, node, target, message)

@@ -69,7 +69,7 @@ def test_a_write_is_never_sent_again(node: LocalNode, check: lost_messages.Check
             async def arrivals(key: str) -> int:
                 return await direct.read(key) or 0
 
-            subject = lost_messages.Subject(proxy, KubernetesRegister, arrivals)
+            subject = lost_messages.ClientUnderTest(proxy, KubernetesRegister, arrivals)
             await check(subject, lambda register, key: register.write(key, 1), check.__name__)
 
     asyncio.run(test())

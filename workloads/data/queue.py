@@ -55,7 +55,7 @@ BACKLOG_AT_MOST_ONCE: Final = 100
 
 
 @dataclass(slots=True)
-class Values:
+class QueueValues:
     """The values that the queue has confirmed, those that it has delivered, and how long it takes to confirm one."""
 
     confirmed: set[int] = field(default_factory=set)
@@ -79,7 +79,7 @@ class QueueClient(FacetClient):
 
     _facet: Queue
 
-    def __init__(self, facet: Queue, values: Values, features: Features = FULL) -> None:
+    def __init__(self, facet: Queue, values: QueueValues, features: Features = FULL) -> None:
         super().__init__(facet)
         self._features = features
         self._is_in_doubt = False
@@ -245,7 +245,7 @@ class QueueWorkload:
     options: Mapping[str, Sequence[str]] = MappingProxyType({"backlog": ("some", "none")})
 
     def __init__(self, options: Mapping[str, Any]) -> None:
-        self._values = Values()
+        self._values = QueueValues()
         self._features = features_in(options)
         self._numbers = itertools.count(1)
         self._dequeue_weight = 4 if options.get("backlog") == "none" else 1

@@ -71,7 +71,7 @@ LONG_WATCH_CHANCE: Final = 0.05
 """The probability of starting a long or slow watch. It is low, so that these watches begin at different times."""
 
 
-class Progress(Watch, Protocol):
+class ProgressWatch(Watch, Protocol):
     """The "progress" client interface: watches that also deliver progress notifications, as in etcd."""
 
     def watch_with_progress(self, prefix: str, start: int | None) -> AsyncIterator[Change | int]:
@@ -166,7 +166,7 @@ class _KnownRevisions:
 class WatchClient(FacetClient):
     """The client of the watch workload: performs put, delete, revision, compact and watch."""
 
-    _facet: Progress  # a Watch will do without `with_progress`
+    _facet: ProgressWatch  # a Watch will do without `with_progress`
 
     def __init__(
         self, facet: Watch, known: _KnownRevisions, with_progress: bool = False, *, pads: bool = False

@@ -13,14 +13,14 @@ from kingslayer.api.facets import Facet
 from kingslayer.api.plain_values import plain
 from kingslayer.history.op import Call
 from kingslayer.primitives.operation import Role
-from kingslayer.primitives.signatures import Signature
+from kingslayer.primitives.signatures import OperationSignature
 from kingslayer.workloads.workload import FacetClient
 
 
 class OwnClient(FacetClient):
     """Converts between the JSON of a history and the types of a facet's methods."""
 
-    def __init__(self, facet: Facet, signatures: Mapping[str, Signature]) -> None:
+    def __init__(self, facet: Facet, signatures: Mapping[str, OperationSignature]) -> None:
         super().__init__(facet)
         self._signatures = signatures
 

@@ -49,7 +49,7 @@ class Key:
     is_played: bool = False
 
 
-class Keys:
+class OwnKeys:
     """Makes the calls of one run, and remembers what later calls need of their answers.
 
     Attributes:

@@ -10,7 +10,7 @@ from typing import Final
 from kingslayer.generator.base import Context, Generator, Source, Wait
 from kingslayer.history.op import Call, EventType
 from kingslayer.units import SECOND_NS
-from kingslayer.workloads.own.keys import Granted, Key, Keys
+from kingslayer.workloads.own.keys import Granted, Key, OwnKeys
 from kingslayer.workloads.scripts.source import UsualLoad
 
 KEYS_AT_ONCE: Final = 3
@@ -23,7 +23,7 @@ _PAUSE_NS: Final = SECOND_NS // 20
 class OwnLoad(Generator, Source):
     """The calls of the clients that play no scripts."""
 
-    def __init__(self, keys: Keys) -> None:
+    def __init__(self, keys: OwnKeys) -> None:
         self.allowed = UsualLoad.FREE
         self._keys = keys
         self._active: list[Key] = []

@@ -9,7 +9,7 @@ from typing import Final
 
 from kingslayer.checkers.races import RACE
 from kingslayer.history.scripts import ANY_FAULT
-from kingslayer.workloads.own.keys import Keys
+from kingslayer.workloads.own.keys import OwnKeys
 from kingslayer.workloads.scripts.script import Script, Ttl, script, together
 
 ACTORS: Final = "abcdefghijkl"
@@ -21,7 +21,7 @@ DRAWN_STEPS: Final = (3, 7)
 class ScriptWriter:
     """Writes scripts that bring a key into a state, act on it, and look at the result."""
 
-    def __init__(self, keys: Keys, random: Random) -> None:
+    def __init__(self, keys: OwnKeys, random: Random) -> None:
         self._keys = keys
         self._random = random
         self._changes = [f for f in keys.changes if f in keys.repeatable]

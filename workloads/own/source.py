@@ -12,10 +12,10 @@ from kingslayer.api.errors import UsageError
 from kingslayer.history.scripts import ANY_FAULT
 from kingslayer.primitives.primitive import Primitive
 from kingslayer.primitives.rules import StepRule
-from kingslayer.workloads.own.keys import Keys
+from kingslayer.workloads.own.keys import OwnKeys
 from kingslayer.workloads.own.load import OwnLoad
 from kingslayer.workloads.own.scripts import ScriptWriter
-from kingslayer.workloads.own.target import TRIAL, Connections, OwnKey
+from kingslayer.workloads.own.target import TRIAL, ConnectionProbes, OwnKey
 from kingslayer.workloads.scripts.play import Play, Target
 from kingslayer.workloads.scripts.script import Request, Script, Ttl, script
 from kingslayer.workloads.scripts.source import DRAWN, RACING_S, FaultPlan, Round, ScriptSource, UsualLoad
@@ -32,7 +32,7 @@ class OwnScripts(ScriptSource):
     renewal = ""
     run_long_s = LONG_MAX_S
 
-    def __init__(self, primitive: Primitive, options: Mapping[str, Any], keys: Keys, load: OwnLoad) -> None:
+    def __init__(self, primitive: Primitive, options: Mapping[str, Any], keys: OwnKeys, load: OwnLoad) -> None:
         self._timed = [f for f in keys.changes if keys.has_free_ttl(f)]
         features = features_in(options) if self._timed else replace(features_in(options), ttl_unit="none")
         limits_s = [rule.expires_within_s or 0.0 for rule in primitive.rules.values() if isinstance(rule, StepRule)]
@@ -42,7 +42,7 @@ class OwnScripts(ScriptSource):
 
         self._keys = keys
         self._load = load
-        self._connections = Connections(keys)
+        self._connections = ConnectionProbes(keys)
         # A built-in lock may know its holder by the client, and grant it the same key again.
         self._has_client_per_actor = primitive.extends in ("lock", "election")
         self.operations = {f: self._arguments_of(f) for f in keys.signatures}

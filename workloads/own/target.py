@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from kingslayer.history.op import Call
 from kingslayer.primitives.signatures import KEYS
-from kingslayer.workloads.own.keys import Granted, Keys
+from kingslayer.workloads.own.keys import Granted, OwnKeys
 from kingslayer.workloads.scripts.clients import PATIENT_S, Answer, ScriptClient, least_busy
 from kingslayer.workloads.scripts.play import Outage, Play, Target
 from kingslayer.workloads.scripts.script import Moment, Request, Wait
@@ -20,14 +20,14 @@ TRIAL: Final = "limit"
 """Begins the key of a script that only shows whether a time to live is accepted."""
 
 
-class Connections:
+class ConnectionProbes:
     """Lets each client find out on a spare key whether a fault has broken its idle connection.
 
     Otherwise a script would lose its first answer after the fault. To ask again is no help: a lost `release` would
     explain why the server has forgotten the grant.
     """
 
-    def __init__(self, keys: Keys) -> None:
+    def __init__(self, keys: OwnKeys) -> None:
         self._keys = keys
         self._first_outage: Outage | None = None
         self._tested_before: dict[ScriptClient, Outage] = {}
@@ -46,7 +46,7 @@ class Connections:
 class OwnKey(Target):
     """The key of one script. An actor that was refused its grant skips the requests about it."""
 
-    def __init__(self, play: Play, keys: Keys, connections: Connections) -> None:
+    def __init__(self, play: Play, keys: OwnKeys, connections: ConnectionProbes) -> None:
         self._connections = connections
         self._play = play
         self._keys = keys

@@ -13,7 +13,7 @@ from kingslayer.generator import Generator, Script, script
 from kingslayer.history.op import SCRIPT, Call
 from kingslayer.primitives.primitive import Primitive
 from kingslayer.workloads.own.client import OwnClient
-from kingslayer.workloads.own.keys import Keys
+from kingslayer.workloads.own.keys import OwnKeys
 from kingslayer.workloads.own.load import OwnLoad
 from kingslayer.workloads.own.source import OwnScripts
 from kingslayer.workloads.scripts.options import CYCLES, SCRIPT_OPTIONS, Mode, mode_in
@@ -37,7 +37,7 @@ class OwnWorkload:
         self.options: Mapping[str, Sequence[str]] = {CYCLES: SCRIPT_OPTIONS[CYCLES], SCRIPT: (), ttl_option: ()}
 
         ttl_s = seconds_option(options, ttl_option, TTL_S)
-        self.keys = Keys(primitive, features_in(options), ttl_s, has_cas=options.get("cas") != "no")
+        self.keys = OwnKeys(primitive, features_in(options), ttl_s, has_cas=options.get("cas") != "no")
         self._primitive = primitive
         self._has_given_scripts = SCRIPT in options
         self._load = OwnLoad(self.keys)

@@ -23,8 +23,8 @@ from kingslayer.clusters.backends.in_process import MemoryBackend, MemoryNode, N
 from kingslayer.clusters.backends.simulated.clock import Clock
 from kingslayer.clusters.backends.simulated.disk import Disk, Files
 from kingslayer.clusters.backends.simulated.loop import SimulatedLoop
-from kingslayer.clusters.backends.simulated.packets import CLIENTS, Interface, Link
-from kingslayer.clusters.backends.simulated.process import Process
+from kingslayer.clusters.backends.simulated.packets import CLIENTS, Interface, PacketLink
+from kingslayer.clusters.backends.simulated.process import SimulatedProcess
 from kingslayer.clusters.backends.simulated.programs import program_of
 from kingslayer.clusters.backends.simulated.storage import Storage
 from kingslayer.platforms import IS_POSIX
@@ -42,8 +42,8 @@ class SimulatedNetwork(Network):
         self.loop = loop
         self.random = loop.random
         self.ports: Iterator[int] = count(FIRST_PORT)
-        self.links: defaultdict[tuple[str, str], Link] = defaultdict(lambda: Link(loop.random))
-        self.processes: dict[str, Process] = {}
+        self.links: defaultdict[tuple[str, str], PacketLink] = defaultdict(lambda: PacketLink(loop.random))
+        self.processes: dict[str, SimulatedProcess] = {}
         self._calls: list[Callable[[], None]] = []
 
     def when_changed(self, call: Callable[[], None]) -> None:
@@ -82,11 +82,13 @@ class SimulatedNode(MemoryNode):
         self.flush_delay = self.disk
 
     @property
-    def _process(self) -> Process | None:
+    def _process(self) -> SimulatedProcess | None:
         return self._processes.get(self.ip)
 
-    def _new_process(self) -> Process:
-        return Process(self._loop, self, self.clock, self._storage, f"{self._loop.seed} {self.name} {self.starts}")
+    def _new_process(self) -> SimulatedProcess:
+        return SimulatedProcess(
+            self._loop, self, self.clock, self._storage, f"{self._loop.seed} {self.name} {self.starts}"
+        )
 
     async def start(
         self,

@@ -22,7 +22,7 @@ from kingslayer.clusters._kernels.events import Agenda
 from kingslayer.clusters.backends.simulated import files, tcp
 from kingslayer.clusters.backends.simulated.clock import EPOCH_S
 from kingslayer.clusters.backends.simulated.files import Replacement
-from kingslayer.clusters.backends.simulated.process import PROCESS, Process
+from kingslayer.clusters.backends.simulated.process import PROCESS, SimulatedProcess
 from kingslayer.platforms import clock
 
 _CONNECTIONS: Final = "asyncio.start_server and asyncio.open_connection"
@@ -48,14 +48,14 @@ def _calendars() -> Iterator[tuple[Any, str, Replacement]]:
     yield time, "asctime", lambda _, real, at=None: real(at or time.localtime())
 
 
-def _wait(process: Process, real: Any, condition: Condition, timeout: float | None = None) -> Any:
+def _wait(process: SimulatedProcess, real: Any, condition: Condition, timeout: float | None = None) -> Any:
     """Refuse to wait for another thread, since none runs meanwhile. Queues and events of threads wait here."""
     if timeout is None or timeout > 0:
         process.refuse("threading.Condition.wait()", "the queues, events and locks of asyncio")
     return real(condition, timeout)
 
 
-def _handle_signal(process: Process, _: Any, number: int, handler: Any) -> Any:
+def _handle_signal(process: SimulatedProcess, _: Any, number: int, handler: Any) -> Any:
     """Give the handler to the simulated process. The real signals are for kingslayer."""
 
     def handle() -> None:
@@ -71,7 +71,7 @@ def _handle_signal(process: Process, _: Any, number: int, handler: Any) -> Any:
     return signal.SIG_DFL
 
 
-def _at_exit(_: Process, real: Any, handler: Any, /, *args: Any, **options: Any) -> Any:
+def _at_exit(_: SimulatedProcess, real: Any, handler: Any, /, *args: Any, **options: Any) -> Any:
     """Drop the handler, or it would run when kingslayer ends. Keep that of `weakref`: the harness needs it, too."""
     return real(handler, *args, **options) if getattr(handler, "__module__", "") == "weakref" else handler
 

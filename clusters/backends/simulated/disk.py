@@ -15,7 +15,7 @@ from kingslayer.api.errors import ClusterError
 from kingslayer.api.parts import Damaged, PowerCut, WriteTest
 from kingslayer.clusters.agent.folder import Folder
 from kingslayer.clusters.agent.processes import Refused
-from kingslayer.clusters.backends.simulated.process import Process
+from kingslayer.clusters.backends.simulated.process import SimulatedProcess
 from kingslayer.clusters.backends.simulated.storage import Storage
 
 _DATA: Final = b"x" * 100
@@ -30,7 +30,7 @@ class Disk:
         kill: ends the server.
     """
 
-    def __init__(self, tester: Process, file: Path, kill: Callable[[], None]) -> None:
+    def __init__(self, tester: SimulatedProcess, file: Path, kill: Callable[[], None]) -> None:
         self._tester = tester
         self._storage = tester.storage
         self._file = file

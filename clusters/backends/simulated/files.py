@@ -12,7 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
-from kingslayer.clusters.backends.simulated.process import Process
+from kingslayer.clusters.backends.simulated.process import SimulatedProcess
 from kingslayer.clusters.backends.simulated.storage import File
 
 Replacement = Callable[..., Any]
@@ -25,7 +25,7 @@ _DEVICES: Final = (os.devnull, "/dev/stdout", "/dev/stderr")
 class _RawFile(io.FileIO):
     """The lowest layer of a file object. What is still in the buffer above it dies with the process."""
 
-    process: Process
+    process: SimulatedProcess
 
     def write(self, data: Any) -> int:
         if "a" in self.mode and self.seekable():
@@ -44,7 +44,7 @@ class _RawFile(io.FileIO):
 
 
 def _open_object(
-    process: Process, real: Any, file: Any, mode: str = "r", buffering: int = -1, encoding: str | None = None,
+    process: SimulatedProcess, real: Any, file: Any, mode: str = "r", buffering: int = -1, encoding: str | None = None,
     errors: str | None = None, newline: str | None = None, closefd: bool = True, opener: Any = None,
 ) -> Any:  # fmt: skip
     if not set(mode) & set("wax+"):
@@ -65,7 +65,7 @@ def _open_object(
     return buffered if "b" in mode else io.TextIOWrapper(buffered, encoding, errors, newline, buffering == 1)
 
 
-def _open(process: Process, real: Any, path: Any, flags: int, *args: Any, **options: Any) -> int:
+def _open(process: SimulatedProcess, real: Any, path: Any, flags: int, *args: Any, **options: Any) -> int:
     _require_alive(process)
     if flags & (os.O_WRONLY | os.O_RDWR) and options.get("dir_fd") is None:
         _require_own(process, "os.open", path)
@@ -78,19 +78,19 @@ def _open(process: Process, real: Any, path: Any, flags: int, *args: Any, **opti
     return descriptor
 
 
-def _close(process: Process, real: Any, descriptor: int) -> None:
+def _close(process: SimulatedProcess, real: Any, descriptor: int) -> None:
     _require_alive(process)
     if (file := process.files.pop(descriptor, None)) is not None:
         del process.opened[file]
     real(descriptor)
 
 
-def _duplicate(process: Process, real: Any, fd: int, fd2: int, inheritable: bool = True) -> int:
+def _duplicate(process: SimulatedProcess, real: Any, fd: int, fd2: int, inheritable: bool = True) -> int:
     process.files.pop(fd2, None)
     return int(real(fd, fd2, inheritable))
 
 
-def _connect(process: Process, real: Any, database: Any, *args: Any, **options: Any) -> Any:
+def _connect(process: SimulatedProcess, real: Any, database: Any, *args: Any, **options: Any) -> Any:
     _require_alive(process)
     if database not in ("", ":memory:") and not options.get("uri"):
         _require_own(process, "sqlite3.connect", database)
@@ -100,7 +100,7 @@ def _connect(process: Process, real: Any, database: Any, *args: Any, **options: 
     return connection
 
 
-def _write(process: Process, real: Any, descriptor: int, data: Any, *at: int) -> int:
+def _write(process: SimulatedProcess, real: Any, descriptor: int, data: Any, *at: int) -> int:
     if descriptor in (1, 2):
         process.log(bytes(data).decode(errors="replace"))
         return len(data)
@@ -109,20 +109,20 @@ def _write(process: Process, real: Any, descriptor: int, data: Any, *at: int) ->
     return int(real(descriptor, data, *at))
 
 
-def _truncate(process: Process, real: Any, descriptor: int, size: int) -> None:
+def _truncate(process: SimulatedProcess, real: Any, descriptor: int, size: int) -> None:
     _require_alive(process)
     process.storage.will_write(File(descriptor), None, size)
     real(descriptor, size)
 
 
-def _flush(process: Process, _: Any, file: Any) -> None:
+def _flush(process: SimulatedProcess, _: Any, file: Any) -> None:
     _require_alive(process)
     descriptor = file if isinstance(file, int) else file.fileno()
     process.storage.flush(process.files.get(descriptor) or File(descriptor))
     process.wait_for_disk()
 
 
-def _change_names(process: Process, real: Any, *args: Any, **options: Any) -> None:
+def _change_names(process: SimulatedProcess, real: Any, *args: Any, **options: Any) -> None:
     _require_alive(process)
     if all(value is None for name, value in options.items() if name.endswith("dir_fd")):
         for path in args[:2]:
@@ -136,13 +136,13 @@ def _send_file(*_: Any, **__: Any) -> int:
     raise OSError(errno.EINVAL, "the simulator does not copy files inside the kernel")
 
 
-def _require_alive(process: Process) -> None:
+def _require_alive(process: SimulatedProcess) -> None:
     """Refuse a killed process. Its `finally` blocks still run here, and must change no file."""
     if not process.is_alive:
         raise ProcessLookupError("this simulated process was killed, so it cannot access files")
 
 
-def _require_own(process: Process, call: str, path: Any) -> None:
+def _require_own(process: SimulatedProcess, call: str, path: Any) -> None:
     """Refuse a path outside of the node's folder. All nodes and all runs would share that file with the user."""
     if isinstance(path, int):
         return

@@ -18,7 +18,7 @@ from kingslayer.api.errors import place_of_frame
 from kingslayer.clusters._kernels.events import Agenda, Call
 from kingslayer.clusters.backends.simulated import tcp
 from kingslayer.clusters.backends.simulated.calls import simulated_calls
-from kingslayer.clusters.backends.simulated.process import PROCESS, Process
+from kingslayer.clusters.backends.simulated.process import PROCESS, SimulatedProcess
 
 STEPS_S: Final = (0.0005, 0.004, 0.008, 0.009, 0.01, 0.01, 0.011, 0.012)
 """Each run draws one of these. Data travel for one or two steps, and a flush takes up to three. What arrives in the
@@ -42,9 +42,9 @@ class SimulatedLoop(Agenda, asyncio.SelectorEventLoop):  # type: ignore[misc]  #
 
     def __init__(self, seed: object = 0) -> None:
         self.seed = seed
-        self.links: tcp.Links | None = None
+        self.links: tcp.SimulatedLinks | None = None
         self.random = Random(f"delays {seed}")  # noqa: S311 (to replay, not to hide)
-        self._owners: set[Process] = set()  # a task that ignores its end must not reach the garbage collector
+        self._owners: set[SimulatedProcess] = set()  # a task that ignores its end must not reach the garbage collector
         self._busy_until_s: WeakKeyDictionary[Any, float] = WeakKeyDictionary()  # by executor
         self._next_work: asyncio.Handle | None = None
         Agenda.__init__(self, self.random.choice(STEPS_S), self.random.random)
@@ -97,7 +97,7 @@ class SimulatedLoop(Agenda, asyncio.SelectorEventLoop):  # type: ignore[misc]  #
     async def create_server(self, factory: Any, host: Any = None, port: Any = None, **options: Any) -> Any:  # type: ignore[override]
         process = PROCESS.get()
         assert process is not None, "only simulated processes serve"
-        server = tcp.Server(process, host, int(port or 0), factory)
+        server = tcp.ListeningSocket(process, host, int(port or 0), factory)
         if options.get("start_serving", True):
             await server.start_serving()
         return server
@@ -139,7 +139,11 @@ class SimulatedLoop(Agenda, asyncio.SelectorEventLoop):  # type: ignore[misc]  #
 
 
 def _do(
-    process: Process, done: asyncio.Future[Any], work: Callable[..., Any], args: Any, place: FrameSummary | None
+    process: SimulatedProcess,
+    done: asyncio.Future[Any],
+    work: Callable[..., Any],
+    args: Any,
+    place: FrameSummary | None,
 ) -> None:
     process.is_in_thread = True
     process.thread_place = place

@@ -18,7 +18,7 @@ AGAIN_S: Final = 0.2
 """TCP sends a lost packet again after this time."""
 
 
-class Link:
+class PacketLink:
     """One direction between two machines.
 
     Attributes:
@@ -79,7 +79,7 @@ class Interface:
         changed: is called after a link was cut or opened.
     """
 
-    def __init__(self, ip: str, links: defaultdict[tuple[str, str], Link], changed: Callable[[], None]) -> None:
+    def __init__(self, ip: str, links: defaultdict[tuple[str, str], PacketLink], changed: Callable[[], None]) -> None:
         self.ip = ip
         self._links = links
         self._changed = changed
@@ -136,9 +136,9 @@ class Interface:
                 link.probes.clear()
         return found
 
-    def _from_nodes(self, also: Sequence[str] = ()) -> dict[str, Link]:
+    def _from_nodes(self, also: Sequence[str] = ()) -> dict[str, PacketLink]:
         known = [source for source, target in self._links if target == self.ip and source != CLIENTS]
         return {source: self._links[source, self.ip] for source in sorted({*known, *also})}
 
-    def _with_clients(self) -> dict[str, Link]:
+    def _with_clients(self) -> dict[str, PacketLink]:
         return {"from-clients": self._links[CLIENTS, self.ip], "to-clients": self._links[self.ip, CLIENTS]}

@@ -23,7 +23,7 @@ from kingslayer.clusters.backends.simulated.clock import Clock
 from kingslayer.clusters.backends.simulated.modules import OwnModules
 from kingslayer.clusters.backends.simulated.storage import File, Storage
 
-PROCESS: Final[ContextVar[Process | None]] = OWNER
+PROCESS: Final[ContextVar[SimulatedProcess | None]] = OWNER
 """The process whose code runs now; None outside of all simulated processes."""
 
 _CLOCKS: Final = (time.time, time.time_ns, time.monotonic, time.monotonic_ns, time.perf_counter)
@@ -51,7 +51,7 @@ class Opened(Protocol):
     def close(self) -> None: ...
 
 
-class Machine(Protocol):
+class SimulatedMachine(Protocol):
     """Where a process runs."""
 
     ip: str
@@ -71,7 +71,7 @@ class SimulationError(RuntimeError):
     """A simulated program did something that cannot be simulated."""
 
 
-class Process(Gate):
+class SimulatedProcess(Gate):
     """A process.
 
     Args:
@@ -91,7 +91,7 @@ class Process(Gate):
         random: for what the program gets from the operating system as random.
     """
 
-    def __init__(self, loop: Agenda, machine: Machine, clock: Clock, storage: Storage, seed: object) -> None:
+    def __init__(self, loop: Agenda, machine: SimulatedMachine, clock: Clock, storage: Storage, seed: object) -> None:
         super().__init__(loop)
         self.ip = machine.ip
         self.clock = clock

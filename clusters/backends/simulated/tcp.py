@@ -12,19 +12,19 @@ from types import SimpleNamespace
 from typing import Any, Final, Protocol
 
 from kingslayer.clusters._kernels.events import BUFFER_BYTES_MAX, Agenda, Pipe
-from kingslayer.clusters.backends.simulated.packets import AGAIN_S, CLIENTS, Link
-from kingslayer.clusters.backends.simulated.process import PROCESS, Process
+from kingslayer.clusters.backends.simulated.packets import AGAIN_S, CLIENTS, PacketLink
+from kingslayer.clusters.backends.simulated.process import PROCESS, SimulatedProcess
 
 Address = tuple[str, int]
 USER_TIMEOUT: Final = 18  # TCP_USER_TIMEOUT of Linux
 LOOPBACK: Final = ("127.0.0.1", "localhost", "::1")
 
 
-class Links(Protocol):
+class SimulatedLinks(Protocol):
     """The network between the machines: its links by source and target, and the running processes by address."""
 
-    links: defaultdict[tuple[str, str], Link]
-    processes: dict[str, Process]
+    links: defaultdict[tuple[str, str], PacketLink]
+    processes: dict[str, SimulatedProcess]
     ports: Iterator[int]  # for the clients' ends of connections
     random: Random
 
@@ -32,7 +32,7 @@ class Links(Protocol):
         """Call something once, as soon as a link or a machine has changed."""
 
 
-def _pipe(loop: Agenda, links: Links, source: str, target: str, reader: Process | None) -> Pipe:
+def _pipe(loop: Agenda, links: SimulatedLinks, source: str, target: str, reader: SimulatedProcess | None) -> Pipe:
     link = links.links[source, target]
 
     def when_open(send_again: Callable[[], None]) -> None:
@@ -44,7 +44,7 @@ def _pipe(loop: Agenda, links: Links, source: str, target: str, reader: Process 
     return Pipe(loop, link, when_open, reader)
 
 
-class End(asyncio.Transport):
+class TcpEnd(asyncio.Transport):
     """One end of a connection, as a transport of asyncio.
 
     Args:
@@ -54,7 +54,12 @@ class End(asyncio.Transport):
     """
 
     def __init__(
-        self, loop: Agenda, process: Process | None, addresses: tuple[Address, Address], out: Pipe, incoming: Pipe
+        self,
+        loop: Agenda,
+        process: SimulatedProcess | None,
+        addresses: tuple[Address, Address],
+        out: Pipe,
+        incoming: Pipe,
     ) -> None:
         super().__init__({"sockname": addresses[0], "peername": addresses[1], "socket": _Socket(self)})
         self._loop = loop
@@ -239,7 +244,7 @@ class _Socket:
     family = socket.AF_INET
     type = socket.SOCK_STREAM
 
-    def __init__(self, end: End) -> None:
+    def __init__(self, end: TcpEnd) -> None:
         self._end = end
 
     def getsockname(self) -> Any:
@@ -256,7 +261,7 @@ class _Socket:
             self._end.limit_silence(value / 1000)
 
 
-class Server(asyncio.AbstractServer):
+class ListeningSocket(asyncio.AbstractServer):
     """A listening socket of a simulated process.
 
     Args:
@@ -267,7 +272,7 @@ class Server(asyncio.AbstractServer):
         OSError: the process uses this port already.
     """
 
-    def __init__(self, process: Process, host: object, port: int, factory: Callable[[], Any]) -> None:
+    def __init__(self, process: SimulatedProcess, host: object, port: int, factory: Callable[[], Any]) -> None:
         if port in process.listening:
             raise OSError(98, f"address already in use: port {port}")
         process.listening[port] = self
@@ -309,7 +314,9 @@ class Server(asyncio.AbstractServer):
         return asyncio.get_running_loop()
 
 
-async def connect(loop: Agenda, links: Links, factory: Callable[[], Any], ip: str, port: int) -> tuple[End, Any]:
+async def connect(
+    loop: Agenda, links: SimulatedLinks, factory: Callable[[], Any], ip: str, port: int
+) -> tuple[TcpEnd, Any]:
     """Open a connection from the process that runs now, or from the harness.
 
     Raises:
@@ -332,8 +339,8 @@ async def connect(loop: Agenda, links: Links, factory: Callable[[], Any], ip: st
     there = (ip, port)
     up = _pipe(loop, links, own, ip, server)
     down = _pipe(loop, links, ip, own, process)
-    client_end = End(loop, process, (here, there), up, down)
-    server_end = End(loop, server, (there, here), down, up)
+    client_end = TcpEnd(loop, process, (here, there), up, down)
+    server_end = TcpEnd(loop, server, (there, here), down, up)
     loop.in_process(server, lambda: server_end.begin(listener.factory()))
     protocol = factory()
     client_end.begin(protocol)

@@ -22,7 +22,7 @@ from kingslayer.clusters.backends.endpoint import HarnessEndpoint
 from kingslayer.clusters.backends.remote_backend import RemoteBackend
 from kingslayer.clusters.backends.remote_node import RemoteNode, check_cluster
 from kingslayer.clusters.backends.ssh.hosts import read_hosts
-from kingslayer.clusters.backends.ssh.machine import Machine, look_at
+from kingslayer.clusters.backends.ssh.machine import ProbedHost, look_at
 from kingslayer.clusters.packages.project import Project
 from kingslayer.clusters.packages.shipment import Shipment
 
@@ -44,7 +44,7 @@ class SshBackend(RemoteBackend):
     def __init__(self, run_id: str, hosts: str = "") -> None:
         super().__init__()
         self._hosts = read_hosts(hosts) if hosts else []
-        self._machines: list[Machine] = []
+        self._machines: list[ProbedHost] = []
         self._renewals: list[asyncio.Task[None]] = []
         self._clocks_ms: list[float] = []
 
@@ -93,7 +93,7 @@ class SshBackend(RemoteBackend):
         if self.project:
             paths = _build_of(self.project, paths)
 
-        async def start(name: str, machine: Machine) -> RemoteNode:
+        async def start(name: str, machine: ProbedHost) -> RemoteNode:
             try:
                 sources = await asyncio.to_thread(machine.install, paths)
             except asyncio.CancelledError:

@@ -42,7 +42,7 @@ LATER_OPTIONS: Final = ("ForkAfterAuthentication=no", "StdinNull=no", "SessionTy
 """Those that OpenSSH knows since 8.7. The connection lives as long as its `cat` has an input."""
 
 
-class Connection:
+class SshConnection:
     """A connection to one host."""
 
     def __init__(self, host: Host) -> None:
@@ -109,7 +109,7 @@ class Connection:
 class RemoteProgram(LocalProgram):
     """Implements Program with an `ssh` that uses a shared connection."""
 
-    connection: Connection
+    connection: SshConnection
     _is_cut = False
 
     async def close(self, timeout_s: float) -> None:

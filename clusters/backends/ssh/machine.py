@@ -16,7 +16,7 @@ from typing import Final
 
 from kingslayer.api.errors import ClusterError
 from kingslayer.clusters.backends.agent_connection import AgentConnection, AgentGone
-from kingslayer.clusters.backends.ssh.connection import Connection
+from kingslayer.clusters.backends.ssh.connection import SshConnection
 from kingslayer.clusters.backends.ssh.hosts import Host
 from kingslayer.clusters.backends.ssh.look import LOOK, PATH, SPACES, USER_SPACES, Abilities, abilities
 
@@ -61,7 +61,7 @@ tidy; rm -rf "$base"; echo removed
 )
 
 
-class Machine:
+class ProbedHost:
     """A host that has been probed: the connection to it, and what it can do."""
 
     def __init__(self, host: Host) -> None:
@@ -70,7 +70,7 @@ class Machine:
         Raises:
             ClusterError: that is not possible, or no node can run there.
         """
-        self.connection = Connection(host)
+        self.connection = SshConnection(host)
         try:
             self.can: Abilities = abilities(host.name, self.connection.run(LOOK)[1])
         except BaseException:
@@ -123,18 +123,18 @@ class Machine:
             raise ClusterError(f"{self.name}: {BUSY}", "wait until that run has finished, or use other hosts") from None
 
 
-def look_at(hosts: Sequence[Host]) -> tuple[list[Machine], list[ClusterError]]:
+def look_at(hosts: Sequence[Host]) -> tuple[list[ProbedHost], list[ClusterError]]:
     """Connect to all hosts at once. Return the machines in which nodes can run, and the errors of the others."""
 
-    def look(host: Host) -> Machine | ClusterError:
+    def look(host: Host) -> ProbedHost | ClusterError:
         try:
-            return Machine(host)
+            return ProbedHost(host)
         except ClusterError as error:
             return error
 
     with ThreadPoolExecutor(len(hosts)) as pool:
         found = list(pool.map(look, hosts))
-    machines = [result for result in found if isinstance(result, Machine)]
+    machines = [result for result in found if isinstance(result, ProbedHost)]
     return machines, [result for result in found if isinstance(result, ClusterError)]
 
 

@@ -15,7 +15,7 @@ from kingslayer.clusters.systems.shared.http import HttpConnection, Reply
 encode: Final = msgspec.json.Encoder(order="deterministic").encode
 
 
-class Entry(msgspec.Struct):
+class ConsulEntry(msgspec.Struct):
     """A key of Consul's key-value store (only the fields that are used here).
 
     Attributes:
@@ -58,7 +58,7 @@ class Connection(HttpConnection):
         address: "ip:port" of the node's HTTP port.
     """
 
-    async def get_entry(self, path: str, mode: str = "consistent") -> Entry | None:
+    async def get_entry(self, path: str, mode: str = "consistent") -> ConsulEntry | None:
         """Return a key's entry; None where there is none.
 
         Args:
@@ -71,7 +71,7 @@ class Connection(HttpConnection):
         found = await self.get_entries(path if mode == "default" else f"{path}?{mode}")
         return found[0] if found else None
 
-    async def get_entries(self, path: str) -> list[Entry]:
+    async def get_entries(self, path: str) -> list[ConsulEntry]:
         """Return the entries that a path names.
 
         Raises:
@@ -85,7 +85,7 @@ class Connection(HttpConnection):
             return []
         if reply.status != 200:
             raise Definite(describe(reply))
-        return msgspec.json.decode(reply.body, type=list[Entry])
+        return msgspec.json.decode(reply.body, type=list[ConsulEntry])
 
     async def put(self, path: str, body: bytes = b"", *, also: tuple[int, ...] = ()) -> Reply:
         """Send a PUT, once.

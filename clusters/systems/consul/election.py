@@ -11,10 +11,10 @@ from typing import Final
 
 from kingslayer.api.errors import Definite, Indefinite
 from kingslayer.api.facets import ElectionEvent, Leadership
-from kingslayer.clusters.systems.consul.connection import Entry, encode, path_of
+from kingslayer.clusters.systems.consul.connection import ConsulEntry, encode, path_of
 from kingslayer.clusters.systems.consul.sessions import Sessions
 from kingslayer.clusters.systems.shared.elections import Won, changes_of_leader
-from kingslayer.clusters.systems.shared.locks import Held
+from kingslayer.clusters.systems.shared.locks import LockTaken
 
 RENEWALS_PER_TTL: Final = 3
 WATCH_S: Final = 1.0
@@ -38,7 +38,7 @@ class ConsulElection(Sessions):
                 try:
                     won = await self.take(_SPACE, election, encode(candidate), session)
                     break
-                except Held:
+                except LockTaken:
                     entry = await self._look(election, entry, ttl_s / RENEWALS_PER_TTL)
                     if not await self._prolong_idle(session):
                         session = await self.begin(ttl_s)
@@ -62,7 +62,7 @@ class ConsulElection(Sessions):
 
     def watch(self, election: str) -> AsyncIterator[ElectionEvent]:
         """Yield who leads now, and every change that a blocking query returns."""
-        entry: Entry | None = None
+        entry: ConsulEntry | None = None
 
         async def look() -> Leadership | None:
             nonlocal entry
@@ -71,7 +71,7 @@ class ConsulElection(Sessions):
 
         return changes_of_leader(look, 0)
 
-    async def _look(self, election: str, before: Entry | None, wait_s: float) -> Entry | None:
+    async def _look(self, election: str, before: ConsulEntry | None, wait_s: float) -> ConsulEntry | None:
         """Return the key's entry by a consistent read, which waits up to `wait_s` for another entry than `before`."""
         mode = "consistent"
         if before is not None:
@@ -89,5 +89,5 @@ class ConsulElection(Sessions):
             raise Definite(f"lost the connection while waiting to be elected: {error.error}") from None
 
 
-def _leadership(entry: Entry | None) -> Leadership | None:
+def _leadership(entry: ConsulEntry | None) -> Leadership | None:
     return Leadership(entry.value, entry.lock_index) if entry is not None and entry.session else None

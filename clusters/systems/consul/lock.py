@@ -8,7 +8,7 @@ from kingslayer.api.errors import Definite
 from kingslayer.api.facets import Grant
 from kingslayer.clusters.systems.consul.connection import path_of
 from kingslayer.clusters.systems.consul.sessions import TTL_MIN_S, Sessions
-from kingslayer.clusters.systems.shared.locks import Held, PolledLock
+from kingslayer.clusters.systems.shared.locks import LockTaken, PolledLock
 
 _SPACE: Final = "lock"
 
@@ -22,7 +22,7 @@ class ConsulLock(Sessions, PolledLock):
         session = await self.begin(ttl_s)
         try:
             entry = await self.take(_SPACE, key, b"", session)
-        except Held:
+        except LockTaken:
             await self.end(session)
             raise
         return Grant(key, {"session": session, "ttl_s": ttl_s}, entry.lock_index, ttl_s)

@@ -15,9 +15,9 @@ from typing import Final
 import msgspec
 
 from kingslayer.api.errors import Definite, Indefinite, OpError
-from kingslayer.clusters.systems.consul.connection import Connection, Entry, describe, encode, name_of
+from kingslayer.clusters.systems.consul.connection import Connection, ConsulEntry, describe, encode, name_of
 from kingslayer.clusters.systems.shared.http import Reply
-from kingslayer.clusters.systems.shared.locks import Held
+from kingslayer.clusters.systems.shared.locks import LockTaken
 
 TTL_MIN_S: Final = 0.5
 """The servers refuse a shorter time to live: see session_ttl_min in system.py."""
@@ -30,7 +30,7 @@ class _Session(msgspec.Struct):
 
 
 class _Result(msgspec.Struct):
-    entry: Entry = msgspec.field(name="KV")
+    entry: ConsulEntry = msgspec.field(name="KV")
 
 
 class _Transaction(msgspec.Struct):
@@ -68,7 +68,7 @@ class Sessions(Connection):
         await self.put("/v1/catalog/register", encode({"Node": _NODE, "Address": "127.0.0.1"}))
         return await self.put("/v1/session/create", session)
 
-    async def take(self, space: str, key: str, data: bytes, session: str) -> Entry:
+    async def take(self, space: str, key: str, data: bytes, session: str) -> ConsulEntry:
         """Lock a key with a session, and set its value.
 
         Raises:
@@ -78,12 +78,12 @@ class Sessions(Connection):
         lock = {"Verb": "lock", "Key": name_of(space, key), "Value": value, "Session": session}
         reply = await self.put("/v1/txn", encode([{"KV": lock}]), also=(409,))
         if reply.status == 409:
-            raise Held(describe(reply))
+            raise LockTaken(describe(reply))
         (entry,) = self.changed(reply)
         return entry
 
     @staticmethod
-    def changed(reply: Reply) -> list[Entry]:
+    def changed(reply: Reply) -> list[ConsulEntry]:
         """Return the entries that a transaction has changed."""
         return [result.entry for result in msgspec.json.decode(reply.body, type=_Transaction).results]
 

@@ -17,7 +17,7 @@ from kingslayer.clusters.packages.installed import Installed
 from kingslayer.clusters.systems.coordinator.connection import AUTHORIZATION, SECRET
 from kingslayer.clusters.systems.coordinator.install import install
 from kingslayer.clusters.systems.coordinator.membership import PEER_PORT
-from kingslayer.clusters.systems.shared.builds import Program
+from kingslayer.clusters.systems.shared.builds import ServerProgram
 from kingslayer.clusters.systems.shared.http import get
 from kingslayer.clusters.systems.shared.members import DATA, MemberSystem
 from kingslayer.coordinator.bugs import BUGS
@@ -76,7 +76,7 @@ class Coordinator(MemberSystem):
             ),
         },
     )
-    program = Program(("coordinator",), ("--version",), "coordinator ", r"\d+")
+    program = ServerProgram(("coordinator",), ("--version",), "coordinator ", r"\d+")
     environment: ClassVar = {"KINGSLAYER_SECRET": SECRET}
     clients: ClassVar = {
         "register": "CoordinatorRegister",

@@ -11,8 +11,8 @@ from kingslayer.api.errors import UsageError
 from kingslayer.api.nodes import Node
 from kingslayer.clusters.systems.described.description import MEMBER_ID, OF_A_MEMBER, Description
 from kingslayer.clusters.systems.described.exchanges import excerpt
-from kingslayer.clusters.systems.described.members import Host, Members
-from kingslayer.clusters.systems.described.status import Status
+from kingslayer.clusters.systems.described.members import DescribedMembers, MembershipHost
+from kingslayer.clusters.systems.described.status import StatusFetcher
 from kingslayer.clusters.systems.described.steps import Step, step_of
 from kingslayer.clusters.systems.described.tables import require_keys
 
@@ -25,7 +25,9 @@ POLL_S: Final = 0.05
 Action = Callable[[Any, Node], Awaitable[dict[str, Any]]]
 
 
-def actions_of(description: Description, status: Status | None, members: Members | None) -> Mapping[str, Action]:
+def actions_of(
+    description: Description, status: StatusFetcher | None, members: DescribedMembers | None
+) -> Mapping[str, Action]:
     """Parse the [actions] table into callables, by action name.
 
     Raises:
@@ -53,14 +55,19 @@ def actions_of(description: Description, status: Status | None, members: Members
     return actions
 
 
-async def _run_action(step: Step, system: Host, node: Node) -> dict[str, Any]:
+async def _run_action(step: Step, system: MembershipHost, node: Node) -> dict[str, Any]:
     """Run an action's request or command for a node, and return a summary of the answer for the history."""
     reply = await step(system.values(node))
     return {"answer": excerpt(reply.body), "bytes": len(reply.body)}
 
 
 async def _move_leader(
-    step: Step, description: Description, status: Status, members: Members | None, system: Host, node: Node
+    step: Step,
+    description: Description,
+    status: StatusFetcher,
+    members: DescribedMembers | None,
+    system: MembershipHost,
+    node: Node,
 ) -> dict[str, Any]:
     """Transfer leadership to `node`, or away from it if it is the leader, and wait for the new leader."""
     # `node` comes first, so it is the successor unless it leads.

@@ -16,7 +16,7 @@ from kingslayer.clusters.systems.described.description import Description
 from kingslayer.clusters.systems.described.facet import Channel, DescribedFacet
 from kingslayer.clusters.systems.described.features import SESSION
 from kingslayer.clusters.systems.described.http_client import CHANNELS, HttpChannel
-from kingslayer.clusters.systems.described.operations import Operation, operations_of
+from kingslayer.clusters.systems.described.operations import HttpOperation, operations_of
 from kingslayer.clusters.systems.described.own import OwnFacet, OwnTable
 from kingslayer.clusters.systems.described.ports import Port
 from kingslayer.clusters.systems.described.program import Command, ProgramChannel, Starting
@@ -32,7 +32,7 @@ NO_SERVERS = ("memory", "noop")
 """The built-in systems without a network protocol. A TOML file cannot reuse their clients with `speaks = "NAME"`."""
 
 
-class Clients:
+class DescribedClients:
     """Creates the clients of a TOML-defined system, one kind for each group of operations (facet), such as "lock".
 
     Some facets may use HTTP requests, and others a client program.
@@ -58,7 +58,7 @@ class Clients:
         self._addresses = addresses
         self._starting = Starting()
         self._receipts: dict[str, Receipts] = {}
-        self._operations: dict[str, Mapping[str, Operation]] = {}
+        self._operations: dict[str, Mapping[str, HttpOperation]] = {}
         self._program_words: list[str] = []
         self.facets: dict[str, FacetFactory] = {}
         self.sources: dict[str, str] = {}
@@ -230,11 +230,11 @@ class Clients:
         return channel
 
     def _new_http_client(
-        self, name: str, operations: Mapping[str, Operation], node: Node, options: Mapping[str, Any]
+        self, name: str, operations: Mapping[str, HttpOperation], node: Node, options: Mapping[str, Any]
     ) -> Facet:
         return self._new_client(name, self._http_channel(name, operations, node), options)
 
-    def _http_channel(self, name: str, operations: Mapping[str, Operation], node: Node) -> Channel:
+    def _http_channel(self, name: str, operations: Mapping[str, HttpOperation], node: Node) -> Channel:
         channel: Channel = CHANNELS.get(name, HttpChannel)(operations, self._values(node), self.sources[name])
         if any(operation.renews_receipt for operation in operations.values()):
             can_refuse = [method for method, operation in operations.items() if operation.can_refuse]

@@ -20,8 +20,8 @@ from typing import Any, Final
 from kingslayer.api.errors import UsageError
 from kingslayer.api.nodes import Node
 from kingslayer.clusters.packages.foreign_image import has_image
-from kingslayer.clusters.systems.described.compose_tool import Project, with_override
-from kingslayer.clusters.systems.described.compose_volumes import Service, Volume, grants_of, volumes_of
+from kingslayer.clusters.systems.described.compose_tool import ComposeProject, with_override
+from kingslayer.clusters.systems.described.compose_volumes import ComposeVolume, Service, grants_of, volumes_of
 from kingslayer.clusters.systems.described.description import Description
 from kingslayer.clusters.systems.described.tables import require_known
 
@@ -274,7 +274,7 @@ class ComposeFile:
         networks = filter(None, (self._definitions[name].get("networks") or {}).values())
         return [network["ipv4_address"] for network in networks if "ipv4_address" in network]
 
-    def volumes(self, name: str) -> list[Volume]:
+    def volumes(self, name: str) -> list[ComposeVolume]:
         """Return the volumes of a service, with the secrets and configs that are files.
 
         Raises:
@@ -289,7 +289,7 @@ class ComposeFile:
                 if file is None or not file.exists():
                     what = f"{self.where}: {grant.name} among the `{grant.kind}` of the service {name} is not a file"
                     raise UsageError(what, "give it a `file` that exists")
-                volumes.append(Volume(str(file), grant.target, is_read_only=True))
+                volumes.append(ComposeVolume(str(file), grant.target, is_read_only=True))
         return volumes
 
     def texts(self, name: str) -> dict[str, tuple[str, tuple[int, int, int]]]:
@@ -333,13 +333,13 @@ class ComposeFile:
                 raise UsageError(what, "mount each file as a read-only volume")
         self._refuse_shared_volumes({})
 
-    def shared(self, counts: Mapping[str, int]) -> dict[tuple[str, Volume], str]:
+    def shared(self, counts: Mapping[str, int]) -> dict[tuple[str, ComposeVolume], str]:
         """Return the volumes that a service may write and another container mounts, each with who those are.
 
         `counts` overrides the number of replicas of each service.
         """
         uses = [(name, volume) for name in self._long_running for volume in self.volumes(name) if volume.source]
-        sharers: dict[tuple[str, Volume], str] = {}
+        sharers: dict[tuple[str, ComposeVolume], str] = {}
         for (writer, written), (other, used) in product(uses, uses):
             # A volume is left out if it cannot be copied to the nodes, as a socket cannot.
             if not written.is_writable or written.is_left_out or written.source != used.source:
@@ -351,7 +351,7 @@ class ComposeFile:
                 sharers.setdefault((writer, written), f"all replicas of {writer} write")
         return sharers
 
-    def handed_over(self, name: str) -> list[Volume]:
+    def handed_over(self, name: str) -> list[ComposeVolume]:
         """Return the volumes in which a one-shot service can leave files for other services."""
         other_sources = [
             PurePath(volume.source)
@@ -377,7 +377,7 @@ class ComposeFile:
                 raise UsageError(f"{self.where}: {who} to the volume {volume.source}", SHARING_HINT)
 
 
-def _project(description: Description) -> Project:
+def _project(description: Description) -> ComposeProject:
     """Return the files that `compose` in [server] means.
 
     Raises:
@@ -394,7 +394,7 @@ def _project(description: Description) -> Project:
     if isinstance(setting, str):
         files = with_override(files[0])
     overrides = [file.name for file in files[len(names) :]]
-    return Project(files, f"{key}: {' with '.join([*names, *overrides])}")
+    return ComposeProject(files, f"{key}: {' with '.join([*names, *overrides])}")
 
 
 def _active(content: Mapping[str, Any]) -> dict[str, Service]:

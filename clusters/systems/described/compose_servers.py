@@ -21,7 +21,7 @@ from kingslayer.clusters.systems.described.compose_keys import not_applied
 from kingslayer.clusters.systems.described.compose_volumes import Service
 from kingslayer.clusters.systems.described.description import Description
 from kingslayer.clusters.systems.described.health_checks import HealthCheck, health_check
-from kingslayer.clusters.systems.described.servers import Container, Launch
+from kingslayer.clusters.systems.described.servers import ContainerSettings, Launch
 from kingslayer.clusters.systems.described.templates import Values
 
 _log = logging.getLogger(__name__)
@@ -127,7 +127,7 @@ class ComposeServers:
                 texts,
                 prepared=prepared,
             ),
-            container=Container(image.folder, user, groups, data_folders, unset),
+            container=ContainerSettings(image.folder, user, groups, data_folders, unset),
             # A server with dependencies may exit because they do not serve yet, so the boot starts it again.
             restarts=bool(service.get("depends_on")) or service.get("restart", "no") != "no",
         )

@@ -35,7 +35,7 @@ def with_override(path: Path) -> list[Path]:
     return [path, *[override for override in overrides if override.is_file()][:1]]
 
 
-class Project(NamedTuple):
+class ComposeProject(NamedTuple):
     """The files of a Compose project.
 
     Attributes:

@@ -18,7 +18,7 @@ Service = Mapping[str, Any]
 """A service as `docker compose config` prints it."""
 
 
-class Volume(NamedTuple):
+class ComposeVolume(NamedTuple):
     """A volume of a service. An anonymous one has no source."""
 
     source: str
@@ -63,7 +63,7 @@ class Volume(NamedTuple):
         return any(map(_LOGS.search, (self.target, os.path.basename(self.source))))
 
 
-class Grant(NamedTuple):
+class SecretOrConfig(NamedTuple):
     """A secret or a config of a service.
 
     Attributes:
@@ -79,23 +79,23 @@ class Grant(NamedTuple):
     owner: tuple[int, int, int]
 
 
-def volumes_of(service: Service) -> list[Volume]:
+def volumes_of(service: Service) -> list[ComposeVolume]:
     """Return the volumes of a service, in the short or the long syntax, and its tmpfs."""
     tmpfs = service.get("tmpfs") or ()
     paths = [tmpfs] if isinstance(tmpfs, str) else tmpfs
-    volumes = [Volume("", path.partition(":")[0], is_tmpfs=True) for path in paths]
+    volumes = [ComposeVolume("", path.partition(":")[0], is_tmpfs=True) for path in paths]
     for entry in service.get("volumes") or ():
         if isinstance(entry, dict):
             is_read_only = bool(entry.get("read_only"))
             is_tmpfs = entry.get("type") == "tmpfs"
-            volumes.append(Volume(entry.get("source") or "", entry["target"], is_read_only, is_tmpfs))
+            volumes.append(ComposeVolume(entry.get("source") or "", entry["target"], is_read_only, is_tmpfs))
         else:
             source, target, *modes = entry.split(":") if ":" in entry else ("", entry)
-            volumes.append(Volume(source, target, "ro" in "".join(modes).split(",")))
+            volumes.append(ComposeVolume(source, target, "ro" in "".join(modes).split(",")))
     return [volume._replace(target=str(PurePosixPath("/", volume.target))) for volume in volumes]
 
 
-def grants_of(service: Service, project: Mapping[str, Any]) -> Iterator[Grant]:
+def grants_of(service: Service, project: Mapping[str, Any]) -> Iterator[SecretOrConfig]:
     """Yield the secrets and the configs of a service."""
     for kind, folder in (("secrets", "/run/secrets"), ("configs", "/")):
         for reference in service.get(kind) or ():
@@ -106,7 +106,7 @@ def grants_of(service: Service, project: Mapping[str, Any]) -> Iterator[Grant]:
                 mode = int(mode, 8)
             owner = _id_or_root(entry.get("uid")), _id_or_root(entry.get("gid")), mode
             target = str(PurePosixPath(folder, entry.get("target") or name))
-            yield Grant(kind, name, target, (project.get(kind) or {}).get(name) or {}, owner)
+            yield SecretOrConfig(kind, name, target, (project.get(kind) or {}).get(name) or {}, owner)
 
 
 def _id_or_root(setting: object) -> int:

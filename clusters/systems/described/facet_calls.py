@@ -36,7 +36,7 @@ NEVER_WRITTEN = 73
 """Unusual values, so that a request with a hard-coded value does not pass by accident."""
 
 
-class Caller(Protocol):
+class FacetCaller(Protocol):
     """Calls the methods of one open client by name, and decides what a wrong result means.
 
     Attributes:
@@ -62,7 +62,7 @@ class Caller(Protocol):
         """Report that the last result points to a wrong description."""
 
 
-async def use_register(call: Caller, key: str, *, has_cas: bool = True, creates: bool = True) -> None:
+async def use_register(call: FacetCaller, key: str, *, has_cas: bool = True, creates: bool = True) -> None:
     """Call each method of a register. `creates` is False if the description says that a cas cannot create a key."""
     await use_writes(call, key)
     if has_cas:
@@ -80,7 +80,7 @@ async def use_register(call: Caller, key: str, *, has_cas: bool = True, creates:
             )
 
 
-async def use_writes(call: Caller, key: str) -> None:
+async def use_writes(call: FacetCaller, key: str) -> None:
     """Write a new key and read it back. If the register can delete, delete the key again."""
     never_written = "for a key that was never written"
     await call("read", key)  # it fails if the description does not know the response for a missing key
@@ -98,7 +98,7 @@ async def use_writes(call: Caller, key: str) -> None:
             call.reject(symptoms.NotDeleted(f"the read still returns {excerpt(value)} after the key was deleted"))
 
 
-async def use_cas(call: Caller, key: str) -> None:
+async def use_cas(call: FacetCaller, key: str) -> None:
     """Write a key, and then compare and set it twice: expecting the right value, and expecting a wrong one."""
     value = WRITTEN
     await call("write", key, value)
@@ -114,7 +114,7 @@ async def use_cas(call: Caller, key: str) -> None:
     )
 
 
-async def use_create(call: Caller, key: str) -> None:
+async def use_create(call: FacetCaller, key: str) -> None:
     """Create a new key with a cas that expects no value. A second such cas must be refused."""
     await call("cas", key, None, WRITTEN, although="it expected no value, and the key was never written")
     try:
@@ -126,7 +126,7 @@ async def use_create(call: Caller, key: str) -> None:
     await call.refuse("cas", key, None, SWAPPED, because=because, symptom=mistake)
 
 
-async def _read_back(call: Caller, key: str, written: int) -> None:
+async def _read_back(call: FacetCaller, key: str, written: int) -> None:
     """Wait until a written key is visible, and report the mistake in the description that a wrong value points to."""
     value = await _poll(lambda: call("read", key), lambda value: value is not None, call.reads_max)
     after = f"after the number {written} was written"
@@ -149,7 +149,7 @@ async def _poll(read: Callable[[], Awaitable[Any]], is_fresh: Callable[[Any], bo
     return await read()
 
 
-async def use_lock(call: Caller, key: str, ttl_s: float = 0, *, waits: bool = False) -> Grant:
+async def use_lock(call: FacetCaller, key: str, ttl_s: float = 0, *, waits: bool = False) -> Grant:
     """Acquire a lock, extend it and release it. Return the grant. With `waits`, use the blocking `acquire`.
 
     The TTL is `ttl_s` if that is given, else the server's fixed one, else TTL_S.
@@ -163,7 +163,7 @@ async def use_lock(call: Caller, key: str, ttl_s: float = 0, *, waits: bool = Fa
     return grant
 
 
-async def use_election(call: Caller, key: str, ttl_s: float = 0) -> Leadership:
+async def use_election(call: FacetCaller, key: str, ttl_s: float = 0) -> Leadership:
     """Win a new election as the candidate "one", renew the leadership and resign. Return the leadership."""
     if "leader" in call.features:
         await call("leader", key)
@@ -174,7 +174,7 @@ async def use_election(call: Caller, key: str, ttl_s: float = 0) -> Leadership:
     return leadership
 
 
-async def use_lease(call: Caller, key: str, ttl_s: float = 0) -> Lease:
+async def use_lease(call: FacetCaller, key: str, ttl_s: float = 0) -> Lease:
     """Get a lease, renew it and revoke it. Return the lease."""
     await call.expect("read", key, returns=None, after="for a key that was never attached")
     lease: Lease = await call("grant", ttl_s or call.features.ttl_s or TTL_S)
@@ -183,7 +183,7 @@ async def use_lease(call: Caller, key: str, ttl_s: float = 0) -> Lease:
     return lease
 
 
-async def use_tasks(call: Caller, key: str, ttl_s: float = 0) -> None:
+async def use_tasks(call: FacetCaller, key: str, ttl_s: float = 0) -> None:
     """Submit, claim and complete two tasks. A service with the full task API is only asked for a status.
 
     The second task shows whether the server reuses an id, so that claims could not be matched with their tasks. The
@@ -213,7 +213,7 @@ def polls_of(features: Features) -> int:
     return POLLS_MAX + int((features.redelivery_s or 0) / POLL_S)
 
 
-async def submit_and_claim(call: Caller, name: str, ttl_s: float = 0) -> tuple[Any, Claim]:
+async def submit_and_claim(call: FacetCaller, name: str, ttl_s: float = 0) -> tuple[Any, Claim]:
     """Submit a task, and return its id and a claim of it. Tasks that earlier calls have left are completed first.
 
     With the feature `server_ids`, the server chooses the id. The claims are those of a worker "w1" without
@@ -250,7 +250,7 @@ async def submit_and_claim(call: Caller, name: str, ttl_s: float = 0) -> tuple[A
     raise symptoms.UnknownTask("it never returned the task that was just submitted")
 
 
-async def use_log(call: Caller, key: str) -> list[int]:
+async def use_log(call: FacetCaller, key: str) -> list[int]:
     """Send two messages to a new log, and poll from the offset of each. Return the two offsets."""
     messages = (WRITTEN, SWAPPED)
     offsets = []
@@ -272,7 +272,7 @@ async def use_log(call: Caller, key: str) -> list[int]:
     return offsets
 
 
-FIRST_CALLS: Final[Mapping[str, Callable[[Caller, str], Awaitable[Any]]]] = {
+FIRST_CALLS: Final[Mapping[str, Callable[[FacetCaller, str], Awaitable[Any]]]] = {
     "register": use_register,
     "lock": use_lock,
     "election": use_election,

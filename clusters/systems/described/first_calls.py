@@ -53,7 +53,7 @@ async def require_answers(
     first_calls = partial(use_register, has_cas=has_cas, creates=creates) if name == "register" else FIRST_CALLS[name]
     failure = None
     for attempt, node in enumerate(itertools.cycle(nodes)):
-        client = Call(name, make(node, {}))
+        client = BootCaller(name, make(node, {}))
         try:
             await client("open")
             # Each attempt has a new key, because a failed one may have left a value or a lock behind.
@@ -85,7 +85,7 @@ async def complete_old_tasks(make: FacetFactory, node: Node) -> int:
 
     Any refusal or error ends this. The first calls report a client that does not work.
     """
-    client = Call("tasks", make(node, {}))
+    client = BootCaller("tasks", make(node, {}))
     count = 0
     try:
         with suppress(OpError, OSError):  # TimeoutError is an OSError
@@ -114,7 +114,7 @@ def _hint(error: Exception) -> str:
     return "correct the client; if this is a normal negative response, such as for a missing key, list it under `no`"
 
 
-class Call:
+class BootCaller:
     """The Caller of a boot. It raises the mistakes that it finds in the description, and accepts any other result.
 
     Attributes:

@@ -19,7 +19,7 @@ from kingslayer.clusters.systems.described.exchanges import excerpt
 from kingslayer.clusters.systems.described.facet import AnsweredNo, Arguments, Unsupported
 from kingslayer.clusters.systems.described.features import SESSION
 from kingslayer.clusters.systems.described.methods import Method
-from kingslayer.clusters.systems.described.operations import CREATE, LEASE, OLD_VERSION, Operation
+from kingslayer.clusters.systems.described.operations import CREATE, LEASE, OLD_VERSION, HttpOperation
 from kingslayer.clusters.systems.described.requests import reply_summary
 from kingslayer.clusters.systems.described.templates import Values
 from kingslayer.clusters.systems.shared.http import HttpConnection, Reply
@@ -33,7 +33,7 @@ class HttpChannel:
         source: the file and the table, for messages.
     """
 
-    def __init__(self, operations: Mapping[str, Operation], values: Values, source: str) -> None:
+    def __init__(self, operations: Mapping[str, HttpOperation], values: Values, source: str) -> None:
         self.source = source
         self._operations = operations
         # {client} is a unique name, which requests can send as the owner of a lock or a claim.
@@ -94,7 +94,7 @@ class HttpChannel:
 class _Answer(NamedTuple):
     """An HTTP response that means success or, with `is_no`, a refusal such as "key missing" or "lock held"."""
 
-    operation: Operation
+    operation: HttpOperation
     reply: Reply
     values: Values
     is_no: bool
@@ -125,7 +125,7 @@ class RegisterChannel(HttpChannel):
     is sound because one version of a key has one value: if the server accepts the version, the value was the old one.
     """
 
-    def __init__(self, operations: Mapping[str, Operation], values: Values, source: str) -> None:
+    def __init__(self, operations: Mapping[str, HttpOperation], values: Values, source: str) -> None:
         super().__init__(operations, values, source)
         cas = operations.get("cas")
         self._by_version = cas is not None and OLD_VERSION in cas.request.placeholders
@@ -194,7 +194,7 @@ class RegisterChannel(HttpChannel):
 class LockChannel(HttpChannel):
     """The HTTP client for lock operations. Each grant gets its own session, so that locks end independently."""
 
-    def __init__(self, operations: Mapping[str, Operation], values: Values, source: str) -> None:
+    def __init__(self, operations: Mapping[str, HttpOperation], values: Values, source: str) -> None:
         super().__init__(operations, values, source)
         self._sessions: dict[str, Any] = {}
 
@@ -230,7 +230,7 @@ class LockChannel(HttpChannel):
 class ElectionChannel(HttpChannel):
     """The HTTP client for elections. It remembers the lease, session and TTL of each successful campaign."""
 
-    def __init__(self, operations: Mapping[str, Operation], values: Values, source: str) -> None:
+    def __init__(self, operations: Mapping[str, HttpOperation], values: Values, source: str) -> None:
         super().__init__(operations, values, source)
         self._campaigns: dict[str, Arguments] = {}
 
@@ -252,7 +252,7 @@ class ElectionChannel(HttpChannel):
 class TasksChannel(HttpChannel):
     """The HTTP client for a task queue. Each claim opens its own session, such as a worker registration."""
 
-    def __init__(self, operations: Mapping[str, Operation], values: Values, source: str) -> None:
+    def __init__(self, operations: Mapping[str, HttpOperation], values: Values, source: str) -> None:
         super().__init__(operations, values, source)
         self._session: Any = None
         self._sessions: dict[str, Any] = {}  # by task, because a client may have several

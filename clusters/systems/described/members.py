@@ -15,7 +15,7 @@ from kingslayer.api.errors import ClusterError, OpError, UsageError, unreadable
 from kingslayer.api.nodes import Node, assertions_file
 from kingslayer.clusters.systems.described.description import MEMBER_ID, OF_A_MEMBER, Description
 from kingslayer.clusters.systems.described.exchanges import excerpt
-from kingslayer.clusters.systems.described.status import Status
+from kingslayer.clusters.systems.described.status import StatusFetcher
 from kingslayer.clusters.systems.described.steps import Question, Step, step_of
 from kingslayer.clusters.systems.described.tables import table
 from kingslayer.clusters.systems.described.templates import Values
@@ -33,7 +33,7 @@ class _MembersTable(msgspec.Struct, kw_only=True):
     add: Any = None
 
 
-class Host(Protocol):
+class MembershipHost(Protocol):
     """The subset of DescribedSystem's interface that membership changes and admin actions need."""
 
     @property
@@ -50,7 +50,7 @@ class Host(Protocol):
         """Return whether the node passes its `ready` check."""
 
 
-class Members:
+class DescribedMembers:
     """Adds and removes cluster members with the requests or commands in [members], trying the nodes in turn.
 
     Attributes:
@@ -60,7 +60,7 @@ class Members:
         UsageError: the description is wrong.
     """
 
-    def __init__(self, description: Description, host: Host, status: Status | None = None) -> None:
+    def __init__(self, description: Description, host: MembershipHost, status: StatusFetcher | None = None) -> None:
         self._description = description
         self._host = host
         self._status = status

@@ -24,7 +24,7 @@ DEFAULTED_FIELDS: Final = {"claim": "worker", "offer": "worker", "steal": "worke
 """For each method, a result field that defaults to the argument of the same name."""
 
 
-class Renewal(NamedTuple):
+class RenewalMethod(NamedTuple):
     """The method that renews a hold, and the argument that is the hold.
 
     Attributes:
@@ -37,10 +37,10 @@ class Renewal(NamedTuple):
 
 
 RENEWALS: Final = {
-    "lock": Renewal("extend", "grant", {"id": "grant.id", "token": "grant.token"}),
-    "tasks": Renewal("heartbeat", "claim", {"id": "claim.id", "token": "claim.token"}),
-    "election": Renewal("renew", "leadership", {"lease": "leadership.lease"}),
-    "leases": Renewal("keep_alive", "lease", {"id": "lease"}),
+    "lock": RenewalMethod("extend", "grant", {"id": "grant.id", "token": "grant.token"}),
+    "tasks": RenewalMethod("heartbeat", "claim", {"id": "claim.id", "token": "claim.token"}),
+    "election": RenewalMethod("renew", "leadership", {"lease": "leadership.lease"}),
+    "leases": RenewalMethod("keep_alive", "lease", {"id": "lease"}),
 }
 
 

@@ -25,7 +25,13 @@ from kingslayer.clusters.systems.described.methods import (
     is_struct,
     methods_of,
 )
-from kingslayer.clusters.systems.described.requests import HEADER, HttpDefaults, Request, RequestTable, ResponsePath
+from kingslayer.clusters.systems.described.requests import (
+    HEADER,
+    HttpDefaults,
+    RequestTable,
+    RequestTemplate,
+    ResponsePath,
+)
 from kingslayer.clusters.systems.described.tables import require_keys, table
 from kingslayer.clusters.systems.described.templates import Values, names_in
 from kingslayer.clusters.systems.shared.http import Reply
@@ -67,7 +73,7 @@ class _OperationTable(RequestTable, kw_only=True):
     states: dict[str, Literal["submitted", "claimed", "completed", "failed"]] | None = None
 
 
-class Operation:
+class HttpOperation:
     """One method's HTTP request, and the paths that extract its result from the response.
 
     Args:
@@ -90,7 +96,7 @@ class Operation:
     def __init__(self, method: Method, raw: Any, defaults: HttpDefaults, known: Collection[str], where: str) -> None:
         settings = table({"request": raw} if isinstance(raw, str) else raw, _OperationTable, where)
         known = [*_placeholders(method), "client", *known]
-        self.request = Request(settings, defaults, known, where)
+        self.request = RequestTemplate(settings, defaults, known, where)
         self.paths = _extra_paths(method, settings, known, where)
         self.may_create = True
         self._lists_no = settings.no is not None
@@ -164,7 +170,7 @@ class Operation:
 
 def operations_of(
     facet: str, raw: Any, defaults: HttpDefaults, known: Collection[str], where: str, features: Features = FULL
-) -> dict[str, Operation]:
+) -> dict[str, HttpOperation]:
     """Parse a table such as [client.lock] into Operations by method name. See Operation for the arguments.
 
     Raises:
@@ -194,7 +200,7 @@ def operations_of(
         _check_missing(raw["read"], defaults, where)
 
     operations = {
-        name: Operation(
+        name: HttpOperation(
             methods[name],
             request,
             defaults,

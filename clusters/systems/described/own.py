@@ -13,7 +13,7 @@ from kingslayer.api.errors import ContractError, unreadable
 from kingslayer.clusters.systems.described.exchanges import excerpt
 from kingslayer.clusters.systems.described.facet import AnsweredNo, Channel, Unsupported
 from kingslayer.clusters.systems.described.methods import Method
-from kingslayer.clusters.systems.described.operations import Operation
+from kingslayer.clusters.systems.described.operations import HttpOperation
 from kingslayer.clusters.systems.described.requests import HttpDefaults
 from kingslayer.clusters.systems.described.tables import require_keys
 from kingslayer.primitives.primitive import Primitive
@@ -31,13 +31,13 @@ class OwnTable(NamedTuple):
         """The name of its table, which is also the facet that a client program is asked to open."""
         return self.primitive.extends or self.primitive.name
 
-    def operations(self, defaults: HttpDefaults, known: Collection[str], where: str) -> dict[str, Operation]:
+    def operations(self, defaults: HttpDefaults, known: Collection[str], where: str) -> dict[str, HttpOperation]:
         """Parse its requests. Raise UsageError if one is missing or wrong."""
         methods = own_methods(self.primitive)
         require_keys(self.requests, methods, [*methods], where)
         # Without its name, a user's `read` or `submit` gets none of the special treatment of the built-in one.
         return {
-            f: Operation(method._replace(name=""), self.requests[f], defaults, known, f"{where} {f}")
+            f: HttpOperation(method._replace(name=""), self.requests[f], defaults, known, f"{where} {f}")
             for f, method in methods.items()
         }
 

@@ -62,7 +62,7 @@ class Command(NamedTuple):
     is_reusable: bool = False
 
 
-class Answer(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
+class ProgramAnswer(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
     """The line with which a program answers a request."""
 
     type: Literal["ok", "no", "fail", "not_leader", "info", "unsupported"]
@@ -72,7 +72,7 @@ class Answer(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
     leader: str | None = None
 
 
-_decode: Final = msgspec.json.Decoder(Answer).decode
+_decode: Final = msgspec.json.Decoder(ProgramAnswer).decode
 
 
 class Conversation:
@@ -86,7 +86,7 @@ class Conversation:
     def __init__(self, write: Callable[[bytes], None], on_violation: Callable[[str, str], None]) -> None:
         self._write = write
         self._on_violation = on_violation
-        self._answer: Answer | None = None
+        self._answer: ProgramAnswer | None = None
         self._failure: Exception | None = None
         self._idle = asyncio.Event()
         self._idle.set()
@@ -113,13 +113,13 @@ class Conversation:
             self._idle.clear()
             self._write(request)
 
-    async def answer(self) -> Answer:
+    async def answer(self) -> ProgramAnswer:
         """Wait for the answer to the last request."""
         await self.wait_idle()
         assert self._answer is not None
         return self._answer
 
-    async def ask(self, request: bytes) -> Answer:
+    async def ask(self, request: bytes) -> ProgramAnswer:
         """Send a request, and return its answer. The answer to a cancelled request is dropped first."""
         await self.wait_idle()
         self.send(request)
@@ -370,7 +370,7 @@ def request_line(facet: str, method: str, arguments: Mapping[str, Any]) -> bytes
     return msgspec.json.encode({"facet": facet, "f": method, **arguments}) + b"\n"
 
 
-def answer_in(line: bytes) -> Answer:
+def answer_in(line: bytes) -> ProgramAnswer:
     """Parse one line of a program's output.
 
     Raises:
@@ -383,7 +383,7 @@ def answer_in(line: bytes) -> Answer:
         raise ValueError(f"printed {excerpt(line)!r}, which is not a valid answer ({why})") from None
 
 
-def result_of(answer: Answer) -> Any:
+def result_of(answer: ProgramAnswer) -> Any:
     """Return the value in a client program's answer, or msgspec.UNSET if it has none.
 
     Raises:

@@ -16,7 +16,7 @@ from kingslayer.api.errors import ContractError, Definite, Indefinite, NotLeader
 from kingslayer.api.facet_values import Claim, Grant, Lease
 from kingslayer.api.features import Features
 from kingslayer.clusters.systems.described.facet import Arguments, Channel
-from kingslayer.clusters.systems.described.methods import RENEWALS, Method, Renewal, methods_of
+from kingslayer.clusters.systems.described.methods import RENEWALS, Method, RenewalMethod, methods_of
 
 HOLDS_MAX: Final = 100_000
 """Limits the memory. The oldest holds are forgotten, and answers about them then count as unknown."""
@@ -153,7 +153,7 @@ def refusing_methods(facet: str, features: Features) -> Collection[str]:
     return methods_of(facet) if "owner_check" in features else ("is_held",)
 
 
-def _with_receipt(arguments: Arguments, renewal: Renewal, receipt: _Receipt) -> Arguments:
+def _with_receipt(arguments: Arguments, renewal: RenewalMethod, receipt: _Receipt) -> Arguments:
     """Return the arguments with the latest receipt: in the hold if that has the field, or else as a placeholder."""
     renewed = dict(arguments)
     for name, value in receipt.values.items():
@@ -165,7 +165,7 @@ def _with_receipt(arguments: Arguments, renewal: Renewal, receipt: _Receipt) -> 
     return renewed
 
 
-def _new_fields(renewal: Renewal, result: Any) -> Arguments:
+def _new_fields(renewal: RenewalMethod, result: Any) -> Arguments:
     """Return the fields that a successful renewal has changed, or raise ContractError."""
     if result is None or result is True:
         return {}

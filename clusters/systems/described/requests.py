@@ -71,7 +71,7 @@ class _Rule(NamedTuple):
     outcome: str
 
 
-class Request:
+class RequestTemplate:
     """A validated HTTP request template.
 
     Args:

@@ -28,7 +28,7 @@ _FILE_NAME_MAX: Final = 255
 """Linux's limit. Looking for a file with a longer name raises an error."""
 
 
-class Container(NamedTuple):
+class ContainerSettings(NamedTuple):
     """What a server in an image has under Docker, but not as an unprivileged user; see starter.py.
 
     Attributes:
@@ -55,7 +55,7 @@ class Launch(NamedTuple):
     env: Mapping[str, str]
     root: Root | None = None
     restarts: bool = False
-    container: Container | None = None
+    container: ContainerSettings | None = None
 
 
 class Servers(Protocol):
@@ -263,7 +263,7 @@ class ImageServers:
             argv = [*(image.entrypoint or image.command[:1]), *argv]
         hosts = {node.name: node.ip for node in nodes}
         root = Root(str(image.folder), image.workdir, values["name"], hosts, volumes=image.volumes)
-        return Launch(argv, image.environment, root, container=Container(image.folder, image.user))
+        return Launch(argv, image.environment, root, container=ContainerSettings(image.folder, image.user))
 
 
 def _runs_script(argv: Sequence[str]) -> bool:

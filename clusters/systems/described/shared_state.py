@@ -18,7 +18,7 @@ from kingslayer.api.facets import Task
 from kingslayer.api.features import Features
 from kingslayer.clusters.systems.described.facet import AnsweredNo
 from kingslayer.clusters.systems.described.facet_calls import POLL_S, POLLS_MAX, TTL_S, WRITTEN
-from kingslayer.clusters.systems.described.first_calls import Call
+from kingslayer.clusters.systems.described.first_calls import BootCaller
 from kingslayer.clusters.systems.described.servers import Launch
 
 KEY: Final = f"{TRIAL_PREFIX}shared"
@@ -34,19 +34,21 @@ async def _never_finds(look: Callable[[], Awaitable[Any]]) -> bool:
     return True
 
 
-async def _probe_register(first: Call, other: Call) -> bool:
+async def _probe_register(first: BootCaller, other: BootCaller) -> bool:
     """Return whether the other node never sees a key that was written on the first."""
     await first("write", KEY, WRITTEN)
     return await _never_finds(lambda: other("read", KEY))
 
 
-async def _probe_log(first: Call, other: Call) -> bool:
+async def _probe_log(first: BootCaller, other: BootCaller) -> bool:
     """Return whether the other node never sees a message that was sent to the first."""
     offset = await first("send", KEY, WRITTEN)
     return await _never_finds(lambda: other("poll", KEY, offset))
 
 
-async def _both_hold(first: Call, other: Call, take: Callable[[Call, str, float], Awaitable[Any]]) -> bool:
+async def _both_hold(
+    first: BootCaller, other: BootCaller, take: Callable[[BootCaller, str, float], Awaitable[Any]]
+) -> bool:
     """Return whether both clients get the same lock or leadership.
 
     Only the first half of the time to live counts. Later, a correct cluster might have let the first grant expire.
@@ -64,12 +66,12 @@ async def _both_hold(first: Call, other: Call, take: Callable[[Call, str, float]
     return clock() - start_s < ttl_s / 2
 
 
-async def _probe_lock(first: Call, other: Call) -> bool:
+async def _probe_lock(first: BootCaller, other: BootCaller) -> bool:
     """Return whether both nodes grant the same lock at once. The grants are released afterwards."""
     method = "try_acquire" if "try_acquire" in first.features else "acquire"
     held = []
 
-    async def take(call: Call, _: str, ttl_s: float) -> None:
+    async def take(call: BootCaller, _: str, ttl_s: float) -> None:
         held.append((call, await call(method, KEY, ttl_s)))
 
     are_unrelated = await _both_hold(first, other, take)
@@ -78,21 +80,21 @@ async def _probe_lock(first: Call, other: Call) -> bool:
     return are_unrelated
 
 
-async def _probe_election(first: Call, other: Call) -> bool:
+async def _probe_election(first: BootCaller, other: BootCaller) -> bool:
     """Return whether two rivals both win the same election, one on each node."""
     return await _both_hold(first, other, lambda call, name, ttl_s: call("campaign", KEY, name, ttl_s))
 
 
-async def _probe_leases(first: Call, other: Call) -> bool:
+async def _probe_leases(first: BootCaller, other: BootCaller) -> bool:
     """Return whether the other node refuses a lease that the first still accepts, which rules out its expiry."""
     lease = await first("grant", first.features.ttl_s or TTL_S)
     return await other("keep_alive", lease.id) is False and await first("keep_alive", lease.id) is True
 
 
-async def _probe_tasks(first: Call, other: Call) -> bool:
+async def _probe_tasks(first: BootCaller, other: BootCaller) -> bool:
     """Return whether only the first node hands out a task that was submitted to it."""
 
-    async def completes_a_task(call: Call) -> bool:
+    async def completes_a_task(call: BootCaller) -> bool:
         try:
             # Claim any task, as a worker without capabilities. It is completed so that the run does not meet it.
             claim = await call("claim", "w1", [], None)
@@ -105,7 +107,7 @@ async def _probe_tasks(first: Call, other: Call) -> bool:
     return await _never_finds(lambda: completes_a_task(other)) and await completes_a_task(first)
 
 
-PROBES: Final[Mapping[str, tuple[Callable[[Call, Call], Awaitable[bool]], str]]] = {
+PROBES: Final[Mapping[str, tuple[Callable[[BootCaller, BootCaller], Awaitable[bool]], str]]] = {
     "register": (_probe_register, "{other} never reads a key that was written on {one}"),
     "lock": (_probe_lock, "{one} and {other} grant the same lock at once"),
     "election": (_probe_election, "a candidate wins on {one}, and its rival wins on {other}"),
@@ -124,7 +126,7 @@ async def why_unrelated(kind: str, clients: Mapping[str, Any], features: Feature
         clients: an unopened client of each of the two nodes, by the node's name.
     """
     probe, evidence = PROBES[kind]
-    calls = [Call(kind, client) for client in clients.values()]
+    calls = [BootCaller(kind, client) for client in clients.values()]
     try:
         for call in calls:
             call.features = features

@@ -22,7 +22,7 @@ from kingslayer.clusters.systems.described.description import Description
 from kingslayer.clusters.systems.described.exchanges import excerpt
 from kingslayer.clusters.systems.described.first_calls import PATIENCE_S, PAUSE_S
 from kingslayer.clusters.systems.described.program import ProgramChannel
-from kingslayer.clusters.systems.described.requests import Request, RequestTable, ResponsePath
+from kingslayer.clusters.systems.described.requests import RequestTable, RequestTemplate, ResponsePath
 from kingslayer.clusters.systems.described.steps import succeed
 from kingslayer.clusters.systems.described.tables import table
 from kingslayer.clusters.systems.described.templates import Values
@@ -50,7 +50,7 @@ class _StatusTable(RequestTable, kw_only=True):
     atomic: bool = False
 
 
-class Status:
+class StatusFetcher:
     """Fetches a node's status with an HTTP request, or else through the client program.
 
     Args:
@@ -71,7 +71,7 @@ class Status:
         self._values = values
         self._program = program
         placeholders = description.placeholders
-        self._request = Request(settings, description.client, placeholders, where) if settings.request else None
+        self._request = RequestTemplate(settings, description.client, placeholders, where) if settings.request else None
         role_source = settings.role if settings.request else description.client.program
         if role_source is None:
             raise UsageError(
@@ -223,7 +223,7 @@ class Status:
             )
         return translated
 
-    async def _by_http(self, request: Request, node: Node) -> Mapping[str, Any]:
+    async def _by_http(self, request: RequestTemplate, node: Node) -> Mapping[str, Any]:
         """Request a node's status, and return its fields. Only `leader` may be missing, as during an election."""
         values = self._values(node)
         reply = await succeed(request, values)

@@ -19,7 +19,7 @@ from kingslayer.clusters.systems.described import templates
 from kingslayer.clusters.systems.described.description import Description
 from kingslayer.clusters.systems.described.exchanges import excerpt
 from kingslayer.clusters.systems.described.ports import Port, port_in
-from kingslayer.clusters.systems.described.requests import Request, RequestTable, ResponsePath, reply_summary
+from kingslayer.clusters.systems.described.requests import RequestTable, RequestTemplate, ResponsePath, reply_summary
 from kingslayer.clusters.systems.described.tables import require_keys, table
 from kingslayer.clusters.systems.described.templates import Values
 from kingslayer.clusters.systems.shared.http import HttpConnection, Reply
@@ -63,7 +63,7 @@ def step_of(raw: Any, description: Description, where: str, more: Collection[str
         raw = {"request": raw}
     if isinstance(raw, dict):
         settings = table(raw, RequestTable, where)
-        return partial(succeed, Request(settings, description.client, known, where))
+        return partial(succeed, RequestTemplate(settings, description.client, known, where))
     return _command(raw, description, known, where)
 
 
@@ -101,7 +101,7 @@ def _command(raw: Any, description: Description, known: Collection[str], where: 
     return partial(_run, words, description.folder, where)
 
 
-async def succeed(request: Request, values: Values) -> Reply:
+async def succeed(request: RequestTemplate, values: Values) -> Reply:
     """Send a request on a new connection, and return the response if it indicates success.
 
     Raises:

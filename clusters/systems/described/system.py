@@ -22,7 +22,7 @@ from kingslayer.api.system_info import SystemInfo
 from kingslayer.clusters.packages.project import Project
 from kingslayer.clusters.systems.described import postgres, templates
 from kingslayer.clusters.systems.described.actions import actions_of
-from kingslayer.clusters.systems.described.clients import Clients
+from kingslayer.clusters.systems.described.clients import DescribedClients
 from kingslayer.clusters.systems.described.description import (
     LEADERSHIP,
     Description,
@@ -33,7 +33,7 @@ from kingslayer.clusters.systems.described.description import (
 from kingslayer.clusters.systems.described.digests import Digests
 from kingslayer.clusters.systems.described.first_calls import PATIENCE_S, complete_old_tasks, require_answers
 from kingslayer.clusters.systems.described.idle_keys import idle_keys
-from kingslayer.clusters.systems.described.members import Members
+from kingslayer.clusters.systems.described.members import DescribedMembers
 from kingslayer.clusters.systems.described.roles import LeaderFinder, LoggedRoles
 from kingslayer.clusters.systems.described.servers import (
     JOINS,
@@ -46,7 +46,7 @@ from kingslayer.clusters.systems.described.servers import (
 from kingslayer.clusters.systems.described.services import ComposeService, Service, services_in
 from kingslayer.clusters.systems.described.shared_state import PROBES, knows_of, why_unrelated
 from kingslayer.clusters.systems.described.starter import Starter
-from kingslayer.clusters.systems.described.status import Status
+from kingslayer.clusters.systems.described.status import StatusFetcher
 from kingslayer.clusters.systems.described.steps import MACHINE_PID, Step, step_of
 from kingslayer.clusters.systems.described.templates import Values
 from kingslayer.clusters.systems.described.upgrades import Upgrades
@@ -118,7 +118,7 @@ class DescribedSystem:
         setup = description.server.setup
         self._setup = None if setup is None else step_of(setup, description, description.where("server", "setup"))
 
-        self._clients = Clients(description, self.values, lambda: {node.name: node.ip for node in self._nodes})
+        self._clients = DescribedClients(description, self.values, lambda: {node.name: node.ip for node in self._nodes})
         self.facets = self._clients.facets
         self.builds: Mapping[str, str] = {}
         self.log_patterns = description.server.log_patterns
@@ -129,10 +129,10 @@ class DescribedSystem:
     def _add_status(self) -> None:
         """Set the method `status` if the nodes tell their roles: by [status], or, without clients, in their logs."""
         description = self.description
-        self._status: Status | None = None
+        self._status: StatusFetcher | None = None
         self._roles: LoggedRoles | None = None
         if description.status is not None:
-            self._status = Status(description, self.values, self._clients.program)
+            self._status = StatusFetcher(description, self.values, self._clients.program)
             self.status = self._status.ask
         elif description.only_elects:
             self._roles = LoggedRoles(description.server)
@@ -158,7 +158,7 @@ class DescribedSystem:
         if description.files:
             self.files = description.files
 
-        self._members = None if description.members is None else Members(description, self, self._status)
+        self._members = None if description.members is None else DescribedMembers(description, self, self._status)
         if self._members is not None:
             self.remove = self._members.remove
             self.add = self._members.add

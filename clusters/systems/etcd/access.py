@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 
 
 @dataclass
-class Access:
+class ClusterCredentials:
     """The credentials for one cluster. Its connections share them, and the token.
 
     Attributes:

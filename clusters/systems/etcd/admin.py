@@ -22,7 +22,7 @@ FILL_AT_ONCE: Final = 50
 FILL_TIMEOUT_S: Final = 2.0
 
 
-class Etcd(Protocol):
+class AdministeredEtcd(Protocol):
     """What the actions need of the system; system.py describes it."""
 
     nodes: Sequence[Node]
@@ -35,7 +35,7 @@ class Etcd(Protocol):
         """Return the gateway's reply."""
 
 
-async def compact(etcd: Etcd, node: Node) -> dict[str, Any]:
+async def compact(etcd: AdministeredEtcd, node: Node) -> dict[str, Any]:
     """Drop all old revisions. etcd must then refuse to do it again."""
     revision = int((await _ask(etcd, node, "kv/range", key=_ANY_KEY))["header"]["revision"])
     for _ in range(2):
@@ -48,7 +48,7 @@ async def compact(etcd: Etcd, node: Node) -> dict[str, Any]:
     raise OSError(f"etcd accepted the compaction of revision {revision} twice, so the first one had no effect")
 
 
-async def defragment(etcd: Etcd, node: Node) -> dict[str, Any]:
+async def defragment(etcd: AdministeredEtcd, node: Node) -> dict[str, Any]:
     """Defragment the node's database, and return its size before and after."""
     before = await _ask(etcd, node, "maintenance/status")
     await _ask(etcd, node, "maintenance/defragment")
@@ -56,7 +56,7 @@ async def defragment(etcd: Etcd, node: Node) -> dict[str, Any]:
     return {"bytes": [int(before["dbSize"]), int(after["dbSize"])]}
 
 
-async def snapshot(etcd: Etcd, node: Node) -> dict[str, Any]:
+async def snapshot(etcd: AdministeredEtcd, node: Node) -> dict[str, Any]:
     """Fetch a backup. Its last piece must be the checksum of the others."""
     lines = (await etcd.post(node, "maintenance/snapshot", {})).splitlines()
     pieces = [b64decode(msgspec.json.decode(line).get("result", {}).get("blob", "")) for line in lines]
@@ -66,7 +66,7 @@ async def snapshot(etcd: Etcd, node: Node) -> dict[str, Any]:
     return {"bytes": len(data)}
 
 
-async def move_leader(etcd: Etcd, node: Node) -> dict[str, Any]:
+async def move_leader(etcd: AdministeredEtcd, node: Node) -> dict[str, Any]:
     """Make this node the leader; if it leads already, another one."""
     nodes = [node, *(other for other in etcd.nodes if other is not node)]
     told = await answers(lambda member: _ask(etcd, member, "maintenance/status"), nodes)
@@ -83,17 +83,17 @@ async def move_leader(etcd: Etcd, node: Node) -> dict[str, Any]:
     return {"from": leader.name, "to": successor.name}
 
 
-async def alarm(etcd: Etcd, node: Node) -> dict[str, Any]:
+async def alarm(etcd: AdministeredEtcd, node: Node) -> dict[str, Any]:
     """Raise the NOSPACE alarm for the node. The cluster then refuses writes."""
     return await _set_alarm(etcd, node, "ACTIVATE", ["NOSPACE"])
 
 
-async def disarm(etcd: Etcd, node: Node) -> dict[str, Any]:
+async def disarm(etcd: AdministeredEtcd, node: Node) -> dict[str, Any]:
     """Clear the NOSPACE alarm."""
     return await _set_alarm(etcd, node, "DEACTIVATE", [])
 
 
-async def _set_alarm(etcd: Etcd, node: Node, action: str, wanted: list[str]) -> dict[str, Any]:
+async def _set_alarm(etcd: AdministeredEtcd, node: Node, action: str, wanted: list[str]) -> dict[str, Any]:
     member = (await _ask(etcd, node, "maintenance/status"))["header"]["member_id"]
     await _ask(etcd, node, "maintenance/alarm", action=action, memberID=member, alarm="NOSPACE")
     alarms = [alarm["alarm"] for alarm in (await _ask(etcd, node, "maintenance/alarm", action="GET")).get("alarms", ())]
@@ -102,7 +102,7 @@ async def _set_alarm(etcd: Etcd, node: Node, action: str, wanted: list[str]) -> 
     return {"alarms": alarms}
 
 
-async def fill_log(etcd: Etcd, node: Node) -> dict[str, Any]:
+async def fill_log(etcd: AdministeredEtcd, node: Node) -> dict[str, Any]:
     """Fill the Raft log by deleting a missing key many times. Each delete adds a log entry, but no revision."""
     facet: Any = etcd.facets["watch"](node, {})
     wanted = min(etcd.entries_kept() + ENTRIES_UNDER_WAY, FILL_MAX)
@@ -125,7 +125,7 @@ async def fill_log(etcd: Etcd, node: Node) -> dict[str, Any]:
     return {"entries": done}
 
 
-async def _ask(etcd: Etcd, node: Node, path: str, **fields: Any) -> Any:
+async def _ask(etcd: AdministeredEtcd, node: Node, path: str, **fields: Any) -> Any:
     return msgspec.json.decode(await etcd.post(node, path, fields))
 
 

@@ -10,7 +10,7 @@ from typing import Final, Self
 import grpc.aio
 
 from kingslayer.api.errors import Definite, Indefinite, OpError
-from kingslayer.clusters.systems.etcd.access import Access
+from kingslayer.clusters.systems.etcd.access import ClusterCredentials
 from kingslayer.clusters.systems.etcd.outcomes import is_definite
 from kingslayer.clusters.systems.etcd.wire.protobuf import field, last_bytes
 
@@ -55,10 +55,10 @@ class Connection:
         self._address = address
         self._channel: grpc.aio.Channel | None = None
         self._methods: dict[str, Method] = {}
-        self._access = Access()
+        self._access = ClusterCredentials()
         self._host = ""
 
-    def secured(self, access: Access, host: str = "") -> Self:
+    def secured(self, access: ClusterCredentials, host: str = "") -> Self:
         """Use credentials, and return this client. `host` is the name in the server's certificate, if not its IP."""
         self._access = access
         self._host = host

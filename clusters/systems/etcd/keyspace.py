@@ -55,7 +55,7 @@ def _name(key: str) -> bytes:
     return f"{PREFIX}{key}".encode()
 
 
-def _lenient(found: kv.KeyValue) -> Entry:
+def _lenient(found: kv.StoredKey) -> Entry:
     try:
         value = msgspec.json.decode(found.value)
     except (ValueError, RecursionError):
@@ -63,7 +63,7 @@ def _lenient(found: kv.KeyValue) -> Entry:
     return Entry(found.key.decode(errors="replace").removeprefix(PREFIX), value, found.mod_revision)
 
 
-def _entries(found: Sequence[kv.KeyValue]) -> list[Entry]:
+def _entries(found: Sequence[kv.StoredKey]) -> list[Entry]:
     return [
         Entry(entry.key.decode().removeprefix(PREFIX), msgspec.json.decode(entry.value), entry.mod_revision)
         for entry in found

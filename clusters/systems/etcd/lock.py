@@ -15,7 +15,7 @@ from kingslayer.api.facets import Grant
 from kingslayer.clusters.systems.etcd.leases import LeasedConnection
 from kingslayer.clusters.systems.etcd.wire import kv
 from kingslayer.clusters.systems.etcd.wire import lock as wire
-from kingslayer.clusters.systems.shared.locks import Held
+from kingslayer.clusters.systems.shared.locks import LockTaken
 
 POLL_S: Final = 0.05
 """How often a waiting acquire of the recipe tries again."""
@@ -72,7 +72,7 @@ class EtcdLockService(EtcdLock):
         """Take the lock if the queue is empty. The call waits if another client joins the queue after the check."""
         first = kv.first(await self.look(kv.RANGE, kv.first_request(_name(key) + b"/")))
         if first is not None:
-            raise Held("another client holds the lock", observed={"token": first.create_revision})
+            raise LockTaken("another client holds the lock", observed={"token": first.create_revision})
         return await self.acquire(key, ttl_s)
 
     async def release(self, grant: Grant) -> bool:
@@ -90,7 +90,7 @@ class EtcdLockRecipe(EtcdLock):
         while True:
             try:
                 return await self._take(key, lease, ttl)
-            except Held:
+            except LockTaken:
                 await asyncio.sleep(POLL_S)
 
     async def try_acquire(self, key: str, ttl_s: float) -> Grant:
@@ -110,7 +110,7 @@ class EtcdLockRecipe(EtcdLock):
         reply = kv.txn_reply(await self.effect(kv.TXN, request))
         if not reply.succeeded:
             ((holder,),) = reply.seen
-            raise Held("another client holds the lock", observed={"token": holder.create_revision})
+            raise LockTaken("another client holds the lock", observed={"token": holder.create_revision})
         return Grant(key, {"lease": lease, "key": name.decode()}, reply.revision, ttl_s=ttl)
 
 

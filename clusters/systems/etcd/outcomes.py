@@ -17,7 +17,7 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 
-class Refusal(NamedTuple):
+class DefiniteRefusal(NamedTuple):
     """An error that proves that the request was not applied, and never will be.
 
     Attributes:
@@ -32,59 +32,59 @@ class Refusal(NamedTuple):
 
 
 DEFINITE: Final = (
-    Refusal(
+    DefiniteRefusal(
         "UNAVAILABLE",
         "failed to connect to all addresses",
         "grpc fails the call when it looks for a connection and there is none; with retries off it looks once, so the "
         "request was never sent",
     ),
-    Refusal(
+    DefiniteRefusal(
         "RESOURCE_EXHAUSTED",
         "etcdserver: too many requests",
         "processInternalRaftRequestOnce returns it before it proposes",
     ),
-    Refusal(
+    DefiniteRefusal(
         "INVALID_ARGUMENT",
         "etcdserver: request is too large",
         "processInternalRaftRequestOnce returns it before it proposes",
     ),
-    Refusal(
+    DefiniteRefusal(
         "INVALID_ARGUMENT",
         "etcdserver: key is not provided",
         "the key-value server checks the request before it handles it",
     ),
-    Refusal(
+    DefiniteRefusal(
         "NOT_FOUND",
         "etcdserver: requested lease not found",
         "etcd looks for the lease when it applies the put, before it writes anything, and it applies each request once",
     ),
-    Refusal(
+    DefiniteRefusal(
         "OUT_OF_RANGE",
         "etcdserver: mvcc: required revision",
         "the member that answers checks a compacted or future revision before it writes anything; if other members "
         "apply the request all the same, they have diverged",
     ),
-    Refusal(
+    DefiniteRefusal(
         "UNAVAILABLE",
         "etcdserver: unhealthy cluster",
         "mayAddMember and mayRemoveMember return it before the change is proposed",
     ),
-    Refusal(
+    DefiniteRefusal(
         "UNKNOWN",
         "etcdserver: re-configuration failed due to not enough started members",
         "mayAddMember and mayRemoveMember return it before the change is proposed",
     ),
-    Refusal(
+    DefiniteRefusal(
         "FAILED_PRECONDITION",
         "etcdserver: Peer URLs already exists",
         "etcd checks this when it applies the change, then drops the change; it applies each change once",
     ),
-    Refusal(
+    DefiniteRefusal(
         "FAILED_PRECONDITION",
         "etcdserver: too many learner members in cluster",
         "etcd checks this when it applies the change, then drops the change; it applies each change once",
     ),
-    Refusal(
+    DefiniteRefusal(
         "NOT_FOUND",
         "etcdserver: member not found",
         "etcd checks this when it applies the change, then drops the change; a removed id is never used again",

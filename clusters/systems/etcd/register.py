@@ -49,5 +49,5 @@ class EtcdRegister(Connection):
             raise Definite("the value differs from the expected one", observed=_value(found[0] if found else None))
 
 
-def _value(found: kv.KeyValue | None) -> Any:
+def _value(found: kv.StoredKey | None) -> Any:
     return None if found is None else msgspec.json.decode(found.value)

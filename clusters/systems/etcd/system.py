@@ -16,7 +16,7 @@ from kingslayer.api.protocols import Node, NodeDigest, NodeStatus
 from kingslayer.api.system_info import SystemInfo
 from kingslayer.clusters.packages.installed import Installed
 from kingslayer.clusters.systems.etcd import gateway
-from kingslayer.clusters.systems.etcd.access import Access
+from kingslayer.clusters.systems.etcd.access import ClusterCredentials
 from kingslayer.clusters.systems.etcd.admin import ACTIONS
 from kingslayer.clusters.systems.etcd.digests import digest_of
 from kingslayer.clusters.systems.etcd.install import OLDEST, PROGRAM, VERSIONS, install
@@ -152,7 +152,9 @@ class Etcd(MemberChanges, UpgradeSystem):
                 f"etcd {self.version} does not support the option fsync=off", "choose version 3.5 or later"
             )
         self._has_users = self.chosen["auth"] == "on"
-        self._access: dict[tuple[str, str], Access] = {}  # by node and user: a token is lost when its node restarts
+        self._access: dict[
+            tuple[str, str], ClusterCredentials
+        ] = {}  # by node and user: a token is lost when its node restarts
         if self.chosen["settings"] == SMALL:
             random = Random(f"settings {options.get('seed')}")  # noqa: S311 (to replay, not to hide)
             self.drawn = {name: random.choice(values) for name, values in self._small().items()}
@@ -244,7 +246,7 @@ class Etcd(MemberChanges, UpgradeSystem):
         if not self._has_users:
             return cast("Facet", client)
         user = gateway.ROOT if facet in _AS_ROOT else gateway.USER
-        access = self._access.setdefault((node.name, user), Access(user=user, password=user))
+        access = self._access.setdefault((node.name, user), ClusterCredentials(user=user, password=user))
         return cast("Facet", client.secured(access))
 
     def command(self, node: Node, members: Mapping[str, str], token: str = "") -> list[str]:

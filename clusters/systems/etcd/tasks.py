@@ -39,7 +39,7 @@ _claim = msgspec.json.Decoder(Claim).decode
 _status = msgspec.json.Decoder(TaskStatus).decode
 
 
-class Record(msgspec.Struct, frozen=True):
+class UnfinishedTask(msgspec.Struct, frozen=True):
     """The value of an unfinished task's key.
 
     Attributes:
@@ -67,13 +67,13 @@ class Record(msgspec.Struct, frozen=True):
         return f"task {self.task.id} needs {', '.join(lacking)}" if lacking else ""
 
 
-_record = msgspec.json.Decoder(Record).decode
+_record = msgspec.json.Decoder(UnfinishedTask).decode
 
 
 class _Found(msgspec.Struct, frozen=True):
     """An unfinished task as one read saw it; `holder` is the claim that is valid, if there is one."""
 
-    record: Record
+    record: UnfinishedTask
     mod_revision: int
     holder: Claim | None
 
@@ -94,7 +94,9 @@ class EtcdTasks(LeasedConnection):
         """Create the task's key if the task is new."""
         last_ns = None if task.deadline_s is None else time.monotonic_ns() + int(task.deadline_s * 1e9)
         name = task.id.encode()
-        if not await self._commit([kv.absent(OPEN + name), kv.absent(DONE + name)], [_open(Record(task, last_ns))]):
+        if not await self._commit(
+            [kv.absent(OPEN + name), kv.absent(DONE + name)], [_open(UnfinishedTask(task, last_ns))]
+        ):
             raise Definite(f"task {task.id} exists already")
 
     async def claim(self, worker: str, capabilities: Sequence[str], task: str | None = None) -> Claim:
@@ -200,7 +202,7 @@ class EtcdTasks(LeasedConnection):
         then = [_open(taken), kv.put(CLAIM + name, _encode(claim), lease)]
         return claim if await self._commit([kv.unchanged(OPEN + name, found.mod_revision), holder], then) else None
 
-    async def _read(self, what: Sequence[bytes]) -> Sequence[Sequence[kv.KeyValue]]:
+    async def _read(self, what: Sequence[bytes]) -> Sequence[Sequence[kv.StoredKey]]:
         """Do several reads at one instant, linearizably."""
         return kv.txn_reply(await self.look(kv.TXN, kv.txn_request([], what))).seen
 
@@ -209,7 +211,7 @@ class EtcdTasks(LeasedConnection):
         return kv.txn_reply(await self.effect(kv.TXN, kv.txn_request(compares, then))).succeeded
 
 
-def _open(record: Record) -> bytes:
+def _open(record: UnfinishedTask) -> bytes:
     return kv.put(OPEN + record.task.id.encode(), _encode(record))
 
 

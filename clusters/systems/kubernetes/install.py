@@ -6,15 +6,15 @@ from typing import Final
 
 from kingslayer.clusters.packages.fetch import Server, ensure, find
 from kingslayer.clusters.packages.installed import Installed
-from kingslayer.clusters.packages.sources import Conda, Release, Source, go_machine
-from kingslayer.clusters.systems.shared.builds import Program
+from kingslayer.clusters.packages.sources import ArchiveSource, Conda, Release, go_machine
+from kingslayer.clusters.systems.shared.builds import ServerProgram
 
 VERSIONS: Final = ("1.34.3",)
 OLDEST: Final = "1.31"
-PROGRAM: Final = Program(("kube-apiserver",), ("--version",), "Kubernetes v")
+PROGRAM: Final = ServerProgram(("kube-apiserver",), ("--version",), "Kubernetes v")
 
 
-def sources(version: str) -> list[Source]:
+def sources(version: str) -> list[ArchiveSource]:
     """Return where a version is looked for: the upstream release, and then conda-forge."""
     url = f"https://dl.k8s.io/release/v{version}/bin/linux/{go_machine()}/kube-apiserver"
     return [Release(url, f"{url}.sha256"), Conda("kubernetes-server", version)]

@@ -21,8 +21,8 @@ from kingslayer.clusters.systems.coordinator.transactions import CoordinatorTran
 from kingslayer.clusters.systems.coordinator.watch import CoordinatorWatch
 from kingslayer.clusters.systems.memory.connection import POLL_S, MemoryConnection
 from kingslayer.clusters.systems.memory.facet import MemoryFacet
-from kingslayer.clusters.systems.memory.replicas import Replica, Replicas
-from kingslayer.coordinator.node.watches import Watch
+from kingslayer.clusters.systems.memory.replicas import MemoryReplica, Replicas
+from kingslayer.coordinator.node.watches import ClientWatch
 
 WATCH_POLL_S: Final = 0.005
 """How often a watch looks for new changes."""
@@ -31,7 +31,7 @@ WATCH_POLL_S: Final = 0.005
 class _Connected(MemoryFacet):
     """Gives a facet of the coordinator a connection in memory."""
 
-    def __init__(self, replicas: Replicas, replica: Replica) -> None:
+    def __init__(self, replicas: Replicas, replica: MemoryReplica) -> None:
         super().__init__(replicas, replica)
         self._connection: Connection = MemoryConnection(replicas, replica)
 
@@ -92,7 +92,7 @@ class MemoryWatch(_Connected, CoordinatorWatch):
                 raise Definite(f"connection lost: the server of {self._node.name} died")
             if self._node.running:
                 machine = self._replica.machine
-                start = start or Watch(prefix, start).first(machine)
+                start = start or ClientWatch(prefix, start).first(machine)
                 for revision, key, text in machine.changes(start) if start <= machine.keys.revision else ():
                     start = max(start, revision + 1)
                     self._begun = (prefix, start)

@@ -12,7 +12,7 @@ from kingslayer.api.errors import Definite
 from kingslayer.clusters.systems.coordinator.connection import Connection
 from kingslayer.clusters.systems.memory.facet import MemoryFacet
 from kingslayer.clusters.systems.memory.machine import Query
-from kingslayer.coordinator.machine.outcome import Outcome
+from kingslayer.coordinator.machine.outcome import RequestOutcome
 from kingslayer.coordinator.node.api import handle
 from kingslayer.coordinator.node.requests import BadRequestError
 
@@ -34,7 +34,7 @@ class MemoryConnection(MemoryFacet, Connection):
         status, text = await self._do(self._answer, path, meaning.query)
         return status, text.encode()
 
-    def _answer(self, path: str, query: Query) -> Outcome:
+    def _answer(self, path: str, query: Query) -> RequestOutcome:
         return self._replicas.apply(self._replica).answer(path, query)
 
     async def _command(self, command: Callable[[], Sequence[Any]]) -> tuple[int, bytes]:

@@ -7,7 +7,7 @@ from types import coroutine
 from typing import ParamSpec, TypeVar
 
 from kingslayer.api.errors import Indefinite, NotLeader, NotSent
-from kingslayer.clusters.systems.memory.replicas import Replica, Replicas
+from kingslayer.clusters.systems.memory.replicas import MemoryReplica, Replicas
 
 T = TypeVar("T")
 P = ParamSpec("P")
@@ -21,7 +21,7 @@ class MemoryFacet:
         replica: the replica of this client's node.
     """
 
-    def __init__(self, replicas: Replicas, replica: Replica) -> None:
+    def __init__(self, replicas: Replicas, replica: MemoryReplica) -> None:
         self._replicas = replicas
         self._replica = replica
         self._node = replica.node

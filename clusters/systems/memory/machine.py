@@ -10,17 +10,17 @@ from typing import Protocol, Self
 from kingslayer.api.errors import Definite
 from kingslayer.api.facets import Member
 from kingslayer.clusters.backends.in_process import MemoryNode
-from kingslayer.coordinator.machine.keys import Change, Value
-from kingslayer.coordinator.machine.outcome import DROPPED, Outcome
-from kingslayer.coordinator.machine.state import State
-from kingslayer.coordinator.machine.tasks import Tasks
-from kingslayer.coordinator.node.watches import Watch
+from kingslayer.coordinator.machine.keys import KeyChange, StoredValue
+from kingslayer.coordinator.machine.outcome import DROPPED, RequestOutcome
+from kingslayer.coordinator.machine.state import ReplicatedState
+from kingslayer.coordinator.machine.tasks import TaskTable
+from kingslayer.coordinator.node.watches import ClientWatch
 from kingslayer.coordinator.raft.members import Configuration
 
-Query = Callable[[State], Outcome]
+Query = Callable[[ReplicatedState], RequestOutcome]
 
 
-class Server(Protocol):
+class ReplicaView(Protocol):
     """What a machine knows of a node's replica."""
 
     node: MemoryNode
@@ -28,15 +28,15 @@ class Server(Protocol):
     term: int
 
 
-class Machine(State):
-    """All rules of the services are in `State`. A bug overrides a method of `State`, or one of these.
+class MemoryMachine(ReplicatedState):
+    """All rules of the services are in `ReplicatedState`. A bug overrides a method of that class, or one of these.
 
     Attributes:
         random: for bugs that happen sometimes.
         asked: the node that got the present request, for bugs that happen only on some nodes.
     """
 
-    asked: Server
+    asked: ReplicaView
 
     def __init__(self, random: Random) -> None:
         super().__init__()
@@ -46,7 +46,7 @@ class Machine(State):
         """Return a new machine with a snapshot of this one. It lacks what a bug has stored in its own attributes."""
         other = type(self)(self.random)
         without_tasks = copy.copy(self)
-        without_tasks.tasks = Tasks()  # they grow with the run, and every fault takes a snapshot
+        without_tasks.tasks = TaskTable()  # they grow with the run, and every fault takes a snapshot
         other.load(without_tasks.dump(), self.members.now)
         other.tasks.take_over(self.tasks)
         return other
@@ -55,27 +55,27 @@ class Machine(State):
         """Return True with this probability."""
         return self.random.random() < probability
 
-    def answer(self, target: str, query: Query) -> Outcome:
+    def answer(self, target: str, query: Query) -> RequestOutcome:
         """Return the answer to the request `GET target`."""
         return query(self)
 
-    def watched(self, key: str, before: Value | None) -> Value | None:
+    def watched(self, key: str, before: StoredValue | None) -> StoredValue | None:
         """Return the value of an election's key, for a watch that saw `before` last."""
         return self.keys.get(key)
 
-    def changes(self, start: int) -> Sequence[Change]:
+    def changes(self, start: int) -> Sequence[KeyChange]:
         """Return what a watch delivers from this revision on.
 
         Raises:
             Definite: these changes were dropped.
         """
-        if Watch("", start).begin(self).status == DROPPED:
+        if ClientWatch("", start).begin(self).status == DROPPED:
             first = self.keys.first
             observed = {"from": first} if self.keys.has_expired() else first
             raise Definite(f"compacted: revisions before {first} no longer exist", observed=observed)
         return self.keys.changes(start)
 
-    def after_cancel(self, start: int) -> Sequence[Change]:
+    def after_cancel(self, start: int) -> Sequence[KeyChange]:
         """Return what a watch delivers after it was cancelled before this revision: nothing."""
         return ()
 

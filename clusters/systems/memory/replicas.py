@@ -22,26 +22,26 @@ from typing import Any, Final
 
 from kingslayer.api.protocols import NodeStatus
 from kingslayer.clusters.backends.in_process import MemoryNode
-from kingslayer.clusters.systems.memory.machine import Machine
-from kingslayer.coordinator.machine.outcome import Outcome
+from kingslayer.clusters.systems.memory.machine import MemoryMachine
+from kingslayer.coordinator.machine.outcome import RequestOutcome
 from kingslayer.coordinator.raft.members import founded
 
 FOLLOWERS: Final = ("forward", "redirect", "refuse")
 """What a follower does with a request: it passes it on, it names the leader, or it only says that it does not lead."""
 
 
-class Group:
+class ReplicaGroup:
     """A leader and its followers."""
 
     __slots__ = ("leader", "members", "revision")
 
-    def __init__(self, leader: Replica, members: Sequence[Replica]) -> None:
+    def __init__(self, leader: MemoryReplica, members: Sequence[MemoryReplica]) -> None:
         self.leader = leader
         self.revision = leader.revision
         self.members = members
 
 
-class Replica:
+class MemoryReplica:
     """The state of one node: on its disk the machine and the term; in its memory role, leader and group.
 
     Attributes:
@@ -50,7 +50,7 @@ class Replica:
 
     __slots__ = ("difference", "group", "leader", "machine", "node", "revision", "role", "synced", "term")
 
-    machine: Machine
+    machine: MemoryMachine
 
     def __init__(self, node: MemoryNode) -> None:
         self.node = node
@@ -60,7 +60,7 @@ class Replica:
         self.revision = 0
         self.role = "follower"
         self.leader: str | None = None
-        self.group: Group | None = None
+        self.group: ReplicaGroup | None = None
 
     @property
     def newness(self) -> tuple[int, int]:
@@ -100,27 +100,27 @@ class Replicas:
         self.followers = FOLLOWERS[0]
         self.quorum = len(nodes) // 2 + 1
         self._term = 0  # of the last election: each term has one leader, so `newness` tells copies apart
-        self._replicas = {node.name: Replica(node) for node in nodes}
+        self._replicas = {node.name: MemoryReplica(node) for node in nodes}
         self.network.watcher = self.regroup
         self.numbers = count()
-        self.outcomes: dict[int, Outcome | None] = {}
-        self.install(Machine(random))
+        self.outcomes: dict[int, RequestOutcome | None] = {}
+        self.install(MemoryMachine(random))
 
-    def install(self, machine: Machine) -> None:
+    def install(self, machine: MemoryMachine) -> None:
         """Give all nodes a new machine, before they start."""
         machine.members.now = founded(self._replicas)
         for replica in self.all:
             replica.machine = machine
 
-    def __getitem__(self, name: str) -> Replica:
+    def __getitem__(self, name: str) -> MemoryReplica:
         return self._replicas[name]
 
     @property
-    def all(self) -> Collection[Replica]:
+    def all(self) -> Collection[MemoryReplica]:
         """Every node's replica."""
         return self._replicas.values()
 
-    def apply(self, replica: Replica, *requests: Sequence[Any]) -> Machine:
+    def apply(self, replica: MemoryReplica, *requests: Sequence[Any]) -> MemoryMachine:
         """Bring the group's machine to the time of the event loop, apply the requests, and return the machine."""
         machine = replica.machine
         digest = replica.machine.digest
@@ -137,7 +137,7 @@ class Replicas:
             self.count_entry(replica.group)
         return machine
 
-    def count_entry(self, group: Group) -> None:
+    def count_entry(self, group: ReplicaGroup) -> None:
         """Note that the group's machine has changed."""
         group.revision += 1
 
@@ -154,7 +154,7 @@ class Replicas:
             if candidate.group is None and candidate.role != "leader":
                 self._campaign(candidate, free)
 
-    def _stay(self, leader: Replica, free: Sequence[Replica]) -> None:
+    def _stay(self, leader: MemoryReplica, free: Sequence[MemoryReplica]) -> None:
         """Keep a leader that has a majority. A leader that meets a newer term steps down."""
         linked = [replica for replica in free if leader.node.linked(replica.node)]
         if any(replica.term > leader.term for replica in linked):
@@ -165,7 +165,7 @@ class Replicas:
         if len(members) >= self.quorum:
             self._form(leader, members)
 
-    def _campaign(self, candidate: Replica, free: Sequence[Replica]) -> None:
+    def _campaign(self, candidate: MemoryReplica, free: Sequence[MemoryReplica]) -> None:
         """Elect a node if it has a majority of votes; if not, it knows no leader."""
         members = [replica for replica in free if replica.group is None and candidate.node.linked(replica.node)]
         votes = [replica for replica in members if replica.newness <= candidate.newness]
@@ -178,9 +178,9 @@ class Replicas:
         candidate.node.note(f"term {candidate.term}: elected by {' '.join(voter.node.name for voter in votes)}")
         self._form(candidate, members)
 
-    def _form(self, leader: Replica, members: Sequence[Replica]) -> None:
+    def _form(self, leader: MemoryReplica, members: Sequence[MemoryReplica]) -> None:
         """Give the leader's machine to every member, and form the group."""
-        group = Group(leader, members)
+        group = ReplicaGroup(leader, members)
         for member in members:
             member.term = leader.term
             member.synced = member.term

@@ -25,15 +25,15 @@ from kingslayer.clusters.systems.memory.clients import (
     MemoryTransactions,
     MemoryWatch,
 )
-from kingslayer.clusters.systems.memory.machine import Machine
+from kingslayer.clusters.systems.memory.machine import MemoryMachine
 from kingslayer.clusters.systems.memory.membership import MemoryMembership
-from kingslayer.clusters.systems.memory.replicas import FOLLOWERS, Replica, Replicas
+from kingslayer.clusters.systems.memory.replicas import FOLLOWERS, MemoryReplica, Replicas
 from kingslayer.clusters.systems.shared.choices import choose_version
 
 ARGV = ("memory-register",)
 """The command that the nodes' logs show."""
 
-FACETS: Final[Mapping[str, Callable[[Replicas, Replica], Facet]]] = {
+FACETS: Final[Mapping[str, Callable[[Replicas, MemoryReplica], Facet]]] = {
     "register": MemoryRegister,
     "lock": MemoryLock,
     "election": MemoryElection,
@@ -91,7 +91,7 @@ class Memory:
         replicas = self._class(Replicas)(machines, self._random)
         self._replicas = replicas
         replicas.followers = self._followers
-        replicas.install(self._class(Machine)(self._random))
+        replicas.install(self._class(MemoryMachine)(self._random))
         for node in nodes:
             await self.start(node)
 
@@ -116,7 +116,7 @@ class Memory:
         digest = replica.machine.digest ^ replica.difference
         return NodeDigest(at=[replica.synced, replica.group.revision], digest=f"{digest:08x}")
 
-    def _replica(self, node: Node) -> Replica:
+    def _replica(self, node: Node) -> MemoryReplica:
         assert self._replicas is not None, "booted before it is used"
         return self._replicas[node.name]
 

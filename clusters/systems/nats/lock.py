@@ -17,7 +17,7 @@ from kingslayer.api.errors import Definite, OpError
 from kingslayer.api.facets import Grant
 from kingslayer.clusters.systems.nats.connection import EXPECTED, Connection, Refused, subject_of
 from kingslayer.clusters.systems.nats.outcomes import WRONG_LAST_SEQUENCES
-from kingslayer.clusters.systems.shared.locks import Held, PolledLock
+from kingslayer.clusters.systems.shared.locks import LockTaken, PolledLock
 
 TTL: Final = "Nats-TTL"
 _RELEASED: Final = b""
@@ -30,13 +30,13 @@ class NatsLock(Connection, PolledLock):
         """Store a message if the lock is free."""
         data, revision = await self._read(key)
         if data:
-            raise Held("another client holds the lock")
+            raise LockTaken("another client holds the lock")
         number = secrets.token_hex(8)
         try:
             token = await self._store(key, number.encode(), revision, ttl_s)
         except Refused as refused:
             if refused.code in WRONG_LAST_SEQUENCES:
-                raise Held("another client took the lock first") from None
+                raise LockTaken("another client took the lock first") from None
             raise
         return Grant(key, number, token, math.ceil(ttl_s))
 

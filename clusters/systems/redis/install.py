@@ -10,21 +10,21 @@ from kingslayer.clusters.packages.c_library import with_libraries
 from kingslayer.clusters.packages.debian import Packages
 from kingslayer.clusters.packages.fetch import Server, ensure, find
 from kingslayer.clusters.packages.installed import Installed
-from kingslayer.clusters.packages.sources import Conda, Source, conda_client
-from kingslayer.clusters.systems.shared.builds import Program
+from kingslayer.clusters.packages.sources import ArchiveSource, Conda, conda_client
+from kingslayer.clusters.systems.shared.builds import ServerProgram
 
 _PACKAGES: Final = (
     "redis-server", "redis-tools", "libatomic1", "libcap2", "libgcrypt20", "libgpg-error0", "libjemalloc2", "liblz4-1",
     "liblzf1", "liblzma5", "libssl3", "libstdc++6", "libgcc-s1", "libsystemd0", "libzstd1",
 )  # fmt: skip
 
-SOURCES: Final[Mapping[str, Sequence[Source]]] = {"7.0.15": [Packages("bookworm", _PACKAGES)]}
+SOURCES: Final[Mapping[str, Sequence[ArchiveSource]]] = {"7.0.15": [Packages("bookworm", _PACKAGES)]}
 
 VERSIONS: Final = tuple(SOURCES)
 ON_CONDA: Final = "7.0.12"
 """The nearest version that conda-forge has."""
 OLDEST: Final = "6.2"
-PROGRAM: Final = Program(("redis-server", "valkey-server"), ("--version",), "[Ss]erver v=")
+PROGRAM: Final = ServerProgram(("redis-server", "valkey-server"), ("--version",), "[Ss]erver v=")
 
 
 def default_version() -> str:
@@ -32,7 +32,7 @@ def default_version() -> str:
     return VERSIONS[-1]
 
 
-def sources(version: str) -> list[Source]:
+def sources(version: str) -> list[ArchiveSource]:
     """Return where a version is looked for. Redis publishes source code, but no binaries."""
     return [*SOURCES.get(version, ()), Conda("redis-server", version)]
 

@@ -7,7 +7,7 @@ from typing import Final
 
 from kingslayer.api.facets import Grant
 from kingslayer.clusters.systems.redis.connection import MasterConnection
-from kingslayer.clusters.systems.shared.locks import Held, PolledLock
+from kingslayer.clusters.systems.shared.locks import LockTaken, PolledLock
 
 RELEASE: Final = "if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) end return 0"
 EXTEND: Final = (
@@ -32,7 +32,7 @@ class RedisLock(MasterConnection, PolledLock):
         """Set the key if it does not exist."""
         number = secrets.token_hex(8)
         if await self.command("SET", name_of(key), number, "NX", "PX", milliseconds(ttl_s)) is None:
-            raise Held("another client holds the lock")
+            raise LockTaken("another client holds the lock")
         return Grant(key, number)
 
     async def extend(self, grant: Grant, ttl_s: float) -> bool:

@@ -17,7 +17,7 @@ from kingslayer.api.errors import Definite, Indefinite, OpError
 from kingslayer.api.facets import Grant
 from kingslayer.clusters.systems.redis.connection import Connection
 from kingslayer.clusters.systems.redis.lock import EXTEND, RELEASE, milliseconds, name_of
-from kingslayer.clusters.systems.shared.locks import Held, PolledLock
+from kingslayer.clusters.systems.shared.locks import LockTaken, PolledLock
 
 SERVER_TIMEOUT_S: Final = 0.1
 DRIFT_RATIO: Final = 0.01
@@ -74,7 +74,9 @@ class RedlockLock(PolledLock):
         silent = replies.count(_UNKNOWN)
         if silent and granted + silent >= self._majority:
             raise Indefinite(f"{granted} of {len(replies)} servers granted the lock, and {silent} did not answer")
-        raise Held(f"the lock was not acquired in time from a majority: {granted} of {len(replies)} servers granted it")
+        raise LockTaken(
+            f"the lock was not acquired in time from a majority: {granted} of {len(replies)} servers granted it"
+        )
 
     async def extend(self, grant: Grant, ttl_s: float) -> bool:
         """Give the key a new time to live where it still has the grant's value."""

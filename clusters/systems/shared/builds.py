@@ -51,7 +51,7 @@ class Build(NamedTuple):
 
 
 @dataclass(frozen=True)
-class Program:
+class ServerProgram:
     """How to recognize a system's server in a build.
 
     Attributes:

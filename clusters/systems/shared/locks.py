@@ -9,7 +9,7 @@ from kingslayer.api.errors import Definite
 from kingslayer.api.facets import Grant
 
 
-class Held(Definite):
+class LockTaken(Definite):
     """The service has looked, and another client holds the lock."""
 
     def __init__(self, error: str, observed: object = None) -> None:
@@ -26,7 +26,7 @@ class PolledLock(ABC):
         while True:
             try:
                 return await self.try_acquire(key, ttl_s)
-            except Held:
+            except LockTaken:
                 await asyncio.sleep(self.retry_s)
 
     @abstractmethod

@@ -22,7 +22,7 @@ from kingslayer.api.facets import Facet
 from kingslayer.api.protocols import FacetFactory, Node
 from kingslayer.api.system_info import SystemInfo
 from kingslayer.clusters.packages.installed import Installed
-from kingslayer.clusters.systems.shared.builds import Build, Program
+from kingslayer.clusters.systems.shared.builds import Build, ServerProgram
 from kingslayer.clusters.systems.shared.choices import choose, choose_release, numbers
 from kingslayer.text.extras import CLIENTS, install_extra
 
@@ -88,7 +88,7 @@ class ServerSystem(ABC):
     versions: ClassVar[Sequence[str]]
     options: ClassVar[Mapping[str, Sequence[str]]]
     oldest: ClassVar[str] = ""
-    program: ClassVar[Program]
+    program: ClassVar[ServerProgram]
     tunable: ClassVar[Mapping[str, Sequence[object]]] = MappingProxyType({})
     clients: ClassVar[Mapping[str, str]]
     port: ClassVar[int]

@@ -12,7 +12,7 @@ from kazoo.protocol.states import ZnodeStat
 
 from kingslayer.api.errors import Definite, NotSent
 from kingslayer.clusters.systems.zookeeper.outcomes import NO_NODE
-from kingslayer.clusters.systems.zookeeper.protocol import Refused, Session
+from kingslayer.clusters.systems.zookeeper.protocol import Refused, ZooKeeperSession
 
 SESSION_S: Final = 10.0
 
@@ -43,7 +43,7 @@ class Connection:
 
     def __init__(self, address: str) -> None:
         self._address = address
-        self._session = Session()
+        self._session = ZooKeeperSession()
 
     async def open(self) -> None:
         """Begin a session.
@@ -51,14 +51,14 @@ class Connection:
         Raises:
             OSError: no session in time.
         """
-        self._session = Session()
+        self._session = ZooKeeperSession()
         await self._session.open(self._address, SESSION_S)
 
     async def close(self) -> None:
         """Drop the connection. The requests under way fail."""
         self._session.abort()
 
-    async def connected(self) -> Session:
+    async def connected(self) -> ZooKeeperSession:
         """Return the session, or a new one if its connection was lost.
 
         Raises:

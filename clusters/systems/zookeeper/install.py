@@ -15,10 +15,10 @@ from kingslayer.clusters.packages.debian import Packages
 from kingslayer.clusters.packages.fetch import Server, ensure, find
 from kingslayer.clusters.packages.foreign_image import Image
 from kingslayer.clusters.packages.installed import Installed
-from kingslayer.clusters.packages.sources import Conda, Release, Source
-from kingslayer.clusters.systems.shared.builds import Program
+from kingslayer.clusters.packages.sources import ArchiveSource, Conda, Release
+from kingslayer.clusters.systems.shared.builds import ServerProgram
 
-SOURCES: Final[Mapping[str, Sequence[Source]]] = {
+SOURCES: Final[Mapping[str, Sequence[ArchiveSource]]] = {
     "3.8.0": [Packages("bookworm", ["libzookeeper-java"])],
     "3.9.3": [Packages("trixie", ["libzookeeper-java"])],
     "3.9.6": [Packages("sid", ["libzookeeper-java"])],
@@ -50,7 +50,7 @@ _JAR_FOLDERS: Final = ("lib", ".", "zookeeper-server/target")
 """Where the server's jar is in a distribution, in a folder of jars, and in a source tree after `mvn package`."""
 
 
-def sources(version: str) -> list[Source]:
+def sources(version: str) -> list[ArchiveSource]:
     """Return where a version is looked for: Apache's current releases, its slower archive, and then Debian."""
     path = f"zookeeper/zookeeper-{version}/apache-zookeeper-{version}-bin.tar.gz"
     urls = (f"https://downloads.apache.org/{path}", f"https://archive.apache.org/dist/{path}")
@@ -72,7 +72,7 @@ def install(version: str) -> Installed:
     return _with_java(files, [jute, *others, server])
 
 
-class Jars(Program):
+class Jars(ServerProgram):
     """A build of ZooKeeper: the server's jar with those beside it. An image brings its own Java."""
 
     def from_file(self, path: Path) -> tuple[Installed, Path]:

@@ -19,7 +19,7 @@ from kingslayer.api.facets import Committed, Entry, Part
 from kingslayer.clusters.systems.shared.keyspace import replay
 from kingslayer.clusters.systems.zookeeper.connection import decode, encode
 from kingslayer.clusters.systems.zookeeper.outcomes import NO_NODE, NODE_EXISTS
-from kingslayer.clusters.systems.zookeeper.protocol import Refused, Session
+from kingslayer.clusters.systems.zookeeper.protocol import Refused, ZooKeeperSession
 from kingslayer.clusters.systems.zookeeper.sessions import EPHEMERAL, Sessions
 
 PREFIX: Final = "keyspace-"
@@ -56,7 +56,7 @@ def _path(key: str) -> str:
     return f"/{PREFIX}{quote(key, safe='')}"
 
 
-async def _read(session: Session) -> tuple[ZnodeStat, list[Entry]]:
+async def _read(session: ZooKeeperSession) -> tuple[ZnodeStat, list[Entry]]:
     """Return the state of the clock, and then all keys. The clock is created if there is none."""
     try:
         _, clock = await session.call(GetData(CLOCK, None))

@@ -35,7 +35,7 @@ _NUMBER: Final = struct.Struct("!i")
 _REQUEST: Final = struct.Struct("!iii")  # length, xid, type
 
 
-class Event(NamedTuple):
+class ZnodeEvent(NamedTuple):
     """An event that a watch reported.
 
     Attributes:
@@ -88,7 +88,7 @@ class SessionExpired(Exception):
     """The session that a client wanted to resume does not exist any more."""
 
 
-class Session(asyncio.Protocol):
+class ZooKeeperSession(asyncio.Protocol):
     """A session, from `open` until it ends or its connection is lost.
 
     Attributes:
@@ -102,7 +102,7 @@ class Session(asyncio.Protocol):
         self.identity: tuple[int, bytes] = (0, bytes(16))
         self.timeout_s = 0.0
         self.lost = "not connected yet"
-        self.events: asyncio.Queue[Event | None] = asyncio.Queue()
+        self.events: asyncio.Queue[ZnodeEvent | None] = asyncio.Queue()
         self._transport: asyncio.Transport | None = None
         self._buffer = bytearray()
         self._greeting: asyncio.Future[bytes] | None = None
@@ -195,7 +195,7 @@ class Session(asyncio.Protocol):
         self._write(_REQUEST.pack(8, _PING_XID, Ping.type))
         await future
 
-    async def next_event(self, ping_s: float) -> Event:
+    async def next_event(self, ping_s: float) -> ZnodeEvent:
         """Return the next event of its watches, and keep the session alive by a ping every `ping_s` seconds.
 
         Raises:
@@ -257,7 +257,7 @@ class Session(asyncio.Protocol):
         header, offset = ReplyHeader.deserialize(frame, 0)
         if header.xid == _EVENT_XID:
             watch, _ = Watch.deserialize(frame, offset)
-            self.events.put_nowait(Event(watch.type, watch.path, header.zxid))
+            self.events.put_nowait(ZnodeEvent(watch.type, watch.path, header.zxid))
             return
         if header.xid == _PING_XID:
             if self._pings:

@@ -17,10 +17,10 @@ from kazoo.protocol.serialization import Create2, Exists
 from kazoo.security import OPEN_ACL_UNSAFE
 
 from kingslayer.api.errors import Definite, Indefinite, OpError
-from kingslayer.clusters.systems.shared.locks import Held
+from kingslayer.clusters.systems.shared.locks import LockTaken
 from kingslayer.clusters.systems.zookeeper.connection import BARRIER, SESSION_S, Connection
 from kingslayer.clusters.systems.zookeeper.outcomes import NO_NODE, NODE_EXISTS
-from kingslayer.clusters.systems.zookeeper.protocol import Refused, Session, SessionExpired
+from kingslayer.clusters.systems.zookeeper.protocol import Refused, SessionExpired, ZooKeeperSession
 
 EPHEMERAL: Final = 1
 PINGS_PER_TTL: Final = 3
@@ -34,7 +34,7 @@ class Sessions(Connection):
 
     def __init__(self, address: str) -> None:
         super().__init__(address)
-        self._held: dict[int, Session] = {}
+        self._held: dict[int, ZooKeeperSession] = {}
 
     async def close(self) -> None:
         """Drop all connections. The sessions live on until their time is over."""
@@ -43,13 +43,13 @@ class Sessions(Connection):
         self._held.clear()
         await super().close()
 
-    async def begin(self, ttl_s: float) -> tuple[Id, Session]:
+    async def begin(self, ttl_s: float) -> tuple[Id, ZooKeeperSession]:
         """Begin a session. Its id tells its time to live, which is longer if `ttl_s` is below the server's minimum.
 
         Raises:
             Definite: there is none, or ZooKeeper chose a shorter time. Nothing will ever depend on that session.
         """
-        session = Session()
+        session = ZooKeeperSession()
         try:
             await session.open(self._address, ttl_s)
         except OSError as error:
@@ -84,7 +84,7 @@ class Sessions(Connection):
                     if refused.code != NODE_EXISTS:
                         raise
                     if not wait:
-                        raise Held(f"another client holds the ephemeral znode {path}") from None
+                        raise LockTaken(f"another client holds the ephemeral znode {path}") from None
                 await _until_removed(session, path, session.timeout_s / PINGS_PER_TTL)
         except Definite:
             await self._end_idle(id_)
@@ -110,7 +110,7 @@ class Sessions(Connection):
             raise Indefinite(f"a quorum did not confirm the empty transaction that serves as a barrier: {agreed}")
         return True
 
-    async def session(self, id_: Id) -> Session | None:
+    async def session(self, id_: Id) -> ZooKeeperSession | None:
         """Return a session with a connection, after resuming it if needed; None: it has ended."""
         session = self._held.get(id_["session"])
         if session is None or session.lost:
@@ -144,7 +144,7 @@ class Sessions(Connection):
         except OpError:
             return
 
-    async def _resume(self, id_: Id, ttl_s: float) -> Session | None:
+    async def _resume(self, id_: Id, ttl_s: float) -> ZooKeeperSession | None:
         """Resume a session on a new connection; None: it has ended.
 
         If the node says that the session has ended, it is asked again after it has caught up with a majority. By then
@@ -158,7 +158,7 @@ class Sessions(Connection):
         if before is not None:
             before.abort()
         for turn in range(2):
-            session = Session()
+            session = ZooKeeperSession()
             try:
                 await session.open(self._address, ttl_s, (number, bytes.fromhex(id_["password"])))
             except SessionExpired:
@@ -179,7 +179,7 @@ class Sessions(Connection):
         Raises:
             Indefinite: there was no answer.
         """
-        session = Session()
+        session = ZooKeeperSession()
         try:
             await session.open(self._address, SESSION_S)
             await session.end()
@@ -189,7 +189,7 @@ class Sessions(Connection):
             session.abort()
 
 
-async def _until_removed(session: Session, path: str, ping_s: float) -> None:
+async def _until_removed(session: ZooKeeperSession, path: str, ping_s: float) -> None:
     """Wait until a node may have been removed, and keep the waiting session alive.
 
     Raises:

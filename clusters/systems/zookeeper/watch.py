@@ -32,7 +32,7 @@ from kingslayer.clusters.systems.zookeeper.protocol import (
     AddWatch,
     Refused,
     RemoveWatches,
-    Session,
+    ZooKeeperSession,
 )
 
 ROOT: Final = "/watched"
@@ -48,7 +48,7 @@ class ZooKeeperWatch(Connection):
 
     def __init__(self, address: str) -> None:
         super().__init__(address)
-        self._watching = Session()
+        self._watching = ZooKeeperSession()
         self._watched = ""
 
     async def close(self) -> None:
@@ -153,11 +153,11 @@ class ZooKeeperWatch(Connection):
             raise
         return late
 
-    async def _begin(self, folder: str) -> Session:
+    async def _begin(self, folder: str) -> ZooKeeperSession:
         """Watch a folder. The session of the last watch is used again if that watch was cancelled."""
         if self._watching.lost or self._watched:
             self._watching.abort()
-            self._watching = Session()
+            self._watching = ZooKeeperSession()
             try:
                 await self._watching.open(self._address, SESSION_S)
             except OSError as error:
@@ -170,7 +170,7 @@ class ZooKeeperWatch(Connection):
         return self._watching
 
 
-async def _make_folders(session: Session, path: str) -> None:
+async def _make_folders(session: ZooKeeperSession, path: str) -> None:
     """Create the folders of a key's node, all at once. This changes no key, so any error is definite."""
     parts = path.split("/")[1:-1]
     folders = ["/" + "/".join(parts[:count]) for count in range(1, len(parts) + 1)]

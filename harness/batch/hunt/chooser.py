@@ -62,7 +62,7 @@ class Hunt(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     values: dict[str, Any] = {}
 
 
-class Choice(NamedTuple):
+class ChosenRun(NamedTuple):
     """A chosen run configuration, with the name of its scenario or main fault family."""
 
     config: RunConfig
@@ -218,7 +218,7 @@ class Chooser:
             outcome.require_possible()
         return bool(refused)
 
-    def choose(self, first_seed: int, number: int, folder: Path) -> Choice:
+    def choose(self, first_seed: int, number: int, folder: Path) -> ChosenRun:
         """Draw a valid run configuration. Workloads, scenarios and fault families come in shuffled rounds.
 
         Args:
@@ -241,7 +241,7 @@ class Chooser:
                 if self._is_promised(config, main):
                     config = self._with_faults(config, recipe, main, random, folder)
                     if (refusal := self._refusal(config)) is None:
-                        return Choice(config, main)
+                        return ChosenRun(config, main)
                     raise refusal
             except UsageError as error:
                 last = error

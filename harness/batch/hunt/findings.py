@@ -8,7 +8,7 @@ import msgspec
 from msgspec.structs import replace
 
 from kingslayer.harness.findings.bug import Bug
-from kingslayer.harness.findings.sightings import Group, Sighting, grouped
+from kingslayer.harness.findings.sightings import BugSighting, SightedBug, grouped
 
 
 class Tried(msgspec.Struct, frozen=True, kw_only=True):
@@ -34,7 +34,7 @@ class Tried(msgspec.Struct, frozen=True, kw_only=True):
     bug: Bug | None = None
 
     @classmethod
-    def of(cls, group: Group, rates: Sequence[str], test: str = "", faults: Sequence[str] = ()) -> Tried:
+    def of(cls, group: SightedBug, rates: Sequence[str], test: str = "", faults: Sequence[str] = ()) -> Tried:
         """Build the shrinking result for a group of findings."""
         bug = group.bug
         return cls(
@@ -54,7 +54,7 @@ class Tried(msgspec.Struct, frozen=True, kw_only=True):
         others = f", with {', '.join(self.kinds[1:])}" if self.kinds[1:] else ""
         return f"{self.bug or self.kinds[0]}{others}"
 
-    def covers(self, sighting: Sighting) -> bool:
+    def covers(self, sighting: BugSighting) -> bool:
         """Return whether an anomaly needs no shrinking of its own."""
         if self.bug is None:
             return sighting.traits.kind in self.kinds
@@ -63,7 +63,7 @@ class Tried(msgspec.Struct, frozen=True, kw_only=True):
         return (replace(self.bug, faults=(), requests=()) if is_origin else self.bug).explains(sighting.traits)
 
 
-def groups(sightings: Sequence[Sighting], tried: Sequence[Tried] = ()) -> list[Group]:
+def groups(sightings: Sequence[BugSighting], tried: Sequence[Tried] = ()) -> list[SightedBug]:
     """Return the new bugs that have not been shrunk yet, the most frequent first."""
     new = [sighting for sighting in sightings if not sighting.known]
     return grouped([sighting for sighting in new if not any(result.covers(sighting) for result in tried)])

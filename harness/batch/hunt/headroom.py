@@ -29,7 +29,7 @@ _STAT: Final = Path("/proc/stat")
 _CGROUP: Final = Path("/sys/fs/cgroup")
 
 
-class Load(NamedTuple):
+class MachineLoad(NamedTuple):
     """One sample of the machine's load.
 
     Attributes:
@@ -60,7 +60,7 @@ def can_look() -> bool:
     return sys.platform == "linux" and _STAT.exists()
 
 
-def look() -> Load:
+def look() -> MachineLoad:
     """Sample the machine's CPU time and available memory."""
     if 0 < _quota() < cpu_count():
         busy_s = _number(_CGROUP / "cpu.stat", "usage_usec") / 1e6
@@ -72,7 +72,7 @@ def look() -> Load:
     with suppress(OSError, ValueError):
         most, used = (int((_CGROUP / name).read_text()) for name in ("memory.max", "memory.current"))
         free_bytes = min(free_bytes, most - used + _number(_CGROUP / "memory.stat", "inactive_file"))
-    return Load(time.monotonic(), busy_s, free_bytes)
+    return MachineLoad(time.monotonic(), busy_s, free_bytes)
 
 
 def _number(path: Path, name: str) -> int:
@@ -89,7 +89,7 @@ class Headroom:
         jobs: the present number of runs at a time.
     """
 
-    def __init__(self, cpus: int, look: Callable[[], Load] = look) -> None:
+    def __init__(self, cpus: int, look: Callable[[], MachineLoad] = look) -> None:
         self.jobs = cpus
         self._cpus = cpus
         self._look = look

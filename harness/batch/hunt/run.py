@@ -19,7 +19,7 @@ from kingslayer.harness.batch.hunt.findings import Tried, groups
 from kingslayer.harness.batch.hunt.headroom import Headroom, can_look, cpus
 from kingslayer.harness.batch.hunt.search import search
 from kingslayer.harness.batch.night import formats
-from kingslayer.harness.batch.night.journal import Journal, open_journal
+from kingslayer.harness.batch.night.journal import RunJournal, open_journal
 from kingslayer.harness.batch.night.results import Results, is_judged
 from kingslayer.harness.batch.night.run import results_of
 from kingslayer.harness.batch.outcome import Outcome
@@ -27,7 +27,7 @@ from kingslayer.harness.batch.place import ExecutorConfig
 from kingslayer.harness.batch.shrink.run import shrink
 from kingslayer.harness.findings.cases import known_bugs
 from kingslayer.harness.findings.known import Known
-from kingslayer.harness.findings.sightings import Group, Sighting
+from kingslayer.harness.findings.sightings import BugSighting, SightedBug
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.kinds import is_simulated
 from kingslayer.options.limits import cut
@@ -117,7 +117,7 @@ class _Hunting:
 
     def __init__(
         self,
-        journal: Journal,
+        journal: RunJournal,
         seconds: float,
         known: Sequence[Known],
         executor: ExecutorConfig,
@@ -186,14 +186,14 @@ class _Hunting:
         return HuntResults(**asdict(results), tried=self._tried)
 
 
-def _left_for_later(group: Group) -> Tried:
+def _left_for_later(group: SightedBug) -> Tried:
     """Return the result for a bug that there was no time to shrink."""
     example = group.example
     command = command_line(["kingslayer", "shrink", example.summary.store or "", "--anomaly", str(example.number)])
     return Tried.of(group, [f"The time was over. To get a test: {command}"])
 
 
-def _line(outcome: Outcome, seen: Sequence[Sighting]) -> str:
+def _line(outcome: Outcome, seen: Sequence[BugSighting]) -> str:
     """Return a progress line with a run's workload, faults, seed, verdict and findings."""
     config = outcome.config
     summary = outcome.summary
@@ -213,7 +213,7 @@ def _require_writable(folder: Path) -> None:
 
 
 def _shrink_group(
-    group: Group, seconds: float, to: Path, executor: ExecutorConfig, log: Callable[[str], None]
+    group: SightedBug, seconds: float, to: Path, executor: ExecutorConfig, log: Callable[[str], None]
 ) -> Tried | None:
     """Shrink the smallest run of a group of findings, and write a regression test. Return None if interrupted."""
     try:

@@ -9,17 +9,17 @@ from msgspec.structs import replace
 
 from kingslayer.harness.batch.driver import drive
 from kingslayer.harness.batch.hunt.chooser import Chooser
-from kingslayer.harness.batch.night.journal import Journal
+from kingslayer.harness.batch.night.journal import RunJournal
 from kingslayer.harness.batch.outcome import Outcome
-from kingslayer.harness.batch.pool import Pool
+from kingslayer.harness.batch.pool import RunPool
 from kingslayer.history.causes import Cause
 from kingslayer.options.config import RunConfig
 
 
 def search(
     chooser: Chooser,
-    pool: Pool,
-    journal: Journal,
+    pool: RunPool,
+    journal: RunJournal,
     is_over: Callable[[], bool],
     log: Callable[[str], None] = lambda text: None,
     stalled: Callable[[], None] | None = None,

@@ -14,11 +14,11 @@ from kingslayer.harness.batch import campaign
 from kingslayer.harness.batch.night import promises
 from kingslayer.harness.batch.night.omissions import excuses_of, gaps_of, missing_checks
 from kingslayer.harness.batch.night.promise_grid import promise_grids
-from kingslayer.harness.batch.night.results import Finding, Results, counted, is_judged
+from kingslayer.harness.batch.night.results import FoundBug, Results, counted, is_judged
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.options.limits import cut
-from kingslayer.reports.results import Banner, Entry, FindingRow, Gap, Link, ResultsPage, grids
+from kingslayer.reports.results import Banner, CellEntry, FindingRow, Gap, ReportLink, ResultsPage, grids
 from kingslayer.reports.words import amount, one_line
 from kingslayer.text.printable import visible
 from kingslayer.text.quoting import chat_line
@@ -158,20 +158,20 @@ def junit(results: Results, outcomes: Sequence[Outcome]) -> str:
     return tostring(suite, encoding="unicode") + "\n"
 
 
-def link_to(folder: Path, outcome: Outcome, label: str, colour: str) -> Link:
+def link_to(folder: Path, outcome: Outcome, label: str, colour: str) -> ReportLink:
     """Return the link from a page in `folder` to the report of a run."""
     url = campaign.report_link(folder, outcome.summary.store)
-    return Link(f"{label}, seed {outcome.config.seed}", colour, url, outcome.line())
+    return ReportLink(f"{label}, seed {outcome.config.seed}", colour, url, outcome.line())
 
 
-def finding_row(folder: Path, finding: Finding, colour: str) -> FindingRow:
+def finding_row(folder: Path, finding: FoundBug, colour: str) -> FindingRow:
     """Return the row of a bug for a page in `folder`."""
     url = campaign.report_link(folder, finding.store)
     if url and finding.anomaly > 1:
         url += f"#anomaly={finding.anomaly}"
     return FindingRow(
         system=f"{finding.name or finding.system} {finding.version}",
-        anomaly=Link(finding.kind, colour, url),
+        anomaly=ReportLink(finding.kind, colour, url),
         trigger=finding.bug.trigger if finding.bug else finding.place,
         hits=finding.hits,
         runs=finding.runs,
@@ -203,7 +203,9 @@ def page_of(folder: Path, results: Results, outcomes: Sequence[Outcome]) -> Resu
         states = [_state(results, outcome) for outcome in group]
         for state in sorted(set(states)):
             link = campaign.report_link(folder, group[states.index(state)].summary.store)
-            entries.append(Entry(*row, "invalid" if state == "new" else state, f"{states.count(state)} {state}", link))
+            entries.append(
+                CellEntry(*row, "invalid" if state == "new" else state, f"{states.count(state)} {state}", link)
+            )
     gaps = gaps_of((*(("combination", _TOO_FEW, name) for name in results.untested), *missing_checks(outcomes)))
     unfinished = [_UNFINISHED] if results.new and not results.is_finished else []
     runs = [(outcome, _state(results, outcome) == "known") for outcome in outcomes]

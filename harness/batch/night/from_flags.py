@@ -9,7 +9,7 @@ from pathlib import Path
 
 import msgspec
 
-from kingslayer.harness.batch.night.plan import Series
+from kingslayer.harness.batch.night.plan import SeedSeries
 from kingslayer.harness.batch.night.run import Batch
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.options.config import RunConfig
@@ -37,6 +37,6 @@ def batch_of(rows: Sequence[RunConfig], seeds: int | None, seconds: float | None
     seeds = seeds or (None if seconds else 1)
     files = sorted({name for row in rows for name in (row.system, row.binary, row.upgrade_to, *row.nemesis)})
     changed_ns = tuple(os.stat(name).st_mtime_ns for name in files if os.path.isfile(name))
-    series = [Series(config, seeds, 1.0) for config in distinct.values()]
+    series = [SeedSeries(config, seeds, 1.0) for config in distinct.values()]
     identity = _Campaign(tuple(distinct), seeds, changed_ns)
     return Batch(identity, series, rows[0].seed, seconds or math.inf, Path("known.toml"), Outcome.require_possible)

@@ -39,7 +39,7 @@ class _Line(msgspec.Struct):
     outcome: Outcome
 
 
-class Journal:
+class RunJournal:
     """The append-only record of a campaign's finished runs.
 
     Attributes:
@@ -92,7 +92,7 @@ class Journal:
 
 
 @contextmanager
-def open_journal(store: Path, night: msgspec.Struct, seed: int, build: str = "") -> Iterator[Journal]:
+def open_journal(store: Path, night: msgspec.Struct, seed: int, build: str = "") -> Iterator[RunJournal]:
     """Open the journal of an unfinished campaign or hunt with the same settings and build, or start a new one.
 
     Raises:
@@ -117,7 +117,7 @@ def open_journal(store: Path, night: msgspec.Struct, seed: int, build: str = "")
             (link := folder / LATEST).unlink(missing_ok=True)
             link.symlink_to(folder.name)
             link.replace(store / LATEST)  # in one step, because other campaigns may use the store
-            yield Journal(folder, seed, file)
+            yield RunJournal(folder, seed, file)
     except OSError as error:
         raise ClusterError(
             f"the batch of runs in {folder} cannot continue: {error}",

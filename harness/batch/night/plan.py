@@ -79,7 +79,7 @@ class Night(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         return duration_s(self.budget) if self.budget else 60 * (self.minutes or math.inf)
 
 
-class Series(NamedTuple):
+class SeedSeries(NamedTuple):
     """Runs that differ only in their seeds. If `seeds` is None, they repeat until the time budget is used up.
 
     `variant` is a label such as "(table 2)", which distinguishes series with the same system, workload and faults.
@@ -96,13 +96,13 @@ def read_toml(path: Path, kind: type[T]) -> T:
     return settings_files.read_toml(path, kind, _HINT)
 
 
-def series_of(night: Night, path: Path) -> list[Series]:
+def series_of(night: Night, path: Path) -> list[SeedSeries]:
     """Expand the [[runs]] tables into one Series for each combination of system, workload and faults.
 
     Raises:
         UsageError: a key, a name or a version is unknown, or a series is there twice.
     """
-    found: dict[str, Series] = {}
+    found: dict[str, SeedSeries] = {}
     for number, table in enumerate(night.runs, 1):
         try:
             given = {"time_limit": TIME_LIMIT_S} | night.defaults | table
@@ -115,7 +115,7 @@ def series_of(night: Night, path: Path) -> list[Series]:
                         f"{' '.join(combination(config))} is listed twice in the file",
                         "list each combination once; to run it more often, use `weight` or `seeds`",
                     )
-                found[config.command()] = Series(config, seeds, runs.weight, f"(table {number})")
+                found[config.command()] = SeedSeries(config, seeds, runs.weight, f"(table {number})")
         except msgspec.ValidationError as error:
             hint = f"the keys are {', '.join((*Runs.__struct_fields__, *KEYS))}"
             raise UsageError(
@@ -178,14 +178,14 @@ def with_seed(config: RunConfig, seed: int) -> RunConfig:
     return kind_of(config).respelled(replace(config, seed=seed))
 
 
-def in_order(series: Sequence[Series], seed: int) -> Iterator[RunConfig]:
+def in_order(series: Sequence[SeedSeries], seed: int) -> Iterator[RunConfig]:
     """Yield the runs of all series, interleaved. Each series counts its seeds up from `seed`.
 
     Each series gets one run first. After that, stride scheduling (Waldspurger and Weihl, 1995) keeps each series' share
     of the runs proportional to its weight at all times.
     """
 
-    def turns(entry: Series) -> Iterator[tuple[float, RunConfig]]:
+    def turns(entry: SeedSeries) -> Iterator[tuple[float, RunConfig]]:
         for number in itertools.islice(itertools.count(), entry.seeds):
             yield number / entry.weight, with_seed(entry.config, seed + number)
 

@@ -12,8 +12,8 @@ from kingslayer.harness.batch.night.promises import Standings, by_change, how_br
 from kingslayer.history.evidence import NO_FAULT
 from kingslayer.primitives.catalog import BUILT_IN
 from kingslayer.promises.row import Promise
-from kingslayer.promises.standing import Breach, Cell, Standing, State
-from kingslayer.reports.results import Link, PromiseCell, PromiseGrid, PromiseRow
+from kingslayer.promises.standing import Breach, Cell, PromiseState, Standing
+from kingslayer.reports.results import PromiseCell, PromiseGrid, PromiseRow, ReportLink
 from kingslayer.reports.words import amount
 
 _PRIMITIVES: Final = {row: facet.capitalize() for facet, primitive in BUILT_IN.items() for row in primitive.promises}
@@ -32,7 +32,7 @@ def _grid(folder: Path, own: Sequence[Standing]) -> PromiseGrid:
         groups[_heading(standing.promise)].append(standing)
     faults = sorted(families - {NO_FAULT})
 
-    primitives = sorted(groups, key=lambda primitive: not in_state(groups[primitive], State.BROKEN))
+    primitives = sorted(groups, key=lambda primitive: not in_state(groups[primitive], PromiseState.BROKEN))
     rows = {primitive: [*_rows(folder, groups[primitive], [NO_FAULT, *faults])] for primitive in primitives}
     return PromiseGrid(["no fault", *faults], rows)
 
@@ -42,18 +42,18 @@ def _heading(promise: Promise) -> str:
 
 
 def _rows(folder: Path, group: Sequence[Standing], faults: Sequence[str]) -> Iterator[PromiseRow]:
-    for standing in in_state(group, State.BROKEN):
+    for standing in in_state(group, PromiseState.BROKEN):
         label = _proof(folder, standing.breaches)
         yield PromiseRow(label, [standing.promise.sentence], how_broken(standing), _cells(folder, standing, faults))
 
     for change, sentences in by_change(group).items():
-        yield PromiseRow(Link(State.NOT_TESTED, "unknown", ""), sentences, change)
+        yield PromiseRow(ReportLink(PromiseState.NOT_TESTED, "unknown", ""), sentences, change)
 
-    for standing in in_state(group, State.WITHDRAWN):
-        yield PromiseRow(Link(State.WITHDRAWN, "known", ""), [standing.promise.sentence], "by `without`")
+    for standing in in_state(group, PromiseState.WITHDRAWN):
+        yield PromiseRow(ReportLink(PromiseState.WITHDRAWN, "known", ""), [standing.promise.sentence], "by `without`")
 
-    for standing in in_state(group, State.HELD):
-        label = Link(State.HELD, "valid", "", f"The situation: {standing.promise.situation}")
+    for standing in in_state(group, PromiseState.HELD):
+        label = ReportLink(PromiseState.HELD, "valid", "", f"The situation: {standing.promise.situation}")
         if standing.cells:
             yield PromiseRow(label, [standing.promise.sentence], "", _cells(folder, standing, faults))
         else:
@@ -66,7 +66,7 @@ def _cells(folder: Path, standing: Standing, faults: Sequence[str]) -> list[Prom
         cell = standing.cells.get(fault, Cell())
         is_about_another_fault = standing.promise.fault not in ("", fault)
         if is_about_another_fault and not cell.breaches:
-            cells.append(PromiseCell(Link("", "", ""), "Does not apply"))
+            cells.append(PromiseCell(ReportLink("", "", ""), "Does not apply"))
         else:
             cells.append(_cell(folder, cell, fault))
     return cells
@@ -74,12 +74,12 @@ def _cells(folder: Path, standing: Standing, faults: Sequence[str]) -> list[Prom
 
 def _cell(folder: Path, cell: Cell, fault: str) -> PromiseCell:
     when = "before any fault" if fault == NO_FAULT else f"under the fault {fault}"
-    if cell.state is State.NOT_TESTED:
+    if cell.state is PromiseState.NOT_TESTED:
         why = ": a run with this fault had broken the promise earlier" if cell.is_doubtful else ""
-        return PromiseCell(Link("\N{EN DASH}", "", ""), f"Not tested {when}{why}")
-    if cell.state is State.WITHDRAWN:
-        return PromiseCell(Link(State.WITHDRAWN, "", ""), f"Not promised {when}")
-    if cell.state is State.BROKEN:
+        return PromiseCell(ReportLink("\N{EN DASH}", "", ""), f"Not tested {when}{why}")
+    if cell.state is PromiseState.WITHDRAWN:
+        return PromiseCell(ReportLink(PromiseState.WITHDRAWN, "", ""), f"Not promised {when}")
+    if cell.state is PromiseState.BROKEN:
         label = _proof(folder, cell.breaches)
         heading = f"Broken {when}" if fault == NO_FAULT else f"Broken after the fault {fault}, whatever the cause"
         return PromiseCell(label, heading, [label.tooltip])
@@ -89,14 +89,14 @@ def _cell(folder: Path, cell: Cell, fault: str) -> PromiseCell:
     if url:
         url += f"#from={evidence.from_s}&to={evidence.to_s}"
     heading = f"Held {amount(cell.times, 'time')} {when}, in {amount(len(cell.evidence), 'run')}"
-    return PromiseCell(Link(f"{cell.times:,}", "valid", url), heading, evidence.example)
+    return PromiseCell(ReportLink(f"{cell.times:,}", "valid", url), heading, evidence.example)
 
 
-def _proof(folder: Path, breaches: Sequence[Breach]) -> Link:
+def _proof(folder: Path, breaches: Sequence[Breach]) -> ReportLink:
     # The run with the fewest faults is the easiest to understand.
     run, anomaly = min(breaches, key=lambda breach: (breach.run.is_known, len(breach.run.summary.faults)))
     url = report_link(folder, run.summary.store)
     number = run.summary.anomalies.index(anomaly) + 1
     if url and number > 1:
         url += f"#anomaly={number}"
-    return Link(State.BROKEN, "known" if run.is_known else "invalid", url, anomaly.summary)
+    return ReportLink(PromiseState.BROKEN, "known" if run.is_known else "invalid", url, anomaly.summary)

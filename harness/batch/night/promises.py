@@ -10,7 +10,7 @@ from msgspec import UNSET
 
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.history.evidence import NO_FAULT
-from kingslayer.promises.standing import Run, Standing, State, standings, why_not_read_back
+from kingslayer.promises.standing import PromiseRun, PromiseState, Standing, standings, why_not_read_back
 from kingslayer.reports.words import amount
 
 Standings = Mapping[str, Sequence[Standing]]
@@ -31,10 +31,10 @@ def standings_of(
         promised: by system, the promises that it makes even if no run tried them.
         sentences: of those that a user has added.
     """
-    by_system: dict[str, list[Run]] = {system: [] for system in promised}
+    by_system: dict[str, list[PromiseRun]] = {system: [] for system in promised}
     for outcome, is_known in runs:
         if outcome.config.workload:  # the test of a library has none
-            run = Run(outcome.config.workload, outcome.summary, is_known)
+            run = PromiseRun(outcome.config.workload, outcome.summary, is_known)
             by_system.setdefault(outcome.combination[0], []).append(run)
     return {system: standings(own, promised.get(system, {}), sentences) for system, own in by_system.items()}
 
@@ -42,24 +42,24 @@ def standings_of(
 def totals(found: Standings) -> str:
     """Return a phrase such as "1 broken, 12 held"."""
     states = [standing.state for own in found.values() for standing in own]
-    return ", ".join(f"{states.count(state)} {state}" for state in State if state in states)
+    return ", ".join(f"{states.count(state)} {state}" for state in PromiseState if state in states)
 
 
-def lines(found: Standings) -> list[tuple[State, str]]:
+def lines(found: Standings) -> list[tuple[PromiseState, str]]:
     """Return a line for each promise. Those that need attention come last, where a terminal shows them."""
     listed = []
     for system, own in found.items():
         texts = []
-        for standing in in_state(own, State.HELD):
-            texts.append((State.HELD, f"{standing.promise.sentence}: {how_often_held(standing, _FAULTS_MAX)}"))
-        texts += [(State.WITHDRAWN, line) for line in map(_withdrawal, own) if line]
+        for standing in in_state(own, PromiseState.HELD):
+            texts.append((PromiseState.HELD, f"{standing.promise.sentence}: {how_often_held(standing, _FAULTS_MAX)}"))
+        texts += [(PromiseState.WITHDRAWN, line) for line in map(_withdrawal, own) if line]
         obstacles = {standing.obstacle for standing in own}
         for change, sentences in by_change(own).items():
             if len(sentences) > _ALIKE_MAX and change not in obstacles:
                 sentences = [f"{sentences[0]}, and {len(sentences) - 1} more"]
-            texts += [(State.NOT_TESTED, f"{sentence}: {change}") for sentence in sentences]
-        for standing in in_state(own, State.BROKEN):
-            texts.append((State.BROKEN, f"{standing.promise.sentence}: {how_broken(standing)}"))
+            texts += [(PromiseState.NOT_TESTED, f"{sentence}: {change}") for sentence in sentences]
+        for standing in in_state(own, PromiseState.BROKEN):
+            texts.append((PromiseState.BROKEN, f"{standing.promise.sentence}: {how_broken(standing)}"))
 
         prefix = f"{system}: " if len(found) > 1 else ""
         listed += [(state, f"{state:10}  {prefix}{text}") for state, text in texts]
@@ -74,7 +74,7 @@ def _withdrawal(standing: Standing) -> str:
     return f"{standing.promise.sentence}: under {', '.join(faults)}" if faults else ""
 
 
-def in_state(own: Sequence[Standing], state: State) -> list[Standing]:
+def in_state(own: Sequence[Standing], state: PromiseState) -> list[Standing]:
     """Return the standings that have this state."""
     return [standing for standing in own if standing.state is state]
 
@@ -82,7 +82,7 @@ def in_state(own: Sequence[Standing], state: State) -> list[Standing]:
 def by_change(own: Sequence[Standing]) -> dict[str, list[str]]:
     """Return the sentences of the untested promises, by the change that would test them."""
     found = defaultdict(list)
-    for standing in in_state(own, State.NOT_TESTED):
+    for standing in in_state(own, PromiseState.NOT_TESTED):
         found[_change(standing)].append(standing.promise.sentence)
     return found
 
@@ -121,7 +121,7 @@ def how_often_held(standing: Standing, faults_max: int | None) -> str:
     if standing.promise.count or all(summary.evidence is UNSET for summary in tried):
         # Nothing says that these faults met the situations that were counted.
         return f"{how_often} with {_families(standing.faults, faults_max)}"
-    under = Counter({fault: cell.times for fault, cell in standing.cells.items() if cell.state is State.HELD})
+    under = Counter({fault: cell.times for fault, cell in standing.cells.items() if cell.state is PromiseState.HELD})
     del under[NO_FAULT]
     return f"{how_often}, under {_families(under, faults_max) or 'no fault'}"
 

@@ -15,7 +15,7 @@ from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.findings.chances import could_show
 from kingslayer.harness.findings.known import Known
 from kingslayer.harness.findings.published import resemblance
-from kingslayer.harness.findings.sightings import Group, Sighting, grouped
+from kingslayer.harness.findings.sightings import BugSighting, SightedBug, grouped
 from kingslayer.options.limits import cut
 from kingslayer.reports.words import amount
 from kingslayer.text.quoting import command_line
@@ -26,7 +26,7 @@ WHY_CHARS_MAX: Final = 300
 WITHOUT_FAULTS: Final = "It also occurs without faults: "
 
 
-class Finding(Known, frozen=True, kw_only=True):
+class FoundBug(Known, frozen=True, kw_only=True):
     """One bug in one version of a system, over all runs of a session or a campaign.
 
     Attributes:
@@ -90,9 +90,9 @@ class Results(msgspec.Struct, frozen=True, kw_only=True):
     minutes: float
     verdicts: dict[str, int]
     known_file: str
-    new: list[Finding]
-    known: list[Finding]
-    absent: list[Finding]
+    new: list[FoundBug]
+    known: list[FoundBug]
+    absent: list[FoundBug]
     untested: list[str]
     unjudged: list[str] = []
     excused: str = ""
@@ -131,8 +131,8 @@ def why_unjudged(outcomes: Sequence[Outcome]) -> list[str]:
 
 
 def sort_findings(
-    outcomes: Sequence[Outcome], sightings: Sequence[Sighting], known: Sequence[Known]
-) -> tuple[list[Finding], list[Finding], list[Finding]]:
+    outcomes: Sequence[Outcome], sightings: Sequence[BugSighting], known: Sequence[Known]
+) -> tuple[list[FoundBug], list[FoundBug], list[FoundBug]]:
     """Group anomalies into bugs, and return (new bugs, known bugs that appeared, known bugs that did not)."""
     alike = defaultdict(list)
     for sighting in sightings:
@@ -145,7 +145,7 @@ def sort_findings(
         if entry is None:
             new += [_finding(Known(system, version), group, outcomes) for group in grouped(seen)]
         else:
-            groups = [Group(entry.bug, seen)] if entry.bug else grouped(seen)
+            groups = [SightedBug(entry.bug, seen)] if entry.bug else grouped(seen)
             appeared += [_finding(replace(entry, system=system, version=version), group, outcomes) for group in groups]
 
     absent = []
@@ -153,11 +153,11 @@ def sort_findings(
         chances = [outcome for outcome in outcomes if could_show(entry, outcome.config, outcome.summary)]
         if chances and not any(sighting.known == entry for sighting in sightings):
             tested = replace(entry, version=chances[0].config.version)
-            absent.append(Finding(**asdict(tested), runs=len(chances), name=chances[0].name))
+            absent.append(FoundBug(**asdict(tested), runs=len(chances), name=chances[0].name))
     return new, appeared, absent
 
 
-def _finding(entry: Known, group: Group, outcomes: Sequence[Outcome]) -> Finding:
+def _finding(entry: Known, group: SightedBug, outcomes: Sequence[Outcome]) -> FoundBug:
     example = group.example
     shown = {id(sighting.summary) for sighting in group.sightings}
     entry = replace(entry, bug=group.bug, kind=group.bug.name, place=group.bug.place)
@@ -173,7 +173,7 @@ def _finding(entry: Known, group: Group, outcomes: Sequence[Outcome]) -> Finding
     text = example.anomaly.summary
     if not example.summary.faults and any(sighting.summary.faults for sighting in group.sightings):
         text = WITHOUT_FAULTS + text
-    return Finding(
+    return FoundBug(
         **asdict(replace(entry, replay=Outcome(example.config, example.summary).command())),
         name=hits[0].name,
         hits=len(hits),

@@ -16,15 +16,15 @@ from kingslayer.harness.batch import campaign
 from kingslayer.harness.batch.builds import fingerprint
 from kingslayer.harness.batch.driver import drive, is_cut_short
 from kingslayer.harness.batch.night import formats
-from kingslayer.harness.batch.night.journal import Journal, open_journal
+from kingslayer.harness.batch.night.journal import RunJournal, open_journal
 from kingslayer.harness.batch.night.omissions import excused
-from kingslayer.harness.batch.night.plan import Night, Series, in_order, read_toml, series_of, with_seed
+from kingslayer.harness.batch.night.plan import Night, SeedSeries, in_order, read_toml, series_of, with_seed
 from kingslayer.harness.batch.night.results import Results, is_judged, sort_findings, why_unjudged
 from kingslayer.harness.batch.outcome import Outcome, combination
 from kingslayer.harness.batch.place import ExecutorConfig
 from kingslayer.harness.findings.cases import known_bugs
 from kingslayer.harness.findings.known import Known
-from kingslayer.harness.findings.sightings import Sighting
+from kingslayer.harness.findings.sightings import BugSighting
 from kingslayer.options.config import RunConfig
 
 
@@ -71,7 +71,7 @@ class Batch(NamedTuple):
     """
 
     identity: Struct
-    series: Sequence[Series]
+    series: Sequence[SeedSeries]
     seed: int
     seconds: float
     known_file: Path
@@ -133,9 +133,9 @@ def _row_of(config: RunConfig) -> str:
 
 
 def results_of(
-    journal: Journal,
+    journal: RunJournal,
     due: Iterable[tuple[str, str, str]],
-    sightings: Sequence[Sighting],
+    sightings: Sequence[BugSighting],
     known: Sequence[Known],
     known_file: Path,
     is_finished: bool,

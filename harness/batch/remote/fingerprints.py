@@ -9,7 +9,7 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 from kingslayer.harness.batch.builds import code_below, image_id, is_written_test
-from kingslayer.harness.batch.remote.inputs import PACKAGE, Inputs
+from kingslayer.harness.batch.remote.inputs import PACKAGE, BuildInputs
 
 _SOURCES: Final = (".py", ".toml", ".s", "SHA256SUMS")
 """The files that a checkout and the wheels of all platforms have in common, and that decide what a run does."""
@@ -34,7 +34,7 @@ def of_kingslayer() -> str:
     return hashlib.sha256("\n".join(sorted(lines)).encode()).hexdigest()
 
 
-def of_unsent(inputs: Inputs, *, is_sent: bool) -> frozenset[Fingerprint]:
+def of_unsent(inputs: BuildInputs, *, is_sent: bool) -> frozenset[Fingerprint]:
     """Return the fingerprints of the images and the fixed files; of all files if the build is not sent.
 
     In a folder, only the code counts. Whatever this machine lacks is left out.

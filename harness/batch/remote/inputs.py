@@ -35,7 +35,7 @@ _OF_THE_MACHINE: Final = re.compile(r"/(bin|sbin|lib\w*|usr(?!/(local|src)/)|etc
 _PLACEHOLDER: Final = re.compile(r"\{\w+\}")
 
 
-class Inputs:
+class BuildInputs:
     """The build of one run, as it is on this machine.
 
     Attributes:

@@ -38,7 +38,7 @@ def may_be_workers_fault(outcome: Outcome) -> bool:
 
 
 @dataclass(eq=False)
-class Worker:
+class DaskWorker:
     """What the driver knows about one dask worker.
 
     Attributes:
@@ -67,10 +67,10 @@ class Attempts:
 
     def __init__(self, config: RunConfig) -> None:
         self.setup = repr((config.system_and_version(), config.binary, config.image, config.backend, config.exact))
-        self.failures: dict[Worker, str] = {}
+        self.failures: dict[DaskWorker, str] = {}
 
 
-class Roster:
+class DaskRoster:
     """The workers of a scheduler.
 
     Attributes:
@@ -79,7 +79,7 @@ class Roster:
     """
 
     def __init__(self, log: Callable[[str], None]) -> None:
-        self.workers: dict[str, Worker] = {}
+        self.workers: dict[str, DaskWorker] = {}
         self.has_worked = False
         self._log = log
 
@@ -90,13 +90,13 @@ class Roster:
             self._log(f"the worker {address} is gone")
         for address, count in threads.items():
             if address not in self.workers:
-                self.workers[address] = Worker(address, count)
+                self.workers[address] = DaskWorker(address, count)
 
-    def usable(self) -> list[Worker]:
+    def usable(self) -> list[DaskWorker]:
         """Return the workers that are not left out."""
         return [worker for worker in self.workers.values() if not worker.left_out]
 
-    def candidates(self, run: Attempts) -> list[Worker]:
+    def candidates(self, run: Attempts) -> list[DaskWorker]:
         """Return the workers that may try a run next. If a failed run has none, its error stands."""
         if not run.failures:
             return self.usable()
@@ -110,7 +110,7 @@ class Roster:
         hopeful = [worker for worker in others if run.setup in worker.worked or run.setup not in worker.failed]
         return [worker for worker in hopeful if run.setup not in worker.failed] or hopeful
 
-    def reserve(self, run: Attempts) -> Worker | None:
+    def reserve(self, run: Attempts) -> DaskWorker | None:
         """Take a thread of the best candidate, and return that worker; None if all are busy."""
         free = [worker for worker in self.candidates(run) if worker.active < worker.threads]
         if not free:
@@ -120,12 +120,12 @@ class Roster:
         chosen.active += 1
         return chosen
 
-    def note_failure(self, run: Attempts, worker: Worker, error: str) -> None:
+    def note_failure(self, run: Attempts, worker: DaskWorker, error: str) -> None:
         """Note that a run has failed in a way that may be the worker's fault."""
         run.failures[worker] = error
         worker.failed.add(run.setup)
 
-    def note_success(self, run: Attempts, worker: Worker) -> None:
+    def note_success(self, run: Attempts, worker: DaskWorker) -> None:
         """Note that a run has worked, and blame the workers on which it had failed."""
         self.has_worked = True
         worker.worked.add(run.setup)
@@ -138,7 +138,7 @@ class Roster:
             if other.strikes >= STRIKES_MAX and self.usable() != [other]:
                 self.leave_out(other, f"{other.strikes} runs in a row failed only there, the last one with: {error}")
 
-    def leave_out(self, worker: Worker, reason: str) -> None:
+    def leave_out(self, worker: DaskWorker, reason: str) -> None:
         """Give a worker no more runs."""
         if not worker.left_out:
             worker.left_out = reason

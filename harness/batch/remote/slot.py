@@ -22,7 +22,7 @@ from kingslayer.harness.batch.outcome import Outcome, files_of
 from kingslayer.harness.batch.remote import fingerprints
 from kingslayer.harness.batch.remote.archive import below
 from kingslayer.harness.batch.remote.fingerprints import Fingerprint
-from kingslayer.harness.batch.remote.inputs import Inputs
+from kingslayer.harness.batch.remote.inputs import BuildInputs
 from kingslayer.harness.run.runner import write_report
 from kingslayer.harness.run.store import RUN, VERDICT, RunFolder
 from kingslayer.harness.subjects.kinds import kind_of
@@ -34,12 +34,12 @@ from kingslayer.release import VERSION
 _WITH_PATHS: Final = ("system", "binary", "upgrade_to", "hosts", "schedule", "nemesis", "subject_options")
 
 
-class Expected(msgspec.Struct, frozen=True):
+class ExpectedBuild(msgspec.Struct, frozen=True):
     """The build that a run must test.
 
     Attributes:
         kingslayer: the hash of the driver's kingslayer.
-        absolute: as in `Inputs`.
+        absolute: as in `BuildInputs`.
     """
 
     kingslayer: str
@@ -47,12 +47,12 @@ class Expected(msgspec.Struct, frozen=True):
     absolute: dict[str, str]
 
 
-class Request(msgspec.Struct, frozen=True):
+class RunRequest(msgspec.Struct, frozen=True):
     """One run for a worker. `faults` is the content of its schedule file, if it has one."""
 
     config: RunConfig
     faults: bytes
-    expected: Expected
+    expected: ExpectedBuild
     keeps_valid: bool
 
 
@@ -102,13 +102,13 @@ def serve(descriptor: str, parent_pid: str, scratch: str, root: str) -> None:
 
     with closing(LocalExecutor(store, 1)) as executor, suppress(EOFError):
         while True:
-            request = msgspec.json.decode(connection.recv_bytes(), type=Request)
+            request = msgspec.json.decode(connection.recv_bytes(), type=RunRequest)
             reply = _answer(request, executor, store, root)
             shutil.rmtree(store, ignore_errors=True)
             connection.send_bytes(msgspec.json.encode(reply))
 
 
-def _answer(request: Request, executor: LocalExecutor, store: Path, root: str) -> Done | Mismatch:
+def _answer(request: RunRequest, executor: LocalExecutor, store: Path, root: str) -> Done | Mismatch:
     config = _with_local_paths(request, RunFolder(store), root)
     if mismatch := _compare(config, request.expected, is_sent=bool(root)):
         return mismatch
@@ -133,7 +133,7 @@ def _packed(summary: Summary) -> dict[str, bytes]:
     return {name: zlib.compress(data, 1) for name, data in files.items()}
 
 
-def _compare(config: RunConfig, expected: Expected, *, is_sent: bool) -> Mismatch | None:
+def _compare(config: RunConfig, expected: ExpectedBuild, *, is_sent: bool) -> Mismatch | None:
     """Return how the build on this machine differs from the driver's; None if it does not."""
     if fingerprints.of_kingslayer() != expected.kingslayer:
         return Mismatch(f"its kingslayer ({VERSION}) has other source code than this one")
@@ -141,13 +141,13 @@ def _compare(config: RunConfig, expected: Expected, *, is_sent: bool) -> Mismatc
         return None
 
     try:
-        missing = expected.unsent - fingerprints.of_unsent(Inputs(config), is_sent=is_sent)
+        missing = expected.unsent - fingerprints.of_unsent(BuildInputs(config), is_sent=is_sent)
     except (HarnessError, OSError, ValueError) as error:
         return Mismatch(f"it cannot read the build: {error}")
     return Mismatch(f"its {min(missing).name} is missing, or differs from the one here") if missing else None
 
 
-def _with_local_paths(request: Request, folder: RunFolder, root: str) -> RunConfig:
+def _with_local_paths(request: RunRequest, folder: RunFolder, root: str) -> RunConfig:
     """Return the run with the paths that its files have on this machine. Its schedule is written into `folder`."""
     config = request.config
     changes: dict[str, Any] = {}

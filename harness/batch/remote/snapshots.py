@@ -16,25 +16,25 @@ from kingslayer.api.errors import ClusterError
 from kingslayer.clusters.packages.shipment import Shipment
 from kingslayer.harness.batch.builds import image_id
 from kingslayer.harness.batch.remote import archive, fingerprints
-from kingslayer.harness.batch.remote.inputs import Inputs
-from kingslayer.harness.batch.remote.slot import Expected
-from kingslayer.harness.batch.remote.worker import Delivery
+from kingslayer.harness.batch.remote.inputs import BuildInputs
+from kingslayer.harness.batch.remote.slot import ExpectedBuild
+from kingslayer.harness.batch.remote.worker import BuildDelivery
 from kingslayer.harness.run.commits import COMMIT, commit_of
 from kingslayer.options.config import RunConfig
 
 
-class Snapshot(NamedTuple):
+class BuildSnapshot(NamedTuple):
     """A build at one moment.
 
     Attributes:
         name: identifies `delivery` on the workers. No other batch uses the name.
-        delivery: the encoded `Delivery`, which each worker gets once.
+        delivery: the encoded `BuildDelivery`, which each worker gets once.
         expected: goes to the worker with each run.
     """
 
     name: str
     delivery: bytes
-    expected: Expected
+    expected: ExpectedBuild
 
 
 class Snapshots:
@@ -48,12 +48,12 @@ class Snapshots:
         self.batch = secrets.token_hex(8)
         self._log = log
         self._kingslayer = fingerprints.of_kingslayer()
-        self._taken: dict[str, Snapshot] = {}
+        self._taken: dict[str, BuildSnapshot] = {}
         self._deliveries: dict[str, bytes] = {}
         self._descriptions: dict[str, str] = {}
         self._lock = threading.Lock()
 
-    def of(self, config: RunConfig) -> Snapshot:
+    def of(self, config: RunConfig) -> BuildSnapshot:
         """Return the snapshot of a run's build. It is taken for the first run that has this build.
 
         Raises:
@@ -83,8 +83,8 @@ class Snapshots:
                 settings.append((name, value))
         return repr(settings)
 
-    def _take(self, config: RunConfig) -> Snapshot:
-        inputs = Inputs(config)
+    def _take(self, config: RunConfig) -> BuildSnapshot:
+        inputs = BuildInputs(config)
         shipment = Shipment(inputs.project)
         try:
             packed = archive.pack(inputs.paths, shipment)
@@ -102,9 +102,9 @@ class Snapshots:
                 self._log(f"this machine has no image {image}, so it cannot be compared with the workers' images")
 
         roots = [str(root) for root in inputs.import_roots]
-        delivery = msgspec.msgpack.encode(Delivery(packed, os.getcwd(), roots, {COMMIT: commit_of(config)}))
+        delivery = msgspec.msgpack.encode(BuildDelivery(packed, os.getcwd(), roots, {COMMIT: commit_of(config)}))
         name = f"{self.batch}-{hashlib.sha256(delivery).hexdigest()}"
         delivery = self._deliveries.setdefault(name, delivery)  # systems in one folder share it
 
         unsent = fingerprints.of_unsent(inputs, is_sent=packed is not None)
-        return Snapshot(name, delivery, Expected(self._kingslayer, unsent, inputs.absolute))
+        return BuildSnapshot(name, delivery, ExpectedBuild(self._kingslayer, unsent, inputs.absolute))

@@ -31,7 +31,7 @@ ORPHANS_S: Final = 10.0
 _SERVE: Final = f"import sys; from {__package__}.slot import serve; serve(*sys.argv[1:])"
 
 
-class Delivery(msgspec.Struct, frozen=True):
+class BuildDelivery(msgspec.Struct, frozen=True):
     """What a worker gets once for each build. The paths are those of the driver.
 
     Attributes:
@@ -90,7 +90,7 @@ class _Workspace:
         root: the folder that stands for the driver's "/"; empty if the build was not sent.
     """
 
-    def __init__(self, delivery: Delivery) -> None:
+    def __init__(self, delivery: BuildDelivery) -> None:
         self.idle: list[_Slot] = []
         self.active = 0
         self.used_s = time.monotonic()
@@ -105,7 +105,7 @@ class _Workspace:
                 self._unpack(delivery.archive, delivery)
             self._files = files.pop_all()
 
-    def _unpack(self, archive: bytes, delivery: Delivery) -> None:
+    def _unpack(self, archive: bytes, delivery: BuildDelivery) -> None:
         # Servers may run as another user. They can pass through the folder, but nobody can list it.
         os.chmod(self.scratch.path, 0o711)  # noqa: S103
         root = Path(self.scratch.path, secrets.token_hex(8)).resolve()
@@ -137,7 +137,7 @@ def install(name: str, delivery: bytes) -> None:
     """Keep a build under this name."""
     with _lock:
         if name not in _workspaces:
-            _workspaces[name] = _Workspace(msgspec.msgpack.decode(delivery, type=Delivery))
+            _workspaces[name] = _Workspace(msgspec.msgpack.decode(delivery, type=BuildDelivery))
             threading.Thread(target=_remove_when_over, args=(name,), daemon=True).start()
 
 

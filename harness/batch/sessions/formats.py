@@ -17,12 +17,12 @@ from kingslayer.harness.batch.night.promise_grid import promise_grids
 from kingslayer.harness.batch.night.results import is_judged
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.sessions.overview import Overview, label_of, short_id, state_of, verified
-from kingslayer.harness.batch.sessions.record import Case, newest_session, read_record
+from kingslayer.harness.batch.sessions.record import RecordedTest, newest_session, read_record
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.cluster.driving.scenario import SITUATION
 from kingslayer.options.limits import cut
-from kingslayer.promises.standing import State
-from kingslayer.reports.results import Banner, CaseRow, Entry, ResultsPage, grids
+from kingslayer.promises.standing import PromiseState
+from kingslayer.reports.results import Banner, CaseRow, CellEntry, ResultsPage, grids
 from kingslayer.reports.words import amount
 from kingslayer.text.printable import one_line
 
@@ -90,7 +90,7 @@ def page_of(folder: Path, overview: Overview) -> ResultsPage:
     )
 
 
-def promise_lines(overview: Overview) -> list[tuple[State, str]]:
+def promise_lines(overview: Overview) -> list[tuple[PromiseState, str]]:
     """Return the lines with which the terminal summary of a session begins."""
     return [(state, one_line(cut(line, _PROMISE_CHARS_MAX))) for state, line in promises.lines(overview.standings)]
 
@@ -116,7 +116,7 @@ def lines(overview: Overview) -> list[str]:
 def markdown(overview: Overview) -> str:
     """Return the Markdown summary for a CI job. Its table omits valid runs whose files were deleted."""
     headline, *rest = lines(overview)
-    worst_first = sorted(promise_lines(overview), key=lambda line: [*State].index(line[0]))
+    worst_first = sorted(promise_lines(overview), key=lambda line: [*PromiseState].index(line[0]))
     listed = [line.replace(state, f"{state}:", 1) for state, line in worst_first]
     return night.markdown(overview.results, [*filter(_is_listed, overview.outcomes)], [headline, *listed, *rest])
 
@@ -125,7 +125,7 @@ def _is_listed(outcome: Outcome) -> bool:
     return bool(outcome.summary.store) or outcome.summary.verdict != "valid"
 
 
-def _row(folder: Path, case: Case) -> CaseRow:
+def _row(folder: Path, case: RecordedTest) -> CaseRow:
     states = [(run.outcome, state_of(case, run)) for run in case.runs if _is_listed(run.outcome)]
     runs = [night.link_to(folder, outcome, state, state) for outcome, state in states]
     return CaseRow(short_id(case), case.state, case.why, runs, deleted=len(case.runs) - len(runs))
@@ -157,7 +157,7 @@ def _cells(overview: Overview) -> Iterator[tuple[tuple[str, str, str, str], Outc
             yield (f"Scenarios: {system}", nemesis, workload, state), outcome, faults.total()
 
 
-def _entries(folder: Path, overview: Overview) -> Iterator[Entry]:
+def _entries(folder: Path, overview: Overview) -> Iterator[CellEntry]:
     """Yield the cells of the result grids: faults as rows, workloads as columns, and the fullest rows first."""
     cells = defaultdict(list)
     for key, outcome, faults in _cells(overview):
@@ -170,4 +170,4 @@ def _entries(folder: Path, overview: Overview) -> Iterator[Entry]:
         ok = sum(outcome.summary.ops.ok for outcome, _ in runs)
         first = next(filter(None, (report_link(folder, outcome.summary.store) for outcome, _ in runs)), "")
         evidence = f"{amount(faults, 'fault')},\n{ok:,} ok"
-        yield Entry(grid, row, column, _COLOURS.get(state, state), f"{len(runs)} {state}", first, evidence)
+        yield CellEntry(grid, row, column, _COLOURS.get(state, state), f"{len(runs)} {state}", first, evidence)

@@ -12,11 +12,11 @@ from msgspec.structs import replace
 from kingslayer.checkers.every_run.statements import HIT, HIT_BY, SEEN
 from kingslayer.harness.batch.night.omissions import Missing, excused, gaps_of, missing_checks
 from kingslayer.harness.batch.night.promises import standings_of
-from kingslayer.harness.batch.night.results import Finding, Results, counted, is_judged, sort_findings, why_unjudged
+from kingslayer.harness.batch.night.results import FoundBug, Results, counted, is_judged, sort_findings, why_unjudged
 from kingslayer.harness.batch.outcome import Outcome
-from kingslayer.harness.batch.sessions.record import Case, Record, Run, State
+from kingslayer.harness.batch.sessions.record import RecordedRun, RecordedTest, SessionRecord, State
 from kingslayer.harness.findings.known import Known
-from kingslayer.harness.findings.sightings import Sighting
+from kingslayer.harness.findings.sightings import BugSighting
 from kingslayer.harness.run.withdrawals import advice
 from kingslayer.harness.subjects.cluster.driving.scenario import NEW_LEADERS
 from kingslayer.history.causes import Cause
@@ -24,8 +24,7 @@ from kingslayer.nemesis.families.idle import IDLE
 from kingslayer.primitives.primitive import Trait
 from kingslayer.primitives.registry import workloads_with
 from kingslayer.promises.cluster import AVAILABILITY, FAILOVER
-from kingslayer.promises.standing import Standing
-from kingslayer.promises.standing import State as PromiseState
+from kingslayer.promises.standing import PromiseState, Standing
 from kingslayer.reports.words import amount
 from kingslayer.workloads import suite
 
@@ -52,7 +51,7 @@ class Overview:
         standings: how each promise stands, by system.
     """
 
-    def __init__(self, records: Sequence[Record]) -> None:
+    def __init__(self, records: Sequence[SessionRecord]) -> None:
         self.records = records
         cases = [((record.system, case.id), case) for record in records for case in record.cases]
         ran = {key for key, case in cases if case.state != "not run"}
@@ -92,7 +91,7 @@ class Overview:
             excused=excused(self.outcomes),
             rows=[],
         )
-        self.failures: dict[str, list[Case]] = {}
+        self.failures: dict[str, list[RecordedTest]] = {}
         for case in self.cases:
             if case.state == "failed" and not _is_explained(case):
                 self.failures.setdefault(_cause(case), []).append(case)
@@ -103,7 +102,7 @@ class Overview:
             {name: sentence for record in records for name, sentence in record.own_promises.items()},
         )
 
-    def _with_case(self, finding: Finding) -> Finding:
+    def _with_case(self, finding: FoundBug) -> FoundBug:
         """Return a new bug with the file of the closed case that has shown it, if there is one."""
         for case, run in self.runs:
             entry = case.replayed.entry if case.replayed and case.replayed.answer == "back" else None
@@ -210,7 +209,7 @@ class Overview:
                 )
 
 
-def state_of(case: Case, run: Run) -> str:
+def state_of(case: RecordedTest, run: RecordedRun) -> str:
     """Return a run's verdict, or a milder label if the run is invalid but does not fail its test.
 
     The label is "known" for a documented bug, and "expected" if the test passed or xfailed anyway.
@@ -221,7 +220,7 @@ def state_of(case: Case, run: Run) -> str:
     return "expected" if verdict == "invalid" and case.state in ("passed", "xfailed") else verdict
 
 
-def label_of(case: Case, run: Run) -> str:
+def label_of(case: RecordedTest, run: RecordedRun) -> str:
     """Return a run's label for reports: "missed" if its faults lacked their intended effect, or else `state_of`."""
     return "missed" if run.outcome.summary.cause is Cause.FAULT_MISSED else state_of(case, run)
 
@@ -231,7 +230,7 @@ def verified(outcome: Outcome) -> Counter[str]:
     return Counter(fault.kind for fault in outcome.summary.faults if fault.verified and fault.kind != IDLE)
 
 
-def short_id(case: Case) -> str:
+def short_id(case: RecordedTest) -> str:
     """Return a test's id, without the module if the test is one of the suite."""
     return case.id.removeprefix(f"{suite.__name__}::")
 
@@ -248,11 +247,11 @@ def _is_evaded(standing: Standing) -> bool:
     return promise in (FAILOVER, AVAILABILITY) or any(name in workloads_with(Trait.CORE) for name in promise.workloads)
 
 
-def _run_count(pair: tuple[object, Case]) -> int:
+def _run_count(pair: tuple[object, RecordedTest]) -> int:
     return len(pair[1].runs)
 
 
-def _reached_scenarios(runs: Iterable[Run]) -> set[str]:
+def _reached_scenarios(runs: Iterable[RecordedRun]) -> set[str]:
     """Return the names of the scenarios that produced their intended cluster state in at least one judged run."""
     judged = (run.outcome for run in runs if run.is_scenario and is_judged(run.outcome))
     return {
@@ -262,7 +261,7 @@ def _reached_scenarios(runs: Iterable[Run]) -> set[str]:
     }
 
 
-def _sightings(case: Case, run: Run, known: Sequence[Known]) -> list[Sighting]:
+def _sightings(case: RecordedTest, run: RecordedRun, known: Sequence[Known]) -> list[BugSighting]:
     """Return the anomalies of a run, each with what excused it in its test."""
     config = run.outcome.config
     sightings = run.outcome.sightings(known, with_published=True)
@@ -280,11 +279,11 @@ def _sightings(case: Case, run: Run, known: Sequence[Known]) -> list[Sighting]:
     return sightings
 
 
-def _is_explained(case: Case) -> bool:
+def _is_explained(case: RecordedTest) -> bool:
     anomalies = (anomaly for run in case.runs if not run.is_known for anomaly in run.outcome.summary.anomalies)
     return any(anomaly.kind in case.why.partition("\n")[0] for anomaly in anomalies)
 
 
-def _cause(case: Case) -> str:
+def _cause(case: RecordedTest) -> str:
     cause = case.runs[-1].outcome.summary.cause if case.runs else None
     return f"no verdict: {cause}" if cause else case.why.partition("\n")[0]

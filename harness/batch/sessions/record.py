@@ -25,7 +25,7 @@ LATEST: Final = "latest-session"
 State = Literal["failed", "passed", "xfailed", "skipped", "not run"]
 
 
-class Run(msgspec.Struct, frozen=True):
+class RecordedRun(msgspec.Struct, frozen=True):
     """One workload run within a pytest test. `is_known` is true if all its anomalies are documented bugs."""
 
     outcome: Outcome
@@ -63,13 +63,13 @@ class Replayed(msgspec.Struct, frozen=True):
         return ""
 
 
-class Case(msgspec.Struct, frozen=True):
+class RecordedTest(msgspec.Struct, frozen=True):
     """A test that uses the cluster, or any test that failed. `why` is the message of its failure or skip."""
 
     id: str
     state: State
     why: str = ""
-    runs: tuple[Run, ...] = ()
+    runs: tuple[RecordedRun, ...] = ()
     replayed: Replayed | None = None
 
 
@@ -90,7 +90,7 @@ class Scope(msgspec.Struct, frozen=True):
     additions: tuple[Addition, ...] = ()
 
 
-class Record(msgspec.Struct, frozen=True, kw_only=True):
+class SessionRecord(msgspec.Struct, frozen=True, kw_only=True):
     """The content of session.json.
 
     Attributes:
@@ -110,7 +110,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     seconds: float = 0.0
     exit_code: int | None = None
     stopped: str = ""
-    cases: tuple[Case, ...] = ()
+    cases: tuple[RecordedTest, ...] = ()
     promises: dict[str, str] = {}
     own_promises: dict[str, str] = {}
     is_whole: bool = False
@@ -135,20 +135,20 @@ def newest_session(path: Path, warn: Callable[[str], None]) -> Path:
     return found[-1]
 
 
-def read_record(folder: Path) -> Record:
+def read_record(folder: Path) -> SessionRecord:
     """Load session.json from a folder, and resolve its run paths against the store's current location.
 
     Raises:
         HistoryError: it is damaged, or newer than this release.
     """
 
-    def moved(case: Case) -> Case:
+    def moved(case: RecordedTest) -> RecordedTest:
         runs = (replace(run, outcome=in_store(run.outcome, folder.parent)) for run in case.runs)
         return replace(case, runs=tuple(runs))
 
     try:
         with RunFolder(folder).open(RECORD) as file:
-            record = decoded(file.read(), Record, folder / RECORD)
+            record = decoded(file.read(), SessionRecord, folder / RECORD)
         return replace(record, cases=tuple(map(moved, record.cases)))
     except (OSError, ValueError, RecursionError, msgspec.DecodeError) as error:
         hint = "download the artifact again, or repeat the session"

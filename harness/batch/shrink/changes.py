@@ -33,7 +33,7 @@ OP_TIMEOUT_S_MIN: Final = 0.3
 """With a shorter timeout, operations would time out without any fault."""
 
 
-class Change(NamedTuple):
+class Reduction(NamedTuple):
     """A smaller case, with a label for the change, such as "with 1 node"."""
 
     words: str
@@ -154,7 +154,7 @@ def _names(config: RunConfig) -> list[str]:
     return kind_of(config).node_names(config)
 
 
-def smaller(case: Case) -> Iterator[Change]:
+def smaller(case: Case) -> Iterator[Reduction]:
     """Yield simplified variants of a test case, such as with fewer faults or nodes, in the order to try them."""
     if case.steps and not case.is_repeated:  # this makes the later runs cheaper
         yield from _fewer_seconds(case)
@@ -171,7 +171,7 @@ def smaller(case: Case) -> Iterator[Change]:
         yield from _fewer_settings(case)
 
 
-def fewer_faults(case: Case) -> Iterator[Change]:
+def fewer_faults(case: Case) -> Iterator[Reduction]:
     """Yield the case without each half of the faults, then without each quarter, and so on down to single ones.
 
     This is delta debugging (Zeller and Hildebrandt, 2002), in the form that tries only complements.
@@ -184,12 +184,12 @@ def fewer_faults(case: Case) -> Iterator[Change]:
             removed = case.steps[first : first + size]
             what = f"the {case.name_of(removed[0])}" if len(removed) == 1 else f"the {len(removed)} faults that begin"
             words = f"without {what} at {removed[0].start_s:.3g} s" if len(case.steps) > 1 else "without faults"
-            yield Change(words, case.having(step for step in case.steps if step not in removed))
+            yield Reduction(words, case.having(step for step in case.steps if step not in removed))
         if size == 1:
             return
 
 
-def _fewer_statements(case: Case) -> Iterator[Change]:
+def _fewer_statements(case: Case) -> Iterator[Reduction]:
     """Yield the case with each half of the database statements that a fault hits."""
     for step in case.steps:
         names = step.params.get("statements", ())
@@ -197,7 +197,7 @@ def _fewer_statements(case: Case) -> Iterator[Change]:
         if middle:
             for half in (names[:middle], names[middle:]):
                 words = f"with {step.params.get('action')} only at {'; '.join(half)}"
-                yield Change(
+                yield Reduction(
                     words, _with_step_replaced(case, step, replace(step, params=step.params | {"statements": half}))
                 )
 
@@ -215,7 +215,7 @@ def shortened(case: Case, quiet_s: float = QUIET_S) -> Case:
     return Case(case.config, tuple(steps)).changed(time_limit_s=limit_s)
 
 
-def _fewer_seconds(case: Case) -> Iterator[Change]:
+def _fewer_seconds(case: Case) -> Iterator[Reduction]:
     """Yield shorter runs, the shortest first: with smaller gaps between the faults, or else a part of the time."""
     limit_s = case.config.time_limit_s
     if case.steps:
@@ -224,10 +224,10 @@ def _fewer_seconds(case: Case) -> Iterator[Change]:
         shorter = [case.changed(time_limit_s=max(SECONDS_MIN, limit_s // parts)) for parts in (4, 2)]
     for candidate in shorter:
         if candidate.config.time_limit_s < limit_s:
-            yield Change(f"in {candidate.config.time_limit_s:g} s", candidate)
+            yield Reduction(f"in {candidate.config.time_limit_s:g} s", candidate)
 
 
-def fewer_nodes(case: Case) -> Iterator[Change]:
+def fewer_nodes(case: Case) -> Iterator[Reduction]:
     """Yield the case with the next smaller odd number of nodes.
 
     An even size tolerates no more failures than the odd size below it, so it is not tried.
@@ -235,17 +235,17 @@ def fewer_nodes(case: Case) -> Iterator[Change]:
     nodes = case.config.nodes
     count = nodes - 2 if nodes % 2 else nodes - 1
     if count >= 1:
-        yield Change(f"with {amount(count, 'node')}", _on_fewer_nodes(case, replace(case.config, nodes=count)))
+        yield Reduction(f"with {amount(count, 'node')}", _on_fewer_nodes(case, replace(case.config, nodes=count)))
 
 
-def fewer_workers(case: Case) -> Iterator[Change]:
+def fewer_workers(case: Case) -> Iterator[Reduction]:
     """Yield variants of a library test with two workers, and with half as many workers as now.
 
     Two is the minimum, because a lone worker competes with nobody. Each worker is both a node and a client.
     """
     for count in (2, case.config.concurrency // 2):
         if 2 <= count < case.config.concurrency:
-            yield Change(
+            yield Reduction(
                 f"with {count} workers", _on_fewer_nodes(case, replace(case.config, nodes=count, concurrency=count))
             )
 
@@ -277,15 +277,15 @@ def _on_fewer_nodes(case: Case, config: RunConfig) -> Case:
     return case._replace(config=config, steps=tuple(map(moved, case.steps)))
 
 
-def _fewer_clients(case: Case) -> Iterator[Change]:
+def _fewer_clients(case: Case) -> Iterator[Reduction]:
     """Yield the case with a quarter and with half of its clients, but at least one per node."""
     for parts in (4, 2):
         count = max(case.config.nodes, case.config.concurrency // parts)
         if count < case.config.concurrency:
-            yield Change(f"with {amount(count, 'client')}", case.changed(concurrency=count))
+            yield Reduction(f"with {amount(count, 'client')}", case.changed(concurrency=count))
 
 
-def _fewer_settings(case: Case) -> Iterator[Change]:
+def _fewer_settings(case: Case) -> Iterator[Reduction]:
     """Yield a variant with fewer keys, and variants that each drop one tuning option or the `bug` option."""
     options = case.config.options
     key_counts = find_workload(case.config.system, case.config.workload)(options).options.get(
@@ -295,11 +295,11 @@ def _fewer_settings(case: Case) -> Iterator[Change]:
         following = key_counts.index(options.get("keys", key_counts[0])) + 1
         if following < len(key_counts):
             count = key_counts[following]
-            yield Change(f"with {amount(int(count), 'key')}", case.changed(options=options | {"keys": count}))
+            yield Reduction(f"with {amount(int(count), 'key')}", case.changed(options=options | {"keys": count}))
 
     # `varied` has the tuning options that `kingslayer hunt` sets at random, and `bug` plants a deliberate bug.
     # Any other option may say what the system promises, so it must stay.
     for name in options:
         if name != "keys" and name in (*swarm().general.varied, "bug"):
             others = {key: value for key, value in options.items() if key != name}
-            yield Change(f"without the option {name}={options[name]}", case.changed(options=others))
+            yield Reduction(f"without the option {name}={options[name]}", case.changed(options=others))

@@ -15,7 +15,7 @@ from kingslayer.harness.batch.shrink.trials import OK_MIN, Goal
 from kingslayer.harness.check import check
 from kingslayer.harness.findings.bug import Bug
 from kingslayer.harness.findings.checkout import portable, runnable, seen_from_here
-from kingslayer.harness.findings.sightings import Sighting, grouped, sightings_of
+from kingslayer.harness.findings.sightings import BugSighting, grouped, sightings_of
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.cluster.registry import find_workload
 from kingslayer.history.history import History
@@ -26,7 +26,7 @@ Choice = str | int | Bug
 """Which bug of a run is meant: a kind, the number of an anomaly in the report, the bug, or "" for the earliest one."""
 
 
-class Failure(NamedTuple):
+class FailedRun(NamedTuple):
     """A stored invalid run, and one of its bugs.
 
     Attributes:
@@ -36,7 +36,7 @@ class Failure(NamedTuple):
 
     record: RunRecord
     bug: Bug
-    sighting: Sighting
+    sighting: BugSighting
     case: Case
     goal: Goal
     guesses: Sequence[Case]
@@ -55,7 +55,7 @@ def read_record(path: Path) -> RunRecord:
     return replace(record, config=seen_from_here(portable(record.config, record.folder), path))
 
 
-def read_failure(path: Path, kind: Choice, warn: Callable[[str], None], *, runs_here: bool = False) -> Failure:
+def read_failure(path: Path, kind: Choice, warn: Callable[[str], None], *, runs_here: bool = False) -> FailedRun:
     """Load a stored run, and find the earliest anomaly of the chosen bug.
 
     The run is judged again, because the release that stored it may have had other names for its anomalies.
@@ -90,10 +90,10 @@ def read_failure(path: Path, kind: Choice, warn: Callable[[str], None], *, runs_
     goal = Goal(replace(bug, faults=()), min(OK_MIN, summary.ops.ok // 2))
     smaller = guesses(case, history, onset(of_bug[0].anomaly, history))
     named = [sighting for sighting in of_bug if sighting.number == kind]
-    return Failure(record, bug, (named or of_bug)[0], case, goal, smaller, history)
+    return FailedRun(record, bug, (named or of_bug)[0], case, goal, smaller, history)
 
 
-def _chosen(sightings: Sequence[Sighting], choice: Choice) -> Bug | None:
+def _chosen(sightings: Sequence[BugSighting], choice: Choice) -> Bug | None:
     """Return the bug that the user means; None if the run lacks it. The anomalies are sorted by their onset."""
     if isinstance(choice, Bug):
         return choice

@@ -178,7 +178,6 @@ class _EpisodeBuilder:
         leader = self._leader_at(fault.inject_ns)
         is_new_leader = ranks.get(leader or "", "n1") != "n1"
         if "target" in params and hit.get("nodes") == [leader] and is_new_leader:
-            # `otherwise` is the node to hit if nobody leads then.
             params |= {"target": LEADER, "nodes": [LEADER], "otherwise": params["nodes"][0]}
         return replace(step, params=params)
 

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from kingslayer.harness.batch.shrink.cases import Case
 from kingslayer.harness.batch.shrink.changes import smaller
-from kingslayer.harness.batch.shrink.shrinker import Shrinker, Tally
+from kingslayer.harness.batch.shrink.shrinker import Shrinker, TrialResults
 from kingslayer.harness.findings.bug import Bug
 from kingslayer.harness.findings.cases import Found
 from kingslayer.harness.subjects.kinds import is_simulated, kind_of
@@ -28,7 +28,7 @@ LINES_MAX: Final = 6
 """The longest list of faults or of rejected changes in an explanation."""
 
 
-def lasting(case: Case, tally: Tally) -> Case:
+def lasting(case: Case, tally: TrialResults) -> Case:
     """Return a case as it is stored, so that it also fails on other machines."""
     if is_simulated(case.config):  # the first seed is one that failed; the following ones are for changed code
         return case if tally.seed is None else case.changed(seed=tally.seed)
@@ -39,19 +39,19 @@ def lasting(case: Case, tally: Tally) -> Case:
     return case.changed(time_limit_s=max(limit_s, min(QUIET_FACTOR * limit_s, QUIET_S_MAX)))
 
 
-def measured(case: Case, tally: Tally, commit: str) -> Found:
+def measured(case: Case, tally: TrialResults, commit: str) -> Found:
     """Return a case's rate. Episodes count as tries only if a later one has failed: a bug may need a fresh cluster."""
     if case.is_repeated and tally.came_later:
         return Found(commit=commit, hits=tally.tries.hits, tries=tally.tries.tries, unit="episode", shrunk=True)
     return Found(commit=commit, hits=tally.runs.hits, tries=tally.runs.tries, shrunk=True)
 
 
-def with_needed_faults(bug: Bug, tally: Tally) -> Bug:
+def with_needed_faults(bug: Bug, tally: TrialResults) -> Bug:
     """Return a bug with the fault families that came before each of its reproductions in the shrunk case."""
     return replace(bug.narrowed([*tally.anomalies]), requests=())  # only a shrunk script confirms those
 
 
-def evidence(shrinker: Shrinker, case: Case) -> Tally:
+def evidence(shrinker: Shrinker, case: Case) -> TrialResults:
     """Return the results from which to estimate how often a case reproduces the anomaly.
 
     Use the measurement runs after shrinking if there are enough and one had the anomaly. Otherwise use all its runs.

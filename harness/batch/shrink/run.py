@@ -14,9 +14,9 @@ from typing import Final, NamedTuple
 
 from kingslayer.harness.batch.local_executor import GRACE_S
 from kingslayer.harness.batch.place import ExecutorConfig
-from kingslayer.harness.batch.pool import Pool
+from kingslayer.harness.batch.pool import RunPool
 from kingslayer.harness.batch.scratch import scratch_folder
-from kingslayer.harness.batch.shrink.failure import Choice, Failure, read_failure
+from kingslayer.harness.batch.shrink.failure import Choice, FailedRun, read_failure
 from kingslayer.harness.batch.shrink.result import (
     evidence,
     explanation,
@@ -28,9 +28,9 @@ from kingslayer.harness.batch.shrink.script_changes import size
 from kingslayer.harness.batch.shrink.script_search import Measured, ScriptSearch
 from kingslayer.harness.batch.shrink.script_sightings import ScriptSighting, script_sightings
 from kingslayer.harness.batch.shrink.shrinker import Shrinker
-from kingslayer.harness.batch.shrink.trials import Budget, PoolTrials, check_possible
+from kingslayer.harness.batch.shrink.trials import PoolTrials, TimeBudget, check_possible
 from kingslayer.harness.findings import cases
-from kingslayer.harness.findings.bug import Bug, Traits
+from kingslayer.harness.findings.bug import AnomalyTraits, Bug
 from kingslayer.harness.findings.cases import Found, RegressionCase
 from kingslayer.harness.run.commits import commit_of
 from kingslayer.harness.run.store import RunFolder
@@ -91,7 +91,7 @@ def shrink(
         UsageError: it is not an invalid run, or cannot be repeated here.
         HarnessError: it cannot be read, or no run can be judged.
     """
-    budget = Budget.from_now(60 * minutes)
+    budget = TimeBudget.from_now(60 * minutes)
     failure = read_failure(path, kind, log, runs_here=not scheduler)
     progress.begin(f"shrinking: {failure.goal.bug}")  # the check of the stored run had steps of its own
     executor = _executor(failure, jobs, scheduler)
@@ -134,7 +134,7 @@ def shrink(
 
 
 def shrink_script(
-    path: Path, to: Path, log: Callable[[str], None], *, bug: Bug, seen: Sequence[Traits] = ()
+    path: Path, to: Path, log: Callable[[str], None], *, bug: Bug, seen: Sequence[AnomalyTraits] = ()
 ) -> Shrunk | None:
     """Shrink a bug's script in about a minute, and write its case. Arguments and errors are those of `shrink`.
 
@@ -162,7 +162,7 @@ def shrink_script(
         return _shrink_scripts(failure, quick, pool, until_s, to, log, seen)
 
 
-def _executor(failure: Failure, jobs: int, scheduler: str = "") -> ExecutorConfig:
+def _executor(failure: FailedRun, jobs: int, scheduler: str = "") -> ExecutorConfig:
     """Return where the trials run. Raise UsageError if they are not possible there."""
     config = failure.case.config
     # An exclusive run needs something that runs cannot share, such as the user's own hosts.
@@ -177,11 +177,11 @@ def _earlier_cases(to: Path) -> list[RegressionCase]:
     return [*map(cases.read_case, cases.case_files([to]))]
 
 
-def _commit(failure: Failure) -> str:
+def _commit(failure: FailedRun) -> str:
     return commit_of(failure.case.config) or failure.record.commit
 
 
-def _scripts_of(failure: Failure, earlier: Sequence[RegressionCase], *, is_named: bool) -> list[ScriptSighting]:
+def _scripts_of(failure: FailedRun, earlier: Sequence[RegressionCase], *, is_named: bool) -> list[ScriptSighting]:
     """Return the different scripts that have shown a bug, the best start first.
 
     Args:
@@ -199,13 +199,13 @@ def _scripts_of(failure: Failure, earlier: Sequence[RegressionCase], *, is_named
 
 
 def _shrink_scripts(
-    failure: Failure,
+    failure: FailedRun,
     starts: Sequence[ScriptSighting],
-    pool: Pool,
+    pool: RunPool,
     until_s: float,
     to: Path,
     log: Callable[[str], None],
-    seen: Sequence[Traits] = (),
+    seen: Sequence[AnomalyTraits] = (),
 ) -> Shrunk | None:
     """Write the case of the first script that reproduces the bug alone, with the fewest steps."""
     for start in starts[:SCRIPTS_MAX]:
@@ -219,7 +219,7 @@ def _shrink_scripts(
     return None
 
 
-def _write_script(failure: Failure, bug: Bug, result: Measured, to: Path, *, is_minimal: bool) -> Shrunk:
+def _write_script(failure: FailedRun, bug: Bug, result: Measured, to: Path, *, is_minimal: bool) -> Shrunk:
     remarks = [f"It appeared in {result.rate} runs."]
     if not is_minimal:
         remarks.append("A shorter script may show it, too.")
@@ -235,7 +235,7 @@ def _write_script(failure: Failure, bug: Bug, result: Measured, to: Path, *, is_
     return Shrunk([title, *steps, *remarks], test, faults=faults_in(result.lines), bug=bug)
 
 
-def _in_place_of_unshrunk(new: RegressionCase, failure: Failure, earlier: Sequence[RegressionCase]) -> RegressionCase:
+def _in_place_of_unshrunk(new: RegressionCase, failure: FailedRun, earlier: Sequence[RegressionCase]) -> RegressionCase:
     """Return a case with the file and the ticket of the one that `triage` wrote for its bug, if there is one."""
     for old in earlier:
         is_of_triage = not (old.found.shrunk or old.script)

@@ -14,10 +14,10 @@ from msgspec.structs import replace
 
 from kingslayer.api.errors import HistoryError, UsageError
 from kingslayer.harness.batch.outcome import Outcome
-from kingslayer.harness.batch.pool import Pool
+from kingslayer.harness.batch.pool import RunPool
 from kingslayer.harness.batch.shrink.script_changes import outlasting, playable, size, smaller
 from kingslayer.harness.batch.shrink.script_sightings import ScriptSighting, script_sightings
-from kingslayer.harness.findings.bug import Bug, Traits
+from kingslayer.harness.findings.bug import AnomalyTraits, Bug
 from kingslayer.harness.findings.rates import Rate
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.signals.interrupt import Interrupted
@@ -49,7 +49,7 @@ class Measured(NamedTuple):
     lines: Lines
     config: RunConfig
     rate: Rate
-    reproductions: Sequence[Traits]
+    reproductions: Sequence[AnomalyTraits]
 
     @property
     def is_reliable(self) -> bool:
@@ -67,7 +67,9 @@ class ScriptSearch:
         is_minimal: each smaller form of the result was tried.
     """
 
-    def __init__(self, pool: Pool, record: RunRecord, config: RunConfig, bug: Bug, log: Callable[[str], None]) -> None:
+    def __init__(
+        self, pool: RunPool, record: RunRecord, config: RunConfig, bug: Bug, log: Callable[[str], None]
+    ) -> None:
         self.is_minimal = False
         self._pool = pool
         self._bug = bug

@@ -7,8 +7,8 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from kingslayer.checkers.circumstances import CircumstanceReader
-from kingslayer.harness.findings.bug import Bug, Traits
-from kingslayer.harness.findings.sightings import Sighting, sightings_of
+from kingslayer.harness.findings.bug import AnomalyTraits, Bug
+from kingslayer.harness.findings.sightings import BugSighting, sightings_of
 from kingslayer.harness.run.by_design import ByDesign
 from kingslayer.harness.subjects.criteria import criteria_of
 from kingslayer.history.history import History
@@ -32,7 +32,7 @@ class ScriptSighting(NamedTuple):
     """
 
     key: str
-    traits: Traits
+    traits: AnomalyTraits
     played: Played
     lines: Lines
     is_own_answer: bool
@@ -58,7 +58,7 @@ def script_sightings(record: RunRecord, summary: Summary, history: History, bug:
     return [_on_script(sighting, scripts[sighting.anomaly.key], record, history) for sighting in of_bug]
 
 
-def _on_script(sighting: Sighting, played: Played, record: RunRecord, history: History) -> ScriptSighting:
+def _on_script(sighting: BugSighting, played: Played, record: RunRecord, history: History) -> ScriptSighting:
     anomaly = sighting.anomaly
     count = _lines_in_proof(played, anomaly)
     took_ns = history.events[played.bounds[count]].time - history.events[played.bounds[0]].time

@@ -11,8 +11,8 @@ from itertools import chain, count, islice
 from typing import Final, NamedTuple, Protocol
 
 from kingslayer.harness.batch.shrink.cases import FAULTS_FEW, REST_S, Case
-from kingslayer.harness.batch.shrink.changes import Change, smaller, stronger
-from kingslayer.harness.findings.bug import Traits
+from kingslayer.harness.batch.shrink.changes import Reduction, smaller, stronger
+from kingslayer.harness.findings.bug import AnomalyTraits
 from kingslayer.harness.findings.rates import Rate, decide
 from kingslayer.workloads.scripts.options import ONLY_CYCLE
 
@@ -39,7 +39,7 @@ _RARE: Final = "the anomaly appears rarely or never"
 _NO_VERDICT: Final = "a fixed system might not get a verdict"
 
 
-class Tally(NamedTuple):
+class TrialResults(NamedTuple):
     """The accumulated results of all trial runs of one candidate test case.
 
     Attributes:
@@ -62,16 +62,16 @@ class Tally(NamedTuple):
     came_later: bool = False
     seed: int | None = None
     guesses: Sequence[Case] = ()
-    anomalies: tuple[Traits, ...] = ()
+    anomalies: tuple[AnomalyTraits, ...] = ()
 
     @property
     def total(self) -> int:
         """The number of runs, including those without a verdict."""
         return self.runs.tries + self.failures
 
-    def plus(self, more: Tally) -> Tally:
+    def plus(self, more: TrialResults) -> TrialResults:
         """Return the combined results of these trial runs and those in `more`."""
-        return Tally(
+        return TrialResults(
             self.tries.plus(more.tries),
             self.runs.plus(more.runs),
             self.failures + more.failures,
@@ -91,7 +91,7 @@ class Trials(Protocol):
     def is_possible(self, case: Case) -> bool:
         """Return whether a candidate test case has a valid configuration that can be run here."""
 
-    def run(self, cases: Sequence[Case]) -> Iterable[tuple[Case, Tally]]:
+    def run(self, cases: Sequence[Case]) -> Iterable[tuple[Case, TrialResults]]:
         """Run each case once, and yield it with its result. No run starts after the time budget is spent."""
 
     def used(self) -> float:
@@ -119,18 +119,18 @@ class Shrinker:
     def __init__(self, trials: Trials, log: Callable[[str], None]) -> None:
         self.kept: list[Case] = []
         self.dropped: dict[str, Case] = {}
-        self.measured = Tally()
+        self.measured = TrialResults()
         self.is_minimal = False
         self._trials = trials
         self._log = log
-        self._tallies: dict[bytes, Tally] = {}
+        self._tallies: dict[bytes, TrialResults] = {}
         self._cases_with_hits: list[Case] = []
         self._wanted_per_run = WANTED_MIN
         self._wanted_per_episode = WANTED_MIN
 
-    def tally(self, case: Case) -> Tally:
+    def tally(self, case: Case) -> TrialResults:
         """Return the accumulated results of a case's runs."""
-        return self._tallies.get(case.key(), Tally())
+        return self._tallies.get(case.key(), TrialResults())
 
     def shrink(self, guesses: Sequence[Case]) -> None:
         """Run all phases of shrinking, starting from these cases."""
@@ -148,7 +148,7 @@ class Shrinker:
         if self._has_time(share):
             self._log(f"{step}: {self.kept[-1]}")
 
-    def _run(self, cases: Sequence[Case]) -> Iterator[Tally]:
+    def _run(self, cases: Sequence[Case]) -> Iterator[TrialResults]:
         """Run each case once, add the result to the case's tally, and yield that result."""
         for case, more in self._trials.run(cases):
             if more.runs.hits and not self.tally(case).runs.hits:
@@ -246,7 +246,7 @@ class Shrinker:
             self._decide_about(changes)
         self.is_minimal = True
 
-    def _decide_about(self, changes: Sequence[Change]) -> None:
+    def _decide_about(self, changes: Sequence[Reduction]) -> None:
         """Drop the bad changes, and accept the first good one. The others were made for the case that it replaces."""
         good = []
         for change in changes:
@@ -263,7 +263,7 @@ class Shrinker:
             self._raise_wanted_rates()
             self._log(f"accepted: {good[0].words}, the anomaly still appears")
 
-    def _changes(self) -> Iterator[Change]:
+    def _changes(self) -> Iterator[Reduction]:
         """Yield the changes of the best case that can run, and that have not been rejected."""
         best = self.kept[-1]
         seen = {*self.dropped}
@@ -272,14 +272,14 @@ class Shrinker:
                 seen.add(change.words)
                 yield change
 
-    def _shortcuts(self, best: Case) -> Iterator[Change]:
+    def _shortcuts(self, best: Case) -> Iterator[Reduction]:
         """Yield the small cases that the last hit of a large one suggests. Each would remove most faults at once."""
         for guess in self.tally(best).guesses[:GUESSES_MAX]:
             tally = self.tally(guess)
             has_only_missed = tally.total and not tally.runs.hits
             is_simpler = is_small(guess) and len(guess.steps) <= len(best.steps)
             if is_simpler and not has_only_missed:
-                yield Change(f"with only {guess}", guess)
+                yield Reduction(f"with only {guess}", guess)
 
     def _raise_wanted_rates(self) -> None:
         """Require smaller cases to reproduce the anomaly as often as the current best case does, up to WANTED_MAX.
@@ -322,7 +322,7 @@ class Shrinker:
                 self.measured = self.measured.plus(more)
             if len(self.kept) > 1 and self._has_fallen(case):
                 self.kept.pop()
-                self.measured = Tally()
+                self.measured = TrialResults()
                 self.is_minimal = False
                 self._log(f"the rate has fallen, so going back to: {self.kept[-1]}")
 

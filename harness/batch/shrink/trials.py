@@ -13,14 +13,14 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from kingslayer.api.errors import HistoryError, UsageError
-from kingslayer.harness.batch.driver import GIVE_UP_AFTER, GaveUp
+from kingslayer.harness.batch.driver import GIVE_UP_AFTER, SearchAborted
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.place import ExecutorConfig
-from kingslayer.harness.batch.pool import Pool
+from kingslayer.harness.batch.pool import RunPool
 from kingslayer.harness.batch.repeats import episode_rate
 from kingslayer.harness.batch.shrink.cases import RUN_S, Case
 from kingslayer.harness.batch.shrink.guesses import guesses
-from kingslayer.harness.batch.shrink.shrinker import Tally, is_small
+from kingslayer.harness.batch.shrink.shrinker import TrialResults, is_small
 from kingslayer.harness.findings.bug import Bug
 from kingslayer.harness.findings.rates import Rate
 from kingslayer.harness.findings.sightings import sightings_of
@@ -44,19 +44,19 @@ class Goal(NamedTuple):
     ok_min: int
 
 
-class Budget(NamedTuple):
+class TimeBudget(NamedTuple):
     """A time budget, with its start by `time.monotonic`."""
 
     start_s: float
     seconds: float
 
     @classmethod
-    def from_now(cls, seconds: float) -> Budget:
+    def from_now(cls, seconds: float) -> TimeBudget:
         """Return a budget that begins now. With 0 seconds it has no end."""
         return cls(time.monotonic(), seconds or math.inf)
 
 
-def tally_of(case: Case, goal: Goal, outcome: Outcome) -> Tally:
+def tally_of(case: Case, goal: Goal, outcome: Outcome) -> TrialResults:
     """Return the tally of one trial run: how often it tried to reproduce the goal's bug, and how often it did.
 
     If the case repeats its faults, each episode is one try. Otherwise the whole run is one try. A run that is neither
@@ -66,23 +66,23 @@ def tally_of(case: Case, goal: Goal, outcome: Outcome) -> Tally:
     """
     summary = outcome.summary
     if summary.verdict not in ("valid", "invalid") or not summary.store:
-        return Tally(failures=1)
+        return TrialResults(failures=1)
     if summary.verdict == "valid" and not case.is_repeated:
-        return Tally(tries=Rate(0, 1), runs=Rate(0, 1))
+        return TrialResults(tries=Rate(0, 1), runs=Rate(0, 1))
 
     folder = RunFolder(Path(summary.store))
     history = folder.history()
     hits = [sighting for sighting in sightings_of(outcome.config, summary) if goal.bug.explains(sighting.traits)]
     tries = episode_rate(history, hits) if case.is_repeated else Rate(1 if hits else 0, 1)
     if not hits:
-        return Tally(tries=tries, runs=Rate(0, 1))
+        return TrialResults(tries=tries, runs=Rate(0, 1))
 
     # The faults just before the first hit suggest smaller cases. A case that is small already needs none.
     first = min((onset(sighting.anomaly, history) for sighting in hits), key=lambda began: began.wrong_ns)
     record = None if is_small(case) else folder.record()
     smaller_cases = guesses(Case(case.config, record.schedule.steps), history, first) if record else ()
     has_problems = summary.ops.ok < goal.ok_min or bool(summary.problems)
-    return Tally(
+    return TrialResults(
         tries=tries,
         runs=Rate(1, 1),
         has_problems=has_problems,
@@ -108,11 +108,11 @@ class PoolTrials:
 
     def __init__(
         self,
-        pool: Pool,
+        pool: RunPool,
         executor: ExecutorConfig,
         scratch: Path,
         goal: Goal,
-        budget: Budget,
+        budget: TimeBudget,
         log: Callable[[str], None],
     ) -> None:
         self.jobs = executor.jobs
@@ -126,7 +126,7 @@ class PoolTrials:
         self._possible: dict[int, bool] = {}
         self._runs = Counter[int]()
         self._longest_s = 0.0
-        self.done = Tally()
+        self.done = TrialResults()
 
     def used(self) -> float:
         """Return the fraction of the time budget that will be spent when a run ends that begins now.
@@ -149,7 +149,7 @@ class PoolTrials:
                 self._possible[number] = False
         return self._possible[number]
 
-    def run(self, cases: Sequence[Case]) -> Iterator[tuple[Case, Tally]]:
+    def run(self, cases: Sequence[Case]) -> Iterator[tuple[Case, TrialResults]]:
         """Execute one run of each case.
 
         Raises:
@@ -167,16 +167,16 @@ class PoolTrials:
                 yield case, tally
             if self.done.failures == self.done.total == GIVE_UP_AFTER:
                 why = outcome.summary.error or "; ".join(outcome.summary.reasons)
-                raise GaveUp(f"none of the first {GIVE_UP_AFTER} runs could be judged: {why}", _HINT)
+                raise SearchAborted(f"none of the first {GIVE_UP_AFTER} runs could be judged: {why}", _HINT)
         if self._pool.is_stopped:
             raise Interrupted("a signal came")
 
-    def _read(self, case: Case, outcome: Outcome) -> Tally:
+    def _read(self, case: Case, outcome: Outcome) -> TrialResults:
         """Return the result of a run, and delete its files, so that a long search does not fill the disk."""
         try:
             return tally_of(case, self._goal, outcome)
         except HistoryError:
-            return Tally(failures=1)
+            return TrialResults(failures=1)
         finally:
             store = outcome.summary.store
             if store and Path(store).resolve().is_relative_to(self._scratch.resolve()):
@@ -209,19 +209,19 @@ class PoolTrials:
 _HINT: Final = "replay the stored run, or try fewer --jobs"
 
 
-def line_of(case: Case, tally: Tally, summary: Summary) -> str:
+def line_of(case: Case, tally: TrialResults, summary: Summary) -> str:
     """Return the progress line for one trial run."""
     return f"{_result(tally, summary):<9} {case}{_others(tally, summary)}"
 
 
-def _result(tally: Tally, summary: Summary) -> str:
+def _result(tally: TrialResults, summary: Summary) -> str:
     """Return the first column of a progress line: the hits, "other" for another bug, or the lack of a verdict."""
     if tally.failures:  # an invalid run counts as a failure only if its files cannot be read
         return "error" if summary.verdict == "invalid" else summary.verdict
     return "other" if summary.anomalies and not tally.runs.hits else str(tally.tries)
 
 
-def _others(tally: Tally, summary: Summary) -> str:
+def _others(tally: TrialResults, summary: Summary) -> str:
     """Return a suffix for the progress line that says what the run found instead of the anomaly."""
     if tally.runs.hits or summary.verdict == "valid":
         return ""

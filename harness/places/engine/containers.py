@@ -21,7 +21,7 @@ from kingslayer.clusters.packages import images
 from kingslayer.clusters.packages.archives import copy_into
 from kingslayer.harness.places.engine import node
 from kingslayer.harness.places.engine.image import MAIN
-from kingslayer.harness.places.sandbox import Job
+from kingslayer.harness.places.sandbox import SandboxJob
 
 _REMOVER: Final = """
 import sys
@@ -32,7 +32,7 @@ leftovers.remove_killed(sys.argv[1])
 """Waits for the death of the caller. The containers end by themselves then, but a network does not."""
 
 
-class Nodes(msgspec.Struct, frozen=True):
+class StartedNodes(msgspec.Struct, frozen=True):
     """What the caller has started: the address of each node by its name, and the backend's description and `lacks`."""
 
     addresses: dict[str, str]
@@ -40,7 +40,7 @@ class Nodes(msgspec.Struct, frozen=True):
     lacks: dict[str, str]
 
 
-class Containers:
+class JobContainers:
     """The network, the harness and the nodes of a job. Call `remove` in any case, also if `start` was cancelled.
 
     Args:
@@ -48,7 +48,7 @@ class Containers:
         image: the container image of the harness.
     """
 
-    def __init__(self, job: Job, image: str) -> None:
+    def __init__(self, job: SandboxJob, image: str) -> None:
         self._job = job
         self._image = image
         self._id = secrets.token_hex(4)
@@ -84,7 +84,7 @@ class Containers:
             command = [images.node_tag(), "python3", "-ISc", source, name, *paths]
             nodes[name] = await self._attach(["run", *self._options(name), *options, *command])
         addresses = {name: await _first_line(name, program) for name, program in nodes.items()}
-        harness.write(msgspec.json.encode(Nodes(addresses, description, dict(lacks))) + b"\n")
+        harness.write(msgspec.json.encode(StartedNodes(addresses, description, dict(lacks))) + b"\n")
         return harness
 
     async def remove(self) -> None:

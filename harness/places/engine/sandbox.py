@@ -13,8 +13,8 @@ from kingslayer.api.errors import ClusterError
 from kingslayer.clusters.backends import docker, engine
 from kingslayer.clusters.backends.programs import Program
 from kingslayer.harness.places.engine import image
-from kingslayer.harness.places.engine.containers import Containers
-from kingslayer.harness.places.sandbox import Job, Sandbox
+from kingslayer.harness.places.engine.containers import JobContainers
+from kingslayer.harness.places.sandbox import Sandbox, SandboxJob
 from kingslayer.harness.signals.interrupt import certainly
 
 NO_DISK: Final = "disk faults need a loop device, which a rootless Docker engine cannot give to its containers"
@@ -47,8 +47,8 @@ class EngineSandbox(Sandbox):
             _say_once(f"the nodes' containers get these extra capabilities: {rights}")
 
     @asynccontextmanager
-    async def started(self, job: Job) -> AsyncIterator[Program]:
-        containers = Containers(job, self._image)
+    async def started(self, job: SandboxJob) -> AsyncIterator[Program]:
+        containers = JobContainers(job, self._image)
         try:
             yield await containers.start(self.describe(), self.backend.lacks)
         finally:

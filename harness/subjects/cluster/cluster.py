@@ -58,7 +58,7 @@ from kingslayer.harness.signals.interrupt import certainly, unless
 from kingslayer.harness.signals.stop import Stop
 from kingslayer.harness.subjects.cluster.clients.checked_facets import checked
 from kingslayer.harness.subjects.cluster.clients.processes import Hosts
-from kingslayer.harness.subjects.cluster.clients.processes.child import Address
+from kingslayer.harness.subjects.cluster.clients.processes.child import NodeAddress
 from kingslayer.harness.subjects.cluster.clients.team_facets import facet_factory
 from kingslayer.harness.subjects.cluster.reach import unreachable
 from kingslayer.history.doubts import Doubt
@@ -259,7 +259,7 @@ class Cluster:
     def _as_clients_see(self, name: str) -> Node:
         """Return a node as its clients get it: with the address of its relay, if the run has relays."""
         node = self.nodes[name]
-        return cast(Node, Address(name, self.relays[name].ip, node.folder)) if self.relays else node
+        return cast(Node, NodeAddress(name, self.relays[name].ip, node.folder)) if self.relays else node
 
     async def start_clients(self, count: int, config: RunConfig) -> None:
         """Start `count` processes to host all clients created from now on. With 0, clients run in this process.

@@ -18,26 +18,26 @@ from kingslayer.options.config import RunConfig
 _GAP: Final = "netns has no power failures or disk faults without root"
 
 
-class Choice(NamedTuple):
+class BackendChoice(NamedTuple):
     """A backend, and the sentence that tells the user why it was chosen. It is empty if there was no choice."""
 
     backend: Backend
     why: str = ""
 
 
-def best_backend(first: Backend, config: RunConfig, system: System, run_id: str) -> Choice:
+def best_backend(first: Backend, config: RunConfig, system: System, run_id: str) -> BackendChoice:
     """Return the backend for a run. `first` is the user's choice, or the system's first backend that works here."""
     if config.backend or first.name not in ("netns", "docker"):
-        return Choice(first)
+        return BackendChoice(first)
     # netns lacks "disk", the nodes' own disks that power failures need, if it runs without root.
     if first.name == "docker" or "disk" not in first.lacks:
-        return Choice(first, f"chose {first.name}: no other backend can inject more faults here")
+        return BackendChoice(first, f"chose {first.name}: no other backend can inject more faults here")
 
     docker = find_backend("docker")(run_id)
     obstacle = _obstacle(docker, config, system)
     if obstacle:
-        return Choice(first, f"chose netns, although {_GAP}. The backend docker has them, but {obstacle}")
-    return Choice(docker, f"chose docker: the server boots there, and {_GAP}")
+        return BackendChoice(first, f"chose netns, although {_GAP}. The backend docker has them, but {obstacle}")
+    return BackendChoice(docker, f"chose docker: the server boots there, and {_GAP}")
 
 
 def _obstacle(docker: Backend, config: RunConfig, system: System) -> str:

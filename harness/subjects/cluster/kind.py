@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from kingslayer.harness.subjects.cluster.registry import is_simulated
 from kingslayer.harness.subjects.cluster.session import check_run
-from kingslayer.harness.subjects.kinds import Kind, Launch
+from kingslayer.harness.subjects.kinds import Launch, SubjectKind
 from kingslayer.options.config import RunConfig
 
 
-class _Cluster(Kind):
+class _Cluster(SubjectKind):
     def check(self, config: RunConfig) -> None:
         check_run(config)
 

@@ -29,7 +29,7 @@ from kingslayer.clusters.cache import cache_folder
 from kingslayer.clusters.packages import answers
 from kingslayer.harness.places.caller import SandboxedRun
 from kingslayer.harness.places.files import files_for
-from kingslayer.harness.places.sandbox import Job, Sandbox
+from kingslayer.harness.places.sandbox import Sandbox, SandboxJob
 from kingslayer.harness.run.observer import Observer, Quiet, Result
 from kingslayer.harness.run.runner import Run, Subject
 from kingslayer.harness.run.withdrawals import check_entries
@@ -588,15 +588,15 @@ def run(
     return testbed.perform(prepared, observer, execute)
 
 
-def _job(testbed: Session, prepared: Prepared, store: Path, answered: answers.Answers) -> Job:
-    """Build the Job that tells the container or VM which run to execute, and which files it needs."""
+def _job(testbed: Session, prepared: Prepared, store: Path, answered: answers.Answers) -> SandboxJob:
+    """Build the SandboxJob that tells the container or VM which run to execute, and which files it needs."""
     config = prepared.config
     description = Path(prepared.config.system)
     # A path through a symbolic link or ".." may not exist in the sandbox, so give the description's real folder.
     if description.suffix == ".toml" and description.parent.resolve() != description.absolute().parent:
         config = msgspec.structs.replace(config, system=str(description.parent.resolve() / description.name))
     files = files_for(config, testbed.system, testbed.paths, store)
-    return Job(
+    return SandboxJob(
         config=config,
         folder=str(Path.cwd()),
         cache=str(cache_folder().parent),

@@ -9,7 +9,7 @@ from typing import Final
 
 from kingslayer.checkers.jobs.runs import PROBE, SUBMIT
 from kingslayer.generator.script import Script
-from kingslayer.harness.subjects.shared.traffic import Traffic
+from kingslayer.harness.subjects.shared.traffic import WorkerTraffic
 from kingslayer.history.op import Call
 
 LOOK_S: Final = 0.02
@@ -18,7 +18,7 @@ OVERDUE_S: Final = 1.0
 
 
 @dataclass(slots=True)
-class Ledger:
+class JobLedger:
     """The jobs of one run.
 
     Attributes:
@@ -39,7 +39,7 @@ class Ledger:
     ready: set[str] = field(default_factory=set)
     runs: int = 0
     is_periodic: bool = False
-    traffic: Traffic = field(default_factory=lambda: Traffic({}))
+    traffic: WorkerTraffic = field(default_factory=lambda: WorkerTraffic({}))
     _numbers: itertools.count[int] = field(default_factory=lambda: itertools.count(1))
     _submitted_by: dict[str, str] = field(default_factory=dict)
     _waiting: dict[str, float] = field(default_factory=dict)

@@ -12,14 +12,14 @@ from kingslayer.generator import Generator, Script
 from kingslayer.harness.run.runner import Run
 from kingslayer.harness.run.worker import Drive
 from kingslayer.harness.subjects.jobs.runs import ASK_S
-from kingslayer.harness.subjects.jobs.subject import START_S, Queue
+from kingslayer.harness.subjects.jobs.subject import START_S, QueueSubject
 from kingslayer.history.op import CLIENT, RUN, WATCHED
 
 PERIODS: Final = 10
 """A run lasts for this many periods, unless the user says otherwise."""
 
 
-class Schedulers(Queue):
+class Schedulers(QueueSubject):
     """A queue whose one job is registered before the workers start, and which they then fire by themselves."""
 
     async def _begin(self) -> None:

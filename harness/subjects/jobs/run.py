@@ -12,7 +12,7 @@ from typing import Any
 from kingslayer.api.errors import UsageError
 from kingslayer.harness.subjects.jobs.criteria import PROMISES, Promise, Settings
 from kingslayer.harness.subjects.jobs.periodic import PERIODS, Schedulers
-from kingslayer.harness.subjects.jobs.subject import Queue
+from kingslayer.harness.subjects.jobs.subject import QueueSubject
 from kingslayer.harness.subjects.shared import checks
 from kingslayer.harness.subjects.shared.commands import ADDRESS, words_of
 from kingslayer.harness.subjects.shared.server import Server
@@ -87,7 +87,7 @@ class JobQueue:
         __tracebackhide__ = True
         return checks.complete(lambda: self._schedulers(period, promises or PROMISES[:2]), depth=1)
 
-    def _schedulers(self, period: float, promises: Sequence[Promise]) -> tuple[Queue, Path]:
+    def _schedulers(self, period: float, promises: Sequence[Promise]) -> tuple[QueueSubject, Path]:
         if type(period) not in (int, float) or not 0 < PERIODS * period <= RUN_S_MAX:
             raise UsageError(
                 f"period={period!r} is not valid: give the time between two runs of the job, in seconds; it must be "
@@ -100,7 +100,7 @@ class JobQueue:
             )
         return self._subject(promises, period=float(period))
 
-    def _subject(self, promises: Sequence[Promise], name: str = "", period: float = 0.0) -> tuple[Queue, Path]:
+    def _subject(self, promises: Sequence[Promise], name: str = "", period: float = 0.0) -> tuple[QueueSubject, Path]:
         if (wrong := [promise for promise in promises if promise not in PROMISES]) or not promises:
             what = (
                 f"{wrong[0]!r} is not a guarantee that check() knows"
@@ -123,7 +123,9 @@ class JobQueue:
         settings = Settings(tuple(promises), workers, float(self.patience), float(longest_s), period)
         server = None if self.server is None else Server.of(self.server)
         may_go_on = self.time_limit is None and config is given
-        return (Schedulers if period else Queue)(self.submit, command, config, settings, server, may_go_on), Path(store)
+        return (Schedulers if period else QueueSubject)(
+            self.submit, command, config, settings, server, may_go_on
+        ), Path(store)
 
     def _command(self) -> list[str]:
         words = words_of(self.worker, "the worker's command")
@@ -135,7 +137,7 @@ class JobQueue:
         return words
 
 
-def queue_of(queue: JobQueue, promises: Sequence[Any], name: str, cwd: Path) -> tuple[Queue, Path]:
+def queue_of(queue: JobQueue, promises: Sequence[Any], name: str, cwd: Path) -> tuple[QueueSubject, Path]:
     """Return the subject of a check and its store, for a caller that does the run itself."""
     subject, store = queue._subject(promises, name)  # noqa: SLF001 - the class is public, and its subject is not
     subject.cwd = cwd

@@ -19,7 +19,7 @@ from kingslayer.api.errors import ContractError
 from kingslayer.checkers.jobs.periods import DUE
 from kingslayer.checkers.jobs.runs import ALIVE, RUN
 from kingslayer.harness.run.runner import Run
-from kingslayer.harness.subjects.jobs.ledger import Ledger
+from kingslayer.harness.subjects.jobs.ledger import JobLedger
 from kingslayer.harness.subjects.jobs.workers import WorkerProcess
 from kingslayer.job import HOST, WORKER
 from kingslayer.nemesis.workers import Side, WorkerGroup
@@ -36,7 +36,7 @@ FIRST_PROCESS: Final = 1001
 """Each run is a process of its own, since a worker may have several at once. Lower numbers submit jobs."""
 
 
-class Runs:
+class JobRuns:
     """Records the runs of jobs, and decides how long each one lasts.
 
     Args:
@@ -47,7 +47,7 @@ class Runs:
         workers: as faults see them. The holder is the one that began a job last, and so is likely to be inside it.
     """
 
-    def __init__(self, run: Run, ledger: Ledger, longest_s: float) -> None:
+    def __init__(self, run: Run, ledger: JobLedger, longest_s: float) -> None:
         self._run = run
         self._ledger = ledger
         self._longest_s = longest_s

@@ -29,8 +29,8 @@ from kingslayer.harness.run.worker import Drive
 from kingslayer.harness.signals.hooks import TookTooLong, limited
 from kingslayer.harness.signals.interrupt import unless
 from kingslayer.harness.subjects.jobs.criteria import Settings, criteria
-from kingslayer.harness.subjects.jobs.ledger import OVERDUE_S, Ledger
-from kingslayer.harness.subjects.jobs.runs import ASK_S, WARM_UP, Runs
+from kingslayer.harness.subjects.jobs.ledger import OVERDUE_S, JobLedger
+from kingslayer.harness.subjects.jobs.runs import ASK_S, WARM_UP, JobRuns
 from kingslayer.harness.subjects.jobs.submitter import Submitter
 from kingslayer.harness.subjects.jobs.workers import WorkerProcess
 from kingslayer.harness.subjects.shared.checks import current_test
@@ -53,7 +53,7 @@ FAULT_SHARE: Final = 0.6
 
 
 @dataclass
-class Queue(Subject):
+class QueueSubject(Subject):
     """One client that submits jobs, and the queue's own worker processes.
 
     Args:
@@ -94,8 +94,8 @@ class Queue(Subject):
         self._run = run
         self._has_begun = False
         self._served: Served | None = None
-        self._ledger = Ledger(names, lambda: run.recorder.now_ns() / 1e9, self.settings.patience)
-        self._runs = Runs(run, self._ledger, self.settings.longest_job)
+        self._ledger = JobLedger(names, lambda: run.recorder.now_ns() / 1e9, self.settings.patience)
+        self._runs = JobRuns(run, self._ledger, self.settings.longest_job)
         workers = self._runs.workers
         workers.pause_s = lasts_s
         async with AsyncExitStack() as stack:

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from kingslayer.harness.subjects.shared.caller import Caller
+from kingslayer.harness.subjects.shared.caller import ThreadCaller
 from kingslayer.history.op import Call
 
 
@@ -24,7 +24,7 @@ class Submitter:
 
     async def open(self) -> None:
         """Start the thread."""
-        self._caller = Caller()
+        self._caller = ThreadCaller()
 
     async def invoke(self, call: Call) -> Any:
         """Submit the job that is the call's key. After an exception, the outcome is unknown.

@@ -6,7 +6,7 @@ import itertools
 from collections.abc import Callable
 
 
-class Board:
+class ScriptBoard:
     """The scripts and the clients of all workers share it.
 
     Args:

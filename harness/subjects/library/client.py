@@ -16,16 +16,16 @@ from kingslayer.api.errors import ClientError, ContractError, Definite, Indefini
 from kingslayer.checkers.libraries.holders import GRANTS
 from kingslayer.checkers.libraries.workers import AGAIN, CANCELLED
 from kingslayer.harness.run.recorder import Recorder
-from kingslayer.harness.subjects.library.board import Board
+from kingslayer.harness.subjects.library.board import ScriptBoard
 from kingslayer.harness.subjects.library.instance import ANSWERS, CAMPAIGN, OVER, Instance
-from kingslayer.harness.subjects.library.processes import Process
+from kingslayer.harness.subjects.library.processes import LibraryProcess
 from kingslayer.harness.subjects.library.slots import Slot
 from kingslayer.harness.subjects.shared.served import Served
-from kingslayer.harness.subjects.shared.traffic import Traffic
-from kingslayer.harness.subjects.shared.traps import Trap
+from kingslayer.harness.subjects.shared.traffic import WorkerTraffic
+from kingslayer.harness.subjects.shared.traps import CallBreakpoint
 from kingslayer.history.op import GONE, Call
 from kingslayer.nemesis import Nemesis
-from kingslayer.nemesis.sites import AWAIT, END, Aim, is_handover
+from kingslayer.nemesis.sites import AWAIT, END, CallAim, is_handover
 from kingslayer.nemesis.workers import Breakpoint, WorkerGroup
 from kingslayer.options.config import Schedule
 
@@ -55,14 +55,14 @@ class Shared:
 
     workers: WorkerGroup[Slot]
     server: Served | None
-    board: Board
+    board: ScriptBoard
     faults: Nemesis
     schedule: Schedule
     recorder: Recorder
     methods: Mapping[str, bool]
     timeout_s: float | None
     keeps: Iterator[bool]
-    traffic: Traffic
+    traffic: WorkerTraffic
     watched: Collection[str]
     kept: dict[str, FunctionClient] = field(default_factory=dict)
     turn: asyncio.Lock = field(default_factory=asyncio.Lock)
@@ -76,7 +76,7 @@ class FunctionClient:
         self._board = shared.board
         self._slot = slot
         self._unreported: str | None = None  # the task that the worker has claimed, until its next call
-        self._worker: Instance | Process | None = None
+        self._worker: Instance | LibraryProcess | None = None
         self._calls_left: int | None = None
         self._stays = False
         self._alive_ns = 0
@@ -106,7 +106,7 @@ class FunctionClient:
         self._undelivered_ns: list[int] = []
         self._broken = self._link.broken if self._link else 0
         self._unanswered = None
-        if isinstance(worker, Process):
+        if isinstance(worker, LibraryProcess):
             worker.on_end = partial(self._gone, self._born_ns)
         await worker.open(self._name, *filter(None, [slot.address]))
         self._board.present.add(slot.name)
@@ -171,7 +171,7 @@ class FunctionClient:
 
     @property
     def _is_dead(self) -> bool:
-        return self._worker is None or (isinstance(self._worker, Process) and self._worker.has_ended)
+        return self._worker is None or (isinstance(self._worker, LibraryProcess) and self._worker.has_ended)
 
     async def _replace(self, is_polite: bool = True) -> None:
         await self.close(is_polite)
@@ -293,7 +293,7 @@ class FunctionClient:
         assert self._worker is not None
         if method not in self._shared.watched:
             return await self._worker.call(method, args, None)
-        aim = self._aim(stop, method) if stop else Aim()
+        aim = self._aim(stop, method) if stop else CallAim()
         turn = self._shared.turn
         at_wait = self._shared.methods[method] and (aim.request or aim.location.startswith(AWAIT))
         if not (stop and at_wait and method in ANSWERS and stop.needs_winner and not stop.is_rare) or is_handover(
@@ -303,26 +303,28 @@ class FunctionClient:
         try:
             await asyncio.wait_for(turn.acquire(), TURN_S)
         except TimeoutError:
-            return await self._watch(method, args, stop, Aim())
+            return await self._watch(method, args, stop, CallAim())
         try:
-            return await self._watch(method, args, stop, aim if self._board.may_get(self._slot.name, method) else Aim())
+            return await self._watch(
+                method, args, stop, aim if self._board.may_get(self._slot.name, method) else CallAim()
+            )
         finally:
             turn.release()
 
-    def _aim(self, stop: Breakpoint, method: str) -> Aim:
+    def _aim(self, stop: Breakpoint, method: str) -> CallAim:
         """Return where a call stops."""
         is_wasted = method not in self._called if stop.is_rare else self._is_late(method)
         if is_wasted or (stop.cancels and not self._shared.methods[method]):
-            return Aim()
+            return CallAim()
         return stop.aim(method, "take" if method in ANSWERS else "give")
 
-    async def _watch(self, method: str, args: tuple[str, ...], stop: Breakpoint | None, aim: Aim) -> Any:
+    async def _watch(self, method: str, args: tuple[str, ...], stop: Breakpoint | None, aim: CallAim) -> Any:
         """Call a method with a trap, and note the places that it passes.
 
         The places of an object's first call do not count. They are mostly those of a handshake, and would seem rare.
         """
         assert self._worker is not None
-        trap = Trap(aim, partial(self._reached, stop, method), set())
+        trap = CallBreakpoint(aim, partial(self._reached, stop, method), set())
         has_succeeded = False
         try:
             answer = await self._worker.call(method, args, trap)

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from kingslayer.generator.script import Script
-from kingslayer.harness.subjects.library.board import Board
+from kingslayer.harness.subjects.library.board import ScriptBoard
 from kingslayer.history.op import Call
 
 POLL_S: Final = 0.01
@@ -29,7 +29,7 @@ class Filling:
         is_patient: returns whether to go on.
     """
 
-    board: Board
+    board: ScriptBoard
     permits: int
     attempt_s: float
     now_s: Callable[[], float]

@@ -29,8 +29,8 @@ from kingslayer.clusters.processes.channel import Callee
 from kingslayer.clusters.processes.frames import encode
 from kingslayer.harness.signals.hooks import contained
 from kingslayer.harness.subjects.library.instance import Instance
-from kingslayer.harness.subjects.shared.traps import Trap
-from kingslayer.nemesis.sites import Aim
+from kingslayer.harness.subjects.shared.traps import CallBreakpoint
+from kingslayer.nemesis.sites import CallAim
 
 PRELOADED: Final = ("pytest", "cloudpickle", "kingslayer.harness.subjects.library.run")
 """What the module of a test imports."""
@@ -39,13 +39,13 @@ Modules = Mapping[str, tuple[str | None, list[str] | None]]
 """The file of each module, and its folders if it is a package."""
 
 
-class Request(NamedTuple):
+class WorkerRequest(NamedTuple):
     """Call `load`, or a method of the Instance. With an `aim`, a call has a trap."""
 
     number: int
     method: str
     args: tuple[Any, ...]
-    aim: Aim | None = None
+    aim: CallAim | None = None
 
 
 class GoOn(NamedTuple):
@@ -76,13 +76,13 @@ class _Worker:
         self._channel = channel
         self._trapped: dict[int, asyncio.Future[bool]] = {}
 
-    def handle(self, message: Request | GoOn) -> None:
-        if isinstance(message, Request):
+    def handle(self, message: WorkerRequest | GoOn) -> None:
+        if isinstance(message, WorkerRequest):
             self._channel.start(message.number, partial(contained, self._call, message))
         elif (decision := self._trapped.pop(message.number, None)) and not decision.done():
             decision.set_result(message.is_cancelled)
 
-    async def _call(self, request: Request) -> Any:
+    async def _call(self, request: WorkerRequest) -> Any:
         async def reached(location: str) -> bool:
             decision = asyncio.get_running_loop().create_future()
             self._trapped[request.number] = decision
@@ -103,7 +103,7 @@ class _Worker:
                 return await self._instance.open(*request.args)
             case "close":
                 return await self._instance.close()
-        trap = None if request.aim is None else Trap(request.aim, reached, set(), block)
+        trap = None if request.aim is None else CallBreakpoint(request.aim, reached, set(), block)
         try:
             return await self._instance.call(request.method, request.args, trap)
         finally:

@@ -14,8 +14,8 @@ from kingslayer.api.errors import ContractError, Definite, NotLeader, OpError, d
 from kingslayer.api.plain_values import as_type, plain
 from kingslayer.checkers.libraries.workers import REFUSED
 from kingslayer.harness.signals.hooks import contained
-from kingslayer.harness.subjects.shared.caller import Caller
-from kingslayer.harness.subjects.shared.traps import Handovers, Trap
+from kingslayer.harness.subjects.shared.caller import ThreadCaller
+from kingslayer.harness.subjects.shared.traps import CallBreakpoint, Handovers
 from kingslayer.nemesis.sites import END
 
 Connect = Callable[..., Any]
@@ -40,7 +40,7 @@ OVER: Final = -1
 """The term of an elector whose campaign has returned, and not only to go on in the background."""
 
 
-class Recipe(NamedTuple):
+class WorkerRecipe(NamedTuple):
     """All that a worker's process needs of the user's."""
 
     connect: Connect
@@ -75,7 +75,7 @@ class _Done(Coroutine[Any, Any, None]):
 class Campaign:
     """A user's `campaign` that runs in the background, and what its callbacks have said. Any thread may call them."""
 
-    def __init__(self, campaign: Callable[..., Any], caller: Caller) -> None:
+    def __init__(self, campaign: Callable[..., Any], caller: ThreadCaller) -> None:
         self._terms = 0
         self._leads = False
         self._blocks = False
@@ -107,9 +107,9 @@ class Campaign:
 class Instance:
     """One object of the user's class, in this process."""
 
-    def __init__(self, recipe: Recipe, handovers: Handovers | None = None) -> None:
+    def __init__(self, recipe: WorkerRecipe, handovers: Handovers | None = None) -> None:
         self._recipe = recipe
-        self._callers = [Caller(recipe.is_virtual, handovers)]
+        self._callers = [ThreadCaller(recipe.is_virtual, handovers)]
         self._name = ""
         self._functions: Any = None
         self._campaign: Campaign | None = None
@@ -123,7 +123,7 @@ class Instance:
             method: inspect.iscoroutinefunction(function) for method, function in found.items() if callable(function)
         }
 
-    async def call(self, method: str, args: tuple[str, ...], trap: Trap | None) -> Any:
+    async def call(self, method: str, args: tuple[str, ...], trap: CallBreakpoint | None) -> Any:
         """Return the answer of a method that gets something, the term for `campaign`, and None for the others.
 
         Raises:
@@ -148,7 +148,7 @@ class Instance:
             await trap.reached(END)
         return answer
 
-    async def _answer(self, method: str, args: tuple[str, ...], trap: Trap | None) -> Any:
+    async def _answer(self, method: str, args: tuple[str, ...], trap: CallBreakpoint | None) -> Any:
         answer = await self._caller().call(
             partial(getattr(self._functions, method), *args), trap, gives=method not in ANSWERS
         )
@@ -176,10 +176,10 @@ class Instance:
                 await asyncio.gather(self._campaign.task, return_exceptions=True)
         return not any(caller.is_busy for caller in self._callers)
 
-    def _caller(self) -> Caller:
+    def _caller(self) -> ThreadCaller:
         """Return the object's thread, or a second one if a campaign blocks the first."""
         if self._campaign is not None and len(self._callers) == 1 and self._callers[0].is_busy:
-            self._callers.append(Caller())
+            self._callers.append(ThreadCaller())
         return self._callers[-1]
 
     def _wrong(self, method: str, what: str) -> ContractError:

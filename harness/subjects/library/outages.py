@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from kingslayer.harness.run.recorder import Recorder
-from kingslayer.harness.subjects.library.board import Board
+from kingslayer.harness.subjects.library.board import ScriptBoard
 from kingslayer.history.op import RUN, SERVES
 
 LOOK_S: Final = 0.25
@@ -29,7 +29,7 @@ class Outages:
     """
 
     serves: Callable[[], Awaitable[bool]]
-    board: Board
+    board: ScriptBoard
     recorder: Recorder
     _has_served: bool = True
     _turn: asyncio.Lock = field(default_factory=asyncio.Lock)

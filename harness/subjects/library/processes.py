@@ -20,10 +20,10 @@ from kingslayer.clusters.processes.channel import Caller
 from kingslayer.clusters.processes.frames import decode
 from kingslayer.clusters.processes.supervised import Supervised
 from kingslayer.harness.subjects.library import fork_server
-from kingslayer.harness.subjects.library.fork_server import GoOn, Modules, Request
-from kingslayer.harness.subjects.library.instance import Recipe
+from kingslayer.harness.subjects.library.fork_server import GoOn, Modules, WorkerRequest
+from kingslayer.harness.subjects.library.instance import WorkerRecipe
 from kingslayer.harness.subjects.shared.server import Address
-from kingslayer.harness.subjects.shared.traps import Trap
+from kingslayer.harness.subjects.shared.traps import CallBreakpoint
 
 START_S: Final = 120.0
 """How long a process may take to import the user's code, while all others do the same on a busy machine."""
@@ -32,7 +32,7 @@ PROGRAM: Final = f"import sys; sys.path[:] = sys.argv[1:]; from {fork_server.__n
 REMEDY: Final = "create its locks and connections in __init__ or at the top of a module, or leave out processes=True"
 
 
-class Process(ABC):
+class LibraryProcess(ABC):
     """One worker's process, with the methods of an Instance.
 
     Attributes:
@@ -55,7 +55,7 @@ class Process(ABC):
         """See Instance.close."""
 
     @abstractmethod
-    async def call(self, method: str, args: tuple[Any, ...], trap: Trap | None) -> Any:
+    async def call(self, method: str, args: tuple[Any, ...], trap: CallBreakpoint | None) -> Any:
         """See Instance.call. It raises Indefinite if the process has ended."""
 
     @abstractmethod
@@ -72,7 +72,7 @@ class Process(ABC):
             self.on_end(is_killed)
 
 
-class _Forked(Process):
+class _Forked(LibraryProcess):
     """A process of the fork server, with an Instance in it."""
 
     def __init__(self, pid: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -89,7 +89,7 @@ class _Forked(Process):
         """See Instance.close."""
         return await self.call("close", (), None)
 
-    async def call(self, method: str, args: tuple[Any, ...], trap: Trap | None) -> Any:
+    async def call(self, method: str, args: tuple[Any, ...], trap: CallBreakpoint | None) -> Any:
         """See Instance.call.
 
         Raises:
@@ -98,7 +98,7 @@ class _Forked(Process):
         if self.has_ended:
             raise Indefinite("the worker's process has ended")
         number = self._channel.next_number()
-        with self._channel.call(number, Request(number, method, args, trap.aim if trap else None)) as answers:
+        with self._channel.call(number, WorkerRequest(number, method, args, trap.aim if trap else None)) as answers:
             while not (answer := await answers.get()).last:
                 assert trap is not None
                 if isinstance(answer.value, set):
@@ -140,7 +140,7 @@ class ForkServer:
         self._load = (_own_modules(), recipe)
         self.processes: set[_Forked] = set()
 
-    async def start(self, slot: str, address: Address | None) -> Process:
+    async def start(self, slot: str, address: Address | None) -> LibraryProcess:
         """Return a new process that has imported the user's code. It gets its name and address with `open`.
 
         Raises:
@@ -163,7 +163,7 @@ class ForkServer:
     async def ready(self) -> None:
         """Do nothing: a process is ready when `start` returns."""
 
-    def remove(self, process: Process) -> None:
+    def remove(self, process: LibraryProcess) -> None:
         """Kill a process with its children, and forget it."""
         if isinstance(process, _Forked) and process in self.processes:
             self.processes.remove(process)
@@ -187,7 +187,7 @@ class ForkServer:
 
 
 @asynccontextmanager
-async def forking(name: str, recipe: Recipe) -> AsyncIterator[ForkServer]:
+async def forking(name: str, recipe: WorkerRecipe) -> AsyncIterator[ForkServer]:
     """Run a fork server inside the block. No worker's process is left after it.
 
     Args:

@@ -29,11 +29,11 @@ from kingslayer.clusters.systems.described.program import (
 from kingslayer.harness.run.runner import Run
 from kingslayer.harness.run.store import NODES
 from kingslayer.harness.subjects.library.instance import CAMPAIGN
-from kingslayer.harness.subjects.library.processes import Process
+from kingslayer.harness.subjects.library.processes import LibraryProcess
 from kingslayer.harness.subjects.library.promises import Promises
 from kingslayer.harness.subjects.shared.commands import SERVER, last_words
 from kingslayer.harness.subjects.shared.server import Address, addressed
-from kingslayer.harness.subjects.shared.traps import Trap
+from kingslayer.harness.subjects.shared.traps import CallBreakpoint
 from kingslayer.job import WORKER
 from kingslayer.nemesis.sites import END
 from kingslayer.platforms.signals import SIGCONT, SIGKILL, SIGSTOP
@@ -55,7 +55,7 @@ REQUESTS_MAX: Final = 6
 
 
 @dataclass
-class Program:
+class WorkerCommand:
     """The command of a worker. It stands where `Workers` has a class.
 
     Attributes:
@@ -86,11 +86,11 @@ class Program:
         return dict.fromkeys([CAMPAIGN] if self.elects else ["acquire", "release"], False)
 
 
-class _Running(LineProgram, Process):
+class _Running(LineProgram, LibraryProcess):
     """One process of a worker program. Its stderr goes to the log of its slot."""
 
     def __init__(self, launcher: Launcher, slot: str, name: str, address: Address | None) -> None:
-        Process.__init__(self)
+        LibraryProcess.__init__(self)
         self._launcher = launcher
         self._slot = slot
         self._name = name
@@ -201,7 +201,7 @@ class _Elector(_Running):
     async def open(self, name: str, *address: str) -> dict[str, bool]:
         return self._launcher.program.methods
 
-    async def call(self, method: str, args: tuple[Any, ...], trap: Trap | None) -> int:
+    async def call(self, method: str, args: tuple[Any, ...], trap: CallBreakpoint | None) -> int:
         """Return for which time the worker leads now, from 1; 0 if it does not lead."""
         await self._awake.wait()
         return self._terms if self.leads and not (self.has_ended or self.is_over) else 0
@@ -256,7 +256,7 @@ class _Lock(_Running):
             self._is_open = True
         return self._launcher.program.methods
 
-    async def call(self, method: str, args: tuple[Any, ...], trap: Trap | None) -> bool | None:
+    async def call(self, method: str, args: tuple[Any, ...], trap: CallBreakpoint | None) -> bool | None:
         """Return whether `acquire` got the lock, and None for `release`."""
         try:
             with self._watching(trap):
@@ -277,7 +277,7 @@ class _Lock(_Running):
             await self._require_running()
         return method == "acquire" or None
 
-    def _watching(self, trap: Trap | None) -> AbstractContextManager[None]:
+    def _watching(self, trap: CallBreakpoint | None) -> AbstractContextManager[None]:
         """Let a fault come between two requests of a call. The program's code is hidden, but its link shows them.
 
         The link holds the second request back, so the server sees a worker that was hit just before it sent that one.
@@ -352,7 +352,7 @@ class Launcher:
         crashed: the slots whose last program has ended by itself.
     """
 
-    program: Program
+    program: WorkerCommand
     promises: Promises
     run: Run
     links: Mapping[str, RelayLink]
@@ -378,7 +378,7 @@ class Launcher:
         """End the run."""
         self.run.stop.fail(error)
 
-    async def start(self, slot: str, address: Address | None) -> Process:
+    async def start(self, slot: str, address: Address | None) -> LibraryProcess:
         """Return a new program of a slot.
 
         Raises:
@@ -398,7 +398,7 @@ class Launcher:
             raise failure from None
         return running
 
-    def remove(self, process: Process) -> None:
+    def remove(self, process: LibraryProcess) -> None:
         """Kill a program with its children."""
         assert isinstance(process, _Running)
         process.kill()
@@ -428,7 +428,7 @@ class Launcher:
 
 @asynccontextmanager
 async def launching(
-    program: Program, promises: Promises, run: Run, links: Mapping[str, RelayLink]
+    program: WorkerCommand, promises: Promises, run: Run, links: Mapping[str, RelayLink]
 ) -> AsyncIterator[Launcher]:
     """Yield the launcher of a run's programs. None of their processes is left after the block."""
     launcher = Launcher(program, promises, run, links)

@@ -9,9 +9,17 @@ from pathlib import Path
 from typing import Annotated, cast
 
 from kingslayer.api.errors import UsageError
-from kingslayer.harness.subjects.library.instance import Connect, Recipe, Refusal
+from kingslayer.harness.subjects.library.instance import Connect, Refusal, WorkerRecipe
 from kingslayer.harness.subjects.library.promises import Promises
-from kingslayer.harness.subjects.library.subject import CLAIMS, LEADER, LOCK, READ_WRITE, SEMAPHORE, Kind, Library
+from kingslayer.harness.subjects.library.subject import (
+    CLAIMS,
+    LEADER,
+    LOCK,
+    READ_WRITE,
+    SEMAPHORE,
+    Library,
+    LibraryKind,
+)
 from kingslayer.harness.subjects.shared import checks
 from kingslayer.harness.subjects.shared.server import Server
 from kingslayer.harness.subjects.shared.variation import varied
@@ -128,11 +136,11 @@ class Workers:
             tuple(self.refusals) if isinstance(self.refusals, list | tuple | set) else (cast(Refusal, self.refusals),)
         )
 
-    def _check(self, kind: Kind, permits: int | None = 1) -> Summary:
+    def _check(self, kind: LibraryKind, permits: int | None = 1) -> Summary:
         __tracebackhide__ = True
         return checks.complete(lambda: self._subject(kind, permits), depth=2)
 
-    def _subject(self, kind: Kind, permits: int | None = 1) -> tuple[Library, Path]:
+    def _subject(self, kind: LibraryKind, permits: int | None = 1) -> tuple[Library, Path]:
         self._require_usable()
         values = checks.read_arguments(self)
         if kind is SEMAPHORE and not (type(permits) is int and 0 < permits < values["count"]):
@@ -159,7 +167,7 @@ class Workers:
             permits,
         )
         server = None if self.server is None else Server.of(self.server)
-        recipe = Recipe(self.connect, self._refusals, values["virtual_time"])
+        recipe = WorkerRecipe(self.connect, self._refusals, values["virtual_time"])
         may_go_on = self.time_limit is None and config is given
         return Library(recipe, kind, config, promises, self.processes, server, may_go_on), Path(store)
 
@@ -179,6 +187,6 @@ class Workers:
                 )
 
 
-def library_of(workers: Workers, kind: Kind, permits: int = 1) -> tuple[Library, Path]:
+def library_of(workers: Workers, kind: LibraryKind, permits: int = 1) -> tuple[Library, Path]:
     """Return the subject of a check and its store, for a caller that does the run itself."""
     return workers._subject(kind, permits)  # noqa: SLF001 - the class is public, and its subject is not

@@ -5,27 +5,27 @@ from __future__ import annotations
 import asyncio
 from typing import Protocol
 
-from kingslayer.harness.subjects.library.instance import Instance, Recipe
-from kingslayer.harness.subjects.library.processes import Process
+from kingslayer.harness.subjects.library.instance import Instance, WorkerRecipe
+from kingslayer.harness.subjects.library.processes import LibraryProcess
 from kingslayer.harness.subjects.shared.server import Address
 from kingslayer.harness.subjects.shared.traps import Handovers
 
 
-class Starter(Protocol):
+class WorkerStarter(Protocol):
     """Makes the processes of workers."""
 
-    async def start(self, slot: str, address: Address | None) -> Process:
+    async def start(self, slot: str, address: Address | None) -> LibraryProcess:
         """Return a new process for a slot."""
 
     async def ready(self) -> None:
         """Wait until the first processes of all slots can work."""
 
-    def remove(self, process: Process) -> None:
+    def remove(self, process: LibraryProcess) -> None:
         """Kill a process with its children."""
 
 
 class Slot:
-    """The place of a worker. Implements kingslayer.nemesis.workers.Worker.
+    """The place of a worker. Implements kingslayer.nemesis.workers.WorkerTarget.
 
     Args:
         name: such as "w3".
@@ -39,8 +39,8 @@ class Slot:
         self,
         name: str,
         address: Address | None,
-        recipe: Recipe,
-        starter: Starter | None,
+        recipe: WorkerRecipe,
+        starter: WorkerStarter | None,
         handovers: Handovers | None = None,
     ) -> None:
         self._handovers = handovers
@@ -48,7 +48,7 @@ class Slot:
         self.address = address
         self._recipe = recipe
         self._starter = starter
-        self._process: Process | None = None
+        self._process: LibraryProcess | None = None
         self._starting: asyncio.Task[None] | None = None
         self._is_left = False
         self._healthy = asyncio.Event()
@@ -69,7 +69,7 @@ class Slot:
         """Whether its program has printed that it leads."""
         return self._process is not None and self._process.leads and not self._process.has_ended
 
-    async def take(self) -> Instance | Process:
+    async def take(self) -> Instance | LibraryProcess:
         """Return a new worker, whose object is not made yet. This waits for the heal of a fault."""
         if self._starter is None:
             return Instance(self._recipe, self._handovers)
@@ -78,7 +78,7 @@ class Slot:
             await self.prepare()
         return self._process
 
-    def leave(self, worker: Instance | Process) -> None:
+    def leave(self, worker: Instance | LibraryProcess) -> None:
         """Kill the process of a worker, if it has one. A paused one stays until the heal."""
         if worker is self._process:
             self._is_left = True
@@ -115,7 +115,7 @@ class Slot:
             self._starting.cancel()
             await asyncio.wait([self._starting])
 
-    async def _start(self, starter: Starter) -> None:
+    async def _start(self, starter: WorkerStarter) -> None:
         self._process = await starter.start(self.name, self.address)
 
     def _remove(self) -> None:

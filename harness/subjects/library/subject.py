@@ -26,17 +26,17 @@ from kingslayer.harness.run.runner import Job, Run, Started, Subject
 from kingslayer.harness.run.worker import Drive
 from kingslayer.harness.signals.hooks import END_S, TookTooLong, limited
 from kingslayer.harness.signals.interrupt import unless
-from kingslayer.harness.subjects.library.board import Board
+from kingslayer.harness.subjects.library.board import ScriptBoard
 from kingslayer.harness.subjects.library.client import FunctionClient, Shared
 from kingslayer.harness.subjects.library.criteria import criteria, reach
-from kingslayer.harness.subjects.library.instance import CAMPAIGN, MISTAKES, Recipe
+from kingslayer.harness.subjects.library.instance import CAMPAIGN, MISTAKES, WorkerRecipe
 from kingslayer.harness.subjects.library.outages import Outages
 from kingslayer.harness.subjects.library.processes import forking
-from kingslayer.harness.subjects.library.programs import Program, launching
+from kingslayer.harness.subjects.library.programs import WorkerCommand, launching
 from kingslayer.harness.subjects.library.promises import OVERLAP_S, Promises
 from kingslayer.harness.subjects.library.real_clocks import refusing_real_clocks
-from kingslayer.harness.subjects.library.slots import Slot, Starter
-from kingslayer.harness.subjects.library.work import Work, newcomers
+from kingslayer.harness.subjects.library.slots import Slot, WorkerStarter
+from kingslayer.harness.subjects.library.work import WorkerScripts, newcomers
 from kingslayer.harness.subjects.shared.checks import current_test
 from kingslayer.harness.subjects.shared.faults import chosen, planned, traffic_of, worker_faults
 from kingslayer.harness.subjects.shared.scripts import ScriptPerWorker
@@ -61,21 +61,21 @@ RETRY_S: Final = 0.2
 RECORD_LOCK: Final = "this looks like a POSIX record lock, which does not separate threads: give processes=True"
 
 
-class Kind(NamedTuple):
+class LibraryKind(NamedTuple):
     """A kind of library: the script of each worker, and the methods that the user's class must and may have."""
 
     name: str
-    steps: Callable[[Work, str, Random], Script]
+    steps: Callable[[WorkerScripts, str, Random], Script]
     required: Sequence[str]
     optional: Sequence[str] = ()
 
 
-CLAIMS: Final = Kind("claims", Work.claims, ("submit", "claim", "complete"), ("fail",))
-LOCK: Final = Kind("lock", Work.lock, ("acquire", "release"))
-SEMAPHORE: Final = LOCK._replace(name="semaphore", steps=Work.semaphore)
-READ_WRITE: Final = Kind("read-write", Work.lock, ("acquire_read", "acquire_write", "release"))
-LEADER: Final = Kind("leader", Work.leader, ("leader",), ("resign",))
-ELECTOR: Final = Kind("leader", Work.elector, (CAMPAIGN,), ("resign",))
+CLAIMS: Final = LibraryKind("claims", WorkerScripts.claims, ("submit", "claim", "complete"), ("fail",))
+LOCK: Final = LibraryKind("lock", WorkerScripts.lock, ("acquire", "release"))
+SEMAPHORE: Final = LOCK._replace(name="semaphore", steps=WorkerScripts.semaphore)
+READ_WRITE: Final = LibraryKind("read-write", WorkerScripts.lock, ("acquire_read", "acquire_write", "release"))
+LEADER: Final = LibraryKind("leader", WorkerScripts.leader, ("leader",), ("resign",))
+ELECTOR: Final = LibraryKind("leader", WorkerScripts.elector, (CAMPAIGN,), ("resign",))
 
 
 @dataclass
@@ -92,8 +92,8 @@ class Library(Subject):
         may_go_on: whether the time limit grows until each fault has had its turns.
     """
 
-    recipe: Recipe
-    checked: Kind
+    recipe: WorkerRecipe
+    checked: LibraryKind
     config: RunConfig
     promises: Promises
     in_processes: bool = False
@@ -123,7 +123,7 @@ class Library(Subject):
     async def running(self, run: Run) -> AsyncIterator[Started]:
         """Start the slots, find out which methods the class has, and plan the faults."""
         names = [f"w{number + 1}" for number in range(self.config.concurrency)]
-        board = Board(str(self.config.seed) if self.recipe.is_virtual else secrets.token_hex(3))
+        board = ScriptBoard(str(self.config.seed) if self.recipe.is_virtual else secrets.token_hex(3))
         async with AsyncExitStack() as stack:  # what it enters first ends last
             workers = WorkerGroup[Slot](lambda: board.holder, spared=lambda: board.spared)
             server = None
@@ -162,14 +162,14 @@ class Library(Subject):
                 settings=msgspec.to_builtins(self.promises),
             )
 
-    def _starting(self, run: Run, server: Served | None) -> AbstractAsyncContextManager[Starter | None]:
-        if isinstance(self.recipe.connect, Program):
+    def _starting(self, run: Run, server: Served | None) -> AbstractAsyncContextManager[WorkerStarter | None]:
+        if isinstance(self.recipe.connect, WorkerCommand):
             return launching(self.recipe.connect, self.promises, run, server.relays if server else {})
         return forking(self.config.system, self.recipe) if self.in_processes else nullcontext()
 
-    async def _await_methods(self, slot: Slot, board: Board) -> Mapping[str, bool]:
+    async def _await_methods(self, slot: Slot, board: ScriptBoard) -> Mapping[str, bool]:
         """Return the methods. A server that was just started may listen, and still refuse its clients for a while."""
-        if isinstance(self.recipe.connect, Program):
+        if isinstance(self.recipe.connect, WorkerCommand):
             return self.recipe.connect.methods
         end_s = time.monotonic() + (self.promises.patience if self.server and self.server.command else 0)
         while True:
@@ -180,7 +180,7 @@ class Library(Subject):
                     raise
             await asyncio.sleep(RETRY_S)
 
-    async def _find_methods(self, slot: Slot, board: Board) -> Mapping[str, bool]:
+    async def _find_methods(self, slot: Slot, board: ScriptBoard) -> Mapping[str, bool]:
         """Make one object before all others. Return its methods, each with whether it is async."""
         worker = await slot.take()
         arguments = [board.new_name("w0"), *filter(None, [slot.address])]
@@ -282,7 +282,7 @@ class Library(Subject):
         """Return the script of each slot."""
         shared = self._shared
         slots = [*self._shared.workers.nodes]
-        work = Work(
+        work = WorkerScripts(
             shared.board,
             shared.methods,
             self.promises,
@@ -294,7 +294,9 @@ class Library(Subject):
             is_paused=lambda: any(slot.is_paused for slot in shared.workers.nodes.values()),
             is_cut_off=lambda: any(call.value["kind"] != CANCEL for call in shared.faults.active()),
             awaits_rare_site=lambda: stop if (stop := shared.workers.breakpoint) and stop.is_rare else None,
-            leads=(lambda slot: shared.workers.nodes[slot].leads) if isinstance(self.recipe.connect, Program) else None,
+            leads=(lambda slot: shared.workers.nodes[slot].leads)
+            if isinstance(self.recipe.connect, WorkerCommand)
+            else None,
         )
         return ScriptPerWorker(slots, partial(work.start, self.checked.steps))
 
@@ -326,7 +328,7 @@ class Library(Subject):
         )
 
 
-async def _prepare(workers: WorkerGroup[Slot], starter: Starter | None) -> None:
+async def _prepare(workers: WorkerGroup[Slot], starter: WorkerStarter | None) -> None:
     """Start the processes of all slots, so that their imports take nothing from the time limit."""
     await asyncio.gather(*(slot.prepare() for slot in workers.nodes.values()))
     if starter is not None:

@@ -19,7 +19,7 @@ from kingslayer.checkers.libraries.renewals import CALM_TIMEOUTS, LAPSES_MIN, LO
 from kingslayer.checkers.libraries.shared import READ, WRITE
 from kingslayer.checkers.libraries.workers import AGAIN
 from kingslayer.generator.script import Script
-from kingslayer.harness.subjects.library.board import Board
+from kingslayer.harness.subjects.library.board import ScriptBoard
 from kingslayer.harness.subjects.library.filling import Filling
 from kingslayer.harness.subjects.library.promises import OVERLAP_S, Promises
 from kingslayer.history.op import Call, EventType
@@ -91,7 +91,7 @@ def newcomers(slots: Sequence[str]) -> list[str]:
 
 
 @dataclass(slots=True)
-class Work:
+class WorkerScripts:
     """The scripts of the workers. After a worker got something, its next call ends or renews that hold.
 
     After the time limit and the last heal, workers only ask for the tasks that still wait, or until the holder changes.
@@ -111,7 +111,7 @@ class Work:
         has_links: whether workers reach a server through relays.
     """
 
-    board: Board
+    board: ScriptBoard
     methods: Collection[str]
     promises: Promises
     now_s: Callable[[], float]
@@ -153,7 +153,7 @@ class Work:
         self.board.claims_expire = bool(self.promises.tested_timeout_s)
         self._filling = Filling(self.board, permits, attempt_s, self.now_s, self._patient)
 
-    def start(self, steps: Callable[[Work, str, Random], Script], slot: str, random: Random) -> Script:
+    def start(self, steps: Callable[[WorkerScripts, str, Random], Script], slot: str, random: Random) -> Script:
         """Return the script of a new worker. If a fault made its predecessor hang, the wait begins again."""
         self.board.held.pop(slot, None)
         if self.now_s() < self._calm_s + self.promises.patience + 1:

@@ -9,7 +9,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from kingslayer.api.errors import Definite, Indefinite
-from kingslayer.harness.subjects.maelstrom.network import HEADER, Body, Network, Packet
+from kingslayer.harness.subjects.maelstrom.network import HEADER, Body, MaelstromNetwork, Packet
 from kingslayer.harness.subjects.maelstrom.processes import SHOWN_CHARS, malformed
 from kingslayer.history.op import Call
 from kingslayer.reports.words import cut
@@ -57,10 +57,10 @@ class Complaints:
         return sentence
 
 
-class Connection:
+class MaelstromConnection:
     """One address on the network, from which requests go to one node, one at a time."""
 
-    def __init__(self, network: Network, node: str, complaints: Complaints) -> None:
+    def __init__(self, network: MaelstromNetwork, node: str, complaints: Complaints) -> None:
         self._network = network
         self._node = node
         self._complaints = complaints
@@ -107,11 +107,11 @@ class Connection:
             self._reply.set_result((packet, body))
 
 
-class Client(NamedTuple):
+class MaelstromClient(NamedTuple):
     """Implements protocols.Client: a workload's `perform` does the calls over a connection."""
 
-    connection: Connection
-    perform: Callable[[Connection, Call], Awaitable[Any]]
+    connection: MaelstromConnection
+    perform: Callable[[MaelstromConnection, Call], Awaitable[Any]]
 
     async def open(self) -> None:
         """Do nothing: the connection has its address."""

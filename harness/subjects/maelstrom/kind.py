@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kingslayer.harness.subjects.kinds import Kind, Launch
+from kingslayer.harness.subjects.kinds import Launch, SubjectKind
 from kingslayer.harness.subjects.maelstrom.faults import plan_faults
 from kingslayer.harness.subjects.maelstrom.options import Options
 from kingslayer.harness.subjects.maelstrom.processes import find_program
@@ -10,7 +10,7 @@ from kingslayer.harness.subjects.maelstrom.workloads import checkers_for
 from kingslayer.options.config import RunConfig
 
 
-class _Programs(Kind):
+class _Programs(SubjectKind):
     has_leader = False
 
     def check(self, config: RunConfig) -> None:

@@ -66,7 +66,7 @@ class Packet(msgspec.Struct, gc=False, omit_defaults=True):
     lost: bool = False
 
 
-class Network:
+class MaelstromNetwork:
     """Carries messages until it is closed.
 
     Args:

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 
 from kingslayer.api.parts import Arrivals
 from kingslayer.api.relays import Link
-from kingslayer.harness.subjects.maelstrom.network import Network
+from kingslayer.harness.subjects.maelstrom.network import MaelstromNetwork
 from kingslayer.harness.subjects.maelstrom.processes import Processes
 
 
@@ -20,7 +20,9 @@ class ProgramGroup:
         initialize: tells a node that was started again who it is.
     """
 
-    def __init__(self, network: Network, processes: Processes, initialize: Callable[[str], Awaitable[None]]) -> None:
+    def __init__(
+        self, network: MaelstromNetwork, processes: Processes, initialize: Callable[[str], Awaitable[None]]
+    ) -> None:
         self.network = network
         self.processes = processes
         self._initialize = initialize

@@ -20,7 +20,7 @@ from kingslayer.checkers.words import how_ended
 from kingslayer.clusters.processes.supervised import Supervised
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.signals.stop import Stop
-from kingslayer.harness.subjects.maelstrom.network import Body, Network, Packet
+from kingslayer.harness.subjects.maelstrom.network import Body, MaelstromNetwork, Packet
 from kingslayer.harness.subjects.maelstrom.options import Options
 from kingslayer.harness.subjects.maelstrom.tracebacks import log_of
 from kingslayer.options.limits import size_in_words
@@ -91,7 +91,9 @@ def find_program(name: str) -> str:
 class _Node(asyncio.SubprocessProtocol):
     """Connects one process to the network. A malformed line, or the end of the process, ends the run."""
 
-    def __init__(self, name: str, network: Network, log: BinaryIO, show: Callable[[str], None], stop: Stop) -> None:
+    def __init__(
+        self, name: str, network: MaelstromNetwork, log: BinaryIO, show: Callable[[str], None], stop: Stop
+    ) -> None:
         self._name = name
         self._network = network
         self._log = log
@@ -203,7 +205,7 @@ class Processes:
     """
 
     def __init__(
-        self, options: Options, network: Network, folder: RunFolder, show: Callable[[str], None], stop: Stop
+        self, options: Options, network: MaelstromNetwork, folder: RunFolder, show: Callable[[str], None], stop: Stop
     ) -> None:
         self.names = options.names
         self._options = options

@@ -26,15 +26,15 @@ from kingslayer.harness.run.stalls import LOOK_S
 from kingslayer.harness.run.worker import Drive
 from kingslayer.harness.signals import interrupt
 from kingslayer.harness.signals.computing import interruptible
-from kingslayer.harness.subjects.maelstrom.client import Client, Complaints, Connection
+from kingslayer.harness.subjects.maelstrom.client import Complaints, MaelstromClient, MaelstromConnection
 from kingslayer.harness.subjects.maelstrom.criteria import criteria
 from kingslayer.harness.subjects.maelstrom.faults import plan_faults
-from kingslayer.harness.subjects.maelstrom.network import Body, Network, Packet
+from kingslayer.harness.subjects.maelstrom.network import Body, MaelstromNetwork, Packet
 from kingslayer.harness.subjects.maelstrom.nodes import ProgramGroup
 from kingslayer.harness.subjects.maelstrom.options import Options
 from kingslayer.harness.subjects.maelstrom.processes import Processes, find_program
 from kingslayer.harness.subjects.maelstrom.results import store_results
-from kingslayer.harness.subjects.maelstrom.services import Service, services
+from kingslayer.harness.subjects.maelstrom.services import MaelstromService, services
 from kingslayer.harness.subjects.maelstrom.statistics import statistics, storm
 from kingslayer.harness.subjects.maelstrom.trace import first_messages, messages_of
 from kingslayer.harness.subjects.maelstrom.tracebacks import traceback_remarks
@@ -108,7 +108,7 @@ class _Programs(Subject):
                 )
                 self._complaints.remark(word, f"{what}; type it as --{word.lstrip(''.join(_DASHES) + '-')}")
         with (run.folder.path / JOURNAL).open("xb", buffering=1 << 16) as journal:
-            network = Network(options, run.recorder.now_ns, journal, show, run.stop)
+            network = MaelstromNetwork(options, run.recorder.now_ns, journal, show, run.stop)
             self._network = network
             network.receivers |= {name: partial(self._serve, service) for name, service in self._services.items()}
             show(f"starting {options.bin} as {', '.join(options.names)}")
@@ -120,7 +120,7 @@ class _Programs(Subject):
                     faults = Nemesis(ProgramGroup(network, processes, self._rejoin))
                     yield Started(nodes, faults, settings=msgspec.to_builtins(options))
 
-    def _serve(self, service: Service, packet: Packet) -> None:
+    def _serve(self, service: MaelstromService, packet: Packet) -> None:
         message = packet.message
         request = msgspec.json.decode(message.body)
         if request.get("type") in service.types:
@@ -144,10 +144,10 @@ class _Programs(Subject):
             await self._require(connection, name, request)
         self._network.admit_clients(name)
 
-    def _connect(self, node: str) -> Connection:
-        return Connection(self._network, node, self._complaints)
+    def _connect(self, node: str) -> MaelstromConnection:
+        return MaelstromConnection(self._network, node, self._complaints)
 
-    async def _require(self, connection: Connection, node: str, request: Body) -> None:
+    async def _require(self, connection: MaelstromConnection, node: str, request: Body) -> None:
         """Send a request without which the test cannot begin."""
         kind = request["type"]
         limit_s = INIT_S + self.config.nodes - 1
@@ -164,8 +164,8 @@ class _Programs(Subject):
             return
         raise ContractError(what, next(iter(traceback_remarks(self._folder, [node])), hint))
 
-    def client(self, node: str) -> Client:
-        return Client(self._connect(node), self._workload.perform)
+    def client(self, node: str) -> MaelstromClient:
+        return MaelstromClient(self._connect(node), self._workload.perform)
 
     def generator(self, run: Run) -> Generator:
         config = self.config

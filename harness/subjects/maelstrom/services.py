@@ -23,7 +23,7 @@ Version = tuple[int, Any]
 """When a value was written, and the value. UNSET stands for a key that does not exist."""
 
 
-class Service(Protocol):
+class MaelstromService(Protocol):
     """Answers requests of some `types`."""
 
     types: tuple[str, ...]
@@ -32,7 +32,7 @@ class Service(Protocol):
         """Do a request, and return the reply."""
 
 
-def services(random: Random) -> dict[str, Service]:
+def services(random: Random) -> dict[str, MaelstromService]:
     """Return new services by their addresses."""
     return {
         "lin-kv": Sequential(1, random),

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from kingslayer.harness.subjects.maelstrom.network import Network
+from kingslayer.harness.subjects.maelstrom.network import MaelstromNetwork
 from kingslayer.history.history import History
 from kingslayer.history.traffic import Quantiles, Statistics
 from kingslayer.reports.words import cut
@@ -14,7 +14,7 @@ STORM_MESSAGES: Final = 10_000
 STORM_PER_OPERATION: Final = 200
 
 
-def statistics(history: History, network: Network, stable_latencies_ns: Iterable[int]) -> Statistics:
+def statistics(history: History, network: MaelstromNetwork, stable_latencies_ns: Iterable[int]) -> Statistics:
     """Return the figures of a finished run."""
     counts = history.counts()
     operations = max(1, counts.invoke)

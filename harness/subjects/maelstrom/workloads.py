@@ -18,7 +18,7 @@ from kingslayer.checkers import checker_for
 from kingslayer.checkers.objects import answers, convergence, kafka
 from kingslayer.generator import Generator, calls, limit, mix, on_keys, script, stagger
 from kingslayer.generator.script import Script
-from kingslayer.harness.subjects.maelstrom.client import Connection, Field, Refused
+from kingslayer.harness.subjects.maelstrom.client import Field, MaelstromConnection, Refused
 from kingslayer.harness.subjects.maelstrom.network import Body
 from kingslayer.harness.subjects.maelstrom.options import Options
 from kingslayer.harness.subjects.maelstrom.services import KEY_DOES_NOT_EXIST
@@ -42,7 +42,7 @@ def _final_read(random: Random) -> Script:
 FINAL_READS: Final = script(_final_read)
 
 
-class Workload(ABC):
+class MaelstromWorkload(ABC):
     """One of Maelstrom's workloads, with the state of one run."""
 
     availability = 0.0
@@ -64,7 +64,7 @@ class Workload(ABC):
         return None
 
     @abstractmethod
-    async def perform(self, node: Connection, call: Call) -> Any:
+    async def perform(self, node: MaelstromConnection, call: Call) -> Any:
         """Do one operation, and return its value for the history."""
 
     @abstractmethod
@@ -76,7 +76,7 @@ class Workload(ABC):
         return []
 
 
-class Echo(Workload):
+class EchoWorkload(MaelstromWorkload):
     """A node sends a text back."""
 
     availability = 1.0
@@ -84,20 +84,20 @@ class Echo(Workload):
     def generator(self) -> Generator:
         return calls(lambda random: Call("echo", None, f"Please echo {random.randrange(128)}"))
 
-    async def perform(self, node: Connection, call: Call) -> Any:
+    async def perform(self, node: MaelstromConnection, call: Call) -> Any:
         return await node.ask({"type": "echo", "echo": call.value}, Field("echo"))
 
     def checkers(self) -> Sequence[Checker]:
         return [answers.Echo()]
 
 
-class UniqueIds(Workload):
+class UniqueIdsWorkload(MaelstromWorkload):
     """Nodes give out ids of any type."""
 
     def generator(self) -> Generator:
         return calls(lambda _: Call("generate"))
 
-    async def perform(self, node: Connection, call: Call) -> Any:
+    async def perform(self, node: MaelstromConnection, call: Call) -> Any:
         if (found := await node.ask({"type": "generate"}, Field("id"))) is None:
             raise node.malformed('a value in "id"')
         return found
@@ -106,7 +106,7 @@ class UniqueIds(Workload):
         return [checker_for("unique-ids")]
 
 
-class GSet(Workload):
+class GSet(MaelstromWorkload):
     """Clients add the elements 0, 1, … to a set, and read it."""
 
     add = "add"
@@ -120,7 +120,7 @@ class GSet(Workload):
     def final(self) -> Generator:
         return FINAL_READS
 
-    async def perform(self, node: Connection, call: Call) -> Any:
+    async def perform(self, node: MaelstromConnection, call: Call) -> Any:
         if call.f == "read":
             return await node.ask({"type": "read"}, Field(self.elements, list | None, "a list")) or []
         await node.ask({"type": self.add, self.element: call.value})
@@ -144,7 +144,7 @@ class Broadcast(GSet):
         return {"type": "topology", "topology": topology(self._options.topology, self._options.names)}
 
 
-class PnCounter(Workload):
+class PnCounter(MaelstromWorkload):
     """Clients add to a counter, subtract from it, and read it."""
 
     deltas = range(-5, 5)
@@ -156,7 +156,7 @@ class PnCounter(Workload):
     def final(self) -> Generator:
         return FINAL_READS
 
-    async def perform(self, node: Connection, call: Call) -> Any:
+    async def perform(self, node: MaelstromConnection, call: Call) -> Any:
         if call.f == "read":
             return await node.ask({"type": "read"}, Field("value", int, "an integer"))
         await node.ask({"type": "add", "delta": call.value})
@@ -173,7 +173,7 @@ class GCounter(PnCounter):
     reads_per_add = 2
 
 
-class LinKv(Workload):
+class LinKv(MaelstromWorkload):
     """Clients read, write and compare-and-set the keys 0, 1, … No value is written to a key twice."""
 
     def generator(self) -> Generator:
@@ -190,7 +190,7 @@ class LinKv(Workload):
 
         return limit(OPS_PER_KEY, mix(READS, calls(change)))
 
-    async def perform(self, node: Connection, call: Call) -> Any:
+    async def perform(self, node: MaelstromConnection, call: Call) -> Any:
         request = {"type": call.f, "key": call.key}
         if call.f != "read":
             values = {"value": call.value} if call.f == "write" else {"from": call.value[0], "to": call.value[1]}
@@ -228,7 +228,7 @@ class _Keys:
         return key, self._writes[key]
 
 
-class TxnRwRegister(Workload):
+class TxnRwRegister(MaelstromWorkload):
     """Transactions read and write registers."""
 
     model = "rw-register"
@@ -244,7 +244,7 @@ class TxnRwRegister(Workload):
 
         return calls(lambda random: Call("txn", None, [part(random) for _ in range(random.randint(1, longest))]))
 
-    async def perform(self, node: Connection, call: Call) -> Any:
+    async def perform(self, node: MaelstromConnection, call: Call) -> Any:
         parts = await node.ask({"type": "txn", "txn": call.value}, self._TXN)
         if [[f, key, None if f == "r" else value] for f, key, value in parts] != call.value:
             raise node.malformed('all reads and writes of the request in "txn", in their order')
@@ -261,14 +261,14 @@ class TxnListAppend(TxnRwRegister):
     model = "list-append"
     write = "append"
 
-    async def perform(self, node: Connection, call: Call) -> Any:
+    async def perform(self, node: MaelstromConnection, call: Call) -> Any:
         parts = await super().perform(node, call)
         if not all(isinstance(value, list | None) for f, _, value in parts if f == "r"):
             raise node.malformed('a list or null as the value of each read in "txn"')
         return parts
 
 
-class Kafka(Workload):
+class KafkaWorkload(MaelstromWorkload):
     """Clients send messages to logs. Each client polls a log from where it left off, and commits what it got."""
 
     _MSGS: Final = Field("msgs", dict[str, list[tuple[int, Any]] | None] | None, "lists of [offset, message] by key")
@@ -308,7 +308,7 @@ class Kafka(Workload):
             yield min(idle_s, 2 * FINAL_PAUSE_S)
             yield Call("poll", None, random.sample(behind, min(len(behind), FINAL_POLL_KEYS)))
 
-    async def perform(self, node: Connection, call: Call) -> Any:
+    async def perform(self, node: MaelstromConnection, call: Call) -> Any:
         if call.f == "poll":
             return await self._poll(node, call.value)
         if call.f != "send":
@@ -318,7 +318,7 @@ class Kafka(Workload):
         self._sent[call.key] = max(self._sent[call.key], offset + 1)
         return {"offset": offset}
 
-    async def _poll(self, node: Connection, keys: Sequence[str]) -> Body:
+    async def _poll(self, node: MaelstromConnection, keys: Sequence[str]) -> Body:
         starts = {key: self._positions[node.name, key] for key in keys}
         found = await node.ask({"type": "poll", "offsets": starts}, self._MSGS) or {}
         msgs = {key: pairs for key, pairs in found.items() if pairs}
@@ -335,9 +335,9 @@ class Kafka(Workload):
         return [kafka.Kafka()]
 
 
-WORKLOADS: Final[Mapping[str, Callable[[Options], Workload]]] = {
-    "echo": Echo,
-    "unique-ids": UniqueIds,
+WORKLOADS: Final[Mapping[str, Callable[[Options], MaelstromWorkload]]] = {
+    "echo": EchoWorkload,
+    "unique-ids": UniqueIdsWorkload,
     "broadcast": Broadcast,
     "g-set": GSet,
     "g-counter": GCounter,
@@ -345,7 +345,7 @@ WORKLOADS: Final[Mapping[str, Callable[[Options], Workload]]] = {
     "lin-kv": LinKv,
     "txn-list-append": TxnListAppend,
     "txn-rw-register": TxnRwRegister,
-    "kafka": Kafka,
+    "kafka": KafkaWorkload,
 }
 
 
@@ -357,4 +357,4 @@ def checkers_for(options: Options) -> Sequence[Checker]:
     """
     workload = WORKLOADS[options.workload](options)
     share = options.availability or workload.availability
-    return [*workload.checkers(), answers.Availability(share)] if share else workload.checkers()
+    return [*workload.checkers(), answers.SuccessShare(share)] if share else workload.checkers()

@@ -14,13 +14,13 @@ from typing import Any, Final
 from kingslayer.api.errors import ClientError
 from kingslayer.harness.signals.hooks import contained
 from kingslayer.harness.subjects.shared.own_task import OwnTask
-from kingslayer.harness.subjects.shared.traps import Handovers, Trap, call_async, call_plain
+from kingslayer.harness.subjects.shared.traps import CallBreakpoint, Handovers, call_async, call_plain
 
 VIRTUAL_CALL_S: Final = 0.001
 """In virtual time, each call takes at least this long. Or a worker that never waits would stop the clock."""
 
 
-class Caller:
+class ThreadCaller:
     """Calls plain functions in one thread, as SQLite's connections require, and async functions in one task.
 
     The thread is a daemon, unlike those of an executor: a function that hangs must not keep the process alive.
@@ -44,7 +44,9 @@ class Caller:
         """Whether a plain function has not returned yet."""
         return self._last is not None and not self._last.done()
 
-    async def call(self, function: Callable[[], Any], trap: Trap | None = None, *, gives: bool = False) -> Any:
+    async def call(
+        self, function: Callable[[], Any], trap: CallBreakpoint | None = None, *, gives: bool = False
+    ) -> Any:
         """Return the result of a plain or async function. A plain one runs even if this is cancelled.
 
         `gives` says that the function may hand a lock or a task to a worker that waits.
@@ -57,7 +59,7 @@ class Caller:
             return result
         return await self._task.run(partial(self._on_loop, lambda: result, trap, gives))
 
-    async def _on_loop(self, function: Callable[[], Any], trap: Trap | None, gives: bool) -> Any:
+    async def _on_loop(self, function: Callable[[], Any], trap: CallBreakpoint | None, gives: bool) -> Any:
         if gives and self._handovers:
             await self._handovers.begin()
         if not inspect.isawaitable(result := function()):
@@ -69,7 +71,7 @@ class Caller:
         self._task.end()
         self._calls.put(None)
 
-    def _in_thread(self, function: Callable[[], Any], trap: Trap | None) -> asyncio.Future[Any]:
+    def _in_thread(self, function: Callable[[], Any], trap: CallBreakpoint | None) -> asyncio.Future[Any]:
         if trap is not None:
             loop = asyncio.get_running_loop()
             reached = partial(contained, trap.reached)

@@ -15,7 +15,7 @@ from kingslayer.api.nodes import Role
 from kingslayer.clusters.relay.links import RelayLink
 from kingslayer.harness.subjects.shared.cluster_faults import FIRST_TARGETS, aimed_at_cluster
 from kingslayer.harness.subjects.shared.server import Server
-from kingslayer.harness.subjects.shared.traffic import Traffic
+from kingslayer.harness.subjects.shared.traffic import WorkerTraffic
 from kingslayer.nemesis import FAMILIES, family
 from kingslayer.nemesis.roles import CANCEL, KILL_SERVER, PARTITION_SERVER, STOP_WORKER
 from kingslayer.nemesis.schedule import run_plan
@@ -126,9 +126,9 @@ def planned(
     return (replace(config, time_limit_s=float(max(late))) if late and not config.schedule else config), schedule
 
 
-def traffic_of(schedule: Schedule, relays: Mapping[str, RelayLink]) -> Traffic:
+def traffic_of(schedule: Schedule, relays: Mapping[str, RelayLink]) -> WorkerTraffic:
     """Return what watches the links, if a fault of the run depends on them."""
-    return Traffic(relays if any(family(step.kind).needs_relays for step in schedule.steps) else {})
+    return WorkerTraffic(relays if any(family(step.kind).needs_relays for step in schedule.steps) else {})
 
 
 def _aim(nodes: Sequence[str], servers: Sequence[str], has_sites: bool, random: Random) -> Aim:

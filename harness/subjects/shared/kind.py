@@ -13,7 +13,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from kingslayer.api.errors import UsageError
-from kingslayer.harness.subjects.kinds import Kind, Launch
+from kingslayer.harness.subjects.kinds import Launch, SubjectKind
 from kingslayer.harness.subjects.shared.variation import SEED
 from kingslayer.options.config import RunConfig
 from kingslayer.platforms.needs import require_posix
@@ -69,7 +69,7 @@ def _is_own_test(file: Path, here: Path) -> bool:
     return is_own and not Path.home().is_relative_to(project) and (file.match("test_*.py") or file.match("*_test.py"))
 
 
-class _Tests(Kind):
+class _Tests(SubjectKind):
     has_workers = True
 
     def check(self, config: RunConfig) -> None:

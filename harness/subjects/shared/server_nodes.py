@@ -18,7 +18,7 @@ from kingslayer.clusters.processes.daemon import Daemon
 from kingslayer.clusters.relay.forwarding import LOOPBACK
 from kingslayer.harness.containers import find, processes
 from kingslayer.harness.containers.api import name_of
-from kingslayer.harness.subjects.shared.caller import Caller
+from kingslayer.harness.subjects.shared.caller import ThreadCaller
 from kingslayer.harness.subjects.shared.commands import complete, words_of
 from kingslayer.harness.subjects.shared.server import Address, Server, addressed
 from kingslayer.platforms.signals import SIGCONT, SIGKILL, SIGSTOP, Signals
@@ -258,7 +258,7 @@ async def set_up(server: Server, address: Address) -> None:
     if not server.setup:
         return
     end_s = time.monotonic() + SETUP_S
-    caller = Caller()
+    caller = ThreadCaller()
     try:
         while failure := await asyncio.wait_for(_try_setup(server, address, caller), START_S):
             if time.monotonic() > end_s:
@@ -270,7 +270,7 @@ async def set_up(server: Server, address: Address) -> None:
         caller.end()
 
 
-async def _try_setup(server: Server, address: Address, caller: Caller) -> str:
+async def _try_setup(server: Server, address: Address, caller: ThreadCaller) -> str:
     """Return why one try failed; empty if it succeeded."""
     if callable(server.setup):
         try:

@@ -11,7 +11,7 @@ from kingslayer.clusters.relay.links import RelayLink
 SILENT_MIN: Final = 2
 
 
-class Traffic:
+class WorkerTraffic:
     """A worker can learn that a task has come, or that another one has given up a lock, only through its link.
 
     Args:

@@ -19,7 +19,7 @@ from typing import Any, Final, NamedTuple
 
 from kingslayer.api.errors import Indefinite
 from kingslayer.checkers.libraries.workers import CANCELLED
-from kingslayer.nemesis.sites import AFTER_HANDOVER, AWAIT, BEFORE_HANDOVER, Aim
+from kingslayer.nemesis.sites import AFTER_HANDOVER, AWAIT, BEFORE_HANDOVER, CallAim
 
 _CHANGES: Final = frozenset(
     {"send", "sendall", "sendto", "sendmsg", "write", "writev", "pwrite", "open", "flock", "lockf", "fcntl", "utime"}
@@ -34,7 +34,7 @@ _QUERIES: Final = ("execute", "executemany", "commit")
 _INSTALLED: Final = frozenset({"site-packages", "dist-packages"})
 
 
-class Trap(NamedTuple):
+class CallBreakpoint(NamedTuple):
     """A point in one call.
 
     Attributes:
@@ -45,7 +45,7 @@ class Trap(NamedTuple):
             Only a worker's own process may be blocked.
     """
 
-    aim: Aim
+    aim: CallAim
     reached: Callable[[str], Awaitable[bool]]
     passed: set[str]
     block: Callable[[str], object] | None = None
@@ -67,7 +67,7 @@ class _Steps:
         prefix: the prefix of the location names.
     """
 
-    def __init__(self, trap: Trap, number: int, prefix: str = "") -> None:
+    def __init__(self, trap: CallBreakpoint, number: int, prefix: str = "") -> None:
         self._trap = trap
         self._left = number
         self._prefix = prefix
@@ -99,7 +99,7 @@ class _Steps:
         return ""
 
 
-def call_plain(function: Callable[[], Any], trap: Trap, stop: Callable[[str], object]) -> Any:
+def call_plain(function: Callable[[], Any], trap: CallBreakpoint, stop: Callable[[str], object]) -> Any:
     """Return the result of a plain function, and call `stop` with the place at which the trap stops it."""
     with _watching(_Steps(trap, trap.aim.request), stop):
         return function()
@@ -146,7 +146,7 @@ class Handovers:
             await self.waiters[0].ask(location)
 
 
-async def call_async(call: Awaitable[Any], trap: Trap, handovers: Handovers | None = None) -> Any:
+async def call_async(call: Awaitable[Any], trap: CallBreakpoint, handovers: Handovers | None = None) -> Any:
     """Return the result of an async call. With `handovers`, it is one of their waiters.
 
     Raises:
@@ -171,7 +171,7 @@ async def call_async(call: Awaitable[Any], trap: Trap, handovers: Handovers | No
 class _AsyncCall:
     """A call in the present task. At the wait at which it stops, it goes on only after the trap's decision."""
 
-    def __init__(self, call: Awaitable[Any], trap: Trap) -> None:
+    def __init__(self, call: Awaitable[Any], trap: CallBreakpoint) -> None:
         task = asyncio.current_task()
         assert task is not None
         self._call = call

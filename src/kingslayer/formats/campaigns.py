@@ -18,7 +18,7 @@ KINDS: Final = ("follower", "candidate", "won", "leader")
 """The steps of a server, in the order in which they follow one another."""
 
 
-class Step(NamedTuple):
+class LibraryLine(NamedTuple):
     """One line of the library.
 
     Attributes:
@@ -42,11 +42,11 @@ class Step(NamedTuple):
 class Wins(NamedTuple):
     """The steps that are wins, each with its term. `unknown` counts by file those whose term or winner is missing."""
 
-    found: list[Step]
+    found: list[LibraryLine]
     unknown: Counter[str]
 
 
-def wins_in(steps: Sequence[Step], *, is_in_order: bool = False) -> Wins:
+def wins_in(steps: Sequence[LibraryLine], *, is_in_order: bool = False) -> Wins:
     """Return the elections that were won.
 
     Args:
@@ -55,8 +55,8 @@ def wins_in(steps: Sequence[Step], *, is_in_order: bool = False) -> Wins:
     addresses: dict[tuple[str | None, str], set[str]] = defaultdict(set)
     for step in (step for step in steps if step.address):
         addresses[step.key, step.writer].add(step.address)
-    servers: dict[tuple[str | None, str, str], list[Step]] = defaultdict(list)
-    shared: dict[tuple[str | None, int, str], Step] = {}  # "election won" in a log of several servers
+    servers: dict[tuple[str | None, str, str], list[LibraryLine]] = defaultdict(list)
+    shared: dict[tuple[str | None, int, str], LibraryLine] = {}  # "election won" in a log of several servers
     for step in steps:
         known = addresses[step.key, step.writer]
         if address := step.address or (next(iter(known)) if len(known) == 1 else ""):
@@ -85,12 +85,12 @@ def wins_in(steps: Sequence[Step], *, is_in_order: bool = False) -> Wins:
     return wins._replace(unknown=+wins.unknown)
 
 
-def _count(steps: Sequence[Step]) -> int:
+def _count(steps: Sequence[LibraryLine]) -> int:
     """Return the number of different lines. Logs that overlap have some twice."""
     return len({(step.stamp, step.term) if step.stamp else (step.path, step.line) for step in steps})
 
 
-def _orders(steps: list[Step], is_in_order: bool) -> Iterator[list[list[Step]]]:
+def _orders(steps: list[LibraryLine], is_in_order: bool) -> Iterator[list[list[LibraryLine]]]:
     """Yield a server's steps as moments, the oldest first: all together by their times, or else file by file."""
     if not is_in_order:
         times = {stamp: read_time(stamp) or (0, "") for stamp in {step.stamp for step in steps}}
@@ -107,11 +107,11 @@ def _orders(steps: list[Step], is_in_order: bool) -> Iterator[list[list[Step]]]:
         yield [[step] for step in (own if is_in_order or forwards >= 0 else own[::-1])]
 
 
-def _terms(steps: Sequence[Step]) -> list[int]:
+def _terms(steps: Sequence[LibraryLine]) -> list[int]:
     return [step.term for step in steps if step.kind == "candidate" and step.term is not None]
 
 
-def _after_candidacies(moments: Sequence[Sequence[Step]]) -> Iterator[Step]:
+def _after_candidacies(moments: Sequence[Sequence[LibraryLine]]) -> Iterator[LibraryLine]:
     """Yield each win with the term of the candidacy before it. The steps of one moment have no known order."""
     term = None
     for moment in moments:

@@ -13,8 +13,8 @@ from numpy.typing import NDArray
 
 from kingslayer._kernels.edn_scan import MISSING
 from kingslayer.api.errors import HistoryError
-from kingslayer.formats.identities import Clients
-from kingslayer.formats.records import INVOKE, Records, Values
+from kingslayer.formats.identities import ClientNumbers
+from kingslayer.formats.records import INVOKE, DistinctValues, Records
 from kingslayer.formats.times import NUMBER, PERIODS_NS, UNITS_NS
 from kingslayer.history.columns import ABSENT, Numbering
 
@@ -72,7 +72,7 @@ def refuse_wraparound(records: Records) -> None:
         raise HistoryError(reason, "write times like 2025-01-31T23:59:59.123456Z")
 
 
-def joined(files: Sequence[Records], clients: Clients) -> Records:
+def joined(files: Sequence[Records], clients: ClientNumbers) -> Records:
     """Return the events of several files as those of one. `set_unit` must have converted their times.
 
     Raises:
@@ -114,7 +114,7 @@ def joined(files: Sequence[Records], clients: Clients) -> Records:
         number=np.full(starts[-1], MISSING),
         names=names.given,
         fs=fs.given,
-        values=Values.of(values),
+        values=DistinctValues.of(values),
         triple=next((start + file.triple for start, file in placed if file.triple >= 0), -1),
         outputs={start + row: output for start, file in placed for row, output in file.outputs.items()},
         has_types=all(file.has_types for file in files),

@@ -16,9 +16,16 @@ from kingslayer.api.errors import HistoryError, UsageError
 from kingslayer.formats.answers import MAY_REFUSE, meaning
 from kingslayer.formats.clocks import assumed_unit, joined, refuse_wraparound, set_unit
 from kingslayer.formats.grants import OPERATIONS, change_of_holds
-from kingslayer.formats.identities import Clients, Naming, assumptions, guess_about_copies, may_name_clients, writers_of
+from kingslayer.formats.identities import (
+    ClientNumbers,
+    Naming,
+    assumptions,
+    guess_about_copies,
+    may_name_clients,
+    writers_of,
+)
 from kingslayer.formats.names import NO_RENAMES, Renames, plain
-from kingslayer.formats.reading import Imported, Reading, interpret
+from kingslayer.formats.reading import Imported, Interpretation, interpret
 from kingslayer.formats.records import HINT, Records
 from kingslayer.formats.text import Text
 from kingslayer.formats.times import is_infinite
@@ -63,7 +70,7 @@ _EDN_EVENTS: Final = re.compile(rf"{_EDN_BLANK}(?:[\[(]{_EDN_BLANK})?[{{#\])]")
 
 
 @dataclass(frozen=True, slots=True)
-class Choices:
+class FormatChoices:
     """The user's choices of how to interpret a file. They replace the rules of its format.
 
     Attributes:
@@ -94,7 +101,7 @@ class Choices:
     ttl_s: float | None = None
     time_format: str = ""
 
-    def applied_to(self, reading: Reading) -> Reading:
+    def applied_to(self, reading: Interpretation) -> Interpretation:
         """Return the rules of a format with the user's choices."""
         keyed = reading.keyed if reading.keyed or self.keyed is None else self.keyed  # an export knows its keys
         nil_is_unknown = reading.nil_is_unknown and not self.nil_is_a_value
@@ -104,10 +111,10 @@ class Choices:
         return replace(reading, keyed=keyed, nil_is_unknown=nil_is_unknown, **given)
 
 
-NO_CHOICES: Final = Choices()
+NO_CHOICES: Final = FormatChoices()
 
 
-def load(path: Path | Sequence[Path], name: str = AUTO, choices: Choices = NO_CHOICES) -> Imported:
+def load(path: Path | Sequence[Path], name: str = AUTO, choices: FormatChoices = NO_CHOICES) -> Imported:
     """Read a history of any known format.
 
     Args:
@@ -140,7 +147,7 @@ def load(path: Path | Sequence[Path], name: str = AUTO, choices: Choices = NO_CH
         raise HistoryError(reason, "allow the process more memory, or split the history by key") from None
 
 
-def are_server_logs(paths: Sequence[Path], name: str, choices: Choices) -> bool:
+def are_server_logs(paths: Sequence[Path], name: str, choices: FormatChoices) -> bool:
     """Return whether files are the logs of servers, and not records of operations. A pipe cannot be looked at twice."""
     if choices.patterns:
         return "f" not in choices.patterns[0].groupindex
@@ -156,7 +163,7 @@ def are_server_logs(paths: Sequence[Path], name: str, choices: Choices) -> bool:
     )
 
 
-def _of_logs(paths: Sequence[Path], name: str, choices: Choices) -> Imported:
+def _of_logs(paths: Sequence[Path], name: str, choices: FormatChoices) -> Imported:
     from kingslayer.formats.server_logs import read_server_logs
     from kingslayer.formats.text_logs import is_naming, pieces_of, read_operations
 
@@ -174,7 +181,7 @@ def _of_logs(paths: Sequence[Path], name: str, choices: Choices) -> Imported:
             found = [
                 read_operations(files[path], pieces_of(path, HISTORY_BYTES_MAX), patterns, renames) for path in files
             ]
-            return _interpreted([(records, Reading()) for records in found], "text", choices)
+            return _interpreted([(records, Interpretation()) for records in found], "text", choices)
     if choices.model not in ("", "election"):
         raise UsageError("terms and leaders in a log can be checked only as an election", "use --model election")
     if choices.ttl_s is not None or not {*renames.pairs} <= _OF_SERVERS:
@@ -185,7 +192,7 @@ def _of_logs(paths: Sequence[Path], name: str, choices: Choices) -> Imported:
     return read_server_logs(logs, [pattern for pattern in patterns if not is_naming(pattern)], naming)
 
 
-def _fields(file: Text, form: str, choices: Choices) -> list[str]:
+def _fields(file: Text, form: str, choices: FormatChoices) -> list[str]:
     """Return the names of the fields at the beginning of a file."""
     if form != "csv":
         return [json_key or other for json_key, other in re.findall(r'"([^"]{1,100})"\s*:|[{\s]:([\w-]+)', file.head)]
@@ -200,13 +207,13 @@ def _is_one_client(fields: Sequence[str], renames: Renames) -> bool:
     return not may_name_clients(renames.members.get(name, name) for name in map(plain, fields))
 
 
-def _checked_format(file: Text, name: str, choices: Choices) -> str:
+def _checked_format(file: Text, name: str, choices: FormatChoices) -> str:
     form = _format_of(file, choices.renames) if name == AUTO else name
     file.refuse_long_events(b"{" if form in _WITHOUT_LINES else b"\n")
     return form
 
 
-def read(file: Text, name: str = AUTO, choices: Choices = NO_CHOICES) -> Imported:
+def read(file: Text, name: str = AUTO, choices: FormatChoices = NO_CHOICES) -> Imported:
     """Return the history in a text, as `load` does."""
     form = _checked_format(file, name, choices)
     is_one_client = choices.model in OPERATIONS and _is_one_client(_fields(file, form, choices), choices.renames)
@@ -232,7 +239,7 @@ def read(file: Text, name: str = AUTO, choices: Choices = NO_CHOICES) -> Importe
     return _foreign(file, JSON_LINES, choices)
 
 
-def _is_as_recorded(history: History, choices: Choices) -> bool:
+def _is_as_recorded(history: History, choices: FormatChoices) -> bool:
     """Return whether events mean what they mean in a run. If not, another tool wrote them, and they are interpreted.
 
     Raises:
@@ -289,12 +296,12 @@ def _asks_with_key(history: History) -> bool:
     return isinstance(value, list) and len(value) == 2 and value[1] is None
 
 
-def _foreign(file: Text, form: str, choices: Choices) -> Imported:
+def _foreign(file: Text, form: str, choices: FormatChoices) -> Imported:
     with without_collections():
         return _interpreted([_records(file, form, choices)], form, choices)
 
 
-def _records(file: Text, form: str, choices: Choices) -> tuple[Records, Reading]:
+def _records(file: Text, form: str, choices: FormatChoices) -> tuple[Records, Interpretation]:
     module, function = _READERS[JSON_LINES if form == OWN else form]
     reader = getattr(import_module(f"kingslayer.formats.{module}"), function)
     texts = {"texts": True} if choices.model == "kv" and form in ("csv", "jepsen-edn") else {}
@@ -302,7 +309,7 @@ def _records(file: Text, form: str, choices: Choices) -> tuple[Records, Reading]
     return records, reading
 
 
-def _interpreted(parts: Sequence[tuple[Records, Reading]], form: str, choices: Choices) -> Imported:
+def _interpreted(parts: Sequence[tuple[Records, Interpretation]], form: str, choices: FormatChoices) -> Imported:
     """Return the one history in the records of one or more files."""
     model = "kv" if form == "porcupine-kv" else ""
     tolerance_s = choices.tolerance_s
@@ -323,7 +330,7 @@ def _interpreted(parts: Sequence[tuple[Records, Reading]], form: str, choices: C
         for records in files:
             set_unit(records, choices.time_unit, option)
     is_of_holds = choices.model in OPERATIONS or choices.model in ("mutex", "owner-mutex", "fenced-mutex")
-    clients = Clients(files, change_of_holds if is_joined and is_of_holds else None)
+    clients = ClientNumbers(files, change_of_holds if is_joined and is_of_holds else None)
     records = joined(files, clients) if is_joined else files[0]
     refuse_wraparound(records)
     is_settled = choices.renames.skips("process")

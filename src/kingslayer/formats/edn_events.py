@@ -13,7 +13,7 @@ from kingslayer._kernels import edn_scan, tokens
 from kingslayer.formats.edn import Tagged, read, read_first
 from kingslayer.formats.edn_atoms import EdnError, Keyword
 from kingslayer.formats.names import MARKS, MEMBERS, NO_RENAMES, NODE, OF_EVENTS, node_name, plain_name
-from kingslayer.formats.records import Members, Records, Values
+from kingslayer.formats.records import DistinctValues, ExtraFields, Records
 from kingslayer.formats.unknown_members import HARMLESS
 from kingslayer.formats.values import to_json
 from kingslayer.history.columns import ABSENT, Numbering
@@ -82,13 +82,13 @@ def _reread(event: bytes) -> dict[Any, Any] | None:
     return dict(fields.value if isinstance(fields, Tagged) else fields)
 
 
-def _members(event: bytes) -> Members:
+def _members(event: bytes) -> ExtraFields:
     """Return the members that the scan has skipped."""
     if (fields := _reread(event)) is None:
-        return Members(has_value=True, others={})
+        return ExtraFields(has_value=True, others={})
     named = {plain_name(name): value for name, value in fields.items() if value is not None and name not in _SCANNED}
     others = {name: value for name, value in named.items() if name not in HARMLESS}
-    return Members(Keyword("value") in fields, others, tuple(mark for mark in MARKS if named.get(mark)))
+    return ExtraFields(Keyword("value") in fields, others, tuple(mark for mark in MARKS if named.get(mark)))
 
 
 def _node(event: bytes) -> str | None:
@@ -113,7 +113,7 @@ def _name(data: bytes, begin: int, end: int) -> str:
     return data[begin:end].decode("ascii").strip('"')
 
 
-def _values(data: bytes, ids: Any) -> tuple[Values, NDArray[np.int32]]:
+def _values(data: bytes, ids: Any) -> tuple[DistinctValues, NDArray[np.int32]]:
     """Return the distinct values, and for each id its number among them. The last number stands for ABSENT."""
     kinds = np.array(ids.kinds[: ids.count], np.int8)
     ones = np.array(ids.ones[: ids.count], np.int64)
@@ -134,10 +134,10 @@ def _values(data: bytes, ids: Any) -> tuple[Values, NDArray[np.int32]]:
     if np.any(kinds == tokens.OTHER):  # equal values may be spelled differently
         numbering = Numbering(None)
         number = np.array([*map(numbering.number, items), ABSENT], np.int32)
-        return Values.of(numbering), number
+        return DistinctValues.of(numbering), number
     pair = kinds == tokens.PAIR
     first, second = (np.where(pair, column, ABSENT).astype(np.int32) for column in (ones, twos))
-    return Values(items, first, second), np.append(np.arange(len(items)), ABSENT).astype(np.int32)
+    return DistinctValues(items, first, second), np.append(np.arange(len(items)), ABSENT).astype(np.int32)
 
 
 def _decoded(text: bytes) -> Any:

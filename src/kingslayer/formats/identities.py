@@ -245,7 +245,7 @@ def may_name_clients(fields: Iterable[str]) -> bool:
     return any(is_like(name, "process") or name in ("node", "host", "hostname") for name in map(plain, fields))
 
 
-class Clients:
+class ClientNumbers:
     """Numbers the clients of several files.
 
     Many pods have a thread "main", but a client also goes on in the next file when its log is rotated or split. So a
@@ -354,7 +354,7 @@ def guess_about_copies(files: Sequence[Records]) -> str:
     return ""
 
 
-def assumptions(files: Sequence[Records], clients: Clients, keys: Collection[Any], model: str) -> list[str]:
+def assumptions(files: Sequence[Records], clients: ClientNumbers, keys: Collection[Any], model: str) -> list[str]:
     """Return what was assumed about the clients and the locks of some files, as sentences."""
     found = []
     if any(file.has_assumed_clients for file in files):

@@ -16,14 +16,14 @@ from kingslayer.formats.edn import read_first
 from kingslayer.formats.edn_atoms import EdnError
 from kingslayer.formats.jepsen_maps import JEPSEN
 from kingslayer.formats.names import NO_RENAMES, Renames
-from kingslayer.formats.reading import Reading
-from kingslayer.formats.records import Collector, Place, Records
+from kingslayer.formats.reading import Interpretation
+from kingslayer.formats.records import Collector, FileLine, Records
 from kingslayer.formats.text import Text
 from kingslayer.formats.values import to_json
 from kingslayer.options.limits import cut
 
 LOG: Final = "jepsen-log"
-PORCUPINE: Final = Reading(failed_cas_compares=True)
+PORCUPINE: Final = Interpretation(failed_cas_compares=True)
 
 _TYPES: Final = ":(?:invoke|ok|fail|info)"
 OPERATION: Final = re.compile(
@@ -37,7 +37,7 @@ OPERATION: Final = re.compile(
 _REST: Final = re.compile(r"\s+:(?P<type>\S+)\s+:(?P<f>\S+)\s+(?P<value>\S.*?)\s*")
 
 
-def read_log(file: Text, renames: Renames = NO_RENAMES) -> tuple[Records, Reading]:
+def read_log(file: Text, renames: Renames = NO_RENAMES) -> tuple[Records, Interpretation]:
     """Return the events of a log, as Jepsen interprets them.
 
     Raises:
@@ -46,7 +46,7 @@ def read_log(file: Text, renames: Renames = NO_RENAMES) -> tuple[Records, Readin
     return _records(file, renames), JEPSEN
 
 
-def read_porcupine_log(file: Text, renames: Renames = NO_RENAMES) -> tuple[Records, Reading]:
+def read_porcupine_log(file: Text, renames: Renames = NO_RENAMES) -> tuple[Records, Interpretation]:
     """Return the events of a log, as Porcupine interprets them.
 
     Raises:
@@ -63,7 +63,7 @@ def _records(file: Text, renames: Renames) -> Records:
     for match in OPERATION.finditer(file.text):
         line += file.text.count("\n", counted, match.start())
         counted = match.start()
-        place = Place(file.path, line)
+        place = FileLine(file.path, line)
         rest = _REST.fullmatch(match["rest"])
         if rest is None:
             raise place.error(

@@ -20,8 +20,8 @@ from kingslayer.formats.grants import LIKE_EXPIRY
 from kingslayer.formats.json_values import DECODER, checked
 from kingslayer.formats.maps import Maps
 from kingslayer.formats.names import NO_RENAMES, Renames, plain
-from kingslayer.formats.reading import Reading
-from kingslayer.formats.records import HINT, Place, Records
+from kingslayer.formats.reading import Interpretation
+from kingslayer.formats.records import HINT, FileLine, Records
 from kingslayer.formats.text import Text
 from kingslayer.formats.values import to_json, unquoted
 from kingslayer.options.limits import TOO_DEEP, cut
@@ -29,7 +29,7 @@ from kingslayer.options.limits import TOO_DEEP, cut
 EDN: Final = "jepsen-edn"
 ELLE: Final = "elle-json"
 JSON_LINES: Final = "json-lines"
-JEPSEN: Final = Reading(nil_is_unknown=True)
+JEPSEN: Final = Interpretation(nil_is_unknown=True)
 
 HEADER: Final = "; kingslayer"
 """Begin of the first line of an export. KEYED and COMPARING may follow. In such a file, a read of nil saw nil."""
@@ -42,7 +42,7 @@ _BLANK: Final = re.compile(r"\s*")
 _BETWEEN: Final = re.compile(r"[\s,]*")  # lines that were cut from an array keep their commas
 
 
-def read_edn(file: Text, renames: Renames = NO_RENAMES, *, texts: bool = False) -> tuple[Records, Reading]:
+def read_edn(file: Text, renames: Renames = NO_RENAMES, *, texts: bool = False) -> tuple[Records, Interpretation]:
     """Return the events of history.edn: one vector or list of maps, or one map after the other.
 
     Args:
@@ -76,14 +76,14 @@ def _collected(file: Text, renames: Renames = NO_RENAMES) -> Records:
     return maps.records()
 
 
-def _reading(text: str) -> Reading:
+def _reading(text: str) -> Interpretation:
     if not text.startswith(HEADER):
         return JEPSEN
     words = text[len(HEADER) :].partition("\n")[0].split()
-    return Reading(failed_cas_compares=COMPARING in words, keyed=KEYED in words, is_export=True)
+    return Interpretation(failed_cas_compares=COMPARING in words, keyed=KEYED in words, is_export=True)
 
 
-def read_elle(file: Text, renames: Renames = NO_RENAMES) -> tuple[Records, Reading]:
+def read_elle(file: Text, renames: Renames = NO_RENAMES) -> tuple[Records, Interpretation]:
     """Return the events of a JSON file of elle-cli: one array of objects.
 
     Raises:
@@ -92,13 +92,13 @@ def read_elle(file: Text, renames: Renames = NO_RENAMES) -> tuple[Records, Readi
     return _json(file, renames, _elements), JEPSEN
 
 
-def read_json_lines(file: Text, renames: Renames = NO_RENAMES) -> tuple[Records, Reading]:
+def read_json_lines(file: Text, renames: Renames = NO_RENAMES) -> tuple[Records, Interpretation]:
     """Return the events of JSON lines: one object for each event. Its index and time are optional.
 
     Raises:
         HistoryError: a line is malformed; the message names line, column and reason.
     """
-    return _json(file, renames, partial(_objects, renames)), Reading()
+    return _json(file, renames, partial(_objects, renames)), Interpretation()
 
 
 def _json(file: Text, renames: Renames, values: Callable[[str], Iterator[tuple[int, Any]]]) -> Records:
@@ -120,7 +120,7 @@ def _json(file: Text, renames: Renames, values: Callable[[str], Iterator[tuple[i
     except json.JSONDecodeError as error:
         raise HistoryError(f"{file.path}:{error.lineno}:{error.colno}: not JSON: {error.msg}", HINT) from error
     except (ValueError, RecursionError) as error:
-        raise Place(file.path, line).error(f"not JSON: {error}") from error
+        raise FileLine(file.path, line).error(f"not JSON: {error}") from error
     return maps.records()
 
 

@@ -6,9 +6,9 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
-from kingslayer.formats.campaigns import Step, wins_in
+from kingslayer.formats.campaigns import LibraryLine, wins_in
 from kingslayer.formats.identities import BY_NAME, Naming, Origin, process_of, stamp_of
-from kingslayer.formats.records import Place
+from kingslayer.formats.records import FileLine
 from kingslayer.options.limits import cut
 
 GROUPS: Final = ("term", "leader", "node", "key")
@@ -45,7 +45,7 @@ class Elected(NamedTuple):
     win: str = ""
 
     @classmethod
-    def of(cls, step: Step) -> Elected:
+    def of(cls, step: LibraryLine) -> Elected:
         """Convert a won election from a log of hashicorp/raft."""
         node = step.address or step.writer
         origin = step.origin
@@ -76,7 +76,7 @@ class LeaderLines:
         self._line = 1
         self._term = 0
         self._told: set[tuple[str | None, int | None, str]] = set()
-        self.steps: list[Step] = []
+        self.steps: list[LibraryLine] = []
 
     def read(self, text: str) -> Iterator[Elected]:
         """Yield the leaders in the next whole lines of a log that is still being written.
@@ -112,7 +112,7 @@ class LeaderLines:
                 term, leader, node, key = map({"term": "0", **match.groupdict()}.get, GROUPS)
                 if not re.fullmatch(r"\s*[0-9]{1,30}\s*", term or ""):
                     reason = f"the pattern matched the term {cut(term or '')!r}, which is not a number"
-                    raise Place(self._path, number).error(reason, r"write the group as (?P<term>\d+)")
+                    raise FileLine(self._path, number).error(reason, r"write the group as (?P<term>\d+)")
                 if leader is None or leader.lower() not in _NOBODY:
                     key = key if self._naming is _AS_WRITTEN else self._naming.group(line, key or "")
                     elected = self._elected(number, match, int(term or ""), leader, node, key)
@@ -131,7 +131,7 @@ class LeaderLines:
             term = int(found[1]) if (found := _TERM.search(line)) else None
             kind = (match[1] or "won").lower()
             origin = self._naming.origin(match, known_by, (writer, address), is_of_user=False)
-            self.steps.append(Step(self._path, number, kind, key, writer, address, term, stamp_of(line), origin))
+            self.steps.append(LibraryLine(self._path, number, kind, key, writer, address, term, stamp_of(line), origin))
             return None
         leader = match.groupdict().get("leader")
         elected = self._elected(number, match, int(match["term"]), leader, match["node"], key)

@@ -33,7 +33,7 @@ from kingslayer.formats.names import (
     plain_name,
 )
 from kingslayer.formats.order import sort_by_start
-from kingslayer.formats.records import Collector, Members, Place, Records
+from kingslayer.formats.records import Collector, ExtraFields, FileLine, Records
 from kingslayer.formats.repeats import Repeats
 from kingslayer.formats.text import Text
 from kingslayer.formats.times import NUMBER, is_infinite, read_time
@@ -48,14 +48,14 @@ _ALIKE: Final = 0.75  # of difflib: "val" and "values" are like "value"
 _DIGITS: Final = re.compile(r"[0-9]{1,18}")
 _PORCUPINE: Final = {"call": "start", "return": "end"}
 _NO_ERROR: Final = "<nil>"  # how Go prints an error that is nil
-_NO_OTHERS: Final = (Members(has_value=False, others={}), Members(has_value=True, others={}))
+_NO_OTHERS: Final = (ExtraFields(has_value=False, others={}), ExtraFields(has_value=True, others={}))
 
 
 @dataclass(slots=True)
 class _Map:
     """A map with its members sorted into known and other ones, and its place in the file."""
 
-    place: Place
+    place: FileLine
     known: dict[str, Any] = field(default_factory=dict)
     others: dict[str, Any] = field(default_factory=dict)
     has_raised: bool = False
@@ -93,13 +93,13 @@ class Maps:
         self._paths = {old: old.split(".") for old in renames.members if "." in old}
         self._harmless = {*HARMLESS, *(path[0] for path in self._paths.values())}
         self._events = Collector(file.path)
-        self._members: list[Members] = []
+        self._members: list[ExtraFields] = []
         self._nodes: list[str | None] = []
         self._present: set[str] = set()  # the members that some map has, even as null
         self._are_operations: bool | None = None
         self._operations: list[tuple[int | float, int | float, str, _Map]] = []
         self._time_form = ""
-        self._undecided: list[tuple[Place, dict[Any, Any]]] = []
+        self._undecided: list[tuple[FileLine, dict[Any, Any]]] = []
         self._has_instants = False
         self._has_assumed_clients = False
         self._outputs: dict[int, Any] = {}
@@ -110,7 +110,7 @@ class Maps:
         Raises:
             HistoryError: it is not a map, or a member is missing or wrong.
         """
-        place = Place(self._path, line)
+        place = FileLine(self._path, line)
         if not isinstance(fields, dict):
             raise place.error(f"an event must be a map, but this one is {_shown(fields)}")
         if "f" not in fields and not (self._paths or self._is_edn):
@@ -209,7 +209,7 @@ class Maps:
             if outcome == "ok" and self._f(found) in ANSWERS:
                 raise found.lacks("output", "no operation has an output")
 
-    def _sorted(self, fields: Mapping[Any, Any], place: Place, known: tuple[str, ...]) -> _Map:
+    def _sorted(self, fields: Mapping[Any, Any], place: FileLine, known: tuple[str, ...]) -> _Map:
         """Return the members by their meaning. Null is the same as no member, but for `value` and `observed`."""
         found = _Map(place)
         renames = self._renames.members
@@ -352,7 +352,7 @@ class Maps:
             value = known.get("output", value)
         has_value = value is not UNSET
         marks = tuple(mark for mark in MARKS if known.get(mark))
-        members = Members(has_value, found.others, marks) if found.others or marks else _NO_OTHERS[has_value]
+        members = ExtraFields(has_value, found.others, marks) if found.others or marks else _NO_OTHERS[has_value]
         value = None if value is UNSET else as_json(value)
         if isinstance(value, list) and value and all(isinstance(part, list) for part in value):
             f = f or "txn"  # elle-cli takes transactions without a name, and without a process
@@ -461,7 +461,7 @@ def _whole(value: Any) -> Any:
     return int(value) if type(value) is float and value.is_integer() else value
 
 
-def _name(value: Any, place: Place) -> str:
+def _name(value: Any, place: FileLine) -> str:
     if type(value) is Keyword or type(value) is Symbol:
         return str(value.name)
     if type(value) is str:

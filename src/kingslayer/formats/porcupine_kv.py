@@ -9,8 +9,8 @@ import re
 from typing import Final
 
 from kingslayer.formats.names import NO_RENAMES, Renames
-from kingslayer.formats.reading import Reading
-from kingslayer.formats.records import Collector, Place, Records
+from kingslayer.formats.reading import Interpretation
+from kingslayer.formats.records import Collector, FileLine, Records
 from kingslayer.formats.text import Text
 
 KV: Final = "porcupine-kv"
@@ -30,7 +30,7 @@ def is_of_porcupine(line: str) -> bool:
     return not _NEXT_MEMBER.search(f"{match['key']} {match['value']}")
 
 
-def read_kv(file: Text, renames: Renames = NO_RENAMES) -> tuple[Records, Reading]:
+def read_kv(file: Text, renames: Renames = NO_RENAMES) -> tuple[Records, Interpretation]:
     """Return the events of a file.
 
     Raises:
@@ -43,8 +43,8 @@ def read_kv(file: Text, renames: Renames = NO_RENAMES) -> tuple[Records, Reading
         match = LINE.fullmatch(written)
         if match is None:
             reason = 'this line does not have the form {:process 0, :type :invoke, :f :get, :key "0", :value nil}'
-            raise Place(file.path, line).error(reason)
+            raise FileLine(file.path, line).error(reason)
         kind = renames.type(match["type"])
         f = renames.operation(match["f"])
         events.add(line, int(match["process"]), kind, f, renames.value(match["value"], f), key=match["key"])
-    return events.records(), Reading()
+    return events.records(), Interpretation()

@@ -1,7 +1,7 @@
 """Turns the events of another tool into a History: their order, their keys, and the meaning of each outcome.
 
-Tools mean different things by the same record. `Reading` holds the rules of a tool. `Imported.remarks` says what was
-concluded from the file itself.
+Tools mean different things by the same record. `Interpretation` holds the rules of a tool. `Imported.remarks` says
+what was concluded from the file itself.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ Rows = NDArray[np.int64]
 
 
 @dataclass(frozen=True, slots=True)
-class Reading:
+class Interpretation:
     """The meaning of a tool's records, where tools differ.
 
     Attributes:
@@ -110,7 +110,7 @@ class Imported:
     guess: str = ""
 
 
-def interpret(records: Records, reading: Reading, name: str) -> Imported:
+def interpret(records: Records, reading: Interpretation, name: str) -> Imported:
     """Return the History that the events of a file describe.
 
     Args:
@@ -162,7 +162,7 @@ def interpret(records: Records, reading: Reading, name: str) -> Imported:
 
 
 def _take_outcomes_and_keys(
-    records: Records, invoked: Rows, completed: Rows, reading: Reading, remarks: list[str]
+    records: Records, invoked: Rows, completed: Rows, reading: Interpretation, remarks: list[str]
 ) -> tuple[NDArray[np.int32], HistoryError | None]:
     """Correct the outcomes by the answers. Return the key of each operation, and `Imported.ambiguity`."""
 
@@ -189,7 +189,12 @@ def _take_outcomes_and_keys(
 
 
 def _take_grants(
-    records: Records, invoked: Rows, completed: Rows, keys: NDArray[np.int32], reading: Reading, remarks: list[str]
+    records: Records,
+    invoked: Rows,
+    completed: Rows,
+    keys: NDArray[np.int32],
+    reading: Interpretation,
+    remarks: list[str],
 ) -> Callable[[bool], HistoryError | None]:
     """Read tokens, terms and times to live, and return `Imported.doubt`."""
     if reading.model not in grants.OPERATIONS and {"acquire", "lock"}.isdisjoint(records.fs) and not records.has_spans:
@@ -210,7 +215,7 @@ def _take_grants(
     return lambda of_time: of_name or next(doubts(of_time), None)
 
 
-def _keyed(records: Records, invoked: Rows, completed: Rows, reading: Reading) -> bool | None:
+def _keyed(records: Records, invoked: Rows, completed: Rows, reading: Interpretation) -> bool | None:
     """Return whether values are [key value]; None: their shape decides. As in elle-cli, sets may hold such pairs."""
     if reading.keyed is None and reading.model in ("set-full", "set-final", "g-set", "broadcast"):
         answers = records.value[completed[records.are_ok(completed) & records.named(invoked, "read")]]

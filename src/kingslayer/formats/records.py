@@ -27,7 +27,7 @@ INVOKE: Final = 3
 TYPES: Final = {"ok": OK, "fail": FAIL, "info": INFO, "invoke": INVOKE}
 
 
-class Place(NamedTuple):
+class FileLine(NamedTuple):
     """A line of a file, for error messages."""
 
     path: str
@@ -38,7 +38,7 @@ class Place(NamedTuple):
         return HistoryError(f"{self.path}:{self.line}: {reason}", hint)
 
 
-class Members(NamedTuple):
+class ExtraFields(NamedTuple):
     """What an event had in the file besides its columns.
 
     Attributes:
@@ -52,7 +52,7 @@ class Members(NamedTuple):
     marks: tuple[str, ...] = ()
 
 
-class Values:
+class DistinctValues:
     """The distinct values in a file. A value's number is its place in `items`; number 0 is null.
 
     Args:
@@ -66,7 +66,7 @@ class Values:
         self.second = second
 
     @classmethod
-    def of(cls, numbering: Numbering) -> Values:
+    def of(cls, numbering: Numbering) -> DistinctValues:
         """Return the values that `numbering` has numbered."""
         first = np.full(len(numbering.given), ABSENT, np.int32)
         second = first.copy()
@@ -143,11 +143,11 @@ class Records:
     time: NDArray[np.int64]
     names: Sequence[str]
     fs: Sequence[str]
-    values: Values
+    values: DistinctValues
     line: Callable[[int], int]
     triple: int = -1
     initial: int = 0
-    members: Callable[[int], Members] = lambda _: Members(has_value=True, others={})
+    members: Callable[[int], ExtraFields] = lambda _: ExtraFields(has_value=True, others={})
     node: Callable[[int], str | None] = lambda _: None
     has_spans: bool = False
     is_reordered: bool = False
@@ -202,9 +202,9 @@ class Records:
         if self.outputs:
             self.outputs = {row: self.outputs[was] for row, was in enumerate(source.tolist()) if was in self.outputs}
 
-    def place(self, row: int) -> Place:
+    def place(self, row: int) -> FileLine:
         """Return the place of a row in the file."""
-        return Place(self.path_of(int(row)) or self.path, self.line(int(row)))
+        return FileLine(self.path_of(int(row)) or self.path, self.line(int(row)))
 
 
 def nanoseconds(seconds: NDArray[Any], given: NDArray[np.bool_]) -> tuple[NDArray[np.int64], int]:
@@ -263,7 +263,7 @@ class Collector:
         Raises:
             HistoryError: the type is unknown, or an operation has no name.
         """
-        place = Place(self._path, line)
+        place = FileLine(self._path, line)
         if kind not in TYPES:
             rename = command_line(["--rename", f"{cut(kind)}=TYPE"])
             hint = f"say which of these it means with {rename}, where TYPE is one of the four"
@@ -323,7 +323,7 @@ class Collector:
             time=time,
             names=self._names.given,
             fs=self._fs.given,
-            values=Values.of(self._values),
+            values=DistinctValues.of(self._values),
             line=lambda row: int(line[row]),
             triple=self._triple,
             clients=clients,

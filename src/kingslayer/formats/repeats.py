@@ -16,7 +16,7 @@ from numpy.typing import NDArray
 
 from kingslayer._kernels.edn_scan import MISSING
 from kingslayer.formats.names import Renames
-from kingslayer.formats.records import Members, Records, nanoseconds
+from kingslayer.formats.records import ExtraFields, Records, nanoseconds
 from kingslayer.formats.times import NUMBER, is_infinite, read_time
 from kingslayer.history.columns import FAIL, OK
 
@@ -122,11 +122,11 @@ class Repeats:
         if details := {member: values for member, values in self._values.items() if member in _DETAILS}:
             of_model = records.members
 
-            def members(event: int) -> Members:
+            def members(event: int) -> ExtraFields:
                 has_value, others, marks = of_model(event)
                 at = row.item(event)
                 own = {member: values[at] for member, values in details.items() if member in others}
-                return Members(has_value, {**others, **own}, marks)
+                return ExtraFields(has_value, {**others, **own}, marks)
 
             records.members = members
         return source

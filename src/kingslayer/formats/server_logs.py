@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 from zlib import crc32
 
 from kingslayer.api.errors import HistoryError
-from kingslayer.formats.campaigns import Step, wins_in
+from kingslayer.formats.campaigns import LibraryLine, wins_in
 from kingslayer.formats.identities import (
     BY_FILE,
     BY_NAME,
@@ -169,7 +169,7 @@ def read_server_logs(
     terms = _Terms()
     counts = Counter(dict.fromkeys(logs, 0))
     writers = writers_of(logs)
-    steps = list[Step]()
+    steps = list[LibraryLine]()
     for path, pieces in logs.items():
         lines = LeaderLines(path, writers[path], patterns, naming)
         for found in (found for piece in pieces for found in lines.in_single_lines(piece)):
@@ -225,7 +225,7 @@ def _kept(terms: _Terms, naming: Naming, files: set[str]) -> tuple[list[_Line], 
     return [*kept.values()], [*guesses.values()]
 
 
-def _about_servers(terms: _Terms, files: set[str], steps: Sequence[Step]) -> Iterator[str]:
+def _about_servers(terms: _Terms, files: set[str], steps: Sequence[LibraryLine]) -> Iterator[str]:
     """Yield a sentence if the logs may hide a second leader behind one name."""
     names = {name for _, name in terms.servers} | {step.address for step in steps if step.address}
     if again := terms.won_again:

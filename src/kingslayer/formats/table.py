@@ -17,8 +17,8 @@ from kingslayer.formats import edn
 from kingslayer.formats.json_values import DECODER, checked
 from kingslayer.formats.maps import Maps
 from kingslayer.formats.names import MEMBERS, NO_RENAMES, NODE, Renames, plain
-from kingslayer.formats.reading import Reading
-from kingslayer.formats.records import Place, Records
+from kingslayer.formats.reading import Interpretation
+from kingslayer.formats.records import FileLine, Records
 from kingslayer.formats.repeats import Repeats
 from kingslayer.formats.text import Text
 from kingslayer.formats.values import to_json
@@ -70,7 +70,7 @@ def find_header(head: str, renames: Renames = NO_RENAMES, others: Iterable[str] 
     return max(found, key=lambda header: header.known)
 
 
-def read_table(file: Text, renames: Renames = NO_RENAMES, *, texts: bool = False) -> tuple[Records, Reading]:
+def read_table(file: Text, renames: Renames = NO_RENAMES, *, texts: bool = False) -> tuple[Records, Interpretation]:
     """Return the events of a table. A cell holds JSON, EDN, or plain text; an empty one is null.
 
     Args:
@@ -86,7 +86,7 @@ def read_table(file: Text, renames: Renames = NO_RENAMES, *, texts: bool = False
     line, cells = next(rows, (1, []))
     names = [plain(cell) or f"column {number}" for number, cell in enumerate(cells, 1)]
     if twice := next((name for at, name in enumerate(names) if name in MEMBERS and name in names[:at]), None):
-        raise Place(file.path, line).error(f'two columns are called "{twice}"', "remove or rename one of them")
+        raise FileLine(file.path, line).error(f'two columns are called "{twice}"', "remove or rename one of them")
     by_name = columns_of(names, header.delimiter, texts, renames, file.time_format)
     maps = Maps(file, renames, checked)
     repeats = Repeats(by_name, renames, file.time_format)
@@ -113,7 +113,7 @@ def read_table(file: Text, renames: Renames = NO_RENAMES, *, texts: bool = False
             "if they are the same number, spell them the same way; if they are strings, "
             'quote them like this: """2.10"""',
         )
-    return maps.records(repeats), Reading()
+    return maps.records(repeats), Interpretation()
 
 
 def columns_of(
@@ -141,10 +141,10 @@ def _fitting(
                 f"put quotation marks around any cell that contains {delimiter!r}, "
                 "and check that the file is not truncated"
             )
-            raise Place(path, line).error(reason, hint)
+            raise FileLine(path, line).error(reason, hint)
         if not _SPREADSHEET_ERRORS.isdisjoint(cells):
             lost = next(cell for cell in cells if cell in _SPREADSHEET_ERRORS)
-            raise Place(path, line).error(
+            raise FileLine(path, line).error(
                 f"a cell contains the spreadsheet error {lost} instead of a value", "restore the cell's original value"
             )
         yield line, cells
@@ -177,7 +177,7 @@ def _rows(file: Text, header: Header) -> Iterator[tuple[int, list[str]]]:
                 yield line, cells
             line = header.line + reader.line_num + 1
     except csv.Error as error:
-        raise Place(file.path, line).error(f"not CSV: {error}", "is a quotation mark missing?") from error
+        raise FileLine(file.path, line).error(f"not CSV: {error}", "is a quotation mark missing?") from error
 
 
 class Column(dict[str, Any]):

@@ -25,7 +25,7 @@ from kingslayer.history.effects import HOLDING_THREADS, Effect, effects_by_name,
 from kingslayer.history.lines import LazyEvents, decoded, is_complete, scanned, without_collections
 from kingslayer.history.op import AWAIT, HEAL, INITIAL, INJECT, NEMESIS, EventType, Op
 from kingslayer.history.verdict import FaultOutcome, OpCounts
-from kingslayer.text.time_format import Clock
+from kingslayer.text.time_format import TimeUnit
 
 T = TypeVar("T")
 
@@ -201,7 +201,7 @@ class History:
     events: Sequence[Op]
     source: str = "history"
     paired: Columns | None = field(default=None, repr=False, compare=False)
-    timing: Clock | None = field(default=None, repr=False, compare=False)
+    timing: TimeUnit | None = field(default=None, repr=False, compare=False)
     clients: Mapping[int, str] = field(default_factory=dict, repr=False, compare=False)
 
     def __len__(self) -> int:
@@ -260,9 +260,9 @@ class History:
             return pair(self.events, self.source)
 
     @cached_property
-    def clock(self) -> Clock:
+    def clock(self) -> TimeUnit:
         """The unit in which its times are written."""
-        return self.timing or Clock.of(self.events[-1].time if len(self.events) else 0)
+        return self.timing or TimeUnit.of(self.events[-1].time if len(self.events) else 0)
 
     def rewritten(self, events: Sequence[Op]) -> History:
         """Return a history of events that were made from those of this one, in order.

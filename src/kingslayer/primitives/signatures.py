@@ -21,7 +21,7 @@ NUMBER: Final = "#"
 EXTENSIBLE: Final = ("register", "lock", "election", "tasks")
 
 
-class Signature(NamedTuple):
+class OperationSignature(NamedTuple):
     """An operation with the types of its arguments and of its result."""
 
     operation: Operation
@@ -34,7 +34,7 @@ class Signature(NamedTuple):
         return self.operation.role in (Role.RENEW, Role.END) or not GRANTS.isdisjoint(self.arguments)
 
 
-def signatures_of(primitive: Primitive, features: Features = FULL) -> dict[str, Signature]:
+def signatures_of(primitive: Primitive, features: Features = FULL) -> dict[str, OperationSignature]:
     """Return the operations of the extended primitive that a service has, and then the primitive's own."""
     signatures = _inherited(primitive.extends, features) if primitive.extends else {}
     grant_types = [signature.returns for signature in signatures.values() if signature.operation.role is Role.TAKE]
@@ -42,11 +42,11 @@ def signatures_of(primitive: Primitive, features: Features = FULL) -> dict[str, 
 
     for f, operation in primitive.operations.items():
         arguments = {name: grant_types[0] if name in GRANTS else Any for name in operation.arguments}
-        signatures[f] = Signature(operation, arguments, operation.returns or NoneType)
+        signatures[f] = OperationSignature(operation, arguments, operation.returns or NoneType)
     return signatures
 
 
-def _inherited(base: str, features: Features) -> dict[str, Signature]:
+def _inherited(base: str, features: Features) -> dict[str, OperationSignature]:
     """Return a built-in primitive's operations without streams, and with only one way to get a grant."""
     present = {f: operation for f, operation in BUILT_IN[base].operations.items() if features.has_method(base, f)}
     takes = [f for f, operation in present.items() if operation.role is Role.TAKE]
@@ -56,5 +56,7 @@ def _inherited(base: str, features: Features) -> dict[str, Signature]:
     for f, operation in present.items():
         if f == quickest_take or not (operation.waits or f in takes):
             types = typing.get_type_hints(functions_of(base)[f])
-            signatures[f] = Signature(operation, {name: types[name] for name in operation.arguments}, types["return"])
+            signatures[f] = OperationSignature(
+                operation, {name: types[name] for name in operation.arguments}, types["return"]
+            )
     return signatures

@@ -73,7 +73,7 @@ class Promised:
     def __contains__(self, promise: Promise) -> bool:
         return promise in self.rows
 
-    def change_to_test(self, promise: Promise) -> str:
+    def prerequisite(self, promise: Promise) -> str:
         """Return the change without which a promise cannot be tested; an empty string if it needs none."""
         for condition in promise.testable_with:
             if condition.fact not in self.facts:
@@ -82,7 +82,7 @@ class Promised:
 
     def can_test(self, promise: Promise) -> bool:
         """Return whether the service makes a promise, and a run can test it."""
-        return promise in self and not self.change_to_test(promise)
+        return promise in self and not self.prerequisite(promise)
 
 
 def own_row(name: str, sentence: str) -> Promise:

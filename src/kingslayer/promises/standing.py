@@ -22,7 +22,7 @@ from kingslayer.promises.row import Promise
 _CLUSTER_CHECKS: Final = frozenset(name for row in cluster.ROWS for name in row.checks)
 
 
-class State(StrEnum):
+class PromiseState(StrEnum):
     """How a promise stands, the worst first."""
 
     BROKEN = "broken"
@@ -31,7 +31,7 @@ class State(StrEnum):
     HELD = "held"
 
 
-class Run(NamedTuple):
+class PromiseRun(NamedTuple):
     """One run of a system. `is_known` is true if the user knows or expects all its anomalies."""
 
     workload: str
@@ -54,7 +54,7 @@ class Run(NamedTuple):
 class Breach(NamedTuple):
     """An anomaly that breaks a promise."""
 
-    run: Run
+    run: PromiseRun
     anomaly: Anomaly
 
     @property
@@ -73,7 +73,7 @@ class Cell:
             because checkers report only the first anomalies.
     """
 
-    evidence: list[tuple[Run, Evidence]] = field(default_factory=list)
+    evidence: list[tuple[PromiseRun, Evidence]] = field(default_factory=list)
     breaches: list[Breach] = field(default_factory=list)
     is_doubtful: bool = False
     is_withdrawn: bool = False
@@ -84,13 +84,13 @@ class Cell:
         return sum(evidence.times for _, evidence in self.evidence)
 
     @property
-    def state(self) -> State:
+    def state(self) -> PromiseState:
         """One breach outweighs any evidence."""
         if self.breaches:
-            return State.BROKEN
+            return PromiseState.BROKEN
         if self.is_withdrawn:
-            return State.WITHDRAWN
-        return State.HELD if self.evidence and not self.is_doubtful else State.NOT_TESTED
+            return PromiseState.WITHDRAWN
+        return PromiseState.HELD if self.evidence and not self.is_doubtful else PromiseState.NOT_TESTED
 
 
 @dataclass
@@ -113,17 +113,17 @@ class Standing:
     cells: dict[str, Cell] = field(default_factory=dict)
     breaches: list[Breach] = field(default_factory=list)
     obstacle: str = ""
-    tried: list[Run] = field(default_factory=list)
+    tried: list[PromiseRun] = field(default_factory=list)
     is_withdrawn: bool = False
 
     @property
-    def state(self) -> State:
+    def state(self) -> PromiseState:
         """One breach outweighs any number of passes."""
         if self.breaches:
-            return State.BROKEN
+            return PromiseState.BROKEN
         if self.is_withdrawn:
-            return State.WITHDRAWN
-        return State.HELD if self.times else State.NOT_TESTED
+            return PromiseState.WITHDRAWN
+        return PromiseState.HELD if self.times else PromiseState.NOT_TESTED
 
     @property
     def is_hidden(self) -> bool:
@@ -132,7 +132,7 @@ class Standing:
         return any(summary.verdict != "valid" and summary.cause is not Cause.FAULT_MISSED for summary in summaries)
 
 
-def standings(runs: Sequence[Run], promised: Mapping[str, str], own: Mapping[str, str] = {}) -> list[Standing]:
+def standings(runs: Sequence[PromiseRun], promised: Mapping[str, str], own: Mapping[str, str] = {}) -> list[Standing]:
     """Return the standing of each promise that applies to a system, in the order of the table.
 
     Args:
@@ -162,7 +162,7 @@ def standings(runs: Sequence[Run], promised: Mapping[str, str], own: Mapping[str
 
     def applies(standing: Standing) -> bool:
         is_made = standing.promise.name in obstacles and not standing.promise.is_discovered
-        return is_made or standing.state is not State.NOT_TESTED
+        return is_made or standing.state is not PromiseState.NOT_TESTED
 
     return [*filter(applies, found.values())]
 
@@ -185,7 +185,7 @@ def _add_breach(standing: Standing, breach: Breach) -> None:
         standing.cells.setdefault(fault, Cell()).is_doubtful = True
 
 
-def _add_withdrawals(standing: Standing, runs: Sequence[Run]) -> None:
+def _add_withdrawals(standing: Standing, runs: Sequence[PromiseRun]) -> None:
     for run in runs:
         faults = (run.summary.withdrawn or {}).get(standing.promise.name)
         if faults == ():
@@ -209,7 +209,7 @@ def _add_evidence(standing: Standing) -> None:
                 standing.cells.setdefault(fault, Cell()).evidence.append((run, evidence))
 
 
-def times_held(promise: Promise, run: Run) -> int:
+def times_held(promise: Promise, run: PromiseRun) -> int:
     """Return how often a run had the situation of a promise, and found it kept."""
     summary = run.summary
     if summary.verdict not in ("valid", "invalid") or (promise.is_about_faults and not run.faults):
@@ -227,7 +227,7 @@ def times_held(promise: Promise, run: Run) -> int:
     return 0 if is_undecided else times_tested(summary, promise.name)
 
 
-def _times_counted(promise: Promise, run: Run) -> int:
+def _times_counted(promise: Promise, run: PromiseRun) -> int:
     """Return how many situations of a promise the passed checks of a run have counted."""
     summary = run.summary
     if promise.fault:
@@ -251,7 +251,7 @@ def why_not_read_back(summary: Summary) -> str:
     return next((check.why for check in checks if check.result is CheckResult.NOT_CHECKED), "")
 
 
-def _breaches(runs: Sequence[Run]) -> Iterator[tuple[Promise, Breach]]:
+def _breaches(runs: Sequence[PromiseRun]) -> Iterator[tuple[Promise, Breach]]:
     """Yield each anomaly with each promise that it breaks."""
     for run in runs:
         for anomaly in run.summary.anomalies:
@@ -262,7 +262,7 @@ def _breaches(runs: Sequence[Run]) -> Iterator[tuple[Promise, Breach]]:
         yield from ((row, loss) for row in cluster.DURABILITY if loss.run.faults.keys() == {row.fault})
 
 
-def _losses(runs: Sequence[Run]) -> Iterator[Breach]:
+def _losses(runs: Sequence[PromiseRun]) -> Iterator[Breach]:
     """Yield the anomalies that may be lost data, unless their kind also occurs in a run without restarts."""
     restarts = {row.fault for row in cluster.DURABILITY}
     without_restarts = {
@@ -274,7 +274,7 @@ def _losses(runs: Sequence[Run]) -> Iterator[Breach]:
                 yield Breach(run, anomaly)
 
 
-def promise_broken_by(anomaly: Anomaly, run: Run) -> Promise:
+def promise_broken_by(anomaly: Anomaly, run: PromiseRun) -> Promise:
     """Return the row that an anomaly breaks. If the table has none, as for a user's checker, return a new one."""
     kind = anomaly.kind.partition(" (")[0]
     rows = [row for row in promise_table(run.summary.own_promises or {}) if row.is_tested_by(run.workload)]

@@ -8,7 +8,7 @@ _UNITS: Final = (("s", 10**9), ("ms", 10**6), ("µs", 10**3), ("ns", 1))
 _SHORT: Final = 10  # a history that lasts less than a tenth of a unit is told in the next smaller one
 
 
-class Clock(NamedTuple):
+class TimeUnit(NamedTuple):
     """The unit of a history's times.
 
     Attributes:
@@ -20,7 +20,7 @@ class Clock(NamedTuple):
     unit_ns: int = 10**9
 
     @classmethod
-    def of(cls, latest_ns: int) -> Clock:
+    def of(cls, latest_ns: int) -> TimeUnit:
         """Return the unit for a history that ends at a time."""
         return cls(*next((unit for unit in _UNITS if latest_ns * _SHORT >= unit[1]), _UNITS[0]))
 
@@ -39,5 +39,5 @@ class Clock(NamedTuple):
         return texts[1:]
 
 
-UNTIMED: Final = Clock("", 1)
+UNTIMED: Final = TimeUnit("", 1)
 """Of a file without times."""

@@ -140,7 +140,7 @@ def _initial_values(choose: Choose) -> None:
     with tempfile.NamedTemporaryFile(suffix=".jsonl") as file:
         file.write(b"\n".join(map(msgspec.json.encode, events)))
         file.flush()
-        choices = detect.Choices(keyed=False, initial=INITIAL, model="cas-register")
+        choices = detect.FormatChoices(keyed=False, initial=INITIAL, model="cas-register")
         history = detect.load(Path(file.name), choices=choices).history
     for key, rows in history.by_key():
         events = [event for row in rows.tolist() for event in history.operation(row).events]

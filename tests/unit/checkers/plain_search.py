@@ -30,7 +30,7 @@ from bisect import insort
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final, NamedTuple
 
-from kingslayer.checkers.linearizability.forward import Budget, Outcome
+from kingslayer.checkers.linearizability.forward import SearchBudget, SearchOutcome
 from kingslayer.checkers.linearizability.operations import Interval
 from kingslayer.checkers.models import Model, ModelOp, State
 from tests.unit.checkers.intervals import certain, useful_until
@@ -60,7 +60,7 @@ class _Move(NamedTuple):
     optional: bool
 
 
-def search(model: Model, ops: Sequence[Interval], budget: Budget) -> Outcome:
+def search(model: Model, ops: Sequence[Interval], budget: SearchBudget) -> SearchOutcome:
     """Decide whether the operations on one object are linearizable.
 
     Returns:
@@ -76,23 +76,23 @@ def search(model: Model, ops: Sequence[Interval], budget: Budget) -> Outcome:
     return outcome
 
 
-def _walk(run: _Search, events: Iterable[tuple[int, _Event, int]]) -> Outcome | None:
+def _walk(run: _Search, events: Iterable[tuple[int, _Event, int]]) -> SearchOutcome | None:
     """Walk a search through the events. Return None if it found no order, but may have dropped one."""
     row = -1
     try:
         for row, event, number in events:
             event(run, number)
             if not run.configurations:
-                return None if run.dropped else Outcome("invalid", row)
+                return None if run.dropped else SearchOutcome("invalid", row)
     except _ExhaustedError as exhausted:
-        return Outcome("unknown", row, run.oldest_invocation(), exhausted.limit)
-    return Outcome("valid")
+        return SearchOutcome("unknown", row, run.oldest_invocation(), exhausted.limit)
+    return SearchOutcome("valid")
 
 
 class _Search:
     """The configurations after the events so far."""
 
-    def __init__(self, model: Model, ops: Sequence[Interval], budget: Budget, beam: int) -> None:
+    def __init__(self, model: Model, ops: Sequence[Interval], budget: SearchBudget, beam: int) -> None:
         self.configurations: set[Configuration] = {(0, 0)}
         self.dropped = False
         self._beam = beam

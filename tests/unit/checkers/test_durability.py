@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 
 from kingslayer import History
 from kingslayer.checkers.every_run.durability import Durability
-from kingslayer.checkers.every_run.progress import Progress
+from kingslayer.checkers.every_run.progress import RunProgressed
 from kingslayer.history.op import Op
 
 
@@ -60,4 +60,4 @@ def test_durability_agrees_with_what_the_server_did(plan):
 def test_progress_needs_an_acknowledged_write_before_the_first_fault(steps):
     """Reads and unknown outcomes do not count."""
     is_valid = "kill" not in steps or "write ok" in steps[: steps.index("kill")]
-    assert Progress(["write"]).check(history(*steps)).status == ("valid" if is_valid else "unknown")
+    assert RunProgressed(["write"]).check(history(*steps)).status == ("valid" if is_valid else "unknown")

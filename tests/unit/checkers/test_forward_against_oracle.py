@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from kingslayer.checkers import MODELS, Model
 from kingslayer.checkers._kernels import forward as compiled
 from kingslayer.checkers.linearizability import forward, search
-from kingslayer.checkers.linearizability.forward import Budget
+from kingslayer.checkers.linearizability.forward import SearchBudget
 from kingslayer.checkers.linearizability.operations import Interval
 from kingslayer.checkers.models import COMPARING_CAS_REGISTER, semaphore
 from kingslayer.compat.plain_kernel import plain
@@ -80,7 +80,7 @@ def case_of(name: str, choose: Callable[[int], int], most: int = 8) -> Case:
 def agree(name: str, cases: Sequence[Case], module: object = compiled) -> None:
     model = REGISTERS[name] if name in REGISTERS else OBJECTS[name][0]
     ops, useful = search._useful(model, in_columns([ops for _, ops, _ in cases]))
-    budget = Budget(time.monotonic, time.monotonic() + 600, 1_000_000)
+    budget = SearchBudget(time.monotonic, time.monotonic() + 600, 1_000_000)
     engine = forward.Engine(model, ops, useful, budget, module=module)
     for number, (outcome, case) in enumerate(zip(engine.decide_easy(), cases, strict=True)):
         found = outcome or engine.decide(number, budget.deadline_s)
@@ -146,7 +146,7 @@ def test_threads_give_the_oracles_verdict(monkeypatch: pytest.MonkeyPatch) -> No
     monkeypatch.setattr(search, "cpu_count", lambda: 4)
     rng = random.Random(5)
     cases = [case_of("comparing", lambda below: int(rng.random() * below)) for _ in range(_BATCH)]
-    budget = Budget(time.monotonic, time.monotonic() + 600, 1_000_000)
+    budget = SearchBudget(time.monotonic, time.monotonic() + 600, 1_000_000)
     outcomes = search.decide(COMPARING_CAS_REGISTER, in_columns([ops for _, ops, _ in cases]), budget)
     assert [outcome.status for outcome in outcomes] == [expected for _, _, expected in cases]
 

@@ -16,7 +16,7 @@ import pytest
 
 from kingslayer.checkers import MODELS
 from kingslayer.checkers.linearizability import search
-from kingslayer.checkers.linearizability.forward import Budget, Engine, Outcome
+from kingslayer.checkers.linearizability.forward import Engine, SearchBudget, SearchOutcome
 from kingslayer.checkers.linearizability.operations import read
 from kingslayer.history.history import NEVER_COMPLETES, History
 from kingslayer.history.op import Op
@@ -43,7 +43,7 @@ def test_the_compiled_search_looks_for_signals() -> None:
     history = History([Op(at, at, 0, kind, "write", value=at // 2 % 3) for at, kind in enumerate(kinds)])  # type: ignore[arg-type]
     ops = read(history, MODELS["register"])
     clock: Any = partial(ctypes.CDLL(None)["raise"], signal.SIGALRM)  # not signal.raise_signal, which handles it itself
-    engine = Engine(MODELS["register"], ops, np.full(len(ops), NEVER_COMPLETES), Budget(clock, math.inf, 1000))
+    engine = Engine(MODELS["register"], ops, np.full(len(ops), NEVER_COMPLETES), SearchBudget(clock, math.inf, 1000))
     with pytest.raises(KeyboardInterrupt):
         engine.decide(0, math.inf)
     assert engine._walk.row < len(history) / 2
@@ -55,10 +55,10 @@ class Stuck:
     def __init__(self) -> None:
         self._end = threading.Event()
 
-    def decide(self, number: int, deadline_s: float) -> Outcome:
+    def decide(self, number: int, deadline_s: float) -> SearchOutcome:
         """Wait for the end."""
         self._end.wait(LONG_S)
-        return Outcome("unknown", limit="time")
+        return SearchOutcome("unknown", limit="time")
 
     def stop(self) -> None:
         """End the search."""
@@ -71,5 +71,5 @@ def test_the_threads_of_the_search_end() -> None:
     begin_s = time.monotonic()
     signal.setitimer(signal.ITIMER_REAL, 0.05)
     with pytest.raises(KeyboardInterrupt):
-        search._round(engines, range(10), Budget(time.monotonic, math.inf, 1000))
+        search._round(engines, range(10), SearchBudget(time.monotonic, math.inf, 1000))
     assert time.monotonic() - begin_s < LONG_S / 2

@@ -10,7 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from kingslayer.api.protocols import Checker
-from kingslayer.checkers.objects.answers import Availability, Echo
+from kingslayer.checkers.objects.answers import Echo, SuccessShare
 from kingslayer.checkers.objects.convergence import ConvergentCounter, ConvergentSet, stable_latencies_ns
 from kingslayer.checkers.objects.kafka import Kafka
 from kingslayer.history.history import History
@@ -53,7 +53,7 @@ SET, COUNTER, LOG = ConvergentSet(), ConvergentCounter(), Kafka()
 SENT, ALL = [send(7, 1), send(8, 3), send(9, 5)], poll(0, (1, 7), (3, 8), (5, 9))
 TWINS = [
     (Echo(), "wrong echo", [], Did("echo", None, "a", "ok", "b"), Did("echo", None, "a", "ok", "a")),
-    (Availability(0.5), "unavailable", [add(1, "fail")], add(2, "info"), add(2)),
+    (SuccessShare(0.5), "unavailable", [add(1, "fail")], add(2, "info"), add(2)),
     (SET, "lost element", [add(1), read([]), END, read([1])], read([], "n1"), read([1, 1], "n1")),
     (SET, "lost element", [add(1), add(2, "info"), add(3, "info"), read([2]), END], read([1]), read([2, 1])),
     (SET, "unknown", [add(1), read([1], "n1"), END, read([1])], read([1]), read([1], "n1")),
@@ -84,9 +84,9 @@ def test_twins(checker: Checker, kind: str, before: list[Did], wrong: Did, right
 def test_the_machine_does_not_make_a_program_unavailable() -> None:
     """Neither a timeout during a stall nor an operation that was cut off is an anomaly."""
     late = add(1, "info")._replace(end=5)
-    assert Availability(1).check(history([late, stall(1, 4)])).status == "unknown"
-    assert Availability(1).check(history([late, stall(6, 7)])).status == "invalid"
-    assert Availability(1).check(history([add(1)])).status == "valid"
+    assert SuccessShare(1).check(history([late, stall(1, 4)])).status == "unknown"
+    assert SuccessShare(1).check(history([late, stall(6, 7)])).status == "invalid"
+    assert SuccessShare(1).check(history([add(1)])).status == "valid"
 
 
 def test_stable_latencies() -> None:
@@ -105,7 +105,7 @@ def test_final_reads_against_brute_force(adds: list[tuple[int, str]], total: int
     ops = [add(*each) for each in adds]
     assert (found(COUNTER, *ops, END, read(total)) == "counter out of bounds") == (total not in map(sum, worlds))
     assert (found(SET, *ops, END, read([*shown])) != "lost element") == any(map(shown.issuperset, worlds))
-    assert (found(Availability(1), *ops, END) == "valid") == all(kind == "ok" for _, kind in adds)
+    assert (found(SuccessShare(1), *ops, END) == "valid") == all(kind == "ok" for _, kind in adds)
 
 
 @few

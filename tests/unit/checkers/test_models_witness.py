@@ -11,7 +11,7 @@ import pytest
 
 from kingslayer.api.protocols import Checker
 from kingslayer.checkers import MODELS, Linearizable, Model, ModelOp, model, nondeterministic
-from kingslayer.checkers.linearizability.forward import Budget
+from kingslayer.checkers.linearizability.forward import SearchBudget
 from kingslayer.checkers.linearizability.operations import Interval
 from kingslayer.checkers.objects.counter import Counter
 from kingslayer.checkers.objects.mutex import Mutex
@@ -87,7 +87,7 @@ def _history(calls: Sequence[tuple[float, float, str, object]]) -> History:
 def _hold_smallest(each: Model, history: History, anomaly: Anomaly) -> None:
     """Check with the tests' own search that every operation of a witness is necessary."""
     (item,) = split(history, each)
-    budget = Budget(time.monotonic, time.monotonic() + 60, 100_000)
+    budget = SearchBudget(time.monotonic, time.monotonic() + 60, 100_000)
 
     def status(kept: set[int]) -> str:
         weak = [op if op.invoke in kept else op._replace(complete=NEVER_COMPLETES) for op in item.ops]

@@ -12,7 +12,7 @@ from kingslayer.checkers.leases.holds import LOCKS, holds
 from kingslayer.checkers.locks import specification as of_holds
 from kingslayer.checkers.locks.answers import HoldAnswers
 from kingslayer.checkers.locks.checker import MutualExclusion
-from kingslayer.checkers.specifications import NO, YES, Step, first_unexplained
+from kingslayer.checkers.specifications import NO, YES, AnsweredRequest, first_unexplained
 from kingslayer.checkers.tasks import specification as of_tasks
 from kingslayer.checkers.tasks.answers import TaskAnswers
 from kingslayer.checkers.tasks.checker import Claims
@@ -222,12 +222,14 @@ def test_the_search_agrees_with_a_trial_of_every_order(requests):
     """An order must respect which request had returned before another one was sent."""
     done = [Did(f, KEY, [answer, grant], "ok", None, at, at + length) for f, answer, grant, at, length in requests]
     steps = [
-        Step(operation, operation.invocation.f, *operation.invocation.value, 3 * 10**9, operation.begin_ns + 3 * 10**9)
+        AnsweredRequest(
+            operation, operation.invocation.f, *operation.invocation.value, 3 * 10**9, operation.begin_ns + 3 * 10**9
+        )
         for operation in history(done).operations()
     ]
 
     def explains(order):
-        states = {of_holds.State()}
+        states = {of_holds.KeyState()}
         for position, step in enumerate(order):
             timed = step._replace(latest_ns=min(later.end_ns for later in order[position:]))
             states = {following for state in states for following in SPECIFICATION.step(state, timed)}
@@ -235,7 +237,7 @@ def test_the_search_agrees_with_a_trial_of_every_order(requests):
         return states and all(earlier.operation.invoke < later.operation.ret for earlier, later in pairs)
 
     is_explained = any(map(explains, itertools.permutations(steps)))
-    assert (first_unexplained(SPECIFICATION.step, of_holds.State(), steps) is None) == is_explained
+    assert (first_unexplained(SPECIFICATION.step, of_holds.KeyState(), steps) is None) == is_explained
 
 
 @given(st.randoms(use_true_random=False))

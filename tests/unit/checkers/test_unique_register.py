@@ -14,7 +14,7 @@ from benchmarks.check import Shape, generate, with_stale_read
 from kingslayer.checkers import Linearizable
 from kingslayer.checkers._kernels import unique_register
 from kingslayer.checkers.linearizability import registers
-from kingslayer.checkers.linearizability.forward import Budget
+from kingslayer.checkers.linearizability.forward import SearchBudget
 from kingslayer.checkers.linearizability.registers import INELIGIBLE, INVALID, VALID
 from kingslayer.checkers.models import COMPARING_CAS_REGISTER, MODELS
 from kingslayer.history.history import History
@@ -28,7 +28,7 @@ from tests.unit.checkers.random_histories import small_history
 
 _EACH = 1_250
 _READINGS = {False: MODELS["cas-register"], True: COMPARING_CAS_REGISTER}
-_NO_LIMIT = Budget(clock=lambda: 0.0, deadline_s=1.0, max_configurations=10**9)
+_NO_LIMIT = SearchBudget(clock=lambda: 0.0, deadline_s=1.0, max_configurations=10**9)
 
 
 @pytest.fixture(params=kernel_forms.FORMS)

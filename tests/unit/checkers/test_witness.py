@@ -9,7 +9,7 @@ import pytest
 
 from kingslayer.checkers import MODELS, checker_for
 from kingslayer.checkers.linearizability import registers
-from kingslayer.checkers.linearizability.forward import Budget
+from kingslayer.checkers.linearizability.forward import SearchBudget
 from kingslayer.checkers.linearizability.witness import minimal_witness
 from kingslayer.history.op import Op
 from tests.unit.checkers.brute_force import is_linearizable
@@ -74,8 +74,8 @@ def test_without_time_the_witness_is_all_that_proves_it() -> None:
     """If the time is over before the reduction begins, the witness has every operation that had returned."""
     history = draw("w4 : [-]", "w9 :     [-]", "r9 :         [-]", "r4 :         [-]", "r9 :             [-]")
     (item,) = split(history, MODELS["register"])
-    over = Budget(clock=lambda: 1.0, deadline_s=0.0, max_configurations=1_000)
+    over = SearchBudget(clock=lambda: 1.0, deadline_s=0.0, max_configurations=1_000)
     ops = in_columns([item.ops])
     assert minimal_witness(MODELS["register"], ops, 7, over)[:2] == ([0, 1, 2, 3], False)
-    enough = Budget(clock=lambda: 1.0, deadline_s=2.0, max_configurations=1_000)
+    enough = SearchBudget(clock=lambda: 1.0, deadline_s=2.0, max_configurations=1_000)
     assert minimal_witness(MODELS["register"], ops, 7, enough)[:2] == ([0, 1, 3], True)

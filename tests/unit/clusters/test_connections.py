@@ -7,14 +7,14 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from kingslayer.clusters.agent import connections
-from kingslayer.clusters.agent.connections import Connections
+from kingslayer.clusters.agent.connections import ServerSockets
 
 PID = os.getpid()
 
 
 def test_trust_grows_with_the_age_of_one_connection():
     """A new socket under the same number begins anew, so servers that connect for each request lose no visit."""
-    known, trusted = Connections(), []
+    known, trusted = ServerSockets(), []
     for name, now_s in (("socket:[1]", 10), ("socket:[1]", 11), ("socket:[1]", 99), ("socket:[2]", 100)):
         known.note(PID, 7, name, now_s)
         trusted.append(known.until_s[PID, 7] - now_s)
@@ -23,7 +23,7 @@ def test_trust_grows_with_the_age_of_one_connection():
 
 def test_threads_share_descriptors_and_processes_do_not():
     """Two programs of one node have different things under one number."""
-    known = Connections()
+    known = ServerSockets()
     with ThreadPoolExecutor(1) as pool:
         known.note(pool.submit(threading.get_native_id).result(), 7, "socket:[1]", 0)
     known.note(os.getppid(), 7, "socket:[2]", 0)
@@ -33,7 +33,7 @@ def test_threads_share_descriptors_and_processes_do_not():
 def test_memory_is_bounded(monkeypatch):
     """Some servers have a process for each client."""
     monkeypatch.setattr(connections, "KNOWN_MAX", 5)
-    known = Connections()
+    known = ServerSockets()
     for descriptor in range(23):
         known.note(PID, descriptor, "pipe:[1]", 0)
     assert len(known.until_s) <= 5

@@ -4,7 +4,15 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kingslayer.clusters.agent.dialects import INVALID, Postgres, Redis, command_name, dialect_of, message, sql_name
+from kingslayer.clusters.agent.dialects import (
+    INVALID,
+    Postgres,
+    RedisDialect,
+    command_name,
+    dialect_of,
+    message,
+    sql_name,
+)
 
 START = message(b"", b"\0\3\0\0user\0me\0\0")
 ASKS_FOR_TLS = message(b"", b"\x04\xd2\x16\x2f")
@@ -91,7 +99,7 @@ def test_tls_ends_the_parsing(answer, is_parsed):
 @given(SIZES)
 def test_a_split_error_is_replaced(size):
     """The replica never sees the name of the invalid command."""
-    dialect = Redis()
+    dialect = RedisDialect()
     (dialect.refusing,) = dialect.requests(command([b"GET", b"a"]))
     answers = b":1\r\n-ERR unknown command '%s', with args\r\n:2\r\n" % INVALID
     lines = b"".join(map(dialect.answers, pieces(answers, size))).splitlines()
@@ -115,7 +123,7 @@ def test_a_value_after_a_nested_comment_is_no_part_of_a_name():
 
 
 def test_a_long_command_in_many_pieces_is_parsed_once():
-    class Counting(Redis):
+    class Counting(RedisDialect):
         steps = 0
 
         def _size_at(self, start, sign):

@@ -16,7 +16,7 @@ import pytest
 
 from kingslayer.api.errors import ClusterError
 from kingslayer.clusters.packages.fetch import Server, ensure, find, libraries, require_version
-from kingslayer.clusters.packages.sources import SUMS, Source, SourceError, Wheel
+from kingslayer.clusters.packages.sources import SUMS, ArchiveSource, SourceError, Wheel
 from kingslayer.clusters.systems.consul import install as consul
 from kingslayer.clusters.systems.etcd import install as etcd
 from kingslayer.clusters.systems.nats import install as nats
@@ -68,7 +68,7 @@ class Away:
         raise SourceError("the far mirror: connection refused")
 
 
-def tool(*sources: Source, version: str = "1.2") -> Server:
+def tool(*sources: ArchiveSource, version: str = "1.2") -> Server:
     return Server("tool", version, sources)
 
 

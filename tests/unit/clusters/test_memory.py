@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from kingslayer.api.errors import ClusterError, Definite, Indefinite, UsageError
 from kingslayer.api.protocols import HasStatus, Node
 from kingslayer.clusters.systems.memory import Memory, MemoryBackend
-from kingslayer.clusters.systems.memory.replicas import Replica, Replicas
+from kingslayer.clusters.systems.memory.replicas import MemoryReplica, Replicas
 from kingslayer.clusters.systems.noop import Noop
 from tests.unit.clusters.memory_stage import Stage, on_stage, turns
 
@@ -30,7 +30,7 @@ class Checked(Replicas):
         self.plain: str | None = None
         self.led: dict[int, str] = {}
 
-    def act(self, replica: Replica, what: str, value: int) -> None:
+    def act(self, replica: MemoryReplica, what: str, value: int) -> None:
         """Read, write or compare-and-set one key."""
         if what != "read":
             expected = str(value) if what == "cas" else None

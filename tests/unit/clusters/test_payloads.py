@@ -16,7 +16,7 @@ import pytest
 
 from kingslayer.clusters.agent import architectures
 from kingslayer.clusters.agent.architectures import AARCH64, X86_64, Architecture
-from kingslayer.clusters.agent.vdso import BANK_BYTES, BANK_COUNT, COUNT_BYTES, Image, Skew
+from kingslayer.clusters.agent.vdso import BANK_BYTES, BANK_COUNT, COUNT_BYTES, Skew, VdsoImage
 
 ARCHITECTURES = {"x86_64": X86_64, "aarch64": AARCH64}
 SYSTEM_CALL = {"x86_64": ("0f05", "0f0b"), "aarch64": ("010000d4", "00000000")}
@@ -78,7 +78,7 @@ class Caller:
         if self.runner and shutil.which(self.runner[0]) is None:
             pytest.skip(f"{self.runner[0]} is not installed")
         run(tool(name, "gcc"), "-O2", "-Wall", "-Werror", "-static", "-o", folder / "caller", SOURCE)
-        self.image = Image(architecture, vdso(name, architecture, folder))
+        self.image = VdsoImage(architecture, vdso(name, architecture, folder))
         self.skewed = self.image.skewed()
 
     def told(self, calls: Iterable[Call], *, held_up: bool = False) -> list[Answer]:

@@ -4,7 +4,7 @@ import asyncio
 
 from kingslayer import ClusterError, Definite, NodeDigest
 from kingslayer.clusters.systems.coordinator.system import Coordinator
-from kingslayer.clusters.systems.memory.machine import Machine
+from kingslayer.clusters.systems.memory.machine import MemoryMachine
 from kingslayer.clusters.systems.memory.system import Memory
 
 
@@ -51,7 +51,7 @@ class Forgetful(Memory):
     """It stores nothing."""
 
     async def start(self, node):
-        self._replicas.install(Machine(self._random))
+        self._replicas.install(MemoryMachine(self._random))
         await super().start(node)
 
 

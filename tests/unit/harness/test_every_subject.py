@@ -18,7 +18,7 @@ from kingslayer.api.nodes import Role
 from kingslayer.harness.batch.local_executor import LocalExecutor
 from kingslayer.harness.batch.night.run import run_night
 from kingslayer.harness.batch.outcome import Outcome
-from kingslayer.harness.batch.pool import Pool
+from kingslayer.harness.batch.pool import RunPool
 from kingslayer.harness.batch.shrink import run as shrinking
 from kingslayer.harness.cli.main import cli
 from kingslayer.harness.run.observer import Quiet
@@ -82,7 +82,7 @@ STUTTER = Family(
     choose=lambda random, nodes: StutterParams(*pick(random, nodes), times=random.randint(2, 3)),
     build=Stutter,
     effects=(Effect.PAUSES,),
-    holds=("servers",),
+    resources=("servers",),
 )
 
 
@@ -308,7 +308,7 @@ def test_runs_on_the_users_machines_take_turns(monkeypatch):
 
     monkeypatch.setattr(LocalExecutor, "run", run)
     configs = [RunConfig(system="etcd", seed=seed, hosts="a,b,c" * bool(seed)) for seed in range(5)]
-    with Pool(LocalExecutor(None, 4)) as pool:
+    with RunPool(LocalExecutor(None, 4)) as pool:
         assert [each.config for each in pool.in_order(configs)] == configs
 
 

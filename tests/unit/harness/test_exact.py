@@ -17,11 +17,11 @@ from kingslayer.api.errors import ClusterError, HistoryError, InternalError, Usa
 from kingslayer.api.nodes import ServerEnd
 from kingslayer.clusters.packages.binaries import sha256
 from kingslayer.harness.exact import backend, box, emulator, images, system_files
-from kingslayer.harness.exact.emulator import Parts
-from kingslayer.harness.exact.machine import Machine
+from kingslayer.harness.exact.emulator import GuestImages
+from kingslayer.harness.exact.machine import GuestTraits
 from kingslayer.harness.exact.place import EXACT, GuestProgram, Inputs
 from kingslayer.harness.places import messages
-from kingslayer.harness.places.sandbox import Job
+from kingslayer.harness.places.sandbox import SandboxJob
 from kingslayer.harness.replays import export, replay
 from kingslayer.harness.run.observer import Quiet
 from kingslayer.harness.run.store import HISTORY, RUN, RunFolder
@@ -56,9 +56,9 @@ def lines(*values: int) -> list[bytes]:
 
 def inputs(config: RunConfig) -> Inputs:
     """Return the inputs of a run with six small images."""
-    job = msgspec.json.encode(Job(config, "/", "/cache", (), (), (), b"")).decode()
-    parts = Parts(**{name: image(name.encode() * 1000) for name in Parts.__struct_fields__})
-    return Inputs(qemu="10.0", parts=parts, machine=Machine.of_seed(1), job=job)
+    job = msgspec.json.encode(SandboxJob(config, "/", "/cache", (), (), (), b"")).decode()
+    parts = GuestImages(**{name: image(name.encode() * 1000) for name in GuestImages.__struct_fields__})
+    return Inputs(qemu="10.0", parts=parts, machine=GuestTraits.of_seed(1), job=job)
 
 
 def stored_run(store: Path, *, exact: bool = True) -> Path:
@@ -72,8 +72,8 @@ def stored_run(store: Path, *, exact: bool = True) -> Path:
 
 def test_seeds_vary_every_trait_of_the_machine():
     """A seed always gives the same machine, and 30 seeds give several values of each trait."""
-    machines = [msgspec.structs.astuple(Machine.of_seed(seed)) for seed in range(30)]
-    assert machines == [msgspec.structs.astuple(Machine.of_seed(seed)) for seed in range(30)]
+    machines = [msgspec.structs.astuple(GuestTraits.of_seed(seed)) for seed in range(30)]
+    assert machines == [msgspec.structs.astuple(GuestTraits.of_seed(seed)) for seed in range(30)]
     assert all(len(set(values)) > 1 for values in zip(*machines, strict=True))
 
 
@@ -140,7 +140,7 @@ def test_a_layer_has_the_files_of_its_links(tmp_path):
         path.touch()
     for name, target in {"inner": folder / "a", "outer": tmp_path / "outside", "broken": "/nowhere"}.items():
         (folder / name).symlink_to(target)
-    expected = {"/x": folder, "/x/a": folder / "a", "/x/inner": images.Link("a"), "/x/outer": folder / "outer"}
+    expected = {"/x": folder, "/x/a": folder / "a", "/x/inner": images.SymbolicLink("a"), "/x/outer": folder / "outer"}
     assert images.tree(folder, "/x") == expected
 
 
@@ -337,7 +337,9 @@ def test_a_job_with_an_unsafe_path_is_damaged(tmp_path, field, name):
 
 def test_no_file_of_a_layer_is_written_outside_of_it(tmp_path):
     """Neither `..` nor one of its own links leads out."""
-    for number, files in enumerate([{"../out": b""}, {"/a": images.Link(str(tmp_path)), "/a/out": images.Link("x")}]):
+    for number, files in enumerate(
+        [{"../out": b""}, {"/a": images.SymbolicLink(str(tmp_path)), "/a/out": images.SymbolicLink("x")}]
+    ):
         with pytest.raises(UnsafePath):
             images._stage(files, tmp_path / str(number))
     assert not os.path.lexists(tmp_path / "out")

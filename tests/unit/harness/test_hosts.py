@@ -16,7 +16,7 @@ import pytest
 
 from kingslayer.api.errors import ClientError, ClusterError, Definite, Indefinite
 from kingslayer.harness.subjects.cluster.clients.processes import Hosts
-from kingslayer.harness.subjects.cluster.clients.processes.child import Address
+from kingslayer.harness.subjects.cluster.clients.processes.child import NodeAddress
 from kingslayer.options.config import RunConfig
 from tests.wording import gives
 
@@ -39,7 +39,7 @@ def hosted(notes: Path, story: Callable[[Hosts, Any], Awaitable[None]], count: i
     async def whole() -> None:
         hosts = Hosts()
         config = RunConfig(system=CONFIG.system, options={"notes": str(notes)})
-        await hosts.start(count, config, [Address("n1", "192.0.2.1", "/")])  # type: ignore[list-item]
+        await hosts.start(count, config, [NodeAddress("n1", "192.0.2.1", "/")])  # type: ignore[list-item]
         try:
             facet = hosts.facet("odd", "n1")
             await facet.open()

@@ -16,10 +16,10 @@ from kingslayer.api.errors import ClusterError, ContractError, UsageError
 from kingslayer.harness.batch.hunt import run
 from kingslayer.harness.batch.hunt.chooser import Chooser, Hunt
 from kingslayer.harness.batch.hunt.findings import Tried, groups
-from kingslayer.harness.batch.hunt.headroom import Headroom, Load, look
+from kingslayer.harness.batch.hunt.headroom import Headroom, MachineLoad, look
 from kingslayer.harness.batch.hunt.swarm import draw_faults, swarm
 from kingslayer.harness.batch.local_executor import LocalExecutor
-from kingslayer.harness.batch.night.journal import Journal
+from kingslayer.harness.batch.night.journal import RunJournal
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.place import ExecutorConfig
 from kingslayer.harness.batch.shrink.run import Shrunk
@@ -41,7 +41,7 @@ OF_PAUSES = [name for name in scenarios.FILES if scenarios.shipped(name).familie
 def folder(tmp_path, monkeypatch):
     """An empty working folder, and a clock by which each run takes one second."""
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(Journal, "now_s", lambda journal: len(journal.outcomes))
+    monkeypatch.setattr(RunJournal, "now_s", lambda journal: len(journal.outcomes))
     monkeypatch.setattr(run, "median", lambda seconds: 0)  # of the real lengths of runs
 
 
@@ -283,7 +283,7 @@ def test_shrinking_gets_only_the_time_that_is_left(monkeypatch):
         return Shrunk(["often"], Path("test.py"))
 
     monkeypatch.setattr(run, "shrink", shrink)
-    monkeypatch.setattr(Journal, "now_s", lambda journal: len(journal.outcomes) + sum(spent_s))
+    monkeypatch.setattr(RunJournal, "now_s", lambda journal: len(journal.outcomes) + sum(spent_s))
     results = hunt(24, "register")
     assert (sum(results.verdicts.values()), spent_s) == (12, [6, 6])
     assert [bool(each.test) for each in results.tried] == [True, True, False]
@@ -292,13 +292,13 @@ def test_shrinking_gets_only_the_time_that_is_left(monkeypatch):
 
 def test_jobs_grow_while_cpus_are_idle_and_fall_after_a_stall():
     """Each job takes a quarter of a CPU here. Without free memory, no job is added."""
-    load = Load(0.0, 0.0, 1e12)
+    load = MachineLoad(0.0, 0.0, 1e12)
     room = Headroom(2, lambda: load)
 
     def after(looks, others=0.0, free_bytes=1e12):
         nonlocal load
         for _ in range(looks):
-            load = Load(load.time_s + 5, load.busy_s + 5 * min(2, room.jobs / 4 + others), free_bytes)
+            load = MachineLoad(load.time_s + 5, load.busy_s + 5 * min(2, room.jobs / 4 + others), free_bytes)
             room.slots()
         return room.jobs
 

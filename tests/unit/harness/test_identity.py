@@ -6,7 +6,7 @@ from kingslayer.checkers.every_run.log_patterns import LogPatterns
 from kingslayer.checkers.every_run.server_ends import ServerEnds
 from kingslayer.clusters.systems.etcd import Etcd
 from kingslayer.harness.findings import sightings
-from kingslayer.harness.findings.bug import Bug, Traits
+from kingslayer.harness.findings.bug import AnomalyTraits, Bug
 from kingslayer.harness.subjects.cluster.judging.alarms import Alarms
 from kingslayer.history.history import History
 from kingslayer.history.op import ENDED, LOG, Op
@@ -104,7 +104,7 @@ def test_a_verdict_of_an_earlier_release_gets_its_message_from_the_history(monke
     others = (
         identity_of(new),
         old._replace(message="panic: closed channel"),
-        Traits("register.linearizable", "stale read"),
+        AnomalyTraits("register.linearizable", "stale read"),
     )
     assert [matches(old, each) for each in others] == [True, False, False]
 

@@ -12,12 +12,12 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from kingslayer.api.errors import Definite, Indefinite
-from kingslayer.harness.subjects.library.board import Board
+from kingslayer.harness.subjects.library.board import ScriptBoard
 from kingslayer.harness.subjects.library.client import FunctionClient
 from kingslayer.harness.subjects.library.outages import Outages
-from kingslayer.harness.subjects.library.processes import Process, _own_modules
+from kingslayer.harness.subjects.library.processes import LibraryProcess, _own_modules
 from kingslayer.harness.subjects.library.promises import Promises
-from kingslayer.harness.subjects.library.work import OUTAGE_WAITS_MAX, ROUND_S, Work
+from kingslayer.harness.subjects.library.work import OUTAGE_WAITS_MAX, ROUND_S, WorkerScripts
 from kingslayer.harness.subjects.shared.faults import FIRST_POINTS, groups, planned
 from kingslayer.history.op import Call
 from kingslayer.options.config import RunConfig
@@ -70,7 +70,9 @@ class Clock:
 def test_a_hold_outlasts_the_pause_of_another_worker():
     """The second half of the paused worker's release meets a holder, and others ask afterwards."""
     clock, promises = Clock(), Promises(1, True, 20, 10)
-    work = Work(Board("r"), (), promises, lambda: clock.now_s, lambda: 0, [], is_paused=lambda: clock.now_s < 0.5)
+    work = WorkerScripts(
+        ScriptBoard("r"), (), promises, lambda: clock.now_s, lambda: 0, [], is_paused=lambda: clock.now_s < 0.5
+    )
     calls = clock.calls(work.lock("w1", Random(1)), lambda _: "ok")
     assert (next(calls), next(calls)) == ("acquire", "release")
     assert 0.5 + 3 * ROUND_S < clock.now_s < promises.timeout
@@ -78,8 +80,10 @@ def test_a_hold_outlasts_the_pause_of_another_worker():
 
 def test_a_holder_dies_while_the_worker_with_a_refused_release_lives():
     """That worker may still renew the lease. It is spared until the lock has passed on, and only one worker is."""
-    clock, board = Clock(), Board("r")
-    work = Work(board, (), Promises(1, False, 20, 10), lambda: clock.now_s, lambda: 0, [], awaits_rare_site=object)
+    clock, board = Clock(), ScriptBoard("r")
+    work = WorkerScripts(
+        board, (), Promises(1, False, 20, 10), lambda: clock.now_s, lambda: 0, [], awaits_rare_site=object
+    )
 
     def turn(slot):
         return [*islice(clock.calls(work.lock(slot, Random(1)), lambda _: "ok"), 2)][-1], board.spared
@@ -94,16 +98,16 @@ def test_a_holder_dies_while_the_worker_with_a_refused_release_lives():
 @pytest.mark.parametrize(("has_ended", "outcome"), [(True, Definite), (False, Indefinite)])
 def test_a_call_is_not_sent_if_its_new_worker_is_killed_at_its_start(has_ended, outcome):
     """An unknown outcome that belongs to no worker's life would excuse a stuck lock for ever."""
-    worker = Mock(Process, has_ended=has_ended, open=AsyncMock(side_effect=Indefinite("no answer")))
+    worker = Mock(LibraryProcess, has_ended=has_ended, open=AsyncMock(side_effect=Indefinite("no answer")))
     slot = Mock(is_hit=False, take=AsyncMock(return_value=worker))
-    client = FunctionClient(Mock(board=Board("r"), server=None), slot)
+    client = FunctionClient(Mock(board=ScriptBoard("r"), server=None), slot)
     with pytest.raises(outcome):
         asyncio.run(client.invoke(Call("acquire")))
 
 
 def test_an_outage_lasts_until_the_server_is_seen_to_serve():
     """The history gets each change, and the workers get the time of the first good look."""
-    board, events, answers = Board("r"), [], [True, False, False, True, True]
+    board, events, answers = ScriptBoard("r"), [], [True, False, False, True, True]
     recorder = SimpleNamespace(now_ns=lambda: (5 - len(answers)) * 1e9, record=lambda *event: events.append(event[-1]))
     outages = Outages(lambda: asyncio.sleep(0, answers.pop(0)), board, recorder)
     while answers:
@@ -114,26 +118,26 @@ def test_an_outage_lasts_until_the_server_is_seen_to_serve():
 @pytest.mark.parametrize(("outage_s", "since_s"), [(0, 5), (12, 12), (math.inf, 5 + OUTAGE_WAITS_MAX * 10)])
 def test_workers_wait_again_after_an_outage(outage_s, since_s):
     """A stuck lock still shows. A server that never serves again does not keep the run from ending."""
-    clock, board = Clock(), Board("r")
+    clock, board = Clock(), ScriptBoard("r")
 
     def answer(call):
         board.outage_s = min(clock.now_s, outage_s)
         return "fail"
 
-    work = Work(board, (), Promises(None, False, 5, 10), lambda: clock.now_s, lambda: math.inf, [])
+    work = WorkerScripts(board, (), Promises(None, False, 5, 10), lambda: clock.now_s, lambda: math.inf, [])
     assert {*clock.calls(work.lock("w1", Random(1)), answer)} == {"acquire"}
     assert since_s + 10 < clock.now_s < since_s + 14
 
 
 def test_an_elector_that_has_resigned_lives_until_it_has_a_successor():
     """Its death would end a lease that the library wrongly goes on renewing."""
-    clock, board, asked = Clock(), Board("r"), []
+    clock, board, asked = Clock(), ScriptBoard("r"), []
 
     def answer(call):
         asked.append(call)
         return "fail" if "resign" in asked[:-1] else "ok"
 
-    work = Work(board, ("resign",), Promises(1, False, 60, 10, 1), lambda: clock.now_s, lambda: math.inf, [])
+    work = WorkerScripts(board, ("resign",), Promises(1, False, 60, 10, 1), lambda: clock.now_s, lambda: math.inf, [])
     calls = clock.calls(work.elector("w1", Random(1)), answer)
     assert Counter(islice(calls, 200)) == {"lead": 199, "resign": 1}
     board.holder = "w2"
@@ -143,7 +147,7 @@ def test_an_elector_that_has_resigned_lives_until_it_has_a_successor():
 def test_the_slot_of_the_last_leader_is_still_watched():
     """Its new worker may be the successor. If nobody asked it, the history would show no leader, and so `stuck`."""
     clock = Clock()
-    work = Work(Board("r"), (), Promises(1, False, 0, 10, 1), lambda: clock.now_s, lambda: math.inf, [])
+    work = WorkerScripts(ScriptBoard("r"), (), Promises(1, False, 0, 10, 1), lambda: clock.now_s, lambda: math.inf, [])
     calls = [*clock.calls(work.elector("w1", Random(1)), lambda _: "ok")]
     assert (calls.count("die"), calls[-1]) == (1, "lead")
 
@@ -151,7 +155,9 @@ def test_the_slot_of_the_last_leader_is_still_watched():
 def test_a_leader_outlasts_the_leases_from_before_the_last_heal():
     """It may lead on one of them, and then a second leader comes when that lease expires."""
     clock, promises = Clock(), Promises(2, False, 5, 10, 2)
-    work = Work(Board("r"), (), promises, lambda: clock.now_s, lambda: 1 if clock.now_s < 5 else math.inf, [])
+    work = WorkerScripts(
+        ScriptBoard("r"), (), promises, lambda: clock.now_s, lambda: 1 if clock.now_s < 5 else math.inf, []
+    )
     assert [*islice(clock.calls(work.elector("w2", Random(1)), lambda _: "ok"), 2)] == ["lead", "lead"]
     assert {*clock.calls(work.elector("w1", Random(1)), lambda _: "ok" if clock.now_s > 5 else "fail")} == {"lead"}
     assert 5 + 1.5 * promises.timeout < clock.now_s < 5 + 2 * promises.timeout
@@ -160,6 +166,8 @@ def test_a_leader_outlasts_the_leases_from_before_the_last_heal():
 def test_an_elector_stays_for_some_polls_after_a_heal():
     """Its predecessor may have been paused, and still believe that it leads."""
     clock, promises = Clock(), Promises(1, False, 60, 10, 1)
-    work = Work(Board("r"), (), promises, lambda: clock.now_s, lambda: 1 if clock.now_s < 5 else math.inf, [])
+    work = WorkerScripts(
+        ScriptBoard("r"), (), promises, lambda: clock.now_s, lambda: 1 if clock.now_s < 5 else math.inf, []
+    )
     assert "die" in clock.calls(work.elector("w1", Random(1)), lambda _: "ok")
     assert 5.5 < clock.now_s < 6

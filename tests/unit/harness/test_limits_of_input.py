@@ -14,7 +14,7 @@ import pytest
 
 from kingslayer.api.errors import HistoryError, UsageError
 from kingslayer.clusters.backends.ssh.hosts import read_hosts
-from kingslayer.coordinator.machine.tasks import Tasks
+from kingslayer.coordinator.machine.tasks import TaskTable
 from kingslayer.coordinator.node import http, requests, transaction_api
 from kingslayer.harness.batch.night import formats
 from kingslayer.harness.batch.night.plan import Night, read_toml
@@ -218,7 +218,7 @@ def test_a_terminal_shows_the_step_until_other_text_comes(monkeypatch):
 def test_failed_tasks_leave_the_search_but_not_for_a_client_that_is_behind():
     """The search for the next task does not grow with the run, and a copy shares no task that can still change."""
     wanted = {"priority": 0, "capabilities": [], "preferred": [], "excluded": [], "affinity": None}
-    tasks, copy = Tasks(), Tasks()
+    tasks, copy = TaskTable(), TaskTable()
     tried, late = (tasks.submit(name, wanted | {"retries_max": 0, "timeout": 1}, 10) for name in ("tried", "late"))
     tried.claims = 1
     assert tasks.next("w", [], 0, 10**9) is None

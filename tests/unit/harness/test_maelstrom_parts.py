@@ -19,12 +19,12 @@ from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.signals.stop import Stop
 from kingslayer.harness.subjects.kinds import kind_of
 from kingslayer.harness.subjects.maelstrom import run
-from kingslayer.harness.subjects.maelstrom.client import Complaints, Connection
-from kingslayer.harness.subjects.maelstrom.network import Body, Network, Packet
+from kingslayer.harness.subjects.maelstrom.client import Complaints, MaelstromConnection
+from kingslayer.harness.subjects.maelstrom.network import Body, MaelstromNetwork, Packet
 from kingslayer.harness.subjects.maelstrom.options import Options
 from kingslayer.harness.subjects.maelstrom.services import services
 from kingslayer.harness.subjects.maelstrom.topology import topology
-from kingslayer.harness.subjects.maelstrom.workloads import Broadcast, TxnRwRegister, Workload, checkers_for
+from kingslayer.harness.subjects.maelstrom.workloads import Broadcast, MaelstromWorkload, TxnRwRegister, checkers_for
 from kingslayer.history.op import Call
 from tests.source import ROOT
 from tests.unit.checkers.histories import Did, history
@@ -79,7 +79,7 @@ def test_faults_hit_only_messages_between_nodes() -> None:
     """A partition drops a message that is on its way, and clients are not delayed."""
 
     async def senders() -> list[str]:
-        network = Network(Options(bin="", seed=1, latency=1), int, io.BytesIO(), print, Stop())
+        network = MaelstromNetwork(Options(bin="", seed=1, latency=1), int, io.BytesIO(), print, Stop())
         arrived: asyncio.Queue[Packet] = asyncio.Queue()
         network.receivers["n1"] = arrived.put_nowait
         for src in ("n2", "n3", network.add_client(print)):
@@ -120,14 +120,14 @@ def test_a_transaction_must_answer_its_reads(parts: list[Any], outcome: str) -> 
     assert outcome in outcome_of(TxnRwRegister, Call("txn", None, [["r", 1, None]]), {"type": "txn_ok", "txn": parts})
 
 
-def outcome_of(workload: type[Workload], call: Call, reply: Body) -> str:
+def outcome_of(workload: type[MaelstromWorkload], call: Call, reply: Body) -> str:
     """Return the value or the error of an operation that gets this reply."""
 
     async def perform() -> Any:
-        network = Network(options := Options(bin="", seed=1), int, io.BytesIO(), print, Stop())
+        network = MaelstromNetwork(options := Options(bin="", seed=1), int, io.BytesIO(), print, Stop())
         network.receivers["n1"] = lambda _: network.send("n1", "c0", reply | {"in_reply_to": 1}, line=7)
         try:
-            return await workload(options).perform(Connection(network, "n1", Complaints(print)), call)
+            return await workload(options).perform(MaelstromConnection(network, "n1", Complaints(print)), call)
         except OpError as error:
             return f"{type(error).__name__}: {error}"
 

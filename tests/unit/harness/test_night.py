@@ -17,7 +17,7 @@ from kingslayer.harness.batch.local_executor import LocalExecutor
 from kingslayer.harness.batch.night import run
 from kingslayer.harness.batch.night.formats import _literal, page_of
 from kingslayer.harness.batch.night.omissions import missing_checks
-from kingslayer.harness.batch.night.plan import Night, Series, in_order, read_toml, series_of
+from kingslayer.harness.batch.night.plan import Night, SeedSeries, in_order, read_toml, series_of
 from kingslayer.harness.batch.night.results import Results
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.cli.main import cli
@@ -183,7 +183,7 @@ def test_the_time_ends_a_night(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_weights_hold_at_any_time() -> None:
     """Each series runs once before any runs twice."""
-    series = [Series(RunConfig(system="a"), None, 3), Series(RunConfig(system="b"), None, 1)]
+    series = [SeedSeries(RunConfig(system="a"), None, 3), SeedSeries(RunConfig(system="b"), None, 1)]
     names = [each.system for each in islice(in_order(series, 0), 42)]
     assert (set(names[:2]), Counter(names)) == ({"a", "b"}, {"a": 31, "b": 11})
 

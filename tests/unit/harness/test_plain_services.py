@@ -14,7 +14,7 @@ from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.subjects.cluster.judging.criteria import criteria
 from kingslayer.harness.trial.run import try_system
 from kingslayer.primitives.lock import LOCK_RELEASE
-from kingslayer.promises.standing import Run, State, standings
+from kingslayer.promises.standing import PromiseRun, PromiseState, standings
 from tests.unit.harness.evidence_systems import now_s
 from tests.unit.harness.plain_services import FORMS, Plain
 
@@ -142,6 +142,6 @@ def test_a_lock_delay_does_not_turn_expiries_into_releases(tmp_path, monkeypatch
     """The delay may hide the release of a correct server, too, so a session does not fail for lack of evidence."""
     monkeypatch.setitem(FORMS, "fixed lock", ("lock", Features(has=["try_acquire", "extend"], lock_delay_s=3)))
     summary = session.run(config("fixed lock", mistake, nemesis=()), tmp_path, has_report=False).summary
-    (release,) = (found for found in standings([Run("lock", summary)], {}) if found.promise is LOCK_RELEASE)
+    (release,) = (found for found in standings([PromiseRun("lock", summary)], {}) if found.promise is LOCK_RELEASE)
     assert summary.verdict in ("valid", "invalid")
-    assert (release.state is State.HELD, "lock_delay_s" in release.obstacle) == (has_held, True)
+    assert (release.state is PromiseState.HELD, "lock_delay_s" in release.obstacle) == (has_held, True)

@@ -16,7 +16,7 @@ from kingslayer.harness.batch import local_executor
 from kingslayer.harness.batch.children import COMMAND
 from kingslayer.harness.batch.local_executor import LocalExecutor
 from kingslayer.harness.batch.outcome import Outcome
-from kingslayer.harness.batch.pool import Pool
+from kingslayer.harness.batch.pool import RunPool
 from kingslayer.harness.subjects.shared.variation import STORE
 from kingslayer.history.verdict import Summary
 from kingslayer.options.config import RunConfig
@@ -66,7 +66,7 @@ def states() -> list[str]:
 
 def outcomes(*seeds: int) -> list[Outcome]:
     """Do such runs, one at a time."""
-    with Pool(LocalExecutor(None, 1)) as pool:
+    with RunPool(LocalExecutor(None, 1)) as pool:
         return [*pool.in_order(configs(*seeds))]
 
 
@@ -81,7 +81,7 @@ def test_outcomes_come_in_order_although_the_runs_end_in_another(monkeypatch: py
         return Outcome(config, Summary(verdict="valid"))
 
     monkeypatch.setattr(LocalExecutor, "run", run)
-    with Pool(LocalExecutor(None, 2)) as pool:
+    with RunPool(LocalExecutor(None, 2)) as pool:
         found = pool.in_order([RunConfig(system="memory", seed=seed) for seed in range(3)])
         assert [each.config.seed for each in found] == [0, 1, 2]
 
@@ -108,7 +108,7 @@ def test_a_run_that_hangs_is_killed_at_the_outer_limit(monkeypatch: pytest.Monke
 def test_a_run_that_ignores_the_stop_does_not_hold_the_pool(monkeypatch: pytest.MonkeyPatch) -> None:
     """A search that has its result stops the other runs. One that hangs is killed long before its outer limit."""
     monkeypatch.setattr(local_executor, "GRACE_S", 0.1)
-    with Pool(LocalExecutor(None, 2)) as pool:
+    with RunPool(LocalExecutor(None, 2)) as pool:
         assert next(pool.in_order(configs(1, 14))).summary.verdict == "valid"
         until_now(lambda: "T" in states(), "the second run hangs")
     assert states() == []

@@ -98,7 +98,7 @@ def test_planned_faults_are_verified_and_healed(kind):
 def test_a_relay_that_does_not_obey_is_noticed(kind, step, monkeypatch):
     """A fault is measured, and so is its heal."""
     monkeypatch.setattr(Relay, step, lambda *_: None)
-    monkeypatch.setattr("kingslayer.nemesis.connections.LOOKS_MAX", 1)
+    monkeypatch.setattr("kingslayer.nemesis.connections.POLLS_MAX", 1)
     params = {"delay-answer": {"delay_ms": 3_600_000}}.get(kind, {})
 
     async def play(here):

@@ -4,19 +4,19 @@ from collections.abc import Collection
 
 from kingslayer import Cause, RunConfig
 from kingslayer.harness.batch.outcome import Outcome
-from kingslayer.harness.batch.remote.roster import STRIKES_MAX, WITNESSES, Attempts, Roster, may_be_workers_fault
+from kingslayer.harness.batch.remote.roster import STRIKES_MAX, WITNESSES, Attempts, DaskRoster, may_be_workers_fault
 from kingslayer.history.verdict import Anomaly, Summary
 
 CONFIG = RunConfig(system="memory")
 
 
-def roster_of(names: str) -> Roster:
-    roster = Roster(print)
+def roster_of(names: str) -> DaskRoster:
+    roster = DaskRoster(print)
     roster.update(dict.fromkeys(names, 1))
     return roster
 
 
-def tried(roster: Roster, first: str, failing: Collection[str]) -> str:
+def tried(roster: DaskRoster, first: str, failing: Collection[str]) -> str:
     """Play a run that begins on the worker `first`, and return the workers that have tried it."""
     run = Attempts(CONFIG)
     names = ""

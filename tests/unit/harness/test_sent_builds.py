@@ -8,7 +8,7 @@ import pytest
 
 from kingslayer import RunConfig, UsageError
 from kingslayer.harness.batch.remote import archive, fingerprints
-from kingslayer.harness.batch.remote.inputs import Inputs
+from kingslayer.harness.batch.remote.inputs import BuildInputs
 from kingslayer.harness.batch.remote.snapshots import Snapshots
 from tests.wording import gives
 
@@ -35,7 +35,7 @@ def describe(server: str) -> None:
 def sent(config: RunConfig) -> Path:
     """Return a worker's copy of the current folder."""
     root = Path.cwd().parent / "worker"
-    archive.unpack(archive.pack(Inputs(config).paths), root)
+    archive.unpack(archive.pack(BuildInputs(config).paths), root)
     return archive.below(root, os.getcwd())
 
 
@@ -60,7 +60,7 @@ def test_a_binary_is_sent_with_its_libraries():
     write("../own/lib/libraft.so.1")
     config = RunConfig(system="etcd", binary=os.path.abspath("../own/bin/etcd"))
     assert (sent(config).parent / "own/lib/libraft.so.1").exists()
-    assert Inputs(config).absolute == {"binary": config.binary}
+    assert BuildInputs(config).absolute == {"binary": config.binary}
 
 
 def test_a_python_system_is_sent_with_the_users_own_packages(tmp_path, monkeypatch):
@@ -90,9 +90,9 @@ def test_what_a_run_finds_outside_the_copy_is_compared(tmp_path, monkeypatch, st
     monkeypatch.setenv("PATH", str(tmp_path / "opt"), prepend=os.pathsep)
     describe(f'start = "{start.format(tmp_path / "opt")}"')
 
-    before = fingerprints.of_unsent(Inputs(DESCRIBED), is_sent=True)
+    before = fingerprints.of_unsent(BuildInputs(DESCRIBED), is_sent=True)
     write(f"../opt/{changed}", "yesterday")
-    (differing,) = before - fingerprints.of_unsent(Inputs(DESCRIBED), is_sent=True)
+    (differing,) = before - fingerprints.of_unsent(BuildInputs(DESCRIBED), is_sent=True)
     assert changed in differing.name
     assert not any("python" in part.name for part in before)
 
@@ -104,7 +104,7 @@ def test_an_image_is_compared_by_its_id(monkeypatch, config):
     """The same tag may name another image on another machine."""
     describe('image = "db:{version}"')
     monkeypatch.setattr(fingerprints, "image_id", {"db:2": "sha256:1234"}.get)
-    assert fingerprints.of_unsent(Inputs(config), is_sent=True) == {("image db:2", "sha256:1234")}
+    assert fingerprints.of_unsent(BuildInputs(config), is_sent=True) == {("image db:2", "sha256:1234")}
 
 
 def test_a_virtual_environment_is_not_sent():

@@ -22,7 +22,7 @@ from kingslayer.harness.batch.place import ExecutorConfig
 from kingslayer.harness.batch.shrink import run as shrinking
 from kingslayer.harness.batch.shrink.cases import Case
 from kingslayer.harness.batch.shrink.changes import fewer_workers
-from kingslayer.harness.batch.shrink.trials import Budget, PoolTrials
+from kingslayer.harness.batch.shrink.trials import PoolTrials, TimeBudget
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.shared import server_nodes
 from kingslayer.harness.subjects.shared.faults import chosen, planned
@@ -92,7 +92,7 @@ def test_a_found_anomaly_becomes_a_test():
     assert (small.sizes(), small.steps[0].params["nodes"]) == ("2 workers", ["w1", "w2"])
     with ExecutorConfig(1).pool(Path("scratch/store"), print) as pool:
         trials = PoolTrials(
-            pool, ExecutorConfig(1), Path("scratch").absolute(), failure.goal, Budget.from_now(0), print
+            pool, ExecutorConfig(1), Path("scratch").absolute(), failure.goal, TimeBudget.from_now(0), print
         )
         ((_, tally),) = trials.run([small])
     assert tally.runs == (1, 1)

@@ -19,7 +19,7 @@ from kingslayer.harness.batch.shrink.cases import BOOT_S, Case, length_s
 from kingslayer.harness.batch.shrink.guesses import guesses
 from kingslayer.harness.batch.shrink.result import evidence, explanation, lasting, measured
 from kingslayer.harness.batch.shrink.run import read_failure, shrink
-from kingslayer.harness.batch.shrink.shrinker import Shrinker, Tally
+from kingslayer.harness.batch.shrink.shrinker import Shrinker, TrialResults
 from kingslayer.harness.batch.shrink.trials import Goal, tally_of
 from kingslayer.harness.findings.bug import Bug
 from kingslayer.harness.findings.rates import Rate, decide
@@ -67,7 +67,7 @@ class Dice:
             hits = [at for at in range(1, case.tries + 1) if self._random.random() < self._chance(case, self.runs)]
             self.runs += 1
             tries = Rate(1, hits[0]) if hits else Rate(0, case.tries)
-            yield case, Tally(tries, Rate(len(hits[:1]), 1), came_later=bool(hits) and hits[0] > 1)
+            yield case, TrialResults(tries, Rate(len(hits[:1]), 1), came_later=bool(hits) and hits[0] > 1)
 
 
 def search(chance, cases, seed=0, **dice):
@@ -162,12 +162,12 @@ def test_the_header_names_a_fault_that_only_raises_the_rate():
 def test_a_test_without_faults_has_time_for_a_slower_machine(measured_s, test_s):
     """It would otherwise end before the operation that shows the anomaly."""
     case = Case(MIXED.config, ()).changed(system="etcd", backend="netns", time_limit_s=measured_s)
-    assert lasting(case, Tally(Rate(10, 10), Rate(10, 10))).config.time_limit_s == test_s
+    assert lasting(case, TrialResults(Rate(10, 10), Rate(10, 10))).config.time_limit_s == test_s
 
 
 def test_an_anomaly_of_the_first_episode_needs_more_runs():
     """More episodes would be no more chances."""
-    tally = Tally(Rate(4, 22), Rate(4, 10))
+    tally = TrialResults(Rate(4, 22), Rate(4, 10))
     rates = [measured(PAUSE, tally._replace(came_later=came_later), "") for came_later in (False, True)]
     assert [(found.unit, found.rate) for found in rates] == [("run", (4, 10)), ("episode", (4, 22))]
 

@@ -6,8 +6,8 @@ from functools import partial
 import pytest
 
 from kingslayer.api.errors import Indefinite
-from kingslayer.harness.subjects.shared.traps import Trap, call_async, call_plain
-from kingslayer.nemesis.sites import AWAIT, Aim
+from kingslayer.harness.subjects.shared.traps import CallBreakpoint, call_async, call_plain
+from kingslayer.nemesis.sites import AWAIT, CallAim
 
 LIBRARY = """import asyncio
 def release():
@@ -41,7 +41,7 @@ def code():
 def test_the_place_of_a_request(code, method, location):
     """It is the user's innermost line, or the line of the library's method if the user has none."""
     locations = []
-    call_plain(partial(code[method]), Trap(Aim(2), None, set()), locations.append)
+    call_plain(partial(code[method]), CallBreakpoint(CallAim(2), None, set()), locations.append)
     assert locations == [location]
 
 
@@ -53,16 +53,21 @@ def test_the_place_of_a_wait(code, method, location):
         return True
 
     with pytest.raises(Indefinite, match=f"{location}$"):
-        asyncio.run(call_async(code[method](), Trap(Aim(2), cancels, set())))
+        asyncio.run(call_async(code[method](), CallBreakpoint(CallAim(2), cancels, set())))
 
 
 def test_a_call_tells_the_places_between_its_requests(code):
     """They are in the function that sends both requests, also in a library, and a trap can stop the call at each."""
     stops = []
-    call_plain(code["give"], trap := Trap(Aim(), None, set()), stops.append)
+    call_plain(code["give"], trap := CallBreakpoint(CallAim(), None, set()), stops.append)
     assert (trap.passed, stops) == ({"locks.py:4"}, [])
-    for aim in (Aim(location="locks.py:4"), Aim(but=()), Aim(but=("locks.py:4",)), Aim(but=(), waits=True)):
-        call_plain(code["give"], Trap(aim, None, set()), stops.append)
+    for aim in (
+        CallAim(location="locks.py:4"),
+        CallAim(but=()),
+        CallAim(but=("locks.py:4",)),
+        CallAim(but=(), waits=True),
+    ):
+        call_plain(code["give"], CallBreakpoint(aim, None, set()), stops.append)
     assert stops == ["locks.py:4"] * 2
 
 
@@ -74,6 +79,6 @@ def test_an_async_call_is_blocked_before_a_request(code):
         code["release"]()
 
     stops = []
-    asyncio.run(call_async(give(), trap := Trap(Aim(but=()), None, set(), stops.append)))
+    asyncio.run(call_async(give(), trap := CallBreakpoint(CallAim(but=()), None, set(), stops.append)))
     assert stops == ["locks.py:4"]
     assert [location.startswith(AWAIT) for location in sorted(trap.passed)] == [False, True]

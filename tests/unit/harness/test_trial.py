@@ -27,7 +27,7 @@ from kingslayer.harness.signals.interrupt import stopped_by_signals
 from kingslayer.harness.signals.stop import Stop
 from kingslayer.harness.subjects.cluster.clients.checked_facets import methods
 from kingslayer.harness.trial import facets
-from kingslayer.harness.trial.calls import Calls, closing
+from kingslayer.harness.trial.calls import TrialCalls, closing
 from kingslayer.harness.trial.facet_changes import prove
 from kingslayer.harness.trial.node_relays import Proxies
 from kingslayer.harness.trial.run import try_system
@@ -265,18 +265,18 @@ CHANGES = {
 }
 
 
-def proved(client: type[Correct], *names: str, block_s: float = math.inf) -> dict[str, Calls]:
+def proved(client: type[Correct], *names: str, block_s: float = math.inf) -> dict[str, TrialCalls]:
     """Hold the facets of a client to the proof. It may block the event loop for `block_s`."""
 
-    async def whole() -> dict[str, Calls]:
+    async def whole() -> dict[str, TrialCalls]:
         node = Server()
         proxies = Proxies(node, [PORT], at_once=64)  # type: ignore[arg-type]
 
-        async def prove_facet(calls: Calls) -> None:
+        async def prove_facet(calls: TrialCalls) -> None:
             async with closing(lambda ip: FACETS[calls.kind](client(ip))) as connect:
                 await prove(calls, proxies, connect, hang_s=0.4, settle_s=0.2)
 
-        found = {name: Calls(name) for name in names}
+        found = {name: TrialCalls(name) for name in names}
         with stopped_by_signals(Stop(), print, math.inf) as watchdog:
             watchdog.only_interrupt(block_s)
             async with await asyncio.start_server(node.serve, node.ip, PORT):
@@ -297,7 +297,7 @@ def test_a_correct_client_passes_the_proof() -> None:
 
 def test_a_queue_without_status_learns_what_the_proof_needs() -> None:
     """No request is sent, since none could show whether a task arrived twice."""
-    calls = Calls("tasks", info=SystemInfo(features={"tasks": Features(has=())}))
+    calls = TrialCalls("tasks", info=SystemInfo(features={"tasks": Features(has=())}))
     asyncio.run(prove(calls, None, None))
     assert [gives(each, "`status`") for each in calls.skipped] == [True]
     assert not calls.proved
@@ -352,7 +352,7 @@ def test_a_slow_import_is_no_mistake(tmp_path: Path, monkeypatch: pytest.MonkeyP
     assert not any(proved(Imports, "register", block_s=1)["register"].mistakes.values())
 
 
-def tried(system: str, nodes: int = 1, **options: str) -> dict[str, Calls]:
+def tried(system: str, nodes: int = 1, **options: str) -> dict[str, TrialCalls]:
     """Try a system; return what was found about each facet."""
     return {calls.name: calls for calls in try_system(RunConfig(system=system, nodes=nodes, options=options), Silent())}
 

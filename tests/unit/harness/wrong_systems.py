@@ -12,7 +12,7 @@ from typing import Any, ClassVar
 from kingslayer.api.facets import Claim, Grant, Leadership, Lease
 from kingslayer.api.protocols import FacetFactory, Node, NodeDigest, NodeStatus
 from kingslayer.clusters.systems.memory import Memory
-from kingslayer.clusters.systems.shared.locks import Held
+from kingslayer.clusters.systems.shared.locks import LockTaken
 
 
 class WrongConstructor(Memory):
@@ -223,7 +223,7 @@ class ReentrantLock(Around):
         while True:
             try:
                 return await self.try_acquire(key, ttl_s)
-            except Held:
+            except LockTaken:
                 await asyncio.sleep(0.01)
 
     async def extend(self, grant: Grant, ttl_s: float) -> bool:

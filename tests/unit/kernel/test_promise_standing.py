@@ -14,7 +14,7 @@ from kingslayer.primitives.lock import LOCK_EXCLUSION, LOCK_TOKENS
 from kingslayer.primitives.register import LINEARIZABLE
 from kingslayer.primitives.registry import promise_table
 from kingslayer.promises import cluster
-from kingslayer.promises.standing import Run, State, standings, times_tested
+from kingslayer.promises.standing import PromiseRun, PromiseState, standings, times_tested
 from kingslayer.reports.kinds import kinds
 from tests.source import ROOT
 
@@ -36,7 +36,7 @@ def run(*done, workload="register", faults=(), kind="", checker="some", verdict=
         faults=tuple(FaultOutcome(name, verified=name != "unverified") for name in faults),
         promises={row.name: "" for row in promise_table() if row.is_tested_by(workload)},
     )
-    return Run(workload, summary)
+    return PromiseRun(workload, summary)
 
 
 def standing(promise, *runs):
@@ -44,26 +44,26 @@ def standing(promise, *runs):
 
 
 def broken(*runs):
-    return {found.promise.name for found in standings(runs, {}) if found.state is State.BROKEN}
+    return {found.promise.name for found in standings(runs, {}) if found.state is PromiseState.BROKEN}
 
 
 def test_a_held_promise_counts_the_runs_that_tested_it():
     """Runs without its situation or without a verdict add nothing, and neither do unverified faults."""
     idle, undecided = run(faults=["clock"]), run(READS, faults=["pause"], verdict="unknown")
     found = standing(LINEARIZABLE, run(READS), run(READS, faults=["kill", "unverified"]), idle, undecided)
-    assert (found.state, found.times, found.runs, found.faults) == (State.HELD, 14, 2, {"kill": 1})
+    assert (found.state, found.times, found.runs, found.faults) == (PromiseState.HELD, 14, 2, {"kill": 1})
 
 
 def test_one_breach_outweighs_all_passes():
     """A run counts once, however many anomalies it has."""
     found = standing(LINEARIZABLE, run(READS), run(kind="stale read"))
-    assert (found.state, len(found.breaches)) == (State.BROKEN, 1)
+    assert (found.state, len(found.breaches)) == (PromiseState.BROKEN, 1)
 
 
 def test_the_count_of_another_check_is_no_evidence():
     """The statuses of nodes are not those of tasks."""
     of_nodes = run(checks.passed("single leader", statuses=9), workload="task-claim")
-    assert standing(tasks.STATUS, of_nodes).state is State.NOT_TESTED
+    assert standing(tasks.STATUS, of_nodes).state is PromiseState.NOT_TESTED
 
 
 def test_what_does_not_apply_is_left_out():
@@ -107,7 +107,7 @@ def test_only_stored_evidence_counts_in_a_run_that_has_it():
     tested = with_evidence(run(READS, faults=["kill", "pause"]), LINEARIZABLE, pause=2)
     found = standing(LINEARIZABLE, tested, tested)
     assert (found.times, {fault: cell.times for fault, cell in found.cells.items()}) == (4, {"pause": 4})
-    assert standing(cluster.CRASH, tested).state is State.NOT_TESTED
+    assert standing(cluster.CRASH, tested).state is PromiseState.NOT_TESTED
     assert [times_tested(tested.summary, LINEARIZABLE.name, fault) for fault in ("pause", "kill")] == [2, 0]
 
 
@@ -116,16 +116,18 @@ def test_a_cell_has_not_held_if_a_run_with_its_fault_broke_the_promise():
     good = with_evidence(run(), LINEARIZABLE, none=1, kill=1, pause=1, clock=1, partition=1)
     bad = stale_reads(["kill", "pause", "clock"], ("kill",), ("pause", "kill"))
     assert {fault: cell.state for fault, cell in standing(LINEARIZABLE, good, bad).cells.items()} == {
-        NO_FAULT: State.HELD,
-        "partition": State.HELD,
-        "kill": State.BROKEN,
-        "pause": State.BROKEN,
-        "clock": State.NOT_TESTED,
+        NO_FAULT: PromiseState.HELD,
+        "partition": PromiseState.HELD,
+        "kill": PromiseState.BROKEN,
+        "pause": PromiseState.BROKEN,
+        "clock": PromiseState.NOT_TESTED,
     }
-    assert standing(LINEARIZABLE, good, stale_reads([], ())).cells[NO_FAULT].state is State.BROKEN
+    assert standing(LINEARIZABLE, good, stale_reads([], ())).cells[NO_FAULT].state is PromiseState.BROKEN
 
 
-@pytest.mark.parametrize(("earlier", "state"), [(("pause",), State.HELD), (("pause", "kill"), State.NOT_TESTED)])
+@pytest.mark.parametrize(
+    ("earlier", "state"), [(("pause",), PromiseState.HELD), (("pause", "kill"), PromiseState.NOT_TESTED)]
+)
 def test_durability_has_not_held_if_a_restart_may_have_caused_a_loss(earlier, state):
     good = with_evidence(run(faults=["kill"]), cluster.CRASH, kill=1)
     assert standing(cluster.CRASH, good, stale_reads(["kill", "pause"], earlier)).state is state

@@ -11,7 +11,7 @@ from kingslayer.api.errors import UsageError
 from kingslayer.api.parts import Arrivals
 from kingslayer.nemesis import family
 from kingslayer.nemesis.families.access import AccessParams
-from kingslayer.nemesis.link_tests import Tally
+from kingslayer.nemesis.link_tests import LinkStatistics
 from kingslayer.nemesis.packet_effects import EFFECT_FIELDS
 from kingslayer.nemesis.schedule.language import FaultTable, fixed_steps
 from kingslayer.nemesis.targets import sizes
@@ -59,7 +59,7 @@ def test_a_node_takes_the_directions_that_are_hit() -> None:
 
 def test_a_cut_is_counted_and_not_just_silent(wording) -> None:
     """It is an objection if a packet arrives, or if the firewall has not counted all of them."""
-    tally = Tally()
+    tally = LinkStatistics()
     tally.add(40, None)
     assert tally.cut(40) == []
     wording(tally.cut(39), 39, 40)

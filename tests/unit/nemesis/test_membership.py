@@ -131,7 +131,7 @@ def test_only_a_change_that_shares_the_links_comes_during_a_partition(wording) -
         await nemesis.invoke(Call("inject", 0, {"kind": "partition", "shape": "one", "order": NAMES}))
         with wording.raises(Definite, "links"):
             await nemesis.invoke(Call("inject", 1, {"kind": "membership"} | N2))
-        late, members = iter(range(2 * measure.LOOKS_MAX)), system.members
+        late, members = iter(range(2 * measure.POLLS_MAX)), system.members
 
         async def slowly(node: Node) -> frozenset[str]:
             return frozenset(NAMES) if node.name == "n1" and next(late, None) is not None else await members(node)

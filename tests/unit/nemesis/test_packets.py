@@ -17,7 +17,7 @@ from kingslayer.clusters.agent.processes import Refused
 from kingslayer.nemesis import family
 from kingslayer.nemesis.families.packets import PacketsParams
 from kingslayer.nemesis.grudge import SHAPES
-from kingslayer.nemesis.link_tests import Tally, wait_healed
+from kingslayer.nemesis.link_tests import LinkStatistics, wait_healed
 from kingslayer.nemesis.packet_effects import EFFECT_FIELDS, PacketEffects
 
 NODES = ["n1", "n2", "n3", "n4", "n5"]
@@ -85,11 +85,11 @@ def test_attributes_survive_their_padding() -> None:
     assert list(attributes(b"".join(attribute(*pair) for pair in pairs))) == pairs
 
 
-def tally(sent: int, **figures: Any) -> Tally:
+def tally(sent: int, **figures: Any) -> LinkStatistics:
     """Return the tally of a good link after one look, with `effects` in place of the usual values."""
     good: dict[str, float] = {"arrived": sent, "duplicates": 0, "reordered": 0}
     good |= {"delay_ms_min": 0.1, "delay_ms_median": 0.2, "delay_ms_max": 0.3}
-    found = Tally()
+    found = LinkStatistics()
     found.add(sent, Arrivals(**(good | figures)))
     return found
 

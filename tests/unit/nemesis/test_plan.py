@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from kingslayer.api.errors import UsageError
 from kingslayer.nemesis import FAMILIES, family
-from kingslayer.nemesis.schedule.overlap import share_a_hold
+from kingslayer.nemesis.schedule.overlap import share_a_resource
 from kingslayer.nemesis.schedule.plan import EARLY_MAX, STAY_MAX, Phase, plan
 from kingslayer.options.config import Schedule, Step
 
@@ -68,7 +68,7 @@ def test_faults_overlap_as_far_as_they_may(
         assert sum(each.start_s <= step.start_s < each.stop_s for each in steps) <= overlap
     for one, other in combinations(steps, 2):
         if one.start_s < other.stop_s and other.start_s < one.stop_s:
-            assert not share_a_hold(family(one.kind), family(other.kind))
+            assert not share_a_resource(family(one.kind), family(other.kind))
 
 
 def test_overlaps_do_happen() -> None:
@@ -95,7 +95,7 @@ def test_fixed_faults_have_their_place(names: list[str], seed: int) -> None:
     found = [step for step in steps if (step.kind, step.start_s, step.stop_s) == ("pause", 20, 31)]
     assert len(found) == 1
     for step in steps:
-        if step is not found[0] and share_a_hold(family(step.kind), family("pause")):
+        if step is not found[0] and share_a_resource(family(step.kind), family("pause")):
             assert step.stop_s <= 20 or step.start_s >= 31
 
 

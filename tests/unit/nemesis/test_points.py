@@ -16,7 +16,7 @@ from kingslayer.clusters.agent.processes import Refused
 from kingslayer.clusters.agent.rhythms import Rhythms
 from kingslayer.history.history import FaultWindow
 from kingslayer.nemesis import family, parts_for
-from kingslayer.nemesis.points import Stage, awaited, stages
+from kingslayer.nemesis.points import WaitPhase, awaited, stages
 from kingslayer.nemesis.schedule.run_plan import check_points, plan_run
 from kingslayer.options.config import RunConfig
 from kingslayer.reports.faults import fault_text
@@ -50,7 +50,7 @@ def test_rare_sites_come_first_and_steady_ones_in_turn():
     }
     rare, steady, last = stages(sites, "kill", 8, "")
     assert sites.keys() - set(rare.but) == {"rare", "rare, and hit in another way"}
-    assert (steady.site, steady.nth, last) == ("seldom", 3, Stage(1.0))
+    assert (steady.site, steady.nth, last) == ("seldom", 3, WaitPhase(1.0))
     rare, steady, _ = stages({"rare": Site(2, 0, 0), "often, but not now": Site(900, 0, 0)}, "kill", 8, "")
     assert (rare.but, steady.site, steady.nth) == (("often, but not now",), "often, but not now", 8)
 

@@ -9,7 +9,7 @@ import pytest
 
 from kingslayer.api.errors import HistoryError, UsageError
 from kingslayer.harness.batch.night.formats import page_of_findings
-from kingslayer.harness.batch.night.results import Finding, Results
+from kingslayer.harness.batch.night.results import FoundBug, Results
 from kingslayer.harness.batch.sessions import formats
 from kingslayer.harness.batch.sessions.overview import Overview
 from kingslayer.harness.batch.sessions.record import read_record
@@ -232,7 +232,7 @@ def test_the_grid_blames_no_fault_for_an_anomaly_that_needs_none(pytester):
 
 def test_a_finding_has_the_name_that_the_description_gives():
     """The name of its file is the same for most systems."""
-    finding = Finding("kingslayer.toml", "dev", "double grant", runs=1, name="my-locks")
+    finding = FoundBug("kingslayer.toml", "dev", "double grant", runs=1, name="my-locks")
     lists = {name: [] for name in ("known", "absent", "untested", "rows")}
     results = Results(is_finished=True, minutes=1, verdicts={}, known_file="", new=[finding], **lists)
     assert [row.system for row in page_of_findings(Path(), results, []).new] == ["my-locks dev"]

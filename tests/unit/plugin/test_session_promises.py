@@ -11,7 +11,7 @@ from kingslayer.harness.trial.run import promised
 from kingslayer.primitives.lock import LOCK_EXCLUSION
 from kingslayer.primitives.register import LINEARIZABLE
 from kingslayer.promises import cluster
-from kingslayer.reports.results import Link, PromiseCell, PromiseGrid, PromiseRow, ResultsPage
+from kingslayer.reports.results import PromiseCell, PromiseGrid, PromiseRow, ReportLink, ResultsPage
 from tests.unit.plugin.test_session_page import MEMORY, PAGE, REGISTER, status
 
 pytest_plugins = ["pytester"]
@@ -86,7 +86,7 @@ def test_a_cell_of_the_grid_has_its_count_and_an_example(pytester):
 def test_an_example_in_the_grid_stays_text():
     """It quotes what a server answered."""
     markup = '"><img src=x>'
-    label = Link(markup, "valid", "")
+    label = ReportLink(markup, "valid", "")
     row = PromiseRow(label, [markup], markup, [PromiseCell(label, markup, [markup])])
     assert "<img" not in ResultsPage(promises={markup: PromiseGrid([markup], {markup: [row]})}).html()
 

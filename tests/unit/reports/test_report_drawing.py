@@ -10,12 +10,12 @@ from hypothesis import strategies as st
 
 from kingslayer.history.history import FaultWindow
 from kingslayer.reports.drawing import BAR_PX, CHAR_PX, Drawing, draw
-from kingslayer.reports.witness import Span
-from kingslayer.text.time_format import Clock
+from kingslayer.reports.witness import WitnessSpan
+from kingslayer.text.time_format import TimeUnit
 
 
-def span(index: int, process: int, start_ns: int, end_ns: int | None, outcome: str, label: str) -> Span:
-    return Span(
+def span(index: int, process: int, start_ns: int, end_ns: int | None, outcome: str, label: str) -> WitnessSpan:
+    return WitnessSpan(
         index=index, complete_index=None, start_ns=start_ns, end_ns=end_ns, start="", end="",
         process=f"process {process}", node="n1", label=label, asked=label, outcome=outcome, outcome_text=outcome,
         begins=(start_ns, 0), ends=(start_ns, 1) if end_ns is None else (end_ns, 0), did="", key="",
@@ -23,9 +23,9 @@ def span(index: int, process: int, start_ns: int, end_ns: int | None, outcome: s
 
 
 @st.composite
-def witnesses(draw_: st.DrawFn) -> list[Span]:
+def witnesses(draw_: st.DrawFn) -> list[WitnessSpan]:
     """A few processes with operations one after another; an info only at the end, as a process is retired then."""
-    spans: list[Span] = []
+    spans: list[WitnessSpan] = []
     labels = st.text("read write→0123456789", min_size=4, max_size=34)
     steps = st.sampled_from([1, 1_000, 50_000, 3_000_000, 700_000_000, 20_000_000_000])
     for process in range(draw_(st.integers(1, 5))):
@@ -51,14 +51,14 @@ FAULTS = st.lists(
 )  # fmt: skip
 
 
-def drawn(spans: list[Span], faults: list[FaultWindow]) -> Drawing:
-    drawing = draw(spans, faults, {"kill": 0, "pause": 1}, Clock())
+def drawn(spans: list[WitnessSpan], faults: list[FaultWindow]) -> Drawing:
+    drawing = draw(spans, faults, {"kill": 0, "pause": 1}, TimeUnit())
     assert drawing is not None
     return drawing
 
 
 @given(witnesses(), FAULTS)
-def test_no_label_lies_on_another(spans: list[Span], faults: list[FaultWindow]) -> None:
+def test_no_label_lies_on_another(spans: list[WitnessSpan], faults: list[FaultWindow]) -> None:
     """Labels of a row, and names of faults on a line, keep clear of each other and of the edge."""
     drawing = drawn(spans, faults)
     boxes = [(bar.y, bar.x, bar.x + 8 + CHAR_PX * len(bar.label)) for bar in drawing.bars]
@@ -70,7 +70,7 @@ def test_no_label_lies_on_another(spans: list[Span], faults: list[FaultWindow]) 
 
 
 @given(witnesses())
-def test_the_order_of_all_starts_and_ends_is_kept(spans: list[Span]) -> None:
+def test_the_order_of_all_starts_and_ends_is_kept(spans: list[WitnessSpan]) -> None:
     """Two ends of bars stand in the order of their times, and apart unless the times are equal."""
     drawing = drawn(spans, [])
     places = []
@@ -83,7 +83,7 @@ def test_the_order_of_all_starts_and_ends_is_kept(spans: list[Span]) -> None:
 
 
 @given(witnesses(), FAULTS)
-def test_everything_is_inside(spans: list[Span], faults: list[FaultWindow]) -> None:
+def test_everything_is_inside(spans: list[WitnessSpan], faults: list[FaultWindow]) -> None:
     """Bars, bands and ticks lie within the drawing, and no process has two rows."""
     drawing = drawn(spans, faults)
     assert all(drawing.left <= bar.x and bar.x + bar.width <= drawing.width + 1e-6 for bar in drawing.bars)
@@ -112,4 +112,4 @@ def test_idle_time_is_cut() -> None:
 
 def test_nothing_to_draw() -> None:
     """A witness without events has no drawing."""
-    assert draw([], [], {}, Clock()) is None
+    assert draw([], [], {}, TimeUnit()) is None

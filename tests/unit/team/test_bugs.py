@@ -25,8 +25,8 @@ from kingslayer.team.leases.belief import Belief
 from kingslayer.team.leases.keeping import LeasedKey
 from kingslayer.team.leases.roster import Roster
 from kingslayer.team.service.engines import Facets
-from kingslayer.team.storage.calls import Calls
-from kingslayer.team.tasks.board import Board
+from kingslayer.team.storage.calls import FacetClients
+from kingslayer.team.tasks.board import TaskBoard
 from kingslayer.team.tasks.cards import LEASE_S
 from kingslayer.team.tasks.claiming import Claimer
 from kingslayer.team.tasks.cleaning import clean_up
@@ -88,7 +88,7 @@ async def share_tasks(facets: Facets) -> None:
                 await asyncio.sleep(3 * LEASE_S)
 
     teams = [agent(facets) for _ in range(5)]
-    teams[0]._roster._leases = Calls([lambda: link], "")
+    teams[0]._roster._leases = FacetClients([lambda: link], "")
     for number in range(30):
         await teams[0].add(number)
     async with teams[-1].lead("x"), asyncio.TaskGroup() as group:
@@ -113,7 +113,7 @@ async def free_first(candidate: Candidate, epoch: int, key: LeasedKey, load_max:
     await candidate._elections.resign("x", key)
 
 
-async def clean_up_unfenced(roster: Roster, board: Board) -> AsyncIterator[str]:
+async def clean_up_unfenced(roster: Roster, board: TaskBoard) -> AsyncIterator[str]:
     """Take the tasks of agents that seem to be gone, whatever their claims say."""
     _, gone = await roster.look()
     for task in await board.all():

@@ -18,8 +18,8 @@ from kingslayer.team.holds.holds import HOLDS, HeldError
 from kingslayer.team.holds.patterns import overlap, parts_of
 from kingslayer.team.leases.keeping import LeaseLostError
 from kingslayer.team.service.engines import Facets
-from kingslayer.team.storage.calls import Calls
-from kingslayer.team.storage.records import Records
+from kingslayer.team.storage.calls import FacetClients
+from kingslayer.team.storage.records import ProjectRecords
 from kingslayer.team.team import Team
 from tests.unit.team.in_memory import Link, agent, play
 from tests.wording import gives
@@ -123,7 +123,7 @@ def test_an_agent_of_the_first_release_frees_no_pattern() -> None:
         since_s: float
 
     async def scene(facets: Facets) -> None:
-        holder, other, records = agent(facets), agent(facets), Records(Calls(facets["register"], ""))
+        holder, other, records = agent(facets), agent(facets), ProjectRecords(FacetClients(facets["register"], ""))
         async with holder.hold(["src/auth", "src/db"]):
             async with other.hold("src/ui", wait_s=0):
                 pass

@@ -9,7 +9,7 @@ import pytest
 from kingslayer.api.errors import Definite, UsageError
 from kingslayer.api.facets import Task
 from kingslayer.team.service.engines import facets_at
-from kingslayer.team.storage.calls import Calls
+from kingslayer.team.storage.calls import FacetClients
 from kingslayer.team.storage.versions import NewerError, UnreadableError
 from kingslayer.team.tasks.sure_tasks import VerifiedTasks
 from tests.unit.team.in_memory import agent, play
@@ -75,7 +75,7 @@ async def add_as_before(facets, payload):
     number = (await register.read("team/tasks") or 0) + 1
     await register.write("team/tasks", number)
     await register.write(f"team/T-{number}", {"payload": payload})
-    await VerifiedTasks(Calls(facets["tasks"], "")).submit(Task(f"T-{number}.1", retries_max=99, timeout_s=15))
+    await VerifiedTasks(FacetClients(facets["tasks"], "")).submit(Task(f"T-{number}.1", retries_max=99, timeout_s=15))
     return f"T-{number}.1"
 
 

@@ -21,7 +21,7 @@ _KEYS: Final = {1: 2, 3: 3}
 """By the kind of a response in a transaction, a range or a deletion, the number of its field with the keys."""
 
 
-class KeyValue(NamedTuple):
+class StoredKey(NamedTuple):
     """One key as etcd stores it; `lease` is 0 where it is attached to none."""
 
     key: bytes
@@ -42,7 +42,7 @@ class TxnReply(NamedTuple):
 
     succeeded: bool
     revision: int
-    seen: Sequence[Sequence[KeyValue]]
+    seen: Sequence[Sequence[StoredKey]]
 
 
 # --- requests ----------------------------------------------------------------------------------------------------
@@ -161,7 +161,7 @@ def delete_range(first: bytes, end: bytes) -> bytes:
 # --- replies -----------------------------------------------------------------------------------------------------
 
 
-def found(reply: bytes, at: int = 2) -> list[KeyValue]:
+def found(reply: bytes, at: int = 2) -> list[StoredKey]:
     """Return the keys in a RangeResponse. A LeaderResponse of the election service has the same form.
 
     Args:
@@ -171,18 +171,18 @@ def found(reply: bytes, at: int = 2) -> list[KeyValue]:
     return [key_value(message(value)) for number, value in fields(reply) if number == at]
 
 
-def first(reply: bytes) -> KeyValue | None:
+def first(reply: bytes) -> StoredKey | None:
     """Return the first key in a RangeResponse; None if there is none."""
     return next(iter(found(reply)), None)
 
 
-def key_value(data: bytes) -> KeyValue:
-    """Return a KeyValue message."""
+def key_value(data: bytes) -> StoredKey:
+    """Return a StoredKey message."""
     values = dict(fields(data))
     key = message(values.get(1, b""))
     value = message(values.get(5, b""))
     create, mod, lease = (number if isinstance(number := values.get(at, 0), int) else 0 for at in (2, 3, 6))
-    return KeyValue(key, value, create, mod, lease)
+    return StoredKey(key, value, create, mod, lease)
 
 
 def txn_reply(reply: bytes) -> TxnReply:

@@ -13,7 +13,7 @@ WATCH: Final = "/etcdserverpb.Watch/Watch"
 _DELETE: Final = 1
 
 
-class Event(NamedTuple):
+class KeyEvent(NamedTuple):
     """One change of a key; `value` is None where it was deleted."""
 
     key: bytes
@@ -38,7 +38,7 @@ class WatchReply(NamedTuple):
     canceled: bool
     compacted: int
     reason: str
-    events: Sequence[Event]
+    events: Sequence[KeyEvent]
     progress: int = 0
 
 
@@ -89,7 +89,7 @@ def watch_reply(reply: bytes) -> WatchReply:
     return WatchReply(watch, created, canceled, compacted, reason, events, progress)
 
 
-def _event(data: bytes) -> Event:
+def _event(data: bytes) -> KeyEvent:
     pair = last_bytes(data, 2)
     value = None if last_integer(data, 1) == _DELETE else last_bytes(pair, 5)
-    return Event(last_bytes(pair, 1), last_integer(pair, 3), value)
+    return KeyEvent(last_bytes(pair, 1), last_integer(pair, 3), value)

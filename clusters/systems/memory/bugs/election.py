@@ -10,9 +10,9 @@ from typing import Final
 
 from kingslayer.clusters.systems.coordinator.connection import path_of
 from kingslayer.clusters.systems.memory.bugs.lock import DoubleGrant, EarlyExpiry, NeverExpires, OldTokens
-from kingslayer.clusters.systems.memory.machine import Machine, Query
-from kingslayer.coordinator.machine.keys import Value
-from kingslayer.coordinator.machine.outcome import DONE, Outcome, outcome
+from kingslayer.clusters.systems.memory.machine import MemoryMachine, Query
+from kingslayer.coordinator.machine.keys import StoredValue
+from kingslayer.coordinator.machine.outcome import DONE, RequestOutcome, outcome
 
 MISHAP: Final = 0.2
 """How often something goes wrong under the bugs that happen sometimes."""
@@ -35,32 +35,32 @@ class TermsRestart(OldTokens):
         return tokens[0] if self.sometimes(MISHAP) else None
 
 
-class Usurper(Machine):
+class Usurper(MemoryMachine):
     """When nobody leads, an observer may be told a leader that never campaigned."""
 
-    def answer(self, target: str, query: Query) -> Outcome:
+    def answer(self, target: str, query: Query) -> RequestOutcome:
         found = query(self)
         if found.status != DONE and self.sometimes(MISHAP):
             return outcome(DONE, value="usurper", revision=self.keys.revision + 1)
         return found
 
 
-class _Past(Machine):
+class _Past(MemoryMachine):
     """Remembers the last leaders of each election, and the present one."""
 
     def __init__(self, random: Random) -> None:
         super().__init__(random)
-        self.past: dict[str, deque[Value]] = defaultdict(lambda: deque(maxlen=LAG + 1))
+        self.past: dict[str, deque[StoredValue]] = defaultdict(lambda: deque(maxlen=LAG + 1))
 
-    def _occupy(self, key: str, text: str, ttl: int) -> Outcome:
-        self.past[path_of(key)].append(Value(text, self.keys.revision + 1, 0))
+    def _occupy(self, key: str, text: str, ttl: int) -> RequestOutcome:
+        self.past[path_of(key)].append(StoredValue(text, self.keys.revision + 1, 0))
         return super()._occupy(key, text, ttl)
 
 
 class StaleLeader(_Past):
     """Followers tell a leader of a few elections ago."""
 
-    def answer(self, target: str, query: Query) -> Outcome:
+    def answer(self, target: str, query: Query) -> RequestOutcome:
         if self.asked.role != "leader" and (past := self.past[target]):
             return outcome(DONE, value=json.loads(past[0].text), revision=past[0].revision)
         return query(self)
@@ -69,16 +69,16 @@ class StaleLeader(_Past):
 class WatchGoesBack(_Past):
     """Sometimes a watch is told an older leader after a newer one."""
 
-    def watched(self, key: str, before: Value | None) -> Value | None:
+    def watched(self, key: str, before: StoredValue | None) -> StoredValue | None:
         now = super().watched(key, before)
         past = self.past[path_of(key)]
         return past[-2] if now and now == before and len(past) > 1 and self.sometimes(MISHAP) else now
 
 
-class ResignIgnored(Machine):
+class ResignIgnored(MemoryMachine):
     """A resignation is acknowledged, but the leader goes on leading until its time is over."""
 
-    def _revoke(self, lease: int) -> Outcome:
+    def _revoke(self, lease: int) -> RequestOutcome:
         return outcome(DONE) if lease in self.leases.all else super()._revoke(lease)
 
 
@@ -92,10 +92,10 @@ class TwoAtOnce(DoubleGrant):
     mishap = MISHAP
 
 
-class RenewIgnored(Machine):
+class RenewIgnored(MemoryMachine):
     """A renewal is acknowledged, but the leadership does not live any longer."""
 
-    def _renew(self, lease: int, ttl: int | None) -> Outcome:
+    def _renew(self, lease: int, ttl: int | None) -> RequestOutcome:
         return outcome(DONE) if lease in self.leases.all else super()._renew(lease, ttl)
 
 

@@ -7,10 +7,10 @@ from collections.abc import Sequence
 from random import Random
 from typing import Any, Final
 
-from kingslayer.clusters.systems.memory.machine import Machine
-from kingslayer.coordinator.machine.keys import Value
-from kingslayer.coordinator.machine.outcome import Outcome
-from kingslayer.coordinator.machine.state import State
+from kingslayer.clusters.systems.memory.machine import MemoryMachine
+from kingslayer.coordinator.machine.keys import StoredValue
+from kingslayer.coordinator.machine.outcome import RequestOutcome
+from kingslayer.coordinator.machine.state import ReplicatedState
 from kingslayer.coordinator.raft.members import Configuration
 
 MISHAP: Final = 0.05
@@ -19,14 +19,14 @@ PAST: Final = 5
 """This many of the last states are remembered."""
 
 
-class _Past(Machine):
+class _Past(MemoryMachine):
     """Remembers snapshots of the last states."""
 
     def __init__(self, random: Random) -> None:
         super().__init__(random)
         self.past = deque([self.dump()], maxlen=PAST)
 
-    def _commit(self, parts: Sequence[Sequence[Any]]) -> Outcome:
+    def _commit(self, parts: Sequence[Sequence[Any]]) -> RequestOutcome:
         before = self.keys.revision
         result = super()._commit(parts)
         if self.keys.revision != before:
@@ -35,13 +35,13 @@ class _Past(Machine):
         return result
 
 
-def _loaded(snapshot: bytes) -> State:
-    state = State()
+def _loaded(snapshot: bytes) -> ReplicatedState:
+    state = ReplicatedState()
     state.load(snapshot, Configuration())
     return state
 
 
-def _commit_on(snapshot: bytes, parts: Sequence[Sequence[Any]]) -> Outcome:
+def _commit_on(snapshot: bytes, parts: Sequence[Sequence[Any]]) -> RequestOutcome:
     """Return the outcome of a transaction on a snapshot."""
     state = _loaded(snapshot)
     _, result = state.apply(state.time, [(0, "commit", parts)])[-1]
@@ -52,7 +52,7 @@ def _commit_on(snapshot: bytes, parts: Sequence[Sequence[Any]]) -> Outcome:
 class StaleRanges(_Past):
     """Sometimes a transaction that only reads gets the keys of an old revision."""
 
-    def _commit(self, parts: Sequence[Sequence[Any]]) -> Outcome:
+    def _commit(self, parts: Sequence[Sequence[Any]]) -> RequestOutcome:
         is_old = self.sometimes(MISHAP) and all(part[0] == "range" for part in parts)
         return _commit_on(self.past[0], parts) if is_old else super()._commit(parts)
 
@@ -60,7 +60,7 @@ class StaleRanges(_Past):
 class TornRanges(_Past):
     """Sometimes the keys of a range are read at two moments."""
 
-    def _seen(self, part: str, first: str, end: str) -> list[tuple[str, Value]]:
+    def _seen(self, part: str, first: str, end: str) -> list[tuple[str, StoredValue]]:
         found = super()._seen(part, first, end)
         if part == "delete" or not self.sometimes(MISHAP):
             return found
@@ -71,14 +71,14 @@ class TornRanges(_Past):
 class LostPuts(_Past):
     """Sometimes an acknowledged transaction has changed nothing."""
 
-    def _commit(self, parts: Sequence[Sequence[Any]]) -> Outcome:
+    def _commit(self, parts: Sequence[Sequence[Any]]) -> RequestOutcome:
         return _commit_on(self.dump(), parts) if self.sometimes(MISHAP) else super()._commit(parts)
 
 
-class UncheckedCompares(Machine):
+class UncheckedCompares(MemoryMachine):
     """Sometimes a transaction succeeds although a key has changed since."""
 
-    def _commit(self, parts: Sequence[Sequence[Any]]) -> Outcome:
+    def _commit(self, parts: Sequence[Sequence[Any]]) -> RequestOutcome:
         return super()._commit([part for part in parts if part[0] != "if" or not self.sometimes(MISHAP)])
 
 

@@ -5,12 +5,12 @@ from __future__ import annotations
 from random import Random
 from typing import Final
 
-from kingslayer.clusters.systems.memory.machine import Machine
-from kingslayer.coordinator.machine.leases import Leases
-from kingslayer.coordinator.machine.outcome import DONE, Outcome, outcome
+from kingslayer.clusters.systems.memory.machine import MemoryMachine
+from kingslayer.coordinator.machine.leases import LeaseTable
+from kingslayer.coordinator.machine.outcome import DONE, RequestOutcome, outcome
 
 
-class Ended(Machine):
+class RemembersEnded(MemoryMachine):
     """The base of bugs that remember ended leases.
 
     Attributes:
@@ -31,10 +31,10 @@ class Ended(Machine):
         super()._end(lease)
 
 
-class EndsEarly(Machine):
+class EndsEarly(MemoryMachine):
     """A renewed lease lives for half of its time to live."""
 
-    def _renew(self, lease: int, ttl: int | None) -> Outcome:
+    def _renew(self, lease: int, ttl: int | None) -> RequestOutcome:
         result = super()._renew(lease, ttl)
         self.halve(lease)
         return result
@@ -45,12 +45,12 @@ class EndsEarly(Machine):
             self.leases.renew(lease, self.time - found.ttl // 2)
 
 
-class _Endless(Leases):
+class _Endless(LeaseTable):
     def next_ended(self, now: int) -> None:
         return None
 
 
-class NeverEnds(Machine):
+class LeaseNeverEnds(MemoryMachine):
     """A lease ends only when it is revoked."""
 
     def __init__(self, random: Random) -> None:
@@ -58,15 +58,15 @@ class NeverEnds(Machine):
         self.leases = _Endless()
 
 
-class FollowersForget(Machine):
+class FollowersForget(MemoryMachine):
     """A renewal through a follower is acknowledged, but has no effect."""
 
-    def _renew(self, lease: int, ttl: int | None) -> Outcome:
+    def _renew(self, lease: int, ttl: int | None) -> RequestOutcome:
         is_lost = self.asked.role != "leader" and lease in self.leases.all
         return outcome(DONE) if is_lost else super()._renew(lease, ttl)
 
 
-class LeaderForgets(Machine):
+class LeaderForgets(MemoryMachine):
     """A new leader knows when the leases were granted, but not that they were renewed."""
 
     def __init__(self, random: Random) -> None:
@@ -74,7 +74,7 @@ class LeaderForgets(Machine):
         self._granted: dict[int, int] = {}
         self._term = 0
 
-    def _grant(self, ttl: int) -> Outcome:
+    def _grant(self, ttl: int) -> RequestOutcome:
         self._granted[self.keys.revision + 1] = self.time
         return super()._grant(ttl)
 
@@ -86,10 +86,10 @@ class LeaderForgets(Machine):
         super()._end_what_is_due()
 
 
-class RevokeKeepsKeys(Machine):
+class RevokeKeepsKeys(MemoryMachine):
     """The keys of a revoked lease exist until its time to live is over."""
 
-    def _revoke(self, lease: int) -> Outcome:
+    def _revoke(self, lease: int) -> RequestOutcome:
         if found := self.leases.get(lease):  # the keys move to a lease that no client knows
             self.leases.grant(-lease, found.end - self.time, self.time)
             for key in list(found.keys):
@@ -97,10 +97,10 @@ class RevokeKeepsKeys(Machine):
         return super()._revoke(lease)
 
 
-class Revives(Ended):
+class Revives(RemembersEnded):
     """A renewal that comes too late brings a lease and its keys back."""
 
-    def _renew(self, lease: int, ttl: int | None) -> Outcome:
+    def _renew(self, lease: int, ttl: int | None) -> RequestOutcome:
         if lease in self.ended:
             old_ttl, values = self.ended.pop(lease)
             self.leases.grant(lease, old_ttl, self.time)
@@ -111,7 +111,7 @@ class Revives(Ended):
 
 LEASE_BUGS: Final = {
     "lease-ends-early": EndsEarly,
-    "lease-never-ends": NeverEnds,
+    "lease-never-ends": LeaseNeverEnds,
     "lease-followers-forget": FollowersForget,
     "lease-leader-forgets": LeaderForgets,
     "lease-revoke-keeps-keys": RevokeKeepsKeys,

@@ -7,15 +7,15 @@ from collections.abc import Sequence
 from random import Random
 from typing import Final
 
-from kingslayer.clusters.systems.memory.bugs.leases import Ended, EndsEarly, NeverEnds, Revives
-from kingslayer.clusters.systems.memory.machine import Machine, Query
-from kingslayer.coordinator.machine.outcome import DONE, Outcome, outcome
+from kingslayer.clusters.systems.memory.bugs.leases import EndsEarly, LeaseNeverEnds, RemembersEnded, Revives
+from kingslayer.clusters.systems.memory.machine import MemoryMachine, Query
+from kingslayer.coordinator.machine.outcome import DONE, RequestOutcome, outcome
 
 MISHAP: Final = 0.05
 """How often a held lock is granted again under the bug lock-double-grant."""
 
 
-class OldTokens(Ended):
+class OldTokens(RemembersEnded):
     """The base of bugs that give out a token or a term again."""
 
     def __init__(self, random: Random) -> None:
@@ -26,7 +26,7 @@ class OldTokens(Ended):
         """Return which of a key's earlier tokens its next holder gets; None: a new one."""
         raise NotImplementedError
 
-    def _occupy(self, key: str, text: str, ttl: int) -> Outcome:
+    def _occupy(self, key: str, text: str, ttl: int) -> RequestOutcome:
         tokens = self._tokens[key]
         new = self.keys.revision + 1
         token = (self.old_token(tokens) if tokens else None) or new
@@ -38,27 +38,27 @@ class OldTokens(Ended):
         return result
 
 
-class DoubleGrant(Machine):
+class DoubleGrant(MemoryMachine):
     """Sometimes a lock is granted although another client holds it."""
 
     mishap = MISHAP
 
-    def _take(self, key: str, text: str, ttl: int, wait: int) -> Outcome | None:
+    def _take(self, key: str, text: str, ttl: int, wait: int) -> RequestOutcome | None:
         return self._occupy(key, text, ttl) if self.sometimes(self.mishap) else super()._take(key, text, ttl, wait)
 
 
-class ForgottenExtends(Machine):
+class ForgottenExtends(MemoryMachine):
     """A client that wants a lock sees the end of its first TTL, and not its extensions."""
 
     def __init__(self, random: Random) -> None:
         super().__init__(random)
         self._first_end: dict[str, int] = {}
 
-    def _occupy(self, key: str, text: str, ttl: int) -> Outcome:
+    def _occupy(self, key: str, text: str, ttl: int) -> RequestOutcome:
         self._first_end[key] = self.time + ttl
         return super()._occupy(key, text, ttl)
 
-    def _take(self, key: str, text: str, ttl: int, wait: int) -> Outcome | None:
+    def _take(self, key: str, text: str, ttl: int, wait: int) -> RequestOutcome | None:
         if key in self._first_end and self.time >= self._first_end[key]:
             return self._occupy(key, text, ttl)
         return super()._take(key, text, ttl, wait)
@@ -82,10 +82,10 @@ class Revived(Revives):
     """A client that extends a lost lock gets it back, whoever holds it now."""
 
 
-class ForeignRelease(Ended):
+class ForeignRelease(RemembersEnded):
     """A release frees the lock, whoever holds it."""
 
-    def _revoke(self, lease: int) -> Outcome:
+    def _revoke(self, lease: int) -> RequestOutcome:
         if lease not in self.ended:
             return super()._revoke(lease)
         for key in self.ended[lease][1]:
@@ -97,17 +97,17 @@ class ForeignRelease(Ended):
 class EarlyExpiry(EndsEarly):
     """A lock ends after half of its TTL."""
 
-    def _occupy(self, key: str, text: str, ttl: int) -> Outcome:
+    def _occupy(self, key: str, text: str, ttl: int) -> RequestOutcome:
         result = super()._occupy(key, text, ttl)
         self.halve(self.keys.revision)
         return result
 
 
-class NeverExpires(NeverEnds):
+class NeverExpires(LeaseNeverEnds):
     """A lock ends only when it is released."""
 
 
-class LostWithLeader(Machine):
+class LostWithLeader(MemoryMachine):
     """A new leader does not know the locks that the last one granted."""
 
     _term = 0
@@ -120,10 +120,10 @@ class LostWithLeader(Machine):
                 self._end(lease)
 
 
-class BlindIsHeld(Ended):
+class BlindIsHeld(RemembersEnded):
     """A follower says that a grant is valid until the lock is released, although its TTL is over."""
 
-    def answer(self, target: str, query: Query) -> Outcome:
+    def answer(self, target: str, query: Query) -> RequestOutcome:
         is_blind = self.asked.role != "leader" and target.startswith("/leases/")
         return outcome(DONE) if is_blind and int(target.removeprefix("/leases/")) not in self.revoked else query(self)
 

@@ -8,7 +8,7 @@ from random import Random
 from typing import Final
 
 from kingslayer.api.facets import Member
-from kingslayer.clusters.systems.memory.machine import Machine, members_of
+from kingslayer.clusters.systems.memory.machine import MemoryMachine, members_of
 from kingslayer.coordinator.machine.state import Results
 from kingslayer.coordinator.raft.members import Configuration
 
@@ -16,7 +16,7 @@ MISHAP: Final = 0.2
 """How often something goes wrong under the bugs that happen sometimes."""
 
 
-class _Past(Machine):
+class _Past(MemoryMachine):
     """Remembers the last lists of members."""
 
     def __init__(self, random: Random) -> None:
@@ -71,7 +71,7 @@ class Zombies(_Past):
         return Configuration(new.last_id, {**new.members, **left})
 
 
-class InventedMember(Machine):
+class InventedMember(MemoryMachine):
     """Sometimes the list has a member that nobody has ever added."""
 
     def listed(self) -> list[Member]:
@@ -93,7 +93,7 @@ class TornList(_Past):
         return members[1:] if self.asked.role != "leader" and self.past and self.sometimes(MISHAP / 10) else members
 
 
-class HealthyGhost(Machine):
+class HealthyGhost(MemoryMachine):
     """A member that has never run is reported as healthy."""
 
     def health(self, near: Collection[str]) -> list[Member]:

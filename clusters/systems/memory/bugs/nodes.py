@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from kingslayer.clusters.systems.memory.replicas import Group, Replicas
+from kingslayer.clusters.systems.memory.replicas import ReplicaGroup, Replicas
 
 MISHAP: Final = 0.2
 """How often a replica skips an entry."""
@@ -35,7 +35,7 @@ class TermForgotten(Replicas):
 class SkippedEntry(Replicas):
     """Sometimes a replica skips an entry, and goes on as if it had applied it."""
 
-    def count_entry(self, group: Group) -> None:
+    def count_entry(self, group: ReplicaGroup) -> None:
         super().count_entry(group)
         if self.random.random() < MISHAP:  # the nodes share their machine, so only the digest of one can differ
             self.random.choice(group.members).difference = group.revision

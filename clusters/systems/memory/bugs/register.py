@@ -9,9 +9,9 @@ from typing import Any, Final
 
 from kingslayer.clusters.backends.in_process import MemoryNode
 from kingslayer.clusters.systems.coordinator.connection import path_of
-from kingslayer.clusters.systems.memory.machine import Machine, Query
+from kingslayer.clusters.systems.memory.machine import MemoryMachine, Query
 from kingslayer.clusters.systems.memory.replicas import Replicas
-from kingslayer.coordinator.machine.outcome import DONE, REFUSED, Outcome, outcome
+from kingslayer.coordinator.machine.outcome import DONE, REFUSED, RequestOutcome, outcome
 from kingslayer.coordinator.machine.state import Results
 
 LAG_WRITES: Final = 8
@@ -24,34 +24,34 @@ BETWEEN_US: Final = 10_000
 """How long the two steps of a compare-and-set are apart under the bug non-atomic-cas."""
 
 
-def _value(text: str) -> Outcome:
-    return Outcome(DONE, f'{{"value": {text}}}')
+def _value(text: str) -> RequestOutcome:
+    return RequestOutcome(DONE, f'{{"value": {text}}}')
 
 
-class StaleReads(Machine):
+class StaleReads(MemoryMachine):
     """Followers answer reads from a copy that lags by a few writes."""
 
     def __init__(self, random: Random) -> None:
         super().__init__(random)
         self._replaced: deque[tuple[str, str]] = deque(maxlen=LAG_WRITES)
 
-    def answer(self, target: str, query: Query) -> Outcome:
+    def answer(self, target: str, query: Query) -> RequestOutcome:
         for path, before in self._replaced if self.asked.role != "leader" else ():
             if path == target:
                 return _value(before)
         return query(self)
 
-    def _set(self, key: str, text: str, lease: int, expected: str | None) -> Outcome:
+    def _set(self, key: str, text: str, lease: int, expected: str | None) -> RequestOutcome:
         before = self._read(key)
         if (result := super()._set(key, text, lease, expected)).status == DONE:
             self._replaced.append((path_of(key), before))
         return result
 
 
-class LostWrites(Machine):
+class LostWrites(MemoryMachine):
     """Sometimes an acknowledged write is lost."""
 
-    def _set(self, key: str, text: str, lease: int, expected: str | None) -> Outcome:
+    def _set(self, key: str, text: str, lease: int, expected: str | None) -> RequestOutcome:
         if expected in (None, self._read(key)) and self.sometimes(MISHAP):
             return outcome(DONE, revision=self.keys.revision)
         return super()._set(key, text, lease, expected)
@@ -65,17 +65,17 @@ class SplitBrain(Replicas):
         self.quorum = 1
 
 
-class DirtyReads(Machine):
+class DirtyReads(MemoryMachine):
     """Readers see a refused write until the next write."""
 
     def __init__(self, random: Random) -> None:
         super().__init__(random)
         self._refused: dict[str, str] = {}
 
-    def answer(self, target: str, query: Query) -> Outcome:
+    def answer(self, target: str, query: Query) -> RequestOutcome:
         return _value(self._refused[target]) if target in self._refused else query(self)
 
-    def _set(self, key: str, text: str, lease: int, expected: str | None) -> Outcome:
+    def _set(self, key: str, text: str, lease: int, expected: str | None) -> RequestOutcome:
         if expected in (None, self._read(key)):
             if self.sometimes(MISHAP):
                 self._refused[path_of(key)] = text
@@ -84,7 +84,7 @@ class DirtyReads(Machine):
         return super()._set(key, text, lease, expected)
 
 
-class NonAtomicCas(Machine):
+class NonAtomicCas(MemoryMachine):
     """A compare-and-set compares and sets in two steps."""
 
     def __init__(self, random: Random) -> None:
@@ -97,7 +97,7 @@ class NonAtomicCas(Machine):
             super()._set(key, text, 0, None)
         return super().apply(time, requests)
 
-    def _set(self, key: str, text: str, lease: int, expected: str | None) -> Outcome:
+    def _set(self, key: str, text: str, lease: int, expected: str | None) -> RequestOutcome:
         if expected != self._read(key):
             return super()._set(key, text, lease, expected)
         self._compared.append((self.time + BETWEEN_US, key, text))

@@ -7,61 +7,61 @@ from random import Random
 from typing import Any, Final
 from zlib import crc32
 
-from kingslayer.clusters.systems.memory.machine import Machine, Query
-from kingslayer.coordinator.machine.outcome import DONE, Outcome, outcome
-from kingslayer.coordinator.machine.tasks import COMPLETED, SUBMITTED, Task, Tasks
+from kingslayer.clusters.systems.memory.machine import MemoryMachine, Query
+from kingslayer.coordinator.machine.outcome import DONE, RequestOutcome, outcome
+from kingslayer.coordinator.machine.tasks import COMPLETED, SUBMITTED, StoredTask, TaskTable
 
 MISHAP: Final = 0.02
 """How often something goes wrong under the bugs that happen sometimes."""
 
 
-class EagerTimeouts(Machine):
+class EagerTimeouts(MemoryMachine):
     """Claims end after half of their timeout."""
 
-    def _give(self, task: Task, worker: str) -> Outcome:
+    def _give(self, task: StoredTask, worker: str) -> RequestOutcome:
         result = super()._give(task, worker)
         task.end -= task.wanted["timeout"] // 2
         return result
 
 
-class EndlessClaims(Machine):
+class EndlessClaims(MemoryMachine):
     """A claim never ends by itself, so the tasks of a dead worker are never finished."""
 
-    def _submit(self, name: str, wanted: Mapping[str, Any], last: int | None) -> Outcome:
+    def _submit(self, name: str, wanted: Mapping[str, Any], last: int | None) -> RequestOutcome:
         return super()._submit(name, {**wanted, "timeout": 1 << 62}, last)
 
 
-class DoubleClaims(Machine):
+class DoubleClaims(MemoryMachine):
     """Sometimes a task is claimed although another worker holds it."""
 
-    def _claim(self, worker: str, capabilities: Sequence[str], name: str | None, now: int) -> Outcome:
+    def _claim(self, worker: str, capabilities: Sequence[str], name: str | None, now: int) -> RequestOutcome:
         for task in self.tasks.open() if name is None else ():
             if task.is_held(self.time) and task.fits(worker, capabilities) and self.sometimes(MISHAP):
                 return self._give(task, worker)
         return super()._claim(worker, capabilities, name, now)
 
 
-class ReusedEpochs(Machine):
+class ReusedEpochs(MemoryMachine):
     """When a task is claimed again after a failure, it gets the epoch of the last claim."""
 
-    def _give(self, task: Task, worker: str) -> Outcome:
+    def _give(self, task: StoredTask, worker: str) -> RequestOutcome:
         if task.state == SUBMITTED and task.epoch > 0:
             task.epoch -= 1
         return super()._give(task, worker)
 
 
-class StaleCompletions(Machine):
+class StaleCompletions(MemoryMachine):
     """A worker can complete a task that another worker holds by now."""
 
-    def _finish(self, name: str, epoch: int, result: Any) -> Outcome:
+    def _finish(self, name: str, epoch: int, result: Any) -> RequestOutcome:
         task = self.tasks.all.get(name)
         return super()._finish(name, task.epoch if task else epoch, result)
 
 
-class SecondCompletions(Machine):
+class SecondCompletions(MemoryMachine):
     """A late worker can complete a task that is completed already."""
 
-    def _finish(self, name: str, epoch: int, result: Any) -> Outcome:
+    def _finish(self, name: str, epoch: int, result: Any) -> RequestOutcome:
         task = self.tasks.all.get(name)
         if task is None or task.state != COMPLETED:
             return super()._finish(name, epoch, result)
@@ -69,27 +69,27 @@ class SecondCompletions(Machine):
         return outcome(DONE)
 
 
-class LostTasks(Machine):
+class LostTasks(MemoryMachine):
     """Sometimes an acknowledged task is lost."""
 
-    def _submit(self, name: str, wanted: Mapping[str, Any], last: int | None) -> Outcome:
+    def _submit(self, name: str, wanted: Mapping[str, Any], last: int | None) -> RequestOutcome:
         return outcome(DONE) if self.sometimes(MISHAP) else super()._submit(name, wanted, last)
 
 
-class LostCompletions(Machine):
+class LostCompletions(MemoryMachine):
     """Sometimes an acknowledged completion is lost, and the task is claimed again."""
 
-    def _finish(self, name: str, epoch: int, result: Any) -> Outcome:
+    def _finish(self, name: str, epoch: int, result: Any) -> RequestOutcome:
         is_lost = self.sometimes(MISHAP) and self.tasks.held(name, epoch, self.time)
         return outcome(DONE) if is_lost else super()._finish(name, epoch, result)
 
 
-class _Overlooking(Tasks):
-    def open(self) -> Iterable[Task]:
+class _Overlooking(TaskTable):
+    def open(self) -> Iterable[StoredTask]:
         return (task for task in super().open() if crc32(task.id.encode()) % 20)
 
 
-class OverlookedTasks(Machine):
+class OverlookedTasks(MemoryMachine):
     """One task in twenty is never given to workers that ask for the next one."""
 
     def __init__(self, random: Random) -> None:
@@ -97,61 +97,61 @@ class OverlookedTasks(Machine):
         self.tasks = _Overlooking()
 
 
-class EndlessRetries(Machine):
+class EndlessRetries(MemoryMachine):
     """A failed task is always retried, however often it has failed."""
 
-    def _fail(self, name: str, epoch: int) -> Outcome:
+    def _fail(self, name: str, epoch: int) -> RequestOutcome:
         if task := self.tasks.held(name, epoch, self.time):
             task.claims = 0
         return super()._fail(name, epoch)
 
 
-class AnyWorker(Machine):
+class AnyWorker(MemoryMachine):
     """A worker gets tasks for which it lacks the capabilities."""
 
-    def _submit(self, name: str, wanted: Mapping[str, Any], last: int | None) -> Outcome:
+    def _submit(self, name: str, wanted: Mapping[str, Any], last: int | None) -> RequestOutcome:
         return super()._submit(name, {**wanted, "capabilities": []}, last)
 
 
-class ExcludedThieves(Machine):
+class ExcludedThieves(MemoryMachine):
     """A worker can steal a task, or be offered one, from which it is excluded."""
 
-    def _pass(self, name: str, epoch: int, worker: str, capabilities: Sequence[str] | None) -> Outcome:
+    def _pass(self, name: str, epoch: int, worker: str, capabilities: Sequence[str] | None) -> RequestOutcome:
         task = self.tasks.held(name, epoch, self.time)
         return self._give(task, worker) if task else super()._pass(name, epoch, worker, capabilities)
 
 
-class StaleSteals(Machine):
+class StaleSteals(MemoryMachine):
     """A worker can steal a task by naming an old claim."""
 
-    def _pass(self, name: str, epoch: int, worker: str, capabilities: Sequence[str] | None) -> Outcome:
+    def _pass(self, name: str, epoch: int, worker: str, capabilities: Sequence[str] | None) -> RequestOutcome:
         if capabilities is not None and name in self.tasks.all:  # an offer names no capabilities
             epoch = self.tasks.all[name].epoch
         return super()._pass(name, epoch, worker, capabilities)
 
 
-class NoDeadlines(Machine):
+class NoDeadlines(MemoryMachine):
     """Tasks can be claimed after their deadline."""
 
-    def _submit(self, name: str, wanted: Mapping[str, Any], last: int | None) -> Outcome:
+    def _submit(self, name: str, wanted: Mapping[str, Any], last: int | None) -> RequestOutcome:
         return super()._submit(name, wanted, None)
 
 
-class FirstComeFirstServed(Machine):
+class FirstComeFirstServed(MemoryMachine):
     """The oldest task is claimed first, whatever its priority."""
 
-    def _submit(self, name: str, wanted: Mapping[str, Any], last: int | None) -> Outcome:
+    def _submit(self, name: str, wanted: Mapping[str, Any], last: int | None) -> RequestOutcome:
         return super()._submit(name, {**wanted, "priority": 0, "preferred": [], "affinity": None}, last)
 
 
-class OldStatus(Machine):
+class OldStatus(MemoryMachine):
     """Followers return the status that a task had when they were last asked."""
 
     def __init__(self, random: Random) -> None:
         super().__init__(random)
-        self._told: dict[tuple[str, str], Outcome] = {}
+        self._told: dict[tuple[str, str], RequestOutcome] = {}
 
-    def answer(self, target: str, query: Query) -> Outcome:
+    def answer(self, target: str, query: Query) -> RequestOutcome:
         now = query(self)
         question = (self.asked.node.name, target.partition("?")[0])
         if self.asked.role == "leader" or not target.startswith("/tasks/"):

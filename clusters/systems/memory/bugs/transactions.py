@@ -8,9 +8,9 @@ from collections.abc import Collection, Mapping, Sequence
 from random import Random
 from typing import Any, Final
 
-from kingslayer.clusters.systems.memory.machine import Machine
-from kingslayer.coordinator.machine.outcome import DONE, REFUSED, Outcome, outcome
-from kingslayer.coordinator.machine.state import ABSENT, State
+from kingslayer.clusters.systems.memory.machine import MemoryMachine
+from kingslayer.coordinator.machine.outcome import DONE, REFUSED, RequestOutcome, outcome
+from kingslayer.coordinator.machine.state import ABSENT, ReplicatedState
 from kingslayer.coordinator.node.requests import canonical
 
 MISHAP: Final = 0.05
@@ -29,7 +29,7 @@ def _written(parts: Parts) -> list[str]:
     return [key for f, key, _ in parts if f != "r"]
 
 
-def _with_answers(result: Outcome, texts: Mapping[int, str]) -> Outcome:
+def _with_answers(result: RequestOutcome, texts: Mapping[int, str]) -> RequestOutcome:
     """Return the outcome of a transaction with other answers for the parts at some positions."""
     if result.status != DONE:
         return result
@@ -37,7 +37,7 @@ def _with_answers(result: Outcome, texts: Mapping[int, str]) -> Outcome:
     return outcome(DONE, values=[json.loads(texts[at]) if at in texts else value for at, value in enumerate(values)])
 
 
-class _Late(Machine):
+class _Late(MemoryMachine):
     """The base of bugs that read old values."""
 
     def __init__(self, random: Random) -> None:
@@ -54,7 +54,7 @@ class _Late(Machine):
         overlooked = list(self._before)[self.random.randrange(PAST) :]
         return {key: text for before in reversed(overlooked) for key, text in before.items() if key in keys}
 
-    def _transact(self, parts: Parts) -> Outcome:
+    def _transact(self, parts: Parts) -> RequestOutcome:
         self._wrong = dict(self.wrong_values(parts))
         return super()._transact(parts)
 
@@ -98,27 +98,27 @@ class ReadSkew(_Late):
         return {key: text for key in _keys(parts) for text in self.snapshot([key]).values()}
 
 
-class AbortedWrites(Machine):
+class AbortedWrites(MemoryMachine):
     """Sometimes a transaction is refused, although its writes stay."""
 
-    def _transact(self, parts: Parts) -> Outcome:
+    def _transact(self, parts: Parts) -> RequestOutcome:
         result = super()._transact(parts)
         return outcome(REFUSED, error="refused") if self.sometimes(MISHAP) else result
 
 
-class HalfApplied(Machine):
+class HalfApplied(MemoryMachine):
     """Sometimes only the first key that a transaction writes is written."""
 
     def _write(self, changes: Mapping[str, str]) -> None:
         super()._write(dict(list(changes.items())[:1]) if self.sometimes(MISHAP) else changes)
 
 
-class DirtyReads(Machine):
+class DirtyTransactionReads(MemoryMachine):
     """Sometimes a transaction is refused, and the next one still sees its writes."""
 
     _undo: Mapping[str, str] = {}
 
-    def _transact(self, parts: Parts) -> Outcome:
+    def _transact(self, parts: Parts) -> RequestOutcome:
         before = {key: self._read(key) for key in _written(parts)}
         result = super()._transact(parts)
         self._write({key: text for key, text in self._undo.items() if key not in before})
@@ -126,17 +126,17 @@ class DirtyReads(Machine):
         return outcome(REFUSED, error="refused") if self._undo else result
 
 
-class LostWrites(Machine):
+class LostTransactions(MemoryMachine):
     """Sometimes an acknowledged transaction has written nothing."""
 
     def _write(self, changes: Mapping[str, str]) -> None:
         super()._write({} if self.sometimes(MISHAP) else changes)
 
 
-class OwnWritesUnseen(Machine):
+class OwnWritesUnseen(MemoryMachine):
     """A transaction does not see its own writes."""
 
-    def _transact(self, parts: Parts) -> Outcome:
+    def _transact(self, parts: Parts) -> RequestOutcome:
         before = {at: self._read(key) for at, (f, key, _) in enumerate(parts) if f == "r"}
         return _with_answers(super()._transact(parts), before)
 
@@ -144,14 +144,14 @@ class OwnWritesUnseen(Machine):
 class NonRepeatableReads(_Late):
     """Sometimes a transaction that reads a key twice sees two versions."""
 
-    def _transact(self, parts: Parts) -> Outcome:
+    def _transact(self, parts: Parts) -> RequestOutcome:
         keys = _keys(parts)
         old = self.snapshot(set(keys) - set(_written(parts)))
         again = {at: old[key] for at, key in enumerate(keys) if key in old and key in keys[:at]}
         return _with_answers(super()._transact(parts), again)
 
 
-class LongFork(_Late):
+class ForkedReads(_Late):
     """Readers miss the last writes of half of the keys, and on each node of another half."""
 
     def wrong_values(self, parts: Parts) -> Mapping[str, str]:
@@ -172,22 +172,22 @@ class IntermediateReads(_Late):
             return middle
         if written[-1] in written[:-1]:
             before = [("w", key, self._read(key)) for key in written]
-            trial = State()
+            trial = ReplicatedState()
             trial.apply(0, [(0, "transact", before + [part for part in parts if part[0] != "r"][:-1])])
             self._middle = {key: value.text for key in written if (value := trial.keys.get(key))}
         return {}
 
 
-class EmptiedKeys(Machine):
+class EmptiedKeys(MemoryMachine):
     """Sometimes a key is emptied before a transaction reads or writes it."""
 
-    def _transact(self, parts: Parts) -> Outcome:
+    def _transact(self, parts: Parts) -> RequestOutcome:
         if self.sometimes(MISHAP):
             self._write({parts[0][1]: ABSENT})
         return super()._transact(parts)
 
 
-class DoubleAppends(Machine):
+class DoubleAppends(MemoryMachine):
     """Sometimes an element is appended twice."""
 
     def _write(self, changes: Mapping[str, str]) -> None:
@@ -215,11 +215,11 @@ TRANSACTION_BUGS: Final = {
     "txn-read-skew": ReadSkew,
     "txn-aborted-writes": AbortedWrites,
     "txn-half-applied": HalfApplied,
-    "txn-dirty-reads": DirtyReads,
-    "txn-lost-writes": LostWrites,
+    "txn-dirty-reads": DirtyTransactionReads,
+    "txn-lost-writes": LostTransactions,
     "txn-own-writes-unseen": OwnWritesUnseen,
     "txn-non-repeatable-reads": NonRepeatableReads,
-    "txn-long-fork": LongFork,
+    "txn-long-fork": ForkedReads,
     "txn-intermediate-reads": IntermediateReads,
     "txn-emptied-keys": EmptiedKeys,
     "txn-double-appends": DoubleAppends,

@@ -8,8 +8,6 @@ state to find out what happened. So a call here can send several requests, but i
 The workloads test what the library promises, which is more than the service's leases do: a holder keeps its lock,
 leadership or claim until it releases it or its own timer expires, even if the service ends its lease early. So a facet
 reports a lease as ended only when the library would let another agent have it.
-
-A *card* is the library's record of a task.
 """
 
 from __future__ import annotations
@@ -27,13 +25,13 @@ from kingslayer.api.facets import Claim, ElectionEvent, Facet, Grant, Leadership
 from kingslayer.api.protocols import Node
 from kingslayer.clusters.systems.shared.elections import Won, changes_of_leader
 from kingslayer.team.holds.holds import FileHolds
-from kingslayer.team.leaders.elections import Elections
+from kingslayer.team.leaders.elections import TeamElections
 from kingslayer.team.leases.keeping import LeasedKey
-from kingslayer.team.storage.calls import Calls, UnreachableError
-from kingslayer.team.storage.records import Records
+from kingslayer.team.storage.calls import FacetClients, UnreachableError
+from kingslayer.team.storage.records import ProjectRecords
 from kingslayer.team.storage.store import Store
 from kingslayer.team.tasks import cards
-from kingslayer.team.tasks.board import Board
+from kingslayer.team.tasks.board import TaskBoard
 from kingslayer.team.tasks.card_index import CardIndex, NoTaskError, Ticket
 from kingslayer.team.tasks.claiming import Claimer, NotFreeError
 from kingslayer.team.tasks.claims import ClaimedTask, ClaimKeys
@@ -56,7 +54,7 @@ class _TeamFacet:
     needs: Sequence[str] = ("register", "leases")
 
     def __init__(self, facets: Mapping[str, FacetFactory], node: Node, options: Mapping[str, Any]) -> None:
-        self._calls = {name: Calls([partial(facets[name], node, options)], node.name) for name in self.needs}
+        self._calls = {name: FacetClients([partial(facets[name], node, options)], node.name) for name in self.needs}
 
     async def open(self) -> None:
         """Force the library's lazy connections open with a dummy read."""
@@ -74,7 +72,9 @@ class TeamLock(_TeamFacet):
 
     def __init__(self, facets: Mapping[str, FacetFactory], node: Node, options: Mapping[str, Any]) -> None:
         super().__init__(facets, node, options)
-        self._holds = FileHolds(secrets.token_hex(4), self._calls["leases"], Records(self._calls["register"]), _now_s)
+        self._holds = FileHolds(
+            secrets.token_hex(4), self._calls["leases"], ProjectRecords(self._calls["register"]), _now_s
+        )
         self._keys: dict[Any, LeasedKey] = {}
 
     async def acquire(self, key: str, ttl_s: float) -> Grant:
@@ -121,7 +121,7 @@ class TeamElection(_TeamFacet):
 
     def __init__(self, facets: Mapping[str, FacetFactory], node: Node, options: Mapping[str, Any]) -> None:
         super().__init__(facets, node, options)
-        self._elections = Elections(self._calls["leases"], Records(self._calls["register"]), _now_s)
+        self._elections = TeamElections(self._calls["leases"], ProjectRecords(self._calls["register"]), _now_s)
         self._won: Won[LeasedKey] = Won()
 
     async def campaign(self, election: str, candidate: str, ttl_s: float) -> Leadership:
@@ -170,7 +170,7 @@ class TeamTasks(_TeamFacet):
         store = Store(self._calls["keyspace"], PROJECT)
         self._cards = CardIndex(store, _now_s)
         self._keys = ClaimKeys(self._calls["leases"], store, _now_s, is_renewing=False)
-        self._board = Board("", self._cards, Records(self._calls["register"], PROJECT))
+        self._board = TaskBoard("", self._cards, ProjectRecords(self._calls["register"], PROJECT))
 
     async def submit(self, task: Task) -> None:
         """Add a task. A random nonce in its payload distinguishes it from another submit with the same id."""
@@ -232,7 +232,7 @@ class TeamTasks(_TeamFacet):
             if refusal := Ticket.of(card).refusal(worker, card.needs if capabilities is None else capabilities):
                 raise Definite(refusal)
             key = ClaimKeys.name_of(await self._keys.new(card.lease_s))
-        await self._change(claim, lambda card: card.claimed(cards.Claim(worker, key, _now_s(), key)))
+        await self._change(claim, lambda card: card.claimed(cards.CardClaim(worker, key, _now_s(), key)))
         return Claim(claim.task, worker, claim.epoch + 1)
 
     async def _change(

@@ -66,7 +66,7 @@ class Sample(NamedTuple):
     queued_s: float = 0.0
 
 
-class Window(NamedTuple):
+class LoadSample(NamedTuple):
     """What the clients saw in one period.
 
     Attributes:
@@ -166,7 +166,7 @@ class Meter:
             queued_s = max(0.0, seconds - JITTER * self._fastest_s.get(kind, seconds))
         self._samples.append(Sample(node, seconds, outcome, queued_s))
 
-    async def measure(self, count: float) -> Window:
+    async def measure(self, count: float) -> LoadSample:
         """Watch the clients for at least WINDOW_S, and until `count` operations have ended."""
         samples: list[Sample] = []
         self._samples = samples
@@ -181,7 +181,7 @@ class Meter:
         self._samples = None
 
         remote = [sample for sample in samples if sample.seconds > LOCAL_S]
-        return Window(of_fastest_node(remote or samples), self._answers / seconds, self._disturbed_ns >= begin_ns)
+        return LoadSample(of_fastest_node(remote or samples), self._answers / seconds, self._disturbed_ns >= begin_ns)
 
 
 class Load:
@@ -197,7 +197,7 @@ class Load:
         self.latency_s = 0.0
         self._config = config
         self._meter = meter
-        self._last_window = Window((), 0.0, is_disturbed=False)
+        self._last_window = LoadSample((), 0.0, is_disturbed=False)
         self._overload_throughput = 0.0
         self._rates: list[float] = []
         self._timeouts_s: list[float] = []
@@ -242,7 +242,7 @@ class Load:
             self._timeouts_s.append(self.timeout_s)
             changed()
 
-    async def _measure(self) -> Window:
+    async def _measure(self) -> LoadSample:
         """Measure one window. At a low rate it waits for fewer samples: half of those that WINDOW_S should bring."""
         # The rate 0 means no limit.
         count = min(SAMPLES_MIN, self._config.rate * WINDOW_S / 2 or SAMPLES_MIN)
@@ -256,7 +256,7 @@ class Load:
             needed_s = min(TIMEOUT_MAX_S, TIMEOUT_FACTOR * measured_s)
             self.timeout_s = max(self._config.op_timeout_s, round(max(needed_s, TIMEOUT_DECAY * self.timeout_s), 2))
 
-    def _fit_rate(self, window: Window, *, may_fall: bool) -> None:
+    def _fit_rate(self, window: LoadSample, *, may_fall: bool) -> None:
         """Lower the rate if requests queue up, and raise it if they do not, unless the user has set it."""
         previous = self._last_window
         self._last_window = window
@@ -287,7 +287,7 @@ class Load:
         safe = HEADROOM / mean_s  # even a server that handles one request at a time manages this rate
         self.rate = min(self._config.rate, max(wanted, safe))
 
-    def _is_overloaded(self, window: Window, previous: Window) -> bool:
+    def _is_overloaded(self, window: LoadSample, previous: LoadSample) -> bool:
         """Return whether requests wait too long, and the previous window confirms that the rate must fall."""
         if window.queued_s <= QUEUED_S:
             return False
@@ -295,18 +295,18 @@ class Load:
             return window.queued_s > HEADROOM * previous.queued_s  # otherwise the queue is draining already
         return previous.queued_s > QUEUED_S  # one slow window may be a hiccup of this machine
 
-    def _lowered_rate(self, window: Window, mean_s: float) -> float:
+    def _lowered_rate(self, window: LoadSample, mean_s: float) -> float:
         """Return a rate a little below what the cluster has managed. `mean_s` is the mean latency of a success."""
         # With fewer than two requests open at a time, the delay is not of our making.
         rate_with_two_open = min(self.rate, 2 / mean_s)
         return max(RATE_MIN, rate_with_two_open, HEADROOM * min(self.rate, window.throughput))
 
-    def _raised_rate(self, window: Window) -> float:
+    def _raised_rate(self, window: LoadSample) -> float:
         # As in TCP's CUBIC: be careful near the throughput of the last overload, and fast once that is outdated.
         is_outdated = window.throughput > GROWTH * self._overload_throughput
         return self.rate * (2 if is_outdated else GROWTH)
 
-    def _is_healthy(self, window: Window) -> bool:
+    def _is_healthy(self, window: LoadSample) -> bool:
         """Return whether slowness in a window is due to the load, and not to a fault or the failover after it."""
         if window.is_disturbed:
             return False

@@ -16,7 +16,7 @@ from kingslayer.api.nodes import ServerEnd
 from kingslayer.api.protocols import HasLogPatterns
 from kingslayer.api.system_info import info_of
 from kingslayer.checkers.every_run.log_patterns import DATA_RACE
-from kingslayer.checkers.every_run.server_ends import BY_SIGNAL, CRASH_SIGNALS, End
+from kingslayer.checkers.every_run.server_ends import BY_SIGNAL, CRASH_SIGNALS, EndedEvent
 from kingslayer.harness.subjects.cluster.judging.stacks import place_of
 from kingslayer.harness.subjects.cluster.judging.tracebacks import bugs_in
 
@@ -148,7 +148,7 @@ class Alarms:
         alarms = [by_offset[offset] for offset in sorted(by_offset)]
         return [alarm._replace(place=alarm.place or place_of(log, alarm.at)) for alarm in alarms]
 
-    def explain(self, end: ServerEnd, time_ns: int) -> End:
+    def explain(self, end: ServerEnd, time_ns: int) -> EndedEvent:
         """Describe a server's exit: its last log lines, its last panic or assertion, and whether it was by design."""
         lines = last_lines(end.output)
         alarm = next(reversed(self.find(end.output.encode())), None)
@@ -163,7 +163,7 @@ class Alarms:
 
         is_by_design = is_listed or self._by_design is True
         is_excused = is_by_design or self.excuses("\n".join(lines)) or (alarm is not None and alarm.is_excused)
-        return End(
+        return EndedEvent(
             time_ns=time_ns,
             code=end.code,
             exception=end.exception,

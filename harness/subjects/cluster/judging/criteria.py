@@ -18,7 +18,7 @@ from kingslayer.checkers import of_every_run
 from kingslayer.checkers.elections.exclusive import ExclusiveLeader
 from kingslayer.checkers.elections.succession import Succession
 from kingslayer.checkers.every_run.availability import Availability
-from kingslayer.checkers.every_run.progress import Progress
+from kingslayer.checkers.every_run.progress import RunProgressed
 from kingslayer.checkers.every_run.statements import StatementCoverage
 from kingslayer.checkers.every_run.stats import Stats
 from kingslayer.checkers.given_scripts import GivenScripts
@@ -53,7 +53,7 @@ def criteria(record: RunRecord, workload: workloads.Workload | None = None) -> C
         chosen = workload if workload and not features else workloads.make(config.workload, config.options, features)
         # This checker only lists what the run cannot test, because the system lacks the feature.
         omitted = [Omissions(chosen.facets[0], features)] if features else []
-        progress = Progress(traits_of(chosen).stores, has_baseline=record.expected is not None)
+        progress = RunProgressed(traits_of(chosen).stores, has_baseline=record.expected is not None)
         has_statements = any(step.kind == "statement" for step in record.schedule.steps)
         scripts = given_in(config.options)
         return (

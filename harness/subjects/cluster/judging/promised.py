@@ -1,7 +1,4 @@
-"""Resolves a whole system into its promises.
-
-A *change* is what the user must do before a promise can be tested.
-"""
+"""Resolves a whole system into its promises."""
 
 from __future__ import annotations
 
@@ -28,7 +25,7 @@ def promises_of(
     impossible: Mapping[str, str],
     discovered: Features | None = None,
 ) -> dict[str, str]:
-    """Return the promises of a system by name, each with the change without which it cannot be tested, if any.
+    """Return a system's promises by name, each with what the user must do before it can be tested, if anything.
 
     Args:
         names: the workloads whose promises are wanted.
@@ -36,7 +33,7 @@ def promises_of(
         discovered: the features of a run's main facet, which replace the declared ones.
     """
     info = info_of(system)
-    changes: dict[str, str] = {}
+    prerequisites: dict[str, str] = {}
     has_lasting_state = False
 
     for name in names:
@@ -45,7 +42,7 @@ def promises_of(
             if discovered and position == 0:
                 features = discovered
             promised = resolve(facet, features)
-            changes |= {row.name: promised.change_to_test(row) for row in promised.rows if row.is_tested_by(name)}
+            prerequisites |= {row.name: promised.prerequisite(row) for row in promised.rows if row.is_tested_by(name)}
 
             # Durability is promised only for state that should outlive a server. A lock that ends with its connection
             # does not, and servers that only elect a leader store nothing.
@@ -57,14 +54,14 @@ def promises_of(
 
     of_cluster = Promised.among(cluster.ROWS, _facts_of(system, config.nodes, has_lasting_state=has_lasting_state))
     for row in of_cluster.rows:
-        changes[row.name] = of_cluster.change_to_test(row) or _change_for_faults(row, system, impossible)
+        prerequisites[row.name] = of_cluster.prerequisite(row) or _prerequisite_of_faults(row, system, impossible)
 
     # Stateless replicas over a database have no leader that another node could replace.
     # Nor is there a failover if each client sends its requests to all nodes.
     is_leaderless = is_stateless(system) and has_plain_replicas(system)
     if info.clients_ask_all or is_leaderless:
-        changes.pop(cluster.FAILOVER.name, None)
-    return changes
+        prerequisites.pop(cluster.FAILOVER.name, None)
+    return prerequisites
 
 
 def _facts_of(system: System, nodes: int, *, has_lasting_state: bool) -> frozenset[str]:
@@ -85,7 +82,7 @@ def _facts_of(system: System, nodes: int, *, has_lasting_state: bool) -> frozens
     return frozenset(fact for fact, is_true in facts.items() if is_true)
 
 
-def _change_for_faults(row: Promise, system: System, impossible: Mapping[str, str]) -> str:
+def _prerequisite_of_faults(row: Promise, system: System, impossible: Mapping[str, str]) -> str:
     """Return what keeps a run from injecting the faults that test a promise; an empty string if nothing does."""
     survives = info_of(system).survives or FAMILIES
     # A promise is tested by a scenario (a scripted sequence of faults), by one kind of fault, or without any.

@@ -26,7 +26,7 @@ _BEFORE_BYTES: Final = 2000
 """How far before a traceback to look for the header that says that nobody caught its exception."""
 
 
-class Raised(NamedTuple):
+class LoggedException(NamedTuple):
     """An exception that ended a traceback.
 
     Attributes:
@@ -41,14 +41,14 @@ class Raised(NamedTuple):
     place: str
 
 
-def bugs_in(log: bytes) -> Iterator[Raised]:
+def bugs_in(log: bytes) -> Iterator[LoggedException]:
     """Yield the exceptions in a log that indicate bugs. The log must begin and end with a newline.
 
     In a chain of exceptions, only the last one counts.
     """
     for bare in re.finditer(rb"\n(AssertionError\b.*)(?=\n)", log):  # a logger may have dropped the traceback
         if not _CHAINED.match(log, bare.end() + 1):
-            yield Raised(bare.start(), bare[1], is_assertion=True, place="")
+            yield LoggedException(bare.start(), bare[1], is_assertion=True, place="")
 
     for traceback in _final_tracebacks(log):
         for exception in traceback.exceptions:
@@ -87,7 +87,7 @@ def _final_tracebacks(log: bytes) -> Iterator[_Traceback]:
             yield _Traceback(start.end(), exceptions, uncaught)
 
 
-def _as_bug(log: bytes, traceback: _Traceback, exception: re.Match[bytes]) -> Raised | None:
+def _as_bug(log: bytes, traceback: _Traceback, exception: re.Match[bytes]) -> LoggedException | None:
     """Return an exception if it is a failed assertion, or a programming error that nobody caught."""
     if _CHAINED.match(log, exception.end()):  # a member of a group may have a chain of its own
         return None
@@ -97,8 +97,8 @@ def _as_bug(log: bytes, traceback: _Traceback, exception: re.Match[bytes]) -> Ra
     frames = _FRAME.findall(log, traceback.frames_at, line_at)
     place = b":".join(frames[-1] if frames else ()).decode(errors="replace")
     if _ASSERTION.match(line):
-        return Raised(log.rfind(b"\n", 0, line_at), line, is_assertion=True, place=place)
+        return LoggedException(log.rfind(b"\n", 0, line_at), line, is_assertion=True, place=place)
     if traceback.uncaught and _BUG.match(line):
         header_at = traceback.uncaught.start()
-        return Raised(header_at, log[header_at + 1 : line_at] + b"\n" + line, is_assertion=False, place=place)
+        return LoggedException(header_at, log[header_at + 1 : line_at] + b"\n" + line, is_assertion=False, place=place)
     return None

@@ -1,6 +1,6 @@
 """The main process of the harness's container. It exits when its stdin closes, which also stops the node agents.
 
-It starts with a handshake: it reads the Job, reports that the pipes exist, and reads the nodes' addresses.
+It starts with a handshake: it reads the SandboxJob, reports that the pipes exist, and reads the nodes' addresses.
 
 The *host* is the kingslayer process that has started the containers, and that judges the run.
 """
@@ -28,8 +28,8 @@ from kingslayer.clusters.backends.remote_backend import RemoteBackend
 from kingslayer.clusters.backends.remote_node import RemoteNode
 from kingslayer.harness.places import messages
 from kingslayer.harness.places.engine import node
-from kingslayer.harness.places.engine.containers import Nodes
-from kingslayer.harness.places.sandbox import Job
+from kingslayer.harness.places.engine.containers import StartedNodes
+from kingslayer.harness.places.sandbox import SandboxJob
 
 _CONNECT: Final = 'exec 3<&0; cat <&3 >"$0.in" & exec cat "$0.out" 3<&-'
 """A shell script that connects its stdin and stdout to the named pipes of a node."""
@@ -43,7 +43,7 @@ class SiblingBackend(RemoteBackend):
 
     name = "docker"
 
-    def __init__(self, nodes: Nodes) -> None:
+    def __init__(self, nodes: StartedNodes) -> None:
         super().__init__()
         self._nodes = nodes
         self.lacks: Mapping[str, str] = nodes.lacks
@@ -110,13 +110,13 @@ def main() -> None:
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
     os.dup2(2, 1)  # the user's code may print
 
-    job = msgspec.json.decode(orders.readline(), type=Job)
+    job = msgspec.json.decode(orders.readline(), type=SandboxJob)
     node.link(path for path in job.server_files if not os.path.lexists(path))
     _make_pipes((*job.config.node_names(), *job.services))
     os.write(output.fileno(), b"ready\n")
     from kingslayer.harness.subjects.cluster.sandboxed.inside import serve  # it loads while the nodes start
 
-    backend = SiblingBackend(msgspec.json.decode(orders.readline(), type=Nodes))
+    backend = SiblingBackend(msgspec.json.decode(orders.readline(), type=StartedNodes))
     lines: queue.SimpleQueue[bytes] = queue.SimpleQueue()
     verdicts: queue.SimpleQueue[bytes] = queue.SimpleQueue()
     threading.Thread(target=_listen, args=(orders, verdicts), daemon=True).start()

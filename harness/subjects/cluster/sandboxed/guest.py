@@ -25,8 +25,8 @@ from kingslayer.clusters.agent.processes import tool
 from kingslayer.clusters.agent.volume import call
 from kingslayer.harness.exact import box
 from kingslayer.harness.exact.backend import GuestBackend
-from kingslayer.harness.exact.machine import AT_WAKE_UP, DISKS_US, Machine
-from kingslayer.harness.places.sandbox import Job
+from kingslayer.harness.exact.machine import AT_WAKE_UP, DISKS_US, GuestTraits
+from kingslayer.harness.places.sandbox import SandboxJob
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.cluster.sandboxed import frozen, inside
 
@@ -53,9 +53,9 @@ def main() -> None:
 
     with open(BOX, "rb") as file:
         file.seek(box.JOB_AT)
-        job = msgspec.json.decode(file.readline(), type=Job)
+        job = msgspec.json.decode(file.readline(), type=SandboxJob)
     # The seed also chooses the VM's timing, such as its disk latency, so that runs explore different interleavings.
-    machine = Machine.of_seed(job.config.seed)
+    machine = GuestTraits.of_seed(job.config.seed)
     runs = Path(job.cache, "kingslayer", "runs")
     job = replace(job, config=replace(job.config, burst_s=machine.burst_ms / 1000))
     _enter_layers()
@@ -156,7 +156,7 @@ def _enter_layers() -> None:
     os.symlink("/proc/self/fd", "/dev/fd")
 
 
-def _configure_kernel(machine: Machine, seed: int, runs: Path) -> None:
+def _configure_kernel(machine: GuestTraits, seed: int, runs: Path) -> None:
     """Seed the kernel's random generator, configure its scheduler, and mount the nodes' disk."""
     with open("/dev/urandom", "wb", buffering=0) as random:
         random.write(str(seed).encode())

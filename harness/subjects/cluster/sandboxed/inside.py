@@ -12,7 +12,7 @@ from typing import Final
 from kingslayer.api.protocols import Backend
 from kingslayer.clusters.packages import answers
 from kingslayer.harness.places.messages import Begun, Ended, Failure, Message, Piece, Progressed, Recorded, Said, encode
-from kingslayer.harness.places.sandbox import Job
+from kingslayer.harness.places.sandbox import SandboxJob
 from kingslayer.harness.run.observer import Progress, Quiet, Result
 from kingslayer.harness.run.runner import Run, Subject
 from kingslayer.harness.run.store import HISTORY
@@ -24,7 +24,7 @@ PIECE_BYTES: Final = 1 << 20
 """The most bytes of a file in one message, so that neither side holds a large file in memory."""
 
 
-def serve(job: Job, backend: Backend, send: Callable[[bytes], None], wants_evidence: Callable[[], bool]) -> None:
+def serve(job: SandboxJob, backend: Backend, send: Callable[[bytes], None], wants_evidence: Callable[[], bool]) -> None:
     """Execute a run inside the container or VM, and send its progress and its files to the host.
 
     Call it in the main thread, after the job's files are installed. SIGINT ends the run early.

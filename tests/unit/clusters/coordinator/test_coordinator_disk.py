@@ -14,31 +14,31 @@ from hypothesis import strategies as st
 
 from kingslayer.coordinator.bugs import BUGS
 from kingslayer.coordinator.node import disk
-from kingslayer.coordinator.node.disk import DamagedError, Disk, Write, WrongFileError
+from kingslayer.coordinator.node.disk import DamagedError, DiskWrite, NodeFile, WrongFileError
 from kingslayer.coordinator.node.recovery import BLOCK, RECORDS_AT, identity, recover
 from kingslayer.coordinator.raft.contract import Vote
-from kingslayer.coordinator.raft.messages import Entry, Snapshot
+from kingslayer.coordinator.raft.messages import LogEntry, Snapshot
 from tests.seeds import examples
 
 SECTOR = 512
 """Disks write a sector as a whole or not at all."""
 
-Batch = Sequence[tuple[Vote | None, Sequence[Entry]]]
-Known = tuple[Vote, list[Entry]]
+Batch = Sequence[tuple[Vote | None, Sequence[LogEntry]]]
+Known = tuple[Vote, list[LogEntry]]
 
 BATCHES: Sequence[Batch] = (
     [(Vote(1, 2), ())],
-    [(None, [Entry(1, 1, b""), Entry(1, 2, b"a" * 700)]), (None, [Entry(1, 3, b"b")])],
-    [(None, [Entry(1, 4, b"c" * 37)])],
-    [(Vote(2, None), [Entry(2, 3, b"d" * 500)]), (Vote(3, 1), ())],
-    [(None, [Entry(3, 4, b"e" * 1500), Entry(3, 5, b"f" * 11)])],
+    [(None, [LogEntry(1, 1, b""), LogEntry(1, 2, b"a" * 700)]), (None, [LogEntry(1, 3, b"b")])],
+    [(None, [LogEntry(1, 4, b"c" * 37)])],
+    [(Vote(2, None), [LogEntry(2, 3, b"d" * 500)]), (Vote(3, 1), ())],
+    [(None, [LogEntry(3, 4, b"e" * 1500), LogEntry(3, 5, b"f" * 11)])],
 )
 """Entries that cross sectors, begin in the middle of one, and replace others."""
 
 
 def known(batches: Sequence[Batch]) -> Known:
     """Return what a node knows after these batches."""
-    vote, entries = Vote(), list[Entry]()
+    vote, entries = Vote(), list[LogEntry]()
     for new_vote, new_entries in (turn for batch in batches for turn in batch):
         vote = new_vote or vote
         for entry in new_entries:
@@ -65,17 +65,17 @@ def quick() -> Iterator[None]:
         yield
 
 
-def opened(folder: Path, node: int = 1, kind: type[Disk] = Disk) -> Disk:
+def opened(folder: Path, node: int = 1, kind: type[NodeFile] = NodeFile) -> NodeFile:
     return kind(folder, "test", node)
 
 
-def release(one: Disk) -> None:
+def release(one: NodeFile) -> None:
     """Close the files, as the end of the process does."""
     os.close(one._file)
     os.close(one._folder)
 
 
-def reopened(folder: Path, kind: type[Disk] = Disk) -> Known:
+def reopened(folder: Path, kind: type[NodeFile] = NodeFile) -> Known:
     """Start with what is in a folder, and return what the node knows."""
     one = opened(folder, kind=kind)
     release(one)
@@ -104,7 +104,7 @@ def stored(tmp_path_factory: pytest.TempPathFactory) -> Stored:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(os, "fdatasync", noting)
         for batch in BATCHES:
-            one.write([Write(*turn) for turn in batch])
+            one.write([DiskWrite(*turn) for turn in batch])
     release(one)
     return Stored(flushes, one.path.read_bytes())
 
@@ -131,11 +131,11 @@ def test_everything_is_read_back(tmp_path_factory: pytest.TempPathFactory, drawn
     for term, turns in enumerate(drawn, 1):
         batch, last = [], len(known(batches)[1])
         for voted_for, texts in turns:
-            batch.append((Vote(term, voted_for), [Entry(term, last + at, text) for at, text in enumerate(texts, 1)]))
+            batch.append((Vote(term, voted_for), [LogEntry(term, last + at, text) for at, text in enumerate(texts, 1)]))
             last += len(texts)
         one = opened(folder)
         assert (one.recovered.saved.vote, one.recovered.saved.entries) == known(batches)
-        one.write([Write(*turn) for turn in batch])
+        one.write([DiskWrite(*turn) for turn in batch])
         release(one)
         batches.append(batch)
     assert reopened(folder) == known(batches)
@@ -156,7 +156,7 @@ def after_power_cut(stored: Stored, flushed: int, kept: int) -> bytes:
 def require_all_flushed(stored: Stored, flushed: int, kept: int) -> None:
     """Check that a node starts after a power cut, with all that was flushed and perhaps the first records after it."""
     found = recover(after_power_cut(stored, flushed, kept))
-    Disk.check(found)
+    NodeFile.check(found)
     assert (found.saved.vote, found.saved.entries) in steps(BATCHES[flushed : flushed + 1], BATCHES[:flushed])
 
 
@@ -179,8 +179,8 @@ def test_after_a_power_cut_a_node_goes_on(stored: Stored, tmp_path: Path) -> Non
         folder = put(tmp_path / str(flushed), after_power_cut(stored, flushed, int("10" * 50, 2)))
         one = opened(folder)
         found = one.recovered
-        new = Entry(9, len(found.saved.entries) + 1, b"new")
-        one.write([Write(Vote(9, 9), [new])])
+        new = LogEntry(9, len(found.saved.entries) + 1, b"new")
+        one.write([DiskWrite(Vote(9, 9), [new])])
         release(one)
         assert reopened(folder) == (Vote(9, 9), [*found.saved.entries, new])
 
@@ -190,7 +190,7 @@ def is_harmless(damaged: bytes) -> bool:
     try:
         identity(damaged)
         found = recover(damaged)
-        Disk.check(found)
+        NodeFile.check(found)
     except DamagedError:
         return True
     return (found.saved.vote, found.saved.entries) == known(BATCHES)
@@ -231,7 +231,7 @@ def test_the_bug_takes_damage_for_the_end(stored: Stored, tmp_path: Path, wordin
         opened(put(tmp_path / "correct", bytes(damaged)))
     assert reopened(put(tmp_path / "wrong", bytes(damaged)), BUGS["damage-taken-for-the-end"].parts.disk) == (
         Vote(1, 2),
-        [Entry(1, 1, b"")],
+        [LogEntry(1, 1, b"")],
     )
 
 
@@ -244,11 +244,11 @@ def test_what_a_failed_flush_left_is_flushed_before_it_counts(
     def fail(file: int) -> None:
         raise OSError(errno.EIO, os.strerror(errno.EIO))
 
-    new = Entry(4, 6, b"never flushed")
+    new = LogEntry(4, 6, b"never flushed")
     with monkeypatch.context() as patch:
         patch.setattr(os, "fdatasync", fail)
         with pytest.raises(OSError, match=f"Input/output error: '{one.path}'"):
-            one.write([Write(None, [new])])
+            one.write([DiskWrite(None, [new])])
     release(one)
     written: list[bytes] = []
     real = os.pwrite
@@ -273,7 +273,7 @@ def test_a_full_disk_takes_nothing(stored: Stored, tmp_path: Path, monkeypatch: 
 
     monkeypatch.setattr(os, "posix_fallocate", full)
     with pytest.raises(OSError, match=f"No space left on device: '{one.path}'"):
-        one.write([Write(None, [Entry(4, 6, bytes(100_000))])])
+        one.write([DiskWrite(None, [LogEntry(4, 6, bytes(100_000))])])
     release(one)
     assert reopened(tmp_path) == known(BATCHES)
 
@@ -291,14 +291,16 @@ def test_a_folder_serves_one_process_of_one_node(tmp_path: Path, wording) -> Non
 def test_a_snapshot_replaces_everything_before_it(stored: Stored, tmp_path: Path) -> None:
     """The new file has the snapshot, the vote, and the entries after it."""
     one = opened(put(tmp_path / "node", stored.last))
-    snapshot, kept = Snapshot(3, 1000, b"the state"), [Entry(3, 1001, b"kept")]
-    more = [Entry(3, 1002, b"more")]
-    one.write([Write(Vote(2, 1), [Entry(2, 6, b"old")]), Write(Vote(3, 2), kept, snapshot), Write(None, more)])
-    one.write([Write(None, [Entry(4, 1002, b"another")])])
+    snapshot, kept = Snapshot(3, 1000, b"the state"), [LogEntry(3, 1001, b"kept")]
+    more = [LogEntry(3, 1002, b"more")]
+    one.write(
+        [DiskWrite(Vote(2, 1), [LogEntry(2, 6, b"old")]), DiskWrite(Vote(3, 2), kept, snapshot), DiskWrite(None, more)]
+    )
+    one.write([DiskWrite(None, [LogEntry(4, 1002, b"another")])])
     release(one)
     again = opened(tmp_path / "node")
     release(again)
-    assert again.recovered.saved == (Vote(3, 2), [*kept, Entry(4, 1002, b"another")], snapshot)
+    assert again.recovered.saved == (Vote(3, 2), [*kept, LogEntry(4, 1002, b"another")], snapshot)
 
 
 def test_a_crash_while_a_snapshot_is_written_loses_nothing(
@@ -313,6 +315,6 @@ def test_a_crash_while_a_snapshot_is_written_loses_nothing(
     with monkeypatch.context() as patch:
         patch.setattr(Path, "replace", crash)
         with pytest.raises(OSError, match="Input/output error"):
-            one.write([Write(Vote(9, 1), [], Snapshot(9, 9, b""))])
+            one.write([DiskWrite(Vote(9, 1), [], Snapshot(9, 9, b""))])
     release(one)
     assert reopened(tmp_path) == known(BATCHES)

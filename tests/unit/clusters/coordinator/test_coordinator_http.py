@@ -14,22 +14,22 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from kingslayer.coordinator.machine.outcome import DONE, Outcome
-from kingslayer.coordinator.machine.state import State
+from kingslayer.coordinator.machine.outcome import DONE, RequestOutcome
+from kingslayer.coordinator.machine.state import ReplicatedState
 from kingslayer.coordinator.node import watches
 from kingslayer.coordinator.node.api import handle, watch_fields
 from kingslayer.coordinator.node.http import (
     BODY_BYTES_MAX,
     HEAD_BYTES_MAX,
-    Connection,
-    Request,
-    Server,
+    AcceptedConnection,
+    HttpServer,
+    IncomingRequest,
     take_request,
 )
-from kingslayer.coordinator.node.parts import Parts
+from kingslayer.coordinator.node.parts import NodeComponents
 from kingslayer.coordinator.node.replica import Replica
 from kingslayer.coordinator.node.requests import BadRequestError
-from kingslayer.coordinator.raft.contract import Saved, Timing
+from kingslayer.coordinator.raft.contract import RaftTiming, Saved
 from kingslayer.coordinator.raft.members import founded
 from tests.seeds import examples
 
@@ -38,7 +38,7 @@ def anybody(authorization: str) -> bool:
     return True
 
 
-def taken(sent: bytes) -> list[Request]:
+def taken(sent: bytes) -> list[IncomingRequest]:
     """Return the requests in what a client sent at once."""
     received = bytearray(sent)
     return list(iter(lambda: take_request(received, anybody), None))
@@ -62,9 +62,9 @@ def test_requests_are_the_same_however_they_arrive(cuts: list[int]) -> None:
         while (request := take_request(received, anybody)) is not None:
             found.append(request)
     assert found == [
-        Request("GET", "/keys/a", b"", is_last=False),
-        Request("PUT", "/keys/ü", b"\r\n\r\nabc", is_last=False),
-        Request("DELETE", "/keys/a", b"", is_last=True),
+        IncomingRequest("GET", "/keys/a", b"", is_last=False),
+        IncomingRequest("PUT", "/keys/ü", b"\r\n\r\nabc", is_last=False),
+        IncomingRequest("DELETE", "/keys/a", b"", is_last=True),
     ]
 
 
@@ -108,7 +108,7 @@ def test_a_malformed_head_is_refused(sent: bytes, status: int) -> None:
 class Untouched:
     """A replica that must get no request."""
 
-    state = State()
+    state = ReplicatedState()
 
     def write(self, *_: Any) -> None:
         raise AssertionError("it was carried out")
@@ -171,7 +171,7 @@ def test_a_watch_with_wrong_fields_is_refused(query: str) -> None:
 class Wire(asyncio.Transport):
     """The server's end of a connection. Its client reads only when it is told to."""
 
-    def __init__(self, connection: Connection) -> None:
+    def __init__(self, connection: AcceptedConnection) -> None:
         super().__init__()
         self.sent = b""
         self.unread = 0
@@ -211,8 +211,8 @@ class Alone:
     """A cluster of one node without a disk, and its server for clients."""
 
     def __init__(self, secret: str = "") -> None:
-        self.replica = Replica(1, founded(["127.0.0.1:1"]), Saved(), Random(1), Timing(), Parts())
-        self.server = Server(self.replica, secret, lambda: None)
+        self.replica = Replica(1, founded(["127.0.0.1:1"]), Saved(), Random(1), RaftTiming(), NodeComponents())
+        self.server = HttpServer(self.replica, secret, lambda: None)
         while self.replica.raft.leader is None:
             self.replica.tick()
             self.replica.stored(self.replica.turn(lambda: 0))
@@ -224,12 +224,12 @@ class Alone:
         for _ in range(10):
             turn = self.replica.turn(now_us)
             for client, result in turn.answers:
-                cast(Connection, client).answer(result)
+                cast(AcceptedConnection, client).answer(result)
             self.server.tell(turn.changes or ())
             self.replica.stored(turn)
 
-    def connect(self) -> tuple[Connection, Wire]:
-        connection = Connection(self.server)
+    def connect(self) -> tuple[AcceptedConnection, Wire]:
+        connection = AcceptedConnection(self.server)
         return connection, Wire(connection)
 
     def put(self, key: str, value: Any) -> None:
@@ -319,5 +319,5 @@ def test_a_client_that_has_left_gets_no_answer() -> None:
     """The outcome of its request is dropped."""
     connection, wire = Alone().connect()
     wire.abort()
-    connection.answer(Outcome(DONE, "{}"))
+    connection.answer(RequestOutcome(DONE, "{}"))
     assert wire.sent == b""

@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from kingslayer.coordinator.node import wire
 from kingslayer.coordinator.node.messages import (
     Farewell,
-    Forward,
+    ForwardedWrites,
     Greeting,
     ReadReply,
     ReadRequest,
@@ -22,11 +22,11 @@ from kingslayer.coordinator.node.messages import (
 )
 from kingslayer.coordinator.node.peers import HELLO_BYTES_MAX, Identity, Peers, Receiver
 from kingslayer.coordinator.node.wire import MalformedError, PeerMessage, frame, take_message
-from kingslayer.coordinator.raft.members import Member
+from kingslayer.coordinator.raft.members import RaftMember
 from kingslayer.coordinator.raft.messages import (
-    Append,
+    AppendEntries,
     AppendReply,
-    Entry,
+    LogEntry,
     TakeOver,
     VoteReply,
     VoteRequest,
@@ -40,11 +40,11 @@ KINDS: Mapping[type[Any], int] = {
 simple = st.sampled_from(list(KINDS)).flatmap(
     lambda kind: st.tuples(*[numbers] * KINDS[kind]).map(lambda fields: kind(*fields))
 )
-forwards = st.builds(Forward, numbers, numbers, numbers, st.binary())
+forwards = st.builds(ForwardedWrites, numbers, numbers, numbers, st.binary())
 appends = st.builds(
-    lambda fields, previous, texts: Append(
+    lambda fields, previous, texts: AppendEntries(
         fields[0], fields[1], previous, fields[2], fields[3],
-        tuple(Entry(7, previous + at, text) for at, text in enumerate(texts, 1)),
+        tuple(LogEntry(7, previous + at, text) for at, text in enumerate(texts, 1)),
     ),
     st.tuples(*[numbers] * 4), st.integers(0, 2**40), st.lists(st.binary(), max_size=5),
 )  # fmt: skip
@@ -70,7 +70,7 @@ def test_any_bytes_are_a_message_or_refused(drawn: Any) -> None:
         found = take_message(bytearray(drawn))
     except MalformedError:
         return
-    if isinstance(found, Append):
+    if isinstance(found, AppendEntries):
         assert [entry.index for entry in found.entries] == [
             found.previous_index + at for at in range(1, len(found.entries) + 1)
         ]
@@ -79,10 +79,10 @@ def test_any_bytes_are_a_message_or_refused(drawn: Any) -> None:
 def test_long_entries_go_in_several_messages(monkeypatch: pytest.MonkeyPatch) -> None:
     """A message has as many entries as fit, and one at least."""
     monkeypatch.setattr(wire, "ENTRIES_BYTES_MAX", 1000)
-    entries = [Entry(1, index, bytes(700)) for index in range(1, 6)]
+    entries = [LogEntry(1, index, bytes(700)) for index in range(1, 6)]
     for first, expected in ((0, entries[:2]), (4, entries[4:])):
-        found = take_message(bytearray(frame(Append(1, 1, first, 1, 0, entries[first:]))))
-        assert isinstance(found, Append)
+        found = take_message(bytearray(frame(AppendEntries(1, 1, first, 1, 0, entries[first:]))))
+        assert isinstance(found, AppendEntries)
         assert list(found.entries) == expected
 
 
@@ -130,7 +130,7 @@ def hello(**changes: Any) -> bytes:
 
 def test_a_member_is_heard() -> None:
     """Its messages arrive in their order, also in pieces."""
-    sent: list[PeerMessage] = [TakeOver(1), Forward(2, 3, 4, b"data"), TakeOver(5)]
+    sent: list[PeerMessage] = [TakeOver(1), ForwardedWrites(2, 3, 4, b"data"), TakeOver(5)]
     data = hello() + b"".join([frame(one) for one in sent])
     arrived, complaints, pipe = received(*(data[at : at + 1] for at in range(len(data))))
     assert (arrived, complaints, pipe.sent) == ([(2, one) for one in sent], [], b"")
@@ -186,10 +186,10 @@ def test_nothing_is_sent_again_after_a_reconnect() -> None:
         async with await asyncio.start_server(listen, "127.0.0.1", 0) as server:
             ip, port = server.sockets[0].getsockname()
             peers = Peers(Identity("one", 1, "127.0.0.1:1", "", ""), lambda text: None, lambda error: None)
-            peers.configure({2: Member(f"{ip}:{port}")})
+            peers.configure({2: RaftMember(f"{ip}:{port}")})
             for number in (1, 2):
                 while len(heard) < number:
-                    peers.send(2, Forward(1, number, number, b""))
+                    peers.send(2, ForwardedWrites(1, number, number, b""))
                     await asyncio.sleep(0.001)
             peers.configure({})
             for writer in writers:
@@ -199,6 +199,6 @@ def test_nothing_is_sent_again_after_a_reconnect() -> None:
         return heard
 
     first, second = asyncio.run(main())
-    request = frame(Forward(1, 1, 1, b""))
+    request = frame(ForwardedWrites(1, 1, 1, b""))
     assert request in first
     assert request not in second

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from random import Random
 
-from kingslayer.coordinator.node.parts import Parts
+from kingslayer.coordinator.node.parts import NodeComponents
 from kingslayer.coordinator.node.replica import Replica
-from kingslayer.coordinator.raft.contract import Saved, Timing, Vote
+from kingslayer.coordinator.raft.contract import RaftTiming, Saved, Vote
 from kingslayer.coordinator.raft.members import LEARNER, founded
 
 
@@ -20,7 +20,7 @@ def work(replica: Replica) -> Replica:
 
 def started(saved: Saved) -> Replica:
     """Return the only voter, some time after its start."""
-    return work(Replica(1, founded(["127.0.0.1:1"]), saved, Random(1), Timing(), Parts()))
+    return work(Replica(1, founded(["127.0.0.1:1"]), saved, Random(1), RaftTiming(), NodeComponents()))
 
 
 def test_a_member_that_has_left_is_not_added_again() -> None:

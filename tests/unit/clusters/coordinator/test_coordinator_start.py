@@ -21,7 +21,7 @@ import pytest
 from kingslayer.clusters.systems.coordinator.install import install
 from kingslayer.clusters.systems.coordinator.system import Coordinator
 from kingslayer.coordinator.node.__main__ import CANNOT_RUN, DAMAGED, SECRET, WRONG_USE, main
-from kingslayer.coordinator.node.disk import Disk
+from kingslayer.coordinator.node.disk import NodeFile
 from kingslayer.coordinator.node.recovery import BLOCK
 from tests.contract.local_node import LocalNode
 from tests.wording import gives
@@ -102,7 +102,7 @@ def test_folders_that_cannot_be_used(
     assert code == CANNOT_RUN
     assert gives(said, "Errno 20")
 
-    other = Disk(tmp_path / "used", "kingslayer", 2)
+    other = NodeFile(tmp_path / "used", "kingslayer", 2)
     code, said = start(tmp_path / "used")
     assert code == CANNOT_RUN
     wording(said)

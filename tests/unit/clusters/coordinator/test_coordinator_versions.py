@@ -9,14 +9,14 @@ import os
 
 import pytest
 
-from kingslayer.coordinator.machine.keys import Keys
-from kingslayer.coordinator.machine.state import State
+from kingslayer.coordinator.machine.keys import KeyTable
+from kingslayer.coordinator.machine.state import ReplicatedState
 from kingslayer.coordinator.node import disk
 from kingslayer.coordinator.node.__main__ import WRONG_USE, serve
-from kingslayer.coordinator.node.disk import Disk, Write
+from kingslayer.coordinator.node.disk import DiskWrite, NodeFile
 from kingslayer.coordinator.raft.contract import Vote
 from kingslayer.coordinator.raft.members import decode, founded
-from kingslayer.coordinator.raft.messages import Entry, Snapshot
+from kingslayer.coordinator.raft.messages import LogEntry, Snapshot
 from tests.contract.local_node import LocalNode
 
 
@@ -24,14 +24,14 @@ def later_data(members):
     """Return writes of a later release, by what is new in them."""
     known = founded([members]).encode()
     later = json.dumps({**json.loads(known), "version": 2}).encode()
-    state = State().dump()
+    state = ReplicatedState().dump()
     return {
-        "file": Write(Vote(1), []),
-        "command": Write(Vote(1), [Entry(1, 1, b'[0,0,0,[7,"teleport","a"]]')]),
-        "argument": Write(Vote(1), [Entry(1, 1, b'[0,0,0,[7,"delete","a",true]]')]),
-        "configuration": Write(Vote(1), [Entry(1, 1, later)]),
-        "snapshot": Write(Vote(1), [], Snapshot(1, 0, later + b"\n" + state)),
-        "part": Write(Vote(1), [], Snapshot(1, 0, known + b"\n" + state[:-1] + b", {}]")),
+        "file": DiskWrite(Vote(1), []),
+        "command": DiskWrite(Vote(1), [LogEntry(1, 1, b'[0,0,0,[7,"teleport","a"]]')]),
+        "argument": DiskWrite(Vote(1), [LogEntry(1, 1, b'[0,0,0,[7,"delete","a",true]]')]),
+        "configuration": DiskWrite(Vote(1), [LogEntry(1, 1, later)]),
+        "snapshot": DiskWrite(Vote(1), [], Snapshot(1, 0, later + b"\n" + state)),
+        "part": DiskWrite(Vote(1), [], Snapshot(1, 0, known + b"\n" + state[:-1] + b", {}]")),
     }
 
 
@@ -41,8 +41,8 @@ def test_data_of_a_later_release_are_called_newer(new, tmp_path, monkeypatch, wo
     members = f"{LocalNode(tmp_path).ip}:7431"
     with monkeypatch.context() as patched:
         patched.setattr(disk, "FORMAT", 2 if new == "file" else 1)
-        patched.setattr(Disk, "_require_own", lambda *_: None)
-        written = Disk(tmp_path, "kingslayer", 1)
+        patched.setattr(NodeFile, "_require_own", lambda *_: None)
+        written = NodeFile(tmp_path, "kingslayer", 1)
     written.write([later_data(members)[new]])
     os.close(written._folder)
     lines = []
@@ -68,7 +68,7 @@ def test_unknown_members_of_a_configuration_survive_changes():
 
 def test_ranges_follow_changes():
     """The index of the keys stays sorted, and a limit cuts a range."""
-    keys = Keys()
+    keys = KeyTable()
     for key in "dbf":
         keys.set(key, "1")
     assert [key for key, _ in keys.between("a", "f")] == ["b", "d"]

@@ -8,7 +8,7 @@ from random import Random
 import pytest
 
 from kingslayer.coordinator.node import peers, wire
-from kingslayer.coordinator.node.messages import Forward
+from kingslayer.coordinator.node.messages import ForwardedWrites
 from kingslayer.coordinator.node.wire import PIECE_BYTES, PeerMessage
 from kingslayer.coordinator.raft.messages import Install
 
@@ -33,7 +33,7 @@ def test_a_snapshot_arrives_whole_in_small_frames(size: int, monkeypatch: pytest
             for _ in range(2):
                 assert sender.send(snapshot)
                 assert transport.get_write_buffer_size() < 3 * PIECE_BYTES
-                assert size < LARGE or not sender.send(Forward(3, 1, 1, b""))
+                assert size < LARGE or not sender.send(ForwardedWrites(3, 1, 1, b""))
                 assert await got.get() == snapshot
             transport.write_eof()
             await sender.lost.wait()

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from kingslayer.harness.subjects.cluster.clients.processes.child import Address
+from kingslayer.harness.subjects.cluster.clients.processes.child import NodeAddress
 from kingslayer.harness.subjects.cluster.registry import make_system
 
 SERVER = '[server]\nstart = "sleep 1"\nready = 1\n'
-NODES = [Address(f"n{number}", f"127.0.0.{number}", f"/data/n{number}") for number in (1, 2, 3)]
+NODES = [NodeAddress(f"n{number}", f"127.0.0.{number}", f"/data/n{number}") for number in (1, 2, 3)]
 
 
 def described(folder: Path, text: str, **options: str):

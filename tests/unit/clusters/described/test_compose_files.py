@@ -14,7 +14,7 @@ from kingslayer.api.errors import UsageError
 from kingslayer.clusters.packages.foreign_image import Image
 from kingslayer.clusters.systems.described import compose, compose_servers, compose_tool
 from kingslayer.clusters.systems.described.health_checks import health_check
-from kingslayer.harness.subjects.cluster.clients.processes.child import Address
+from kingslayer.harness.subjects.cluster.clients.processes.child import NodeAddress
 from tests.unit.clusters.described.described import NODES, described
 from tests.wording import gives
 
@@ -38,7 +38,7 @@ def launches(tmp_path, monkeypatch):
         system = described(tmp_path, f'[server]\ncompose = {files}\n{keys}\nready = 1\n[client]\nspeaks = "etcd"')
         system.nodes = nodes = [
             *NODES[: system.node_count],
-            *(Address(name, "127.0.0.9", "/") for name in system.shared_services()),
+            *(NodeAddress(name, "127.0.0.9", "/") for name in system.shared_services()),
         ]
         of.system = system
         return [system._launch(node) for node in nodes]

@@ -21,7 +21,7 @@ from kingslayer.api.protocols import (
     NodeStatus,
 )
 from kingslayer.clusters.systems.described import members
-from kingslayer.clusters.systems.described.status import Status
+from kingslayer.clusters.systems.described.status import StatusFetcher
 from kingslayer.harness.subjects.cluster.registry import make_system
 from kingslayer.nemesis import family
 from tests.real.stand_in import ADMIN, CLIENT, NO_CAS
@@ -113,7 +113,7 @@ def test_the_leader_is_the_first_to_be_asked_for_a_removal(leader, tmp_path, mon
     async def ask(_, node):
         return NodeStatus("leader" if node.name == leader else "follower", 1, leader, None)
 
-    monkeypatch.setattr(Status, "ask", ask)
+    monkeypatch.setattr(StatusFetcher, "ask", ask)
     system, node = described(tmp_path, MEMBERS.replace("remove {member.name}", "{name}") + ADMIN), Node(tmp_path)
     asyncio.run(system.remove(node))
     assert node.done.read_text().split() == [leader, "erase"]

@@ -17,7 +17,7 @@ from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.subjects.cluster.clients.checked_facets import checked
 from kingslayer.harness.subjects.cluster.configure import configure
 from kingslayer.harness.trial import facets
-from kingslayer.harness.trial.calls import Calls
+from kingslayer.harness.trial.calls import TrialCalls
 from kingslayer.harness.trial.following import Following
 from kingslayer.harness.trial.run import try_facet
 from tests.real.stand_in import BY_VALUE, BY_VERSION, CLIENT, LOG, NO_CAS, QUEUE, StandIn
@@ -58,10 +58,10 @@ def served(tmp_path, monkeypatch):
     return lambda *given, **more: asyncio.run(main(*given, **more))
 
 
-async def trial(system) -> Calls:
+async def trial(system) -> TrialCalls:
     """Call each method of the system's one facet, as `kingslayer try` does."""
     (name,), nodes, info = system.facets, {node.name: node for node in NODES}, info_of(system)
-    calls = Calls(name, list(nodes), info)
+    calls = TrialCalls(name, list(nodes), info)
 
     def make(node):
         return checked(name, system.facets[name](nodes[node], {}), NODES, has_cas=info.has_cas)

@@ -7,7 +7,7 @@ import pytest
 from kingslayer.api.capabilities import services_of
 from kingslayer.api.errors import UsageError
 from kingslayer.clusters.backends.remote_backend import RemoteBackend
-from kingslayer.harness.subjects.cluster.clients.processes.child import Address
+from kingslayer.harness.subjects.cluster.clients.processes.child import NodeAddress
 from kingslayer.nemesis import FAMILIES
 from tests.unit.clusters.described.described import NODES, described
 
@@ -18,7 +18,7 @@ def test_a_service_has_a_placeholder_and_is_no_peer(tmp_path):
     """The nodes are counted and listed without it."""
     server = '[server]\nstart = "echo {db} {count} {others}"\nready = 1'
     system = described(tmp_path, f'[services.db]\nsystem = "redis"\n{server}{CLIENT}')
-    system.nodes = [*NODES[:2], Address("db", "127.0.0.9", "/data/db")]
+    system.nodes = [*NODES[:2], NodeAddress("db", "127.0.0.9", "/data/db")]
     assert system._launch(NODES[0]).argv == ["echo", "127.0.0.9", "2", "127.0.0.2"]
     assert services_of(system) == {"db": ()}
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from kingslayer.clusters.systems.etcd.outcomes import DEFINITE, Refusal, is_definite
+from kingslayer.clusters.systems.etcd.outcomes import DEFINITE, DefiniteRefusal, is_definite
 
 
 @pytest.mark.parametrize("refusal", DEFINITE)
-def test_each_refusal_is_definite_and_argued(refusal: Refusal) -> None:
+def test_each_refusal_is_definite_and_argued(refusal: DefiniteRefusal) -> None:
     """Each error of the table is definite, whatever follows the beginning of its message, and has a proof."""
     assert is_definite(refusal.code, refusal.details + "; last error: …")
     assert refusal.why

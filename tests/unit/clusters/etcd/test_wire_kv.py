@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kingslayer.clusters.systems.etcd.wire import kv, leases
-from kingslayer.clusters.systems.etcd.wire.kv import KeyValue
+from kingslayer.clusters.systems.etcd.wire.kv import StoredKey
 from kingslayer.clusters.systems.etcd.wire.protobuf import WireError, field
 
 
@@ -51,7 +51,7 @@ def test_known_bytes(encoded: bytes, expected: str) -> None:
 def test_a_range_reply_gives_the_key_with_its_value(key: bytes, value: bytes) -> None:
     """The value is found, also where proto3 leaves it out because it is empty."""
     header = field(1, 14841639068965178418) + field(2, 10276657743932975437) + field(3, 9) + field(4, 2)
-    assert kv.first(field(1, header) + field(2, pair(key, value)) + field(4, 1)) == KeyValue(key, value, 3, 9, 0)
+    assert kv.first(field(1, header) + field(2, pair(key, value)) + field(4, 1)) == StoredKey(key, value, 3, 9, 0)
 
 
 def test_a_range_reply_without_a_key_is_none() -> None:
@@ -71,14 +71,14 @@ def test_a_transaction_tells_its_result_and_what_it_read(
             numbers = field(2, 3) + field(3, revision) + field(4, 1)
             found += field(2, field(1, key) + numbers + field(5, value) + field(6, revision))
         reply += field(3, field(1, found))
-    expected = [[KeyValue(key, value, 3, revision, revision) for key, value, revision in pairs] for pairs in seen]
+    expected = [[StoredKey(key, value, 3, revision, revision) for key, value, revision in pairs] for pairs in seen]
     assert kv.txn_reply(reply) == (succeeded, 5, expected)
 
 
 def test_what_is_left_out_is_nothing() -> None:
     """proto3 leaves out zeros and empty bytes."""
     reply = field(3, field(1, field(2, field(1, b"k"))))
-    assert kv.txn_reply(reply) == (False, 0, [[KeyValue(b"k", b"", 0, 0, 0)]])
+    assert kv.txn_reply(reply) == (False, 0, [[StoredKey(b"k", b"", 0, 0, 0)]])
     assert (kv.revision_of(reply), kv.deleted(reply)) == (0, 0)
     assert kv.deleted(field(1, b"") + field(2, 1)) == 1
 

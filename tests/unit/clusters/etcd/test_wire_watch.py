@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from kingslayer.clusters.systems.etcd.wire import protobuf as wire
 from kingslayer.clusters.systems.etcd.wire import watch as watch_wire
-from kingslayer.clusters.systems.etcd.wire.watch import Event, WatchReply
+from kingslayer.clusters.systems.etcd.wire.watch import KeyEvent, WatchReply
 
 
 def message(*fields: tuple[int, int | bytes]) -> bytes:
@@ -39,7 +39,7 @@ def test_a_reply_with_events() -> None:
     empty = message((1, 0), (2, message((1, b"a/2"), (3, 10))))
     gone = message((1, 1), (2, message((1, b"a/1"), (3, 11))))
     reply = message((1, header), (2, 4), (11, put), (11, empty), (11, gone))
-    events = [Event(b"a/1", 9, b"[]"), Event(b"a/2", 10, b""), Event(b"a/1", 11, None)]
+    events = [KeyEvent(b"a/1", 9, b"[]"), KeyEvent(b"a/2", 10, b""), KeyEvent(b"a/1", 11, None)]
     assert watch_wire.watch_reply(reply) == WatchReply(4, False, False, 0, "", events)
 
 

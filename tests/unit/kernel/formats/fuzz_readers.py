@@ -52,7 +52,7 @@ FORMATS = {"edn": "jepsen-edn", "json": "auto", "csv": "csv"}
 def hold(data, form, folder):
     """Check that some bytes are a clear refusal, or a history that survives its export."""
     from kingslayer.api.errors import HistoryError
-    from kingslayer.formats.detect import Choices, load, read
+    from kingslayer.formats.detect import FormatChoices, load, read
     from kingslayer.formats.export import write_edn
     from kingslayer.formats.text import Text
     from kingslayer.history.history import HistoryWarning
@@ -60,7 +60,7 @@ def hold(data, form, folder):
     with warnings.catch_warnings():
         warnings.simplefilter("ignore", HistoryWarning)
         try:
-            history = read(Text("input", data), form, Choices(needs_real_time=False)).history
+            history = read(Text("input", data), form, FormatChoices(needs_real_time=False)).history
             operations = _operations(history)
             write_edn(history, folder / "export.edn")
         except HistoryError as error:
@@ -74,7 +74,7 @@ def hold(data, form, folder):
 def hold_check(data, reader, folder):
     """Check that some bytes get a clear refusal, or a verdict that can be shown: alone, and joined with a copy."""
     from kingslayer.api.errors import HistoryError
-    from kingslayer.formats.detect import Choices
+    from kingslayer.formats.detect import FormatChoices
     from kingslayer.formats.text_logs import compiled
     from kingslayer.harness.check import check
     from kingslayer.reports.text import explain
@@ -85,7 +85,7 @@ def hold_check(data, reader, folder):
     of_logs = [("election", each) for each in PATTERNS]
     for model, patterns in of_logs if reader == "log" else [("lock", []), ("election", []), ("task-claim", [])]:
         for files, tolerance_s in ((paths[:1], None), (paths, 0.1)):
-            choices, warned = Choices(patterns=compiled(patterns), tolerance_s=tolerance_s), []
+            choices, warned = FormatChoices(patterns=compiled(patterns), tolerance_s=tolerance_s), []
             with suppress(HistoryError):
                 explain(*check(files, model, None, warned.append, choices=choices))
             assert not any("crashed" in each for each in warned), warned

@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from kingslayer.formats.detect import Choices
+from kingslayer.formats.detect import FormatChoices
 from kingslayer.formats.names import Renames
 from kingslayer.harness.check import check
 
@@ -64,5 +64,5 @@ def as_events(records):
 def checked(folder, text, model="register", rename="", **options):
     """Return the verdict and the history of a text."""
     (folder / "history").write_text(text)
-    choices = Choices(renames=Renames.parse(rename.split()))
+    choices = FormatChoices(renames=Renames.parse(rename.split()))
     return check(folder / "history", model, None, pytest.fail, choices=choices, **options)

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from kingslayer.api.errors import HistoryError, UsageError
 from kingslayer.formats import edn_events, jepsen_maps
-from kingslayer.formats.detect import NO_CHOICES, Choices
+from kingslayer.formats.detect import NO_CHOICES, FormatChoices
 from kingslayer.formats.edn_writer import write
 from kingslayer.formats.text import Text
 from kingslayer.harness.check import check
@@ -20,7 +20,7 @@ from kingslayer.history.verdict import Summary
 from tests import kernel_forms
 
 
-def checked(folder: Path, text: str, model: str = "cas-register", choices: Choices = NO_CHOICES) -> Summary:
+def checked(folder: Path, text: str, model: str = "cas-register", choices: FormatChoices = NO_CHOICES) -> Summary:
     """Check a text as a file."""
     path = folder / "history"
     path.write_text(text)
@@ -86,7 +86,7 @@ def test_keys_are_said_or_seen(tmp_path: Path, wording) -> None:
     assert checked(tmp_path, KEYED + whole).verdict == "valid"
     with wording.raises(HistoryError, ":5:", "[key value]", "line 3"):
         checked(tmp_path, KEYED + ASKED + whole)
-    assert checked(tmp_path, KEYED + ASKED + whole, choices=Choices(keyed=False)).verdict == "valid"
+    assert checked(tmp_path, KEYED + ASKED + whole, choices=FormatChoices(keyed=False)).verdict == "valid"
 
 
 def test_a_cas_of_three_is_a_key_with_a_pair(tmp_path: Path) -> None:
@@ -112,7 +112,7 @@ def test_objects_may_begin_with_something(
     """`initial` is what every key held before the first operation, of each kind of object."""
     f, right, wrong = bad or ("read", "1", "0")
     text = good + event(1, "invoke", f) + event(1, "ok", f, "%s")
-    choices = Choices(initial=initial)
+    choices = FormatChoices(initial=initial)
     assert [checked(tmp_path, text % seen, model, choices).verdict for seen in (right, wrong)] == ["valid", "invalid"]
 
 
@@ -120,14 +120,14 @@ def test_an_initial_value_that_does_not_fit_is_refused(tmp_path: Path, wording) 
     """A set cannot begin with a number, and a run's folder says by itself how it began."""
     text = event(0, "invoke", "add", 2) + event(0, "ok", "add", 2) + event(0, "invoke", "read")
     with wording.raises(UsageError, "--initial", "x", "set"):
-        checked(tmp_path, text, "set", Choices(initial="x"))
+        checked(tmp_path, text, "set", FormatChoices(initial="x"))
 
 
 def test_the_option_is_named_where_it_is_missing(tmp_path: Path) -> None:
     """Where every value that nobody wrote is one, the result says how to say that it was there at first."""
     text = event(0, "invoke", "read") + event(0, "ok", "read", 0)
     assert "--initial 0" in checked(tmp_path, text).reasons[0]
-    assert checked(tmp_path, text, choices=Choices(initial=0)).verdict == "valid"
+    assert checked(tmp_path, text, choices=FormatChoices(initial=0)).verdict == "valid"
 
 
 @pytest.mark.parametrize("whole", [True, False])

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from kingslayer.api.errors import HistoryError
-from kingslayer.formats.detect import NO_CHOICES, Choices
+from kingslayer.formats.detect import NO_CHOICES, FormatChoices
 from kingslayer.harness.check import check
 from tests.unit.kernel.formats.test_meaning_of_records import checked, event
 
@@ -38,20 +38,20 @@ NO_CLOCK = [*both(0, "write", 1, 1, 0, 0), *both(0, "write", 2, 2, 0, 0), *both(
 KEYS = [*both(0, "write", ["a", 1], ["a", 1], 0, 1, 0, 1), *both(0, "write", ["b", 2], ["b", 2], 2, 3, 2, 3)]
 KEYS += both(1, "read", ["a", None], ["a", 1], 4, 5, 4, 5)
 TXN = op(0, "txn", "[[:r :x nil]]", "[[:r :x 0]]") + op(0, "txn", "[[:w :x 1]]") + op(0, "txn", "[[:r :x nil]]", "%s")
-X_AT_0 = Choices(initial={"x": 0})
-NIL_AT_0 = Choices(initial={"x": 0}, nil_is_a_value=True)
+X_AT_0 = FormatChoices(initial={"x": 0})
+NIL_AT_0 = FormatChoices(initial={"x": 0}, nil_is_a_value=True)
 IN_FRAMES = "[2024-01-01T00:00:00Z] INFO 0\t:invoke\t:read\tnil\n[2024-01-01T00:00:01Z] INFO 0\t:ok\t:read\t1\n"
 TRACE = "{:process 3 :type :info :f :start :error [a.B$$Lambda$7/0x00a run nil -1]}\n"
 
-CASES: dict[str, tuple[str, str, str, Choices]] = {
+CASES: dict[str, tuple[str, str, str, FormatChoices]] = {
     "both events are numbered at the end": (lines(*AT_COMPLETION), "register", "valid", NO_CHOICES),
     "times in seconds": (lines(*SECONDS), "register", "invalid", NO_CHOICES),
     "one time for all events": (lines(*NO_CLOCK), "register", "invalid", NO_CHOICES),
     "a coarse clock": (lines(*DRAINED), "unordered-queue", "valid", NO_CHOICES),
     "keys, index and time": (lines(*KEYS), "register", "valid", NO_CHOICES),
-    "only reads of a set": (op(0, "read", "nil", "#{1 2}"), "set", "valid", Choices(initial=[1, 2])),
-    "a set lost its first element": (op(0, "read", "nil", "#{1}"), "set", "invalid", Choices(initial=[1, 2])),
-    "only a drain": (op(0, "drain", "nil", "[8 7]"), "unordered-queue", "valid", Choices(initial=[7, 8])),
+    "only reads of a set": (op(0, "read", "nil", "#{1 2}"), "set", "valid", FormatChoices(initial=[1, 2])),
+    "a set lost its first element": (op(0, "read", "nil", "#{1}"), "set", "invalid", FormatChoices(initial=[1, 2])),
+    "only a drain": (op(0, "drain", "nil", "[8 7]"), "unordered-queue", "valid", FormatChoices(initial=[7, 8])),
     "registers at 0": (TXN % "[[:r :x 1]]", "multi-register", "valid", X_AT_0),
     "stale register at 0": (TXN % "[[:r :x 0]]", "multi-register", "invalid", X_AT_0),
     "transaction read nil": (TXN % "[[:r :x nil]]", "multi-register", "valid", X_AT_0),

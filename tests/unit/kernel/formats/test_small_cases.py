@@ -9,7 +9,7 @@ import pytest
 from msgspec import UNSET
 
 from kingslayer.api.errors import HistoryError
-from kingslayer.formats.detect import Choices
+from kingslayer.formats.detect import FormatChoices
 from kingslayer.formats.names import Renames
 from kingslayer.harness.check import check
 
@@ -21,7 +21,7 @@ CASES = json.loads((FOLDER / "expected.json").read_text())
 def test_a_case_gets_its_right_answer(name: str) -> None:
     """The verdict, and the kind of the anomaly, are those that the file deserves."""
     case = CASES[name]
-    choices = Choices(initial=case.get("initial", UNSET), renames=Renames.parse(case.get("rename", "").split()))
+    choices = FormatChoices(initial=case.get("initial", UNSET), renames=Renames.parse(case.get("rename", "").split()))
     options = {"choices": choices, "consistency": case.get("consistency", "")}
     try:
         summary, _ = check(FOLDER / name, case["model"], 60.0, lambda text: None, **options)

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from msgspec import UNSET
 
-from kingslayer.formats.detect import Choices
+from kingslayer.formats.detect import FormatChoices
 from kingslayer.harness.check import check
 from kingslayer.reports.data import build
 from kingslayer.reports.text import explain
@@ -29,7 +29,7 @@ def events(text: str, step_ns: int = 0) -> str:
 def said(folder: Path, text: str, model: str, initial: Any = UNSET) -> str:
     """Check a history, and return what is printed, on one line."""
     (folder / "history.jsonl").write_text(text)
-    summary, history = check(folder / "history.jsonl", model, 10.0, pytest.fail, choices=Choices(initial=initial))
+    summary, history = check(folder / "history.jsonl", model, 10.0, pytest.fail, choices=FormatChoices(initial=initial))
     return re.sub(r"\s+", " ", " ".join(explain(summary, history)))
 
 
@@ -97,7 +97,9 @@ def test_an_initial_value_is_no_operation(
 def test_the_report_shows_the_initial_value(tmp_path: Path) -> None:
     """Its row and its bar have its name, and it is in no plot."""
     (tmp_path / "history.jsonl").write_text(events("0 write 1 -> 1; 1 read null -> 0", 10**9))
-    summary, history = check(tmp_path / "history.jsonl", "register", 10.0, pytest.fail, choices=Choices(initial=0))
+    summary, history = check(
+        tmp_path / "history.jsonl", "register", 10.0, pytest.fail, choices=FormatChoices(initial=0)
+    )
     data = build(None, history, summary, {})
     (anomaly,) = data.anomalies
     assert (anomaly.spans[0].process, anomaly.spans[0].asked, anomaly.spans[0].start) == ("initial value", "0", "")

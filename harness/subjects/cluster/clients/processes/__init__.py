@@ -1,5 +1,5 @@
 """Runs clients in separate processes, so that the fault `freeze` can suspend them with SIGSTOP."""
 
-from kingslayer.harness.subjects.cluster.clients.processes.parent import Host, Hosts
+from kingslayer.harness.subjects.cluster.clients.processes.parent import ClientHost, Hosts
 
-__all__ = ["Host", "Hosts"]
+__all__ = ["ClientHost", "Hosts"]

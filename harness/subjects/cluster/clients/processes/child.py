@@ -18,8 +18,8 @@ from kingslayer.api.capabilities import KnowsNodes
 from kingslayer.clusters.processes.channel import Callee
 from kingslayer.clusters.processes.frames import (
     ALIVE,
-    Answer,
     Ask,
+    CallAnswer,
     Forget,
     decode,
     encode,
@@ -30,7 +30,7 @@ from kingslayer.harness.subjects.cluster.registry import make_system
 
 
 @dataclass(frozen=True)
-class Address:
+class NodeAddress:
     """A node's name, IP address and folder: a serializable stand-in for a Node when a client is created."""
 
     name: str
@@ -44,7 +44,7 @@ class Setting(NamedTuple):
     system: str
     version: str
     options: Mapping[str, Any]
-    nodes: Mapping[str, Address]
+    nodes: Mapping[str, NodeAddress]
 
 
 class _Alive:
@@ -122,7 +122,7 @@ async def _serve() -> None:
     setting: Setting = await decode(reader)
     channel = Callee(reader, writer)
     child = _Child(setting, channel)
-    writer.write(encode(Answer(0)))  # the Setting was call 0, and this answer means "ready"
+    writer.write(encode(CallAnswer(0)))  # the Setting was call 0, and this answer means "ready"
     await channel.serve(child.handle)
 
 

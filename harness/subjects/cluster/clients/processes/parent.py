@@ -19,12 +19,12 @@ from kingslayer.checkers.words import how_ended
 from kingslayer.clusters.processes.channel import Caller
 from kingslayer.clusters.processes.frames import (
     ALIVE,
-    Answer,
     Ask,
+    CallAnswer,
     Forget,
 )
 from kingslayer.clusters.processes.supervised import Supervised
-from kingslayer.harness.subjects.cluster.clients.processes.child import Address, Setting
+from kingslayer.harness.subjects.cluster.clients.processes.child import NodeAddress, Setting
 from kingslayer.options.config import RunConfig
 
 START_S: Final = 20.0
@@ -43,7 +43,7 @@ LOST: Final = (
 _GONE: Final = "the client process has ended"
 
 
-class Host:
+class ClientHost:
     """A handle to a subprocess that hosts clients, so that faults can freeze them.
 
     Attributes:
@@ -59,7 +59,7 @@ class Host:
         self.channel = Caller(process.stdout, process.stdin, self._fail_calls)
 
     @classmethod
-    async def start(cls, name: str, setting: Setting) -> Host:
+    async def start(cls, name: str, setting: Setting) -> ClientHost:
         """Start a subprocess, and wait until it is ready to create clients.
 
         Raises:
@@ -80,7 +80,7 @@ class Host:
                     await command.started()
                     answer = await answers.get()
         except TimeoutError:
-            answer = Answer(0, error=Indefinite(f"no answer within {START_S:g} s"))
+            answer = CallAnswer(0, error=Indefinite(f"no answer within {START_S:g} s"))
         except BaseException:
             await host.end()
             raise
@@ -131,7 +131,7 @@ class Host:
 class HostedFacet:
     """A proxy that forwards method calls to a client in a subprocess."""
 
-    def __init__(self, host: Host, name: str, node: str) -> None:
+    def __init__(self, host: ClientHost, name: str, node: str) -> None:
         self._host = host
         self._facet = host.channel.next_number()
         self._name = name
@@ -159,7 +159,7 @@ class HostedFacet:
 class _Pending:
     """A lazy remote method call, which is sent when it is awaited or, for a streaming method, iterated."""
 
-    def __init__(self, host: Host, facet: int, method: str, args: tuple[Any, ...]) -> None:
+    def __init__(self, host: ClientHost, facet: int, method: str, args: tuple[Any, ...]) -> None:
         self._host = host
         self._ask = Ask(host.channel.next_number(), facet, method, args)
         self._stream: AsyncGenerator[Any, None] | None = None
@@ -204,8 +204,8 @@ class Hosts:
     """
 
     def __init__(self) -> None:
-        self.hosts: dict[str, Host] = {}
-        self._round_robin: Iterator[Host] = iter(())
+        self.hosts: dict[str, ClientHost] = {}
+        self._round_robin: Iterator[ClientHost] = iter(())
 
     async def start(self, count: int, config: RunConfig, nodes: Sequence[Node]) -> None:
         """Start `count` subprocesses to host the clients of these nodes.
@@ -213,12 +213,12 @@ class Hosts:
         Raises:
             ClusterError: a process does not start.
         """
-        addresses = {node.name: Address(node.name, node.ip, node.folder) for node in nodes}
+        addresses = {node.name: NodeAddress(node.name, node.ip, node.folder) for node in nodes}
         setting = Setting(config.system, config.version, dict(config.options), addresses)
         names = [f"c{number}" for number in range(1, count + 1)]
-        started = await asyncio.gather(*(Host.start(name, setting) for name in names), return_exceptions=True)
+        started = await asyncio.gather(*(ClientHost.start(name, setting) for name in names), return_exceptions=True)
         # Keep the processes that have started even if others have failed, so that `end` kills them.
-        self.hosts = {host.name: host for host in started if isinstance(host, Host)}
+        self.hosts = {host.name: host for host in started if isinstance(host, ClientHost)}
         self._round_robin = itertools.cycle(self.hosts.values())
         for result in started:
             if isinstance(result, BaseException):

@@ -14,7 +14,7 @@ from typing import Final
 
 import msgspec
 
-from kingslayer.checkers.every_run.catch_up import Lag
+from kingslayer.checkers.every_run.catch_up import CatchUpResult
 from kingslayer.harness.run.recorder import Recorder
 from kingslayer.harness.subjects.cluster.evidence.replicas.logs import ReplicaLogs
 from kingslayer.history.op import CATCH_UP
@@ -67,7 +67,7 @@ class CatchUpWait:
         self._target: int | None = None
         self._nudged_s: float | None = None
 
-    async def run(self, *, was_written: bool = False) -> list[Lag]:
+    async def run(self, *, was_written: bool = False) -> list[CatchUpResult]:
         """Wait for the replicas, and return the lags of those that answer and are still behind.
 
         The lag of each replica that answers is recorded, if a majority has answered. If a new fault begins, nothing is
@@ -106,7 +106,7 @@ class CatchUpWait:
             await asyncio.sleep(POLL_S)
         return []
 
-    def _record(self, lags: dict[str, Lag]) -> None:
+    def _record(self, lags: dict[str, CatchUpResult]) -> None:
         """Record each replica's lag, unless too few nodes have answered to set a target."""
         if self._target is None:
             return
@@ -151,7 +151,7 @@ class CatchUpWait:
             on_majority = sorted((self._initial | indexes).values())[-quorum]
             self._target = max(self._target or 0, min(ceiling, on_majority))
 
-    def _lag(self, name: str) -> Lag:
+    def _lag(self, name: str) -> CatchUpResult:
         """Return a replica's lag. It is stuck if it is behind, and has not moved for `bound_s` after the nudge."""
         replica = self._replicas[name]
         target = self._target or 0
@@ -161,4 +161,4 @@ class CatchUpWait:
             and replica.answered_s >= max(replica.since_s, self._nudged_s) + self.bound_s
         )
         snapshots = self.logs.installs[name] - replica.installs
-        return Lag(replica.index, target, round(replica.answered_s - replica.since_s, 1), is_stuck, snapshots)
+        return CatchUpResult(replica.index, target, round(replica.answered_s - replica.since_s, 1), is_stuck, snapshots)
