@@ -17,7 +17,7 @@ from tests.tiny_benchmarks import assert_prints_figures, benchmarks_with
 @pytest.mark.slow
 @pytest.mark.parametrize("name", benchmarks_with(None))
 def test_a_benchmark_prints_figures(name: str, tmp_path: Path) -> None:
-    """It runs to its end at a tiny size."""
+    """Each benchmark runs to its end at a tiny size."""
     assert_prints_figures(name, tmp_path)
 
 

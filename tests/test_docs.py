@@ -344,7 +344,7 @@ def test_messages_name_pages_by_the_command_that_prints_them() -> None:
 
 
 def test_the_command_prints_only_pages() -> None:
-    """It lists them, takes the target of a link, and refuses any other file."""
+    """`kingslayer docs` lists the pages, takes the target of a link, and refuses any other file."""
     listed, page, other = (CliRunner().invoke(cli, ["docs", *words]) for words in ([], ["team.md#x"], ["../../README"]))
     assert "how-to-hunt" in listed.output
     assert page.output == (ROOT / "docs/team.md").read_text()

@@ -126,7 +126,7 @@ def test_an_inner_session_is_unlucky_only_without_a_failure(tmp_path: Path, chos
 @pytest.mark.crashes_a_checker
 @pytest.mark.parametrize(("plugins", "outcome"), [((), "2 passed"), (("-p", "tests.gate"), "2 failed")])
 def test_a_crashed_checker_fails_a_test_that_would_pass(tmp_path: Path, plugins: tuple[str, ...], outcome: str) -> None:
-    """It may crash in the test's process, or in another one."""
+    """A checker's crash fails the test, whether it happens in the test's process or in another one."""
     (tmp_path / "test_it.py").write_text(SWALLOWS)
     assert outcome in run_pytest(tmp_path, *plugins).stdout
 

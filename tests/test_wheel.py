@@ -205,7 +205,7 @@ def test_getting_started_works_in_an_empty_folder(project: Path, tmp_path: Path)
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("backend", ["docker", "netns"])
 def test_getting_started_works_without_root(backend: str, project: Path, tmp_path: Path) -> None:
-    """That holds with Docker and without it. Of the suite, only the tests that need no luck run."""
+    """The steps work with Docker and without it. Of the suite, only the tests that need no luck run."""
     if (why := unavailable(backend)) and not os.environ.get("CI"):
         pytest.skip(why.reason)
     env = activated(project) | {"PYTEST_ADDOPTS": "--cluster-seed=1 -k 'life_cycles or test_workload[lock]'"}

@@ -71,7 +71,7 @@ def test_etcd_reads_old_revisions_until_they_are_compacted(etcd: LocalNode, key:
 
 
 def test_a_key_with_a_time_to_live_vanishes(served: tuple[System, LocalNode], key: str) -> None:
-    """It can take the place of a key that stays, and the other way round."""
+    """A key with a time to live can take the place of a key that stays, and the other way round."""
 
     async def main() -> None:
         async with opened(*served, "keyspace") as (facet,):

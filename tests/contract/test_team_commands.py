@@ -79,7 +79,7 @@ def test_a_killed_agent_s_task_goes_to_another_one(team: Shell) -> None:
 
 
 def test_the_command_of_a_silent_agent_is_paused(team: Shell) -> None:
-    """It stands still when the lease may have ended, and goes on if the agent gets the task back."""
+    """The command stands still when the lease may have ended, and goes on if the agent gets the task back."""
     team.run("add", "x", "--lease", "2")
     agent = team.start("work", "--", "sh", "-c", "mkfifo go; sh -c 'echo $$ > pid; read x < go'; echo late")
     pid = int(reached(lambda: team.read("pid").strip()))
@@ -140,7 +140,7 @@ def test_one_machine_leads_at_a_time(team: Shell, number: int) -> None:
 
 
 def test_a_leader_makes_way_and_leaves_notes(team: Shell) -> None:
-    """It does the tasks for the leader. On request, a candidate that can do more takes over, and has its notes."""
+    """A leader does its tasks. On request, a candidate that can do more takes over, and has its notes."""
     work = "kingslayer team note 'ask Ann'; kingslayer team work --wait -- sh -c 'echo $KINGSLAYER_TASK >> asked'"
     team.start("lead", "boss", "--lease", "2", "--", "sh", "-c", work)
     team.run("add", "why?", "--needs", "leader:boss")
@@ -161,7 +161,7 @@ def test_a_leader_makes_way_and_leaves_notes(team: Shell) -> None:
 
 
 def test_a_leader_that_fails_is_started_again(team: Shell) -> None:
-    """It gets a new epoch. At the end, its exit code counts."""
+    """A restarted leader gets a new epoch. At the end, its exit code counts."""
     command = "echo $KINGSLAYER_EPOCH >> epochs; test $(wc -l < epochs) = 2"
     assert team.run("lead", "boss", "--respawn", "--", "sh", "-c", command).code == 0
     assert team.read("epochs") == "1\n2\n"
@@ -225,7 +225,7 @@ def test_the_service_survives_a_machine(team: Shell) -> None:
 
 
 def test_a_node_keeps_its_address(shell: Shell) -> None:
-    """It listens where it did before. As long as it is alone, another address can be given."""
+    """A restarted node listens where it did before. As long as it is alone, another address can be given."""
     for number, words in enumerate((["--address", "127.0.0.9"], [], ["--address", "127.0.0.8"], [])):
         node = shell.start("serve", "--port", "7470", *words, output=f"serve{number}")
         reached(partial(says, shell, f"serve{number}", "Ctrl-C ends it"))

@@ -210,7 +210,7 @@ def test_an_mcp_agent_commits_its_files_and_gives_all_back(repository, launcher,
 
 
 def test_the_command_of_an_agent_has_its_name(repository):
-    """It commits what the agent holds, and its own holds are that agent's."""
+    """The command commits what the agent holds, and its own holds are that agent's."""
     script = 'touch a; git add a; git commit -qm a; kingslayer team hold b -- sh -c "echo \\$KINGSLAYER_AGENT"'
     with connect_sync(name="ann") as team, team.hold("a", pid=2**30):
         team.add("x", tries=1)

@@ -131,7 +131,7 @@ def test_a_team_works_with_credentials(address, monkeypatch):
     ids=str,
 )
 def test_wrong_credentials_get_one_line(address, wrong, kind, message, monkeypatch):
-    """It says what is wrong, and does not show the password."""
+    """The error says what is wrong, and does not show the password."""
     monkeypatch.setattr(calls, "PATIENCE_S", 2.0)
     monkeypatch.setattr(calls, "PAUSE_S", 0.5)
 

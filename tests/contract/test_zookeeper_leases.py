@@ -106,7 +106,7 @@ def test_one_attach_is_at_most_one_arrival(node: LocalNode, key: str) -> None:
 
 @pytest.mark.parametrize("spare", [0, 1])
 def test_a_renewal_that_no_majority_stands_behind_is_indefinite(node: LocalNode, spare: int) -> None:
-    """It is not enough that the server confirms the session: a majority must answer, too."""
+    """A renewal needs the answer of a majority, even if the server confirms the session."""
 
     async def main() -> None:
         proxy = Proxy(node.ip, CLIENT_PORT)

@@ -24,7 +24,7 @@ IN_THE_GATE = {
     ],
 )
 def test_a_safe_design_passes(name, run, tmp_path):
-    """It is neither accused, nor left without a verdict."""
+    """A safe design is neither accused, nor left without a verdict."""
     summary = summary_of(name, run, tmp_path)
     missing = [check.why for check in summary.checks if check.is_missing]
     assert summary.verdict == "valid", (summary.anomalies[:2], missing, summary.error)

@@ -62,7 +62,7 @@ def test_a_submit_of_unknown_outcome_may_make_a_second_task(tmp_path):
 
 
 def test_a_run_waits_for_a_crowd_that_comes_back_slowly(tmp_path):
-    """That takes several times as long as clients wait for one key."""
+    """A run waits for a crowd that takes several times as long as clients wait for one key."""
     result = session.run(racy.config(racy.FreesInBatches, lock_delay_s=1), tmp_path, has_report=False)
     released = [call for call in result.history.operations(["release"]) if "crowd" in call.invocation.key]
     assert (result.summary.verdict, len(released)) == ("valid", 300)
@@ -70,7 +70,7 @@ def test_a_run_waits_for_a_crowd_that_comes_back_slowly(tmp_path):
 
 @pytest.mark.parametrize("name", ["election, fullest", "leases, fullest", "tasks, fullest"])
 def test_the_most_lenient_correct_server_passes(name, tmp_path):
-    """It answers with success wherever the specification allows that, and is slow."""
+    """A slow server passes although it answers with success wherever the specification allows that."""
     case = cases()[0][f"{name}: lenient and slow"]
     if promises := case["features"].get("promises"):
         case["features"] = case["features"] | {"promises": [*promises, "portable_grants"]}

@@ -215,7 +215,7 @@ def test_hostile_texts_stay_texts(page: Page, server: Server, store: Path, tmp_p
 
 
 def test_a_broken_run_says_what_is_broken(page: Page, server: Server, store: Path) -> None:
-    """It is in the list, and its page names the file."""
+    """A broken run is in the list, and its page names the file."""
     folder = stage.begun(store, "damaged")
     for name in (HISTORY, VERDICT):
         folder.write(name, b"\xff{\n")
@@ -242,5 +242,5 @@ def test_a_long_run_is_whole_in_the_server_only(count: int, page: Page, server: 
 
 @pytest.mark.parametrize("name", benchmarks_with("BROWSER"))
 def test_a_benchmark_prints_figures(name: str, tmp_path: Path) -> None:
-    """It runs to its end at a tiny size."""
+    """Each benchmark runs to its end at a tiny size."""
     assert_prints_figures(name, tmp_path)

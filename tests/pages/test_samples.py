@@ -129,7 +129,7 @@ def test_a_page_shows_what_its_commands_print(page: Path, tmp_path: Path, reques
 
 
 def test_the_sample_of_a_night_is_exact(tmp_path: Path) -> None:
-    """It runs in virtual time, so the gate checks it, although the hunt on its page belongs to the soak."""
+    """The night runs in virtual time, so the gate checks it, although the hunt on its page belongs to the soak."""
     page = ROOT / "docs/how-to-hunt.md"
     prepare(page, tmp_path)
     (night,) = (step for step in samples(page) if "night.toml" in step[0])

@@ -17,7 +17,7 @@ def test_stale_release(run_workload):
 
 
 def test_one_click_leads_from_each_failure_to_its_proof(tmp_path):
-    """That holds for a session's own page, and for the page of shards that were moved before and after `report`."""
+    """Failures link to their proofs, on a session's page and for shards that moved before or after `report`."""
     (tmp_path / "test_own.py").write_text(MIXED + SEVERAL_PROMISES)
     for shard, tests in (("a #1", "stale"), ("b", "not stale")):
         argv = [sys.executable, "-m", "pytest", *MEMORY, "-k", tests, f"--cluster-store=first/{shard}"]

@@ -102,7 +102,7 @@ def test_workers_live_in_threads(system: str, tmp_path: Path) -> None:
 @pytest.mark.soak
 @pytest.mark.parametrize("system", SYSTEMS)
 def test_the_web_interface_shows_runs(system: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """It lists a stored run, and shows its page."""
+    """The web interface lists a stored run, and shows its page."""
     commands(system, tmp_path, POWER_CUTS)
     run = (tmp_path / "store/latest").resolve()
     for name, value in environment(system).items():
@@ -152,7 +152,7 @@ def test_a_supervisor_finds_orphans_on_macos() -> None:
 
 @pytest.mark.soak
 def test_a_pause_does_not_accuse_a_maelstrom_program_on_macos(tmp_path: Path) -> None:
-    """It is verified without /proc."""
+    """The pause is verified without /proc."""
     faults = "--time-limit 6 --rate 20 --nemesis pause --nemesis-interval 1 --seed 510595"
     ((code, said),) = commands("macos", tmp_path, ECHO % faults)
     assert code == 0, said
@@ -174,7 +174,7 @@ def test_unit_tests_pass(system: str, tests: str) -> None:
 
 
 def test_the_demo_is_simulated_where_no_backend_works(tmp_path: Path) -> None:
-    """It ends with a verdict, and says what real nodes need."""
+    """The demo ends with a verdict, and says what real nodes need."""
     env = environment("macos") | {"DOCKER_HOST": f"unix://{tmp_path}/none"}
     argv = [sys.executable, ROOT / "examples/demo.py", "--cluster-rate=20", "--cluster-seed=1"]
     done = subprocess.run(argv, cwd=tmp_path, env=env, capture_output=True, text=True)
@@ -188,7 +188,7 @@ def test_the_demo_is_simulated_where_no_backend_works(tmp_path: Path) -> None:
 
 @pytest.mark.soak
 def test_make_leaves_an_activated_environment_alone(tmp_path: Path) -> None:
-    """It installs into .venv."""
+    """`make` installs into .venv."""
     clone, other = tmp_path / "clone", tmp_path / "other"
     subprocess.run(["git", "checkout-index", "--all", f"--prefix={clone}/"], cwd=ROOT, check=True)
     subprocess.run([sys.executable, "-m", "venv", "--without-pip", other], check=True)

@@ -41,7 +41,7 @@ def test_an_action_may_fail_during_other_faults(tmp_path):
 
 
 def test_the_suite_uses_the_actions_that_a_server_has(tmp_path):
-    """It skips the transfer without `move-leader`, and the sleeping thread if the server is not written in Go."""
+    """The suite skips the transfer without `move-leader`, and the sleeping thread if the server is not in Go."""
     path = write(tmp_path, description(NO_CAS + ADMIN.replace("move-leader =", "# ")))
 
     def suite(*words):

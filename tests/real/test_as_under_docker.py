@@ -208,7 +208,7 @@ async def tries_its_rights(_: Backend, nodes: Sequence[Node], image: Path, conf:
 
 @needs_root
 def test_the_root_of_an_image_has_no_rights_on_its_node(on_backend, tmp_path):
-    """It can give its files away, but cannot touch mounts, devices, the network or the agent."""
+    """An image's root can give its files away, but cannot touch mounts, devices, the network or the agent."""
     image = unpack_image(IMAGES["root"]).folder
     assert on_backend(tries_its_rights, image, tmp_path, nodes=1, paths=[image, tmp_path], parts=PARTS) == ["chown"]
 

@@ -225,7 +225,7 @@ for _ in sys.stdin:
 
 
 def test_a_thread_that_saves_its_flags_survives_single_steps(start: Start) -> None:
-    """It does not get the flag for single steps back later, as a goroutine would after its preemption."""
+    """A thread does not get the flag for single steps back later, as a goroutine would after its preemption."""
     server = start([sys.executable, "-c", SAVES_FLAGS])
 
     def step_all() -> None:

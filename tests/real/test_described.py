@@ -79,7 +79,7 @@ def descriptions(tmp_path_factory):
     ],
 )
 def test_the_described_coordinator_is_valid(kind, workload, descriptions, tmp_path):
-    """It is valid under a fault that aims at the leader, whom the described status names."""
+    """The coordinator is valid under a fault that aims at the leader, whom the described status names."""
     leader = {"target": "leader", "nodes": ["leader"], "otherwise": "n1"}
     kill = scheduled(tmp_path, {"kind": "kill", "start_s": 2.5, "stop_s": 2.7, "params": leader})
     run = judged(tmp_path, descriptions(kind), "--workload", workload, *kill, *SMALL, limit_s=4, shows=verified(1))

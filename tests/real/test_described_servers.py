@@ -72,7 +72,7 @@ def test_a_server_that_forgets_is_invalid(workload, tmp_path):
 
 @SOAK
 def test_try_follows_the_leader_of_each_key(tmp_path):
-    """It finds no mistake in a sharded server, and still proves that each change is sent once."""
+    """`try` finds no mistake in a sharded server, and still proves that each change is sent once."""
     write(tmp_path, description(BY_VALUE + QUEUE + LOG, "sharded"))
     done = kingslayer(tmp_path, "try")
     assert (done.returncode, done.stdout.count("sends each request once")) == (0, 3), done.stdout + done.stderr

@@ -96,7 +96,7 @@ def test_a_commit_fails(action, state, stored, relay, connection, direct):
 
 
 def test_a_delayed_statement_is_overtaken(relay, connection, direct):
-    """It deletes a row that was inserted after it was sent."""
+    """A delayed DELETE deletes a row that was inserted after it was sent."""
     relay.arm("delay", DELETE)
     with ThreadPoolExecutor() as pool:
         deleting = pool.submit(connection.execute, DELETE)

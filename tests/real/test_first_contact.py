@@ -114,7 +114,7 @@ def test_try_finds_a_wrong_action_and_a_server_that_starts_only_once(tmp_path):
     [("python3 -m absent", 1, "absent"), ("python3 -m absent", 2, "absent"), ("python3", 2, "--cluster=1")],
 )
 def test_the_suite_fails_once_for_a_wrong_set_up(start, jobs, fact, tmp_path):
-    """It stops after the first test, also if further clusters are booting beside it."""
+    """The suite stops after the first test, also if further clusters are booting beside it."""
     file = Path(single_server(tmp_path, tables=LOCK))
     file.write_text(file.read_text().replace("python3", start))
     assert gives(only_failure(tmp_path, "--cluster=5", f"--cluster-jobs={jobs}"), fact)

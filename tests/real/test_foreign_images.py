@@ -66,7 +66,7 @@ async def lives_in_its_image(backend: Backend, nodes: Sequence[Node], folder: Pa
 
 
 def test_a_server_lives_in_its_image(on_backend: Callable[..., Any], busybox: Path, tmp_path: Path) -> None:
-    """It sees the image and has no rights. What it writes is its node's own, survives a kill, and ends with a wipe."""
+    """A server sees its image and has no rights. Its writes stay on its node, survive a kill, and end with a wipe."""
     shown = tmp_path / "app.conf"
     shown.write_text("settings\n")
     shown.chmod(0o644)
@@ -146,7 +146,7 @@ def test_a_power_failure_reaches_the_files_of_the_image(on_docker: Callable[...,
 
 @pytest.mark.parametrize("name", ["kingslayer-test-missing:1", "--help", "No Name"])
 def test_a_missing_image_is_named(name: str) -> None:
-    """It is the user's mistake, and nothing is pulled."""
+    """A missing image is the user's mistake, and nothing is pulled."""
     with pytest.raises(UsageError) as caught:
         unpack_image(name)
     assert gives(caught.value, name, "image")

@@ -59,7 +59,7 @@ async def hostile(_: Backend, nodes: Nodes) -> str:
 
 @needs_root
 def test_the_server_has_no_rights_during_faults_of_its_disk(on_backend: Run) -> None:
-    """It cannot mount, open a loop device, write files of root or signal the agent. It can serve any port."""
+    """The server cannot mount, open a loop device, write files of root or signal the agent. It can serve any port."""
     *tries, last = on_backend(hostile, nodes=1, parts=list(PARTS)).splitlines()
     assert last == "serves"
     assert [line for line in tries if not line.startswith("refused: ")] == []

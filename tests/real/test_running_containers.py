@@ -96,7 +96,7 @@ def test_a_partition_of_two_sides(containers: Containers, three: Three) -> None:
 
 @soak
 def test_a_single_container_loses_all_links(containers: Containers, three: Three) -> None:
-    """It reaches only itself, also if an async test gives it as an object."""
+    """A container that is cut off reaches only itself, also if an async test gives it as an object."""
     a, b, _ = three
     with engine.connect() as client:
         chosen = containers(client.containers.get(a))

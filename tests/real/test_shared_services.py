@@ -156,7 +156,7 @@ def test_a_scenario_finds_its_mistake(scenario, tmp_path):
 @WITH_POSTGRES
 @pytest.mark.parametrize("scenario", [*MISTAKES, "replica-clock-is-wrong", "database-restarts"])
 def test_a_scenario_passes_correct_replicas(scenario, tmp_path):
-    """It reaches its situation, and accuses nobody."""
+    """Each scenario reaches its situation, and accuses nobody."""
     judged(tmp_path, over(tmp_path, POSTGRES), "--nodes", "3", *SMALL, "--nemesis", scenario, limit_s=6)
 
 
@@ -227,7 +227,7 @@ socketserver.ThreadingTCPServer((sys.argv[1], 6379), Handler).serve_forever()
 
 @pytest.mark.parametrize("dies_at", ["never", "30"])
 def test_a_command_is_a_service(dies_at, tmp_path):
-    """It gets no clients. If it ends by itself, the run is an error, although the replicas panic."""
+    """A shared service gets no clients. If it ends by itself, the run is an error, although the replicas panic."""
     (tmp_path / "db.py").write_text(STORE)
     file = over(tmp_path, f'start = "python3 ./db.py {{ip}} {dies_at}"\nready = 6379', "exits")
     words = (file, "--nodes", "2", *SMALL, "--option", "cas=no", "--nemesis", "none")
@@ -286,7 +286,7 @@ def test_a_compose_file_works_as_it_is(tmp_path):
 
 @pytest.mark.parametrize("program", [".venv/bin/python -m app", ".venv/bin/serve"])
 def test_a_server_starts_from_its_virtual_environment(program, tmp_path):
-    """It finds its packages, an editable one and the project's modules, in a folder that is closed to other users."""
+    """A server finds its packages, an editable one and the project's modules, in a folder closed to other users."""
     subprocess.run([sys.executable, "-m", "venv", "--without-pip", tmp_path / ".venv"], check=True)
     (packages,) = tmp_path.glob(".venv/lib/*/site-packages")
     (source := tmp_path / "else/where").mkdir(parents=True)

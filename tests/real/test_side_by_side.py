@@ -49,7 +49,7 @@ def wait_for_both(folder, text, count=1):
 
 
 def test_unit_tests_keep_their_network(tmp_path):
-    """That holds although a test that comes before them in the file starts the cluster."""
+    """A unit test has its network although an earlier test in the file starts the cluster."""
     with socket.create_server(("127.0.0.1", 0)) as service:
         unit = f"def test_unit(): __import__('socket').create_connection({service.getsockname()}).close()"
         (tmp_path / "test_own.py").write_text(f"def test_nodes(cluster): cluster.boot()\n{unit}")

@@ -389,7 +389,7 @@ def test_a_copy_that_is_stopped(hosts: Hosts, tmp_path: Path) -> None:
 
 
 def test_clean_removes_everything(hosts: Hosts) -> None:
-    """It also removes the systems that runs have installed."""
+    """`clean` also removes the systems that runs have installed."""
     docker("exec", hosts["lab1"], "mkdir", "-p", "/var/lib/kingslayer/systems/x")
     assert "/var/lib/kingslayer on lab1" in clean(read_hosts("lab1,lab2"))[0]
     assert clean(read_hosts("lab1,lab2")) == ([], [])

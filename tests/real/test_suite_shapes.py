@@ -85,7 +85,7 @@ def backups(folder, more=""):
 
 
 def test_a_failpoint_cuts_no_power_that_the_server_does_not_survive(tmp_path):
-    """It only kills."""
+    """A failpoint only kills a server that does not promise to survive a power failure."""
     words = backups(tmp_path, 'not_in_all = { power = "no fsync of folders" }')
     (tmp_path / "own.toml").write_text(
         'fault = [{ kind = "crash-point", at = 1, lasts = 3, params = { target = "one", action = "power" } }]'

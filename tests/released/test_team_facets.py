@@ -6,7 +6,7 @@ from kingslayer.harness.subjects.cluster.clients.team_facets import facet_factor
 
 
 def test_a_system_without_a_keyspace_gets_its_own_tasks():
-    """That is deprecated, and a system without tasks has no such facet."""
+    """The fallback to a system's own tasks is deprecated, and a system without tasks has no such facet."""
     own = object()
     with pytest.warns(DeprecationWarning, match="'keyspace'"):
         assert facet_factory({"tasks": own, "register": None, "leases": None}, "tasks=team") is own

@@ -112,7 +112,7 @@ def test_a_fault_lowers_no_rate(tmp_path):
 
 
 def test_what_the_user_gave_stays(tmp_path):
-    """That holds although the server is overloaded."""
+    """The user's settings stay although the server is overloaded."""
     config = run(tmp_path, Weight(cost_s=0.04), adapts=()).record.config
     assert (config.rate, config.concurrency, config.op_timeout_s) == (100, 20, 1)
 

@@ -32,7 +32,7 @@ def test_a_read_asks_only_a_majority(table: Table) -> None:
 
 
 def test_a_follower_does_not_answer_what_is_committed(table: Table) -> None:
-    """It applies the entry all the same."""
+    """A follower applies a committed entry without answering."""
     table.set(1, "key")
     table.deliver(1, 2)
     table.deliver(2, 1)

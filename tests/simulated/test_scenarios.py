@@ -41,7 +41,7 @@ def play(store, name, bug="none", **values):
 
 @pytest.mark.parametrize("name", [name for name in scenarios.FILES if name not in REAL_ONLY + OF_SERVICES])
 def test_the_correct_coordinator_passes_a_whole_episode(name, tmp_path):
-    """It has a fault of each family that the scenario names, except optional signals, which need real processes."""
+    """An episode has a fault of each family of the scenario, except optional signals, which need real processes."""
     result = play(tmp_path, name, time_limit=6.0, nodes=scenarios.shipped(name).facts.nodes_near(3))
     assert result.summary.verdict == "valid"
     assert {each.kind for each in result.history.faults} == {*scenarios.shipped(name).without({"process"}).families()}

@@ -130,7 +130,7 @@ def test_a_leader_does_not_count_entries_of_earlier_terms(bug: str) -> None:
 
 @pytest.mark.parametrize("bug", ["", "read-by-belief", "read-by-lease"])
 def test_a_leader_that_was_replaced_answers_no_read(bug: str) -> None:
-    """It does not know yet, and lacks what its successor has committed."""
+    """A leader that has not heard of its successor lacks newer commits, and must not answer a read."""
     table = Table(bug)
     assert table.elect(1, 2)
     table.connect(1, 2)

@@ -57,7 +57,7 @@ def test_a_leaders_mistake_is_found_without_a_status(system, tmp_path):
 
 
 def test_a_wrong_pattern_accuses_nobody(tmp_path):
-    """It names several leaders of each term."""
+    """A pattern that names several leaders of each term causes no anomaly."""
     result = play(tmp_path, "Misleading", "leader-in-minority")
     assert len({op.node for op in result.history.non_client_events if op.f == GUESS}) > 1
     assert not result.summary.anomalies

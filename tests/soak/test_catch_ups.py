@@ -18,7 +18,7 @@ def lag(folder, **params):
 
 
 def test_a_member_is_killed_while_it_installs_a_snapshot(tmp_path):
-    """It restarts and catches up, with users too. The entries that fill the log disturb no watch."""
+    """The member restarts and catches up, with users too. The entries that fill the log disturb no watch."""
     faults = lag(tmp_path, action="kill", pattern="rename .*snap.db")
     judged(tmp_path, "etcd", *SMALL, *WATCHES, "--option", "auth=on", *faults, limit_s=5, shows=verified(1))
     (fault,) = latest(tmp_path).history().faults
@@ -27,7 +27,7 @@ def test_a_member_is_killed_while_it_installs_a_snapshot(tmp_path):
 
 
 def test_a_watch_of_an_old_etcd_goes_back_after_a_snapshot(tmp_path):
-    """That is etcd's issue 15271."""
+    """A run reproduces etcd's issue 15271."""
     faults = lag(tmp_path, action="delay")
     _, said = judged(tmp_path, "etcd:3.5.1", *SMALL, *WATCHES, *faults, limit_s=20, verdicts=("invalid",))
     assert {"delivered twice", "before its start"} & {each["kind"] for each in said["anomalies"]}

@@ -242,7 +242,7 @@ def test_the_saved_guest_is_idle(tmp_path):
 
 
 def test_an_export_replays_with_an_empty_cache(tmp_path):
-    """That boots the guest anew, so the boot is exact, too."""
+    """A replay without a cache boots the guest anew, so the boot is exact, too."""
     file = command(tmp_path, "export", str(run(tmp_path, "etcd", 1)), "--to", "exact").stdout.strip()
     assert "identical" in command(tmp_path, "replay", file, XDG_CACHE_HOME=str(tmp_path / "empty")).stdout
 
@@ -309,7 +309,7 @@ def has_ended(pid: str) -> bool:
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL], ids=lambda number: number.name)
 def test_a_signal_leaves_no_emulator(tmp_path, number):
-    """It comes while the guest starts its nodes."""
+    """A signal ends the emulator while the guest starts its nodes."""
     argv = [COMMAND, "run", "etcd", *SHORT]
     with subprocess.Popen(argv, cwd=tmp_path, stderr=subprocess.PIPE, text=True) as process:
         assert any(line.startswith("booting etcd") for line in process.stderr)
@@ -332,7 +332,7 @@ def test_ctrl_c_checks_the_history_so_far(tmp_path):
 
 
 def test_a_guest_that_hangs_is_ended(tmp_path):
-    """That is an error of one line, and no verdict."""
+    """A guest that hangs is an error of one line, and no verdict."""
     command(tmp_path, "run", "etcd", *tiny())  # the first boot is silent for longer than this test's limit
     (folder := tmp_path / "project").mkdir()
     (folder / "systems.py").write_text(SYSTEMS + IMPATIENT)

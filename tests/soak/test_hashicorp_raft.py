@@ -19,7 +19,7 @@ pytestmark = pytest.mark.netns
     [("leader-thread-sleeps", 20, "divergence"), ("quiet-successor", 14, "snapshot loop")],
 )
 def test_a_scenario_finds_a_known_bug(scenario, limit_s, kind, tmp_path):
-    """It has no hint beyond the description."""
+    """The scenario has no hint beyond the description."""
     example = shutil.copytree(ROOT / "examples/hashicorp_raft", tmp_path / "kv", ignore=shutil.ignore_patterns("store"))
     subprocess.run([example / "build.sh"], check=True)
     words = (str(example / "kingslayer.toml"), "--nodes=3", "--seed=1", f"--nemesis={scenario}")

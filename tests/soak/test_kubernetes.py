@@ -40,7 +40,7 @@ async def first(changes: Any, count: int) -> list[Any]:
 
 
 def test_of_many_updates_of_one_value_one_succeeds(node: LocalNode) -> None:
-    """That holds for a key that does not exist yet, and for one that does. Keys and values are any JSON."""
+    """One update wins, whether or not the key exists yet. Keys and values are any JSON."""
 
     async def test() -> None:
         async with opened(Kubernetes(), node, "register", 4) as clients:

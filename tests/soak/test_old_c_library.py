@@ -34,7 +34,7 @@ def old_machine() -> Iterator[str]:
 @pytest.mark.parametrize(("system", "version"), [(redis, "7.0.15"), (zookeeper, "3.9.6")], ids=["redis", "zookeeper"])
 @pytest.mark.parametrize("is_noticed", [False, True])
 def test_a_server_starts_with_debians_c_library(old_machine, system, version, is_noticed, monkeypatch) -> None:
-    """It does not start with the machine's own."""
+    """A server that cannot start with the machine's C library starts with Debian's."""
     monkeypatch.setattr(c_library, "_is_older_here", lambda: is_noticed)
     paths, command, environment, _ = system.install(version)
     options = [*(f"--volume={path}:{path}:ro" for path in paths), *(f"--env={k}={v}" for k, v in environment.items())]

@@ -67,7 +67,7 @@ def test_the_server_confirms_each_action(tmp_path: Path, words: str, actions: li
     [("membership", {}), ("damage", {"how": "stale", "files": "log", "share": 0.5, "age_s": 0.5})],
 )
 def test_a_node_of_nats_is_replaced_twice(tmp_path: Path, kind: str, params: dict[str, Any]) -> None:
-    """It returns under a new name each time, and no confirmed message is lost."""
+    """A replaced node returns under a new name each time, and no confirmed message is lost."""
     steps = [
         {"kind": kind, "start_s": at, "stop_s": at + 2, "params": {"target": "one", "nodes": ["n2"], **params}}
         for at in (1, 16)

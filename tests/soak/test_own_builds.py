@@ -73,7 +73,7 @@ def test_an_image_without_the_server_is_refused() -> None:
 @pytest.mark.docker
 @pytest.mark.skipif(conda_client() is None, reason="Valkey comes from conda-forge")
 def test_valkey_is_tested_as_redis(tmp_path: Path) -> None:
-    """It needs libraries that the nodes' image does not have."""
+    """Valkey runs although it needs libraries that the nodes' image does not have."""
     binary = ensure(Server("valkey", "9.1.0", [Conda("valkey-server", "9.1.0")])) / "bin/valkey-server"
     run = judged(tmp_path, "redis", "--binary", str(binary), "--nemesis", "none", *SMALL, limit_s=3, interval_s=2)
     assert {"redis": "9.1.0", "binary": sha256(binary)}.items() <= versions(tmp_path, run).items()

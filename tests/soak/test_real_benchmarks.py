@@ -13,5 +13,5 @@ pytestmark = [pytest.mark.docker, pytest.mark.netns]
 
 @pytest.mark.parametrize("name", benchmarks_with("REAL"))
 def test_a_benchmark_prints_figures(name: str, tmp_path: Path) -> None:
-    """It runs to its end at a tiny size."""
+    """Each benchmark runs to its end at a tiny size."""
     assert_prints_figures(name, tmp_path)

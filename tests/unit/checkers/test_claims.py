@@ -330,7 +330,7 @@ def one_after_the_other(tasks: int, rounds: int) -> History:
 
 @pytest.mark.parametrize("many", ["tasks", "rounds"])
 def test_the_work_grows_with_the_history(many: str) -> None:
-    """It is linear for many tasks, and for one that is claimed again and again."""
+    """The checker's work is linear for many tasks, and for one that is claimed again and again."""
     assert_linear(Claims(), lambda size: one_after_the_other(*((size, 2) if many == "tasks" else (1, size))))
 
 

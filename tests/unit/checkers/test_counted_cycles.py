@@ -112,7 +112,7 @@ def test_a_note_says_when_holds_come_back_late(wording):
 
 
 def test_a_missing_cycle_withholds_the_verdict_only_where_it_is_required():
-    """That is in a run without faults, and for states that an event shows."""
+    """A life cycle is required only in a run without faults, and for states that an event shows."""
     cycles = cycles_of(["release"], expires=True, has_successors=False, is_named=False)
     held, expired = [take(0, 0), call("release", 1)], [take(1, 2), call("release", 20, process=1)]
     required = LifeCycles(cycles, lives, is_required=True)

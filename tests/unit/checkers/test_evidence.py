@@ -32,7 +32,7 @@ def renewal(*ops):
 
 
 def test_a_lease_that_lapses():
-    """It takes two lapses without a fault or a stall, and more of them than long holds that were kept."""
+    """An accusation takes two lapses without a fault or a stall, and more of them than long holds that were kept."""
     assert renewal(lapse(10), lapse(20)) == "invalid"
     assert renewal(lapse(10), hold(0, 20, 25)) == renewal(hold(0, 10, 12), hold(1, 20, 22)) == "unknown"
     assert renewal(lapse(10), hold(0, 20, 25), hold(1, 30, 35)) == "unknown"
@@ -67,7 +67,7 @@ def again(kind, error=None):
 
 
 def test_a_release_that_was_tried_again_settles_the_doubt():
-    """It does so only if the library has answered, and no fault was in its way."""
+    """A repeated release counts only if the library has answered, and no fault was in its way."""
     lasting, refused = NextHolder(10, expires=False), again("fail", "refused")
     for retry in ([again("ok")], [refused], [refused, fault("cancel", 2, 6)]):
         assert kinds(lasting, *LOST, *retry, *REFUSALS) == ["stuck"]
@@ -107,7 +107,7 @@ def test_refused_releases_agree_with_a_simulated_holder(kind, hit, span, rival_s
 
 
 def test_a_second_release_may_free_the_next_holder():
-    """That is an anomaly only if the owner is checked."""
+    """A release that frees the next holder is an anomaly only if the owner is checked."""
     ops = *LOST, did(1, "acquire", 3.2, 3.5), again("ok"), did(2, "acquire", 6, 7)
     assert (kinds(OneHolder(), *ops), kinds(OneHolder(checks_owner=True), *ops)) == ([], ["double grant"])
 
@@ -176,7 +176,7 @@ def test_no_claim_outlives_its_server(kind, expected):
     ("kind", "end", "expected"), [("cancel", 20, ["stuck"]), ("cancel", 12, []), ("reset", 20, [])]
 )
 def test_a_wait_in_vain_counts_as_a_refusal(kind, end, expected):
-    """It must be long enough, and no broken connection may explain it."""
+    """A wait must be long enough, and no broken connection may explain it."""
     wait = did(1, "acquire", 4, end, "info")._replace(node="w1", error="timed out")
     ops = *hold(0, 0, 1), fault(kind, 1, 2), wait, gone("w1", end, end)
     assert kinds(NextHolder(10, expires=False, lasts_for_ever=True), *ops) == expected

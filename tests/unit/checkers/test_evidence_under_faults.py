@@ -160,7 +160,7 @@ def test_an_answer_about_a_task_counts_under_a_fault_and_its_twin_does_not(promi
 
 @pytest.mark.parametrize(("at", "redelivery_s", "count"), [(5, 1, 1), (12, 1, 0), (12, 10, 1), (5, None, 0)])
 def test_a_return_by_timeout_is_no_evidence_of_a_retry(at, redelivery_s, count):
-    """That holds unless the declared back-off is as long as the timeout."""
+    """A timeout does not show a retry, unless the declared back-off is as long as the timeout."""
     done = submit(0), claim(1), report("fail", 2), claim(at, "w2")
     assert counts(tasks.RETRY, *done, ttl_s=10, redelivery_s=redelivery_s).get(ALL, 0) == count
 

@@ -76,7 +76,7 @@ def test_a_mutex_that_was_granted_too_often_is_explained_by_counting(wording) ->
 
 
 def test_a_failed_addition_may_explain_a_counter_that_is_too_high(wording) -> None:
-    """It explains no counter that is too low."""
+    """A failed addition explains no counter that is too low."""
     high, low = (
         checker_for("counter").check(draw("add 1 : [-]", "add 1!: [-]", f"read {value} :     [-]")).anomalies[0]
         for value in (2, 0)

@@ -178,7 +178,7 @@ def gone(slot: str, alive: float, at: float) -> Did:
 
 
 def test_a_release_of_unknown_outcome_excuses_once() -> None:
-    """It may free a lock at any later time, but not two of them."""
+    """A release of unknown outcome may free a lock at any later time, but not two of them."""
     lost = did(0, "acquire", 0, 1), did(0, "release", 2, 3, "info")
     once = did(1, "acquire", 30, 31), did(2, "acquire", 32, 33), did(1, "release", 34, 35), did(2, "release", 36, 37)
     twice = did(3, "acquire", 60, 61), did(4, "acquire", 62, 63)
@@ -194,7 +194,7 @@ def test_a_release_of_unknown_outcome_excuses_once() -> None:
 
 
 def test_a_hold_may_end_with_its_process() -> None:
-    """It lasts only for as long as its worker certainly lived."""
+    """A hold that ends with its process lasts only for as long as its worker certainly lived."""
     both = did(0, "acquire", 0, 1)._replace(node="w1"), did(1, "acquire", 3, 5)
     assert kinds(OneHolder(), *both, gone("w1", 4, 7)) == []
     assert (
@@ -203,7 +203,7 @@ def test_a_hold_may_end_with_its_process() -> None:
 
 
 def test_a_grant_may_stem_from_a_cancelled_request() -> None:
-    """Then it expires earlier, but only for the same object."""
+    """A grant that may stem from a cancelled request expires earlier, but only for the same object."""
     cancelled = did(0, "acquire", 0, 1, "info")._replace(node="w1", error="cancelled at a.py:1")
     both = did(1, "acquire", 5, 6)._replace(node="w1"), did(2, "acquire", 11, 12)
     assert kinds(OneHolder(10), cancelled, *both) == []
@@ -281,7 +281,7 @@ def test_a_call_that_hangs_is_told_unless_a_fault_explains_it() -> None:
 
 
 def test_the_task_of_a_killed_worker_must_come_back() -> None:
-    """It need not if claims never expire, or if the worker may have completed it first."""
+    """A task may stay away only if claims never expire, or if the killed worker may have completed it first."""
     empty = [Did("claim", None, None, "fail", None, at, at + 0.5, 9) for at in range(10, 22)]
     held = [did(0, "submit", 0, 1), did(1, "claim", 2, 3)._replace(node="w1"), gone("w1", 3, 4), *empty]
     assert kinds(Delivery(10, expires=True), *held) == ["lost task"]

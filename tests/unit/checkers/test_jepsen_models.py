@@ -66,7 +66,7 @@ def test_a_queue_delivers_at_least_once(example: str, expected: str) -> None:
 
 @given(st.lists(st.sampled_from(["enqueue", "info enqueue", "dequeue", "again", "info dequeue"]), max_size=8))
 def test_a_correct_queue_is_never_accused(steps: list[str]) -> None:
-    """That holds whether the operations of unknown outcome took effect or not."""
+    """A correct queue passes whether the operations of unknown outcome took effect or not."""
     for puts, takes in product((True, False), repeat=2):
         queue, told = list[int](), []
         for number, step in enumerate(steps):

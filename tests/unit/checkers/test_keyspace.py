@@ -62,7 +62,7 @@ def test_each_anomaly_beside_its_nearest_valid_twin(kind: str, bad: list[Step], 
     [(1, [1], []), (2, [2], []), (1, [2], ["inconsistent snapshot"]), (1, [], ["inconsistent snapshot"])],
 )
 def test_a_read_at_an_old_revision_sees_the_keys_of_that_one(revision: int, saw: list[int], found: list[str]) -> None:
-    """It is not stale, although newer revisions were known before. A compaction is no transaction."""
+    """A read at an old revision is not stale, although newer ones were known. A compaction is no transaction."""
     old = OldRange("a", "z", revision, [Entry("a", each, each) for each in saw])
     tried = [Tried(PUT[1], 1, 0, 1), Tried(AGAIN[1], 2, 2, 3), Tried([Put("b", 1)], 3, 4, 5, old=[old])]
     compaction = [Op(6, 6, 9, "invoke", "compact", value=1), Op(7, 7, 9, "ok", "compact", value=1)]
@@ -122,7 +122,7 @@ def test_unknown_outcomes_explain_what_was_seen() -> None:
 
 
 def test_a_key_with_a_time_to_live_can_vanish() -> None:
-    """It does not come back, and other keys stay."""
+    """An expired key does not come back, and other keys stay."""
     mortal: Step = (1, [Put("a", 1, 2.0)])
     assert kinds(mortal, (2, [seen()])) == []
     assert kinds(mortal, (2, [seen()]), (3, [seen(1)])) == ["inconsistent snapshot"]

@@ -135,7 +135,7 @@ LATER = st.lists(st.sampled_from(["-----", "-----", "-", " ", "2"]), min_size=12
 @example("-" * 14, "-" * 14, 9)
 @example("-" * 14, "-" * 14, 8)
 def test_succession_agrees_with_its_oracle(second, third, last):
-    """It accuses exactly if, for eight seconds, both survivors follow and never miss two answers in a row."""
+    """The checker accuses exactly if, for eight seconds, both survivors follow and never miss two answers in a row."""
     during = [row[2 : last + 1] for row in (second, third)]
     is_broken = last - 1 >= 8 and not any("2" in row or "  " in row for row in during)
     kill = fault("kill", 1.5, last + 0.5, ["n1"])

@@ -231,7 +231,7 @@ def test_a_correct_service_is_never_accused() -> None:
 
 
 def test_the_work_grows_with_the_history() -> None:
-    """It is linear for grants with refusals."""
+    """The checker's work is linear for grants with refusals."""
 
     def history_of(size: int):
         locks = Locks()

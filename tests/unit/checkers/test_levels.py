@@ -39,7 +39,7 @@ def test_a_level_agrees_with_its_definition(level):
 
 @pytest.mark.parametrize("level", WITHOUT_ORACLE)
 def test_a_level_without_an_oracle_stays_between_its_bounds(level):
-    """It is valid only if a stronger level holds, and invalid only if a weaker one is broken."""
+    """A history is valid only if a stronger level holds, and invalid only if a weaker one is broken."""
     weak, strong = WITHOUT_ORACLE[level]
     for write, tried in histories(level, 20):
         status = CHECKERS[write](level).check(history_of(tried)).status
@@ -62,7 +62,7 @@ def test_a_long_fork_does_not_pass_prefix(levels):
 
 
 def test_write_skew_does_not_pass_update_serializable():
-    """It keeps snapshot isolation, which is no evidence for this level."""
+    """Write skew keeps snapshot isolation, which is no evidence for this level."""
     skew = each([["r", "a", None], ["w", "b", 3]], [["r", "b", None], ["w", "a", 4]], [["r", "a", 4], ["r", "b", 3]])
     assert RwRegister("update-serializable").check(skew).status == "unknown"
 

@@ -138,7 +138,7 @@ def consumer(*steps):
 
 @pytest.mark.parametrize(("then", "kind"), [([3], "message skipped"), ([1, 2], "offsets went back"), ([2], "valid")])
 def test_a_consumer_keeps_its_position_for_the_keys_that_an_assign_keeps(then, kind):
-    """It may poll from anywhere after it had given the key up. A failed assign gives up nothing."""
+    """A consumer may poll from anywhere after it had given the key up. A failed assign gives up nothing."""
     keeps, drops = Did("assign", None, [4, 5]), Did("assign", None, [5])
     assert found(LOG, *consumer([0, 1], keeps, then)) == kind
     assert found(LOG, *consumer([0, 1], Did("assign", None, [5], "fail"), keeps, then)) == kind

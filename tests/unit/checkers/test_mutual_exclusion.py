@@ -134,7 +134,7 @@ def test_without_tokens_it_is_unsafe(wording) -> None:
 
 
 def test_a_token_of_one_holder_alone_tells_nothing() -> None:
-    """Then the times of the grants decide, too."""
+    """If only one holder has a token, the times of the grants decide."""
     locks = Locks().grant(1, 1.0, 1.1, 1).grant(2, 4.0, 4.1, None).write(2, 4.2, 1, None).write(1, 4.3, 2, False)
     assert [reason.partition(":")[0] for reason in check(locks).reasons] == ["unsafe but fenced"]
 
@@ -209,7 +209,7 @@ def test_every_double_grant_is_found() -> None:
 
 
 def test_the_work_grows_with_the_history() -> None:
-    """It is linear for many grants of one lock."""
+    """The checker's work is linear for many grants of one lock."""
 
     def history_of(size: int):
         locks = Locks()

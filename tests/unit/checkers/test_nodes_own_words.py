@@ -96,7 +96,7 @@ def test_a_server_may_panic_between_a_failed_call_and_its_restart(
 
 @pytest.mark.parametrize("effect", ["fails-disk", "limits-memory", "signals"])
 def test_a_line_names_the_effects_that_excuse_it(effect: str) -> None:
-    """It is a remark between the two sizes of the log; to the log's end if the server has survived the heal."""
+    """An alarm is a remark between the two sizes of the log; to the log's end if the server survived the heal."""
 
     def status(at: int, unless: list[str], after: dict[str, int], node: str = "n1") -> str:
         inject, heal = fault("some", 1, 2, ["n1"])
@@ -146,7 +146,7 @@ def test_malformed_events_are_named(value: Any) -> None:
 
 
 def test_a_bare_line_needs_a_second_sign() -> None:
-    """It is undecided, unless its server ended with it, or the system declares it harmless."""
+    """A bare line is undecided, unless its server ended with it, or the system declares it harmless."""
     bare = line("n1", "panic: maybe")
     bare = bare._replace(answer=bare.answer | {"is_bare": True})
     ended = Did(

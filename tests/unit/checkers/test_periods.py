@@ -58,7 +58,7 @@ def test_a_missed_period(wording):
 
 @pytest.mark.parametrize("is_dated", [True, False])
 def test_a_job_that_stops_or_lags(is_dated):
-    """It must fire again after the last heal, and keep its pace."""
+    """A periodic job must fire again after the last heal, and keep its pace."""
     early = [fired(due, is_dated=is_dated) for due in range(1, 10)]
     assert judged(EVERY, early, fault("kill", 9.5, 12)) == ["missed period"]
     assert judged(EVERY, early, fault("kill", 9.5, 28)) == "unknown"
@@ -67,7 +67,7 @@ def test_a_job_that_stops_or_lags(is_dated):
 
 
 def test_a_malformed_due_time():
-    """It is refused, and accuses nobody."""
+    """A malformed due time is refused, and accuses nobody."""
     with pytest.raises(HistoryError, match="@"):
         judged(ONCE, [run("j1@noon", "w1", 1, 2)])
 

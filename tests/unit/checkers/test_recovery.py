@@ -40,7 +40,7 @@ def check(*parts: Did | list[Did]) -> Verdict:
 
 
 def test_a_node_that_never_serves_again(wording) -> None:
-    """It served, the fault is gone, and it does not serve within the bound: the anomaly names state and log."""
+    """A node that served, and does not within the bound after the heal, is an anomaly that names state and log."""
     (found,) = check(SERVED, look("n1", 0, 0.5), KILL, SILENT, look("n1", 5, 70)).anomalies
     assert found.kind == "never recovered"
     wording(found.summary, "n2", "0.50", 62, "loading", "cannot read the log")
@@ -117,7 +117,7 @@ def test_a_machine_at_fault_makes_the_verdict_unknown(wording) -> None:
 
 
 def test_a_mistake_in_ready_hides_whether_a_node_serves(wording) -> None:
-    """It accuses no system, and it is no pass. A dead server does not serve, whatever `ready` does."""
+    """A mistake in `ready` neither accuses nor passes. A dead server does not serve, whatever `ready` does."""
     why = "ready() raised KeyError: 'leader' at my_system.py:9"
     verdict = check(SERVED, KILL, look("n2", 5, 70, why=why))
     assert (verdict.status, verdict.anomalies) == ("unknown", ())
@@ -132,6 +132,6 @@ def test_nodes_that_serve() -> None:
 
 
 def test_a_malformed_event(wording) -> None:
-    """It is an error that names the event."""
+    """A malformed event is an error that names the event."""
     with wording.raises(HistoryError, "event 3", "ready", "fail"):
         check(SERVED, look("n2", 5, 70, state=5))

@@ -42,12 +42,12 @@ def lag(node="n3", **value):
     ],
 )
 def test_a_lagging_replica(parts, found):
-    """It is accused only after the whole bound, on a healed cluster and a machine that ran."""
+    """A lagging replica is accused only after the whole bound, on a healed cluster and a machine that ran."""
     assert kinds(CatchUp(), *parts) == found
 
 
 def test_a_replica_that_is_behind_without_proof_is_undecided():
-    """That ends if a later wait sees it at the index that it lacked."""
+    """A replica stays undecided until a later wait sees it at the index that it lacked."""
     behind, level = lag(is_stuck=False), lag(at=9, is_stuck=False)._replace(end=61)
     assert [CatchUp().check(history(parts)).status for parts in ([behind], [behind, level])] == ["unknown", "valid"]
     assert CatchUp().check(history([lag(), level])).status == "invalid"
@@ -60,7 +60,7 @@ def failing(parts, fails):
 
 
 def test_a_malformed_wait_is_refused():
-    """It is not taken for a replica that has caught up."""
+    """A malformed wait is not taken for a replica that has caught up."""
     with pytest.raises(HistoryError):
         kinds(CatchUp(), lag(at="3"))
 

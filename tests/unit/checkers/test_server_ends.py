@@ -67,7 +67,7 @@ def test_an_end_that_no_fault_explains_is_an_anomaly(code: int, effect: str) -> 
     "effect", ["fails-calls", "fails-disk", "limits-memory", "signals", "damages-data", "loses-service"]
 )
 def test_a_fault_excuses_the_server_that_has_met_it(code: int, effect: str) -> None:
-    """It does not excuse another node, an earlier end, or the server that its heal has started."""
+    """A fault does not excuse another node, an earlier end, or the server that its heal has started."""
     assert kinds(code, with_effect(effect, 2, 6)) == kinds(code, with_effect(effect, 2, 3)) == []
     assert kinds(code, with_effect(effect, 2, 6, "n2")) == kinds(code, with_effect(effect, 6, 7)) == CRASH
     assert kinds(code, with_effect(effect, 2, 3), born_ns=4 * SECOND_NS) == CRASH
@@ -76,7 +76,7 @@ def test_a_fault_excuses_the_server_that_has_met_it(code: int, effect: str) -> N
 
 @pytest.mark.parametrize("effect", ["replaces-node"])
 def test_a_server_may_exit_while_it_is_removed_or_its_disk_is_slow(effect: str) -> None:
-    """That excuses no abort, no other node, and no exit after the heal."""
+    """A removal or a slow disk excuses no abort, no other node, and no exit after the heal."""
     assert kinds(0, with_effect(effect, 2, 6)) == kinds(1, with_effect(effect, 2, 6)) == []
     assert kinds(ABORT, with_effect(effect, 2, 6)) == CRASH
     assert kinds(1, with_effect(effect, 2, 6, "n2")) == kinds(1, with_effect(effect, 2, 3)) == CRASH

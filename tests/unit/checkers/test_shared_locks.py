@@ -30,7 +30,7 @@ def test_one_holder_too_many(wording):
 
 
 def test_a_late_release_may_add_a_permit_for_good():
-    """It ends the check with a remark, unless the owner is checked."""
+    """A late release ends the check with a remark, unless the owner is checked."""
     ops = hold(0, 0, 6), hold(1, 50, 54), hold(2, 51, 54), hold(3, 52, 54)
     assert kinds(AtMostHolders(2, 5, checks_owner=True), *ops) == ["too many holders"]
     verdict = AtMostHolders(2, 5).check(history(ops))
@@ -83,7 +83,7 @@ ONE_OF_TWO = [hold(1, 9, 30), *(refused(2 + at % 2, at) for at in range(10, 22))
 
 
 def test_a_lost_permit(wording):
-    """It is no anomaly if the semaphore is full, fills up later, or was not asked for long enough after the heal."""
+    """A permit is not lost if the semaphore is full, fills up later, or was asked too briefly after the heal."""
     (found,) = LASTING.check(history(ONE_OF_TWO)).anomalies
     assert found.kind == "stuck"
     wording(found.summary, 2, 12, 1)

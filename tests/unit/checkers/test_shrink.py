@@ -68,7 +68,7 @@ def test_what_stands_first_is_left_out_first() -> None:
 
 
 def test_few_of_many_and_all_of_many_take_few_questions() -> None:
-    """It takes few calls to find two necessary members among a thousand, or to find that all are necessary."""
+    """The search needs few calls to find two necessary members among a thousand, or to find that all are necessary."""
     two = Proofs([frozenset({3, 700})])
     assert sorted(shrink(range(1000), two, never)) == [3, 700]
     assert two.asked < 60

@@ -130,7 +130,7 @@ def test_many_statuses_cost_little() -> None:
     [("kill", [1], "invalid"), ("kill", [0, 1], "invalid"), ("kill", [0, 8], "valid"), ("membership", [1], "valid")],
 )
 def test_a_restart_does_not_excuse_a_term_below_one_that_the_node_led(kind, terms, expected) -> None:
-    """It may forget the term 9, in which it only followed."""
+    """A restarted node may forget the term 9, in which it only followed."""
     before = [status("n1", 0, 1, "leader", 8), status("n2", 0, 1, "follower", 8), status("n1", 2, 3, "follower", 9)]
     after = [status("n1", 10 + 2 * at, 11 + 2 * at, "follower", term) for at, term in enumerate(terms)]
     assert verdict(before, fault(kind, 6, 8, ["n1"]), after).status == expected

@@ -73,7 +73,7 @@ def test_a_released_lock_must_be_granted(twin):
 
 
 def test_a_declared_delay_moves_both_limits(wording):
-    """It allows refusals after a release, and replaces the minute after an expiry."""
+    """A declared delay allows refusals after a release, and replaces the minute after an expiry."""
     assert verdict_of("specification", RELEASE, *LATE, lock_delay_s=2).status == "valid"
     assert verdict_of("specification", *refusals(20, 21, 22)).status == "valid"
     (anomaly,) = verdict_of("specification", *refusals(20, 21, 22), lock_delay_s=2).anomalies

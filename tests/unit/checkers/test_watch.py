@@ -263,7 +263,7 @@ def test_random_progress_notifications_get_the_oracles_verdict() -> None:
 
 @pytest.mark.parametrize("progress", [3, [3], [[2, 1]], [[-1, 1]], [[0, "1"]]])
 def test_a_malformed_progress_notification_is_refused(progress: Any) -> None:
-    """It has a place among the changes, and a revision."""
+    """A progress notification must have a place among the changes, and a revision."""
     with pytest.raises(HistoryError):
         WatchChecker().check(history([ONE, watch(1, C1, progress=progress)]))
 
@@ -421,7 +421,7 @@ def test_a_malformed_value_is_an_error(broken: Did) -> None:
 
 
 def test_the_work_grows_with_the_history() -> None:
-    """It is linear for watches that each see a few changes."""
+    """The checker's work is linear for watches that each see a few changes."""
 
     def history_of(size: int):
         items: list[Did] = []
@@ -455,7 +455,7 @@ def test_revisions_may_span_all_of_their_range() -> None:
     ids=["past the start", "up to the start", "not verified", "another action"],
 )
 def test_a_compaction_by_a_fault_may_explain_a_refusal(told: dict[str, Any], status: str) -> None:
-    """It does if it reached past the watch's start, or if nobody knows how far it reached."""
+    """A compaction explains a refusal if it reached past the watch's start, or if nobody knows how far it reached."""
     admin = [each._replace(value=each.value | told, answer=each.value | told) for each in fault("admin", 2, 3)]
     assert WatchChecker().check(history([ONE, watch(1, C1), *admin, refused(5, 8)])).status == status
 

@@ -100,7 +100,7 @@ def test_a_status_shows_a_claim_only_if_a_worker_may_have_made_one(promises, cla
 
 
 def test_a_conflict_that_rests_on_a_guessed_timeout_is_unknown():
-    """It is neither an accusation nor a pass."""
+    """A conflict that rests on a guess is neither an accusation nor a pass."""
     drawn = draw("submit t @ 0-1", "next t w1 0 @ 2-3", "next t w2 0 @ 8-9", "complete t w2 0 @ 10-11")
     assert Claims(Features(has=[]), 1.0, is_guess=True).check(drawn).status == "unknown"
     assert Claims(Features(has=[]), 0.5).check(drawn).status == "valid"
@@ -299,7 +299,7 @@ def test_only_a_claim_from_the_time_in_which_a_task_waited_excuses_it(claimed_at
 
 
 def test_a_full_task_service_must_not_refuse_the_holder_of_a_valid_claim():
-    """That needs no heartbeat."""
+    """The refusal of a valid claim's holder is an anomaly even without a heartbeat."""
     lines = ["submit t @ 0-1", "claim t w1 1 @ 2-3", "complete t w1 1 0!! @ 4-5"]
     checkers = workloads.make("task-claim", {"timeout": "100"}).checkers()
     assert [each.kind for checker in checkers for each in checker.check(draw(*lines)).anomalies] == ["lost early"]

@@ -51,7 +51,7 @@ def is_solvable(dag: Dag, intervals: Intervals) -> bool:
 
 @pytest.mark.parametrize("form", kernel_forms.FORMS)
 def test_the_search_agrees_with_trying_every_order(form: str) -> None:
-    """That also holds if it is interrupted to prune. The order that it finds has no overlap."""
+    """The search is right even if it is interrupted to prune. The order that it finds has no overlap."""
     random, statuses = Random(1), set()
     for number in range(150):
         dag, intervals = puzzle(random)

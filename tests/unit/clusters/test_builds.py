@@ -82,7 +82,7 @@ def test_another_program_is_refused(name: str, line: str, facts, wording) -> Non
 
 @pytest.mark.parametrize("line", ["sleep 600", "yes"])
 def test_a_program_that_does_not_end_is_refused(line: str, monkeypatch: pytest.MonkeyPatch, wording) -> None:
-    """It is killed, however much it prints."""
+    """A program that does not end is killed, however much it prints."""
     monkeypatch.setattr(builds, "ASK_LIMIT_S", 0.1)
     with wording.raises(UsageError, "my server"):
         system("etcd", binary=script(line))

@@ -47,7 +47,7 @@ def test_a_missing_default_is_replaced(caplog):
 
 
 def test_a_campaign_names_the_replacement(caplog):
-    """It says so once, and keeps the versions that the user gave."""
+    """A campaign names a replaced version once, and keeps the versions that the user gave."""
     rows = campaign.plan(["etcd", "etcd:3.4.23"], ["register", "lock"], [()], {})
     assert [row.version for row in campaign.with_obtainable_versions(rows)] == ["3.5.16"] * 2 + ["3.4.23"] * 2
     (message,) = caplog.messages
@@ -88,7 +88,7 @@ def test_the_gate_does_not_need_debian_unstable(name, monkeypatch):
 @pytest.mark.parametrize("name", [*CLIENTS, "redlock"])
 @pytest.mark.parametrize("start", [session.run, session.check_run])
 def test_a_missing_client_is_reported_before_a_download(name, start, monkeypatch):
-    """That holds for one run, and for the check of a batch."""
+    """Both a single run and the check of a batch report a missing client first."""
     module, _ = CLIENTS[find_system(name).extra]
     monkeypatch.setitem(sys.modules, module, None)
     monkeypatch.setattr(ServerSystem, "installed", property(lambda _: pytest.fail("downloaded")))

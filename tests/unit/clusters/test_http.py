@@ -114,7 +114,7 @@ def test_replies_may_arrive_in_any_pieces() -> None:
 
 
 def test_a_reply_to_head_has_no_body() -> None:
-    """It is complete after its headers, whatever they announce, and the connection serves the next request."""
+    """A reply to HEAD ends after its headers, whatever they announce, and the connection serves the next request."""
     headers = (b"Content-Length: 5", b"Transfer-Encoding: chunked", b"Server: db")
     assert converse(*(b"HTTP/1.1 200 OK\r\n%s\r\n\r\n" % each for each in headers), method="HEAD") == [(b"", 1)] * 3
 

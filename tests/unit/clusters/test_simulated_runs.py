@@ -149,7 +149,7 @@ def test_a_crash_names_its_exception(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(("faults", "code"), [("all", 0), ("power --option bug=no-fsync", 1)])
 def test_the_example_of_a_lock_server(faults: str, code: int, tmp_path: Path) -> None:
-    """It is short and correct, and its bug is found. The run also removes the files of an earlier, killed one."""
+    """The example is short and correct, and its bug is found. The run also removes the files of a killed run."""
     folder = ROOT / "examples/simulated_locks"
     assert sum(len(path.read_text().splitlines()) for path in folder.glob("*.py")) <= 150
     (left := tmp_path / "kingslayer/runs/killed/nodes/n1").mkdir(parents=True)

@@ -99,7 +99,7 @@ def package(folder: Path, name: str) -> tuple[Path, str]:
 def test_a_mirror_without_debians_signature_is_refused(
     has_ended: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """That holds where the host allows such mirrors, and for Debian's archive, which is asked for a dropped suite."""
+    """A signature is required even if the host waives it, and of Debian's archive, which has the dropped suites."""
     monkeypatch.setenv(sources.MIRROR, f"file://{tmp_path}")
     machine = subprocess.run(
         ["dpkg", "--print-architecture"], capture_output=True, text=True, check=True

@@ -70,7 +70,7 @@ def test_signals_reach_every_process():
 
 
 def test_a_program_that_cannot_be_executed_is_an_os_error(tmp_path):
-    """It has the number that exec gave."""
+    """The error has the number that exec gave."""
     (program := tmp_path / "text").write_text("no program")
     program.chmod(0o755)
     for path, number in ((program, errno.ENOEXEC), (tmp_path / "missing", errno.ENOENT)):
@@ -110,7 +110,7 @@ os._exit(0)
 
 
 def test_nothing_outlives_a_killed_harness(tmp_path):
-    """That holds for a paused process and a daemon, also while a fork of the harness lives on."""
+    """A paused process and a daemon end with the harness, also while a fork of the harness lives on."""
     (folder := tmp_path / "data").mkdir()
     argv = [sys.executable, "-c", HARNESS, ESCAPES, str(folder)]
     with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as harness:

@@ -89,7 +89,7 @@ def alarms(**members) -> Alarms:
 @pytest.mark.parametrize(("kind", "text"), [(kind, text) for kind, texts in ALARMS.items() for text in texts])
 @pytest.mark.parametrize(("before", "after"), [("", ""), ("é\n", "\nmore\n")])
 def test_a_runtimes_report_of_a_bug_is_an_alarm(kind: str, text: str, before: str, after: str) -> None:
-    """It is found once, on any system and anywhere in a log, with its offset, its first line and its last."""
+    """An alarm is found once, on any system and anywhere in a log, with its offset, its first line and its last."""
     (found,) = alarms().find(f"{before}{text}{after}".encode())
     assert (found.pattern, found.at, found.shortage, found.is_excused) == (kind, len(before.encode()), "", False)
     assert found.line.startswith(text.splitlines()[0])
@@ -167,7 +167,7 @@ def test_etcd_may_panic_on_a_failed_disk() -> None:
     ],
 )
 def test_a_system_excuses_an_end(members: dict, code: int, is_excused: bool) -> None:
-    """It does so by the exit code, by the last alarm, or by the last lines."""
+    """A system can excuse an exit by its code, by the last alarm, or by the last lines."""
     output = "started\npanic: lease lost\n" + "main.run()\n" * 9 + "goodbye\n"
     end = alarms(**members).explain(ServerEnd(0, code, lived_ns=3, output=output), 10)
     assert (end.is_excused, end.born_ns, end.alarm, end.log[-1]) == (is_excused, 7, "panic: lease lost", "goodbye")
@@ -246,7 +246,7 @@ threading.Thread(target=lambda: {}).start()
     ],
 )
 def test_only_the_last_exception_of_a_real_chain_counts(code, kinds):
-    """It may end a thread, a task, or a group of tasks."""
+    """The exception may end a thread, a task, or a group of tasks."""
     log = subprocess.run([sys.executable, "-I", "-S", "-c", PYTHON.format(code)], capture_output=True).stderr
     assert b"During handling" in log
     assert [(alarm.pattern, alarm.place) for alarm in alarms().find(log)] == [

@@ -84,6 +84,6 @@ def test_a_replica_that_may_be_right_is_not_accused(run, trouble):
 
 
 def test_a_standby_that_granted_only_during_the_fault_is_not_accused(run):
-    """It tells observers the leader all the time."""
+    """A standby passes although it tells observers the leader all the time."""
     summary = run("election without terms", "campaign", lambda node, s, _: node == "n3" and not 10.5 < s < 15 and ERROR)
     assert summary.verdict == "valid"

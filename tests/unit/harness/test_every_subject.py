@@ -114,7 +114,7 @@ def on_a_program():
     ("run", "kind"), [(on_a_server, "stutter"), (on_a_worker, "stutter-worker"), (on_a_program, "stutter")]
 )
 def test_a_new_family_hits_every_kind_of_node(run, kind, monkeypatch):
-    """It needs no entry anywhere else, and its own parameters, its effects and its sentence reach the history."""
+    """A new family needs no other entry, and its parameters, its effects and its sentence reach the history."""
     monkeypatch.setitem(FAMILIES, "stutter", STUTTER)
     run()
     faults = latest().history().faults
@@ -123,7 +123,7 @@ def test_a_new_family_hits_every_kind_of_node(run, kind, monkeypatch):
 
 
 def test_the_help_of_maelstrom_lists_a_new_family(monkeypatch):
-    """It lists no family that needs more than a program has."""
+    """The help lists no family that needs more than a program has."""
     monkeypatch.setitem(FAMILIES, "stutter", STUTTER)
     shown = command("maelstrom test --help").stdout
     assert ("stutter" in shown, "disk" in shown) == (True, False)
@@ -350,7 +350,7 @@ def test_the_budget_and_the_faults_have_one_spelling():
 
 
 def test_the_help_begins_with_the_manual_and_has_every_command():
-    """It lists them by purpose."""
+    """The help lists the commands by purpose."""
     listed = [
         line.split()[0]
         for line in command("--help").stdout.partition("--help")[2].splitlines()

@@ -201,7 +201,7 @@ def test_a_difference_with_a_known_cause_is_no_bug(wording):
 
 
 def test_what_cannot_be_replayed_is_refused_before_a_guest_starts(tmp_path):
-    """That is a run that is not exact, a time after its end, or an exact.json that names a file outside the cache."""
+    """A replay refuses an inexact run, a time after its end, and an exact.json that names a file outside the cache."""
     with pytest.raises(UsageError):
         replay.read(stored_run(tmp_path, exact=False))
     stored = replay.read(path := stored_run(tmp_path))
@@ -243,7 +243,7 @@ def test_what_the_guest_lacks_accuses_no_server(code, output):
 
 
 def test_an_export_fills_an_empty_cache(tmp_path):
-    """It has the history and every image."""
+    """An export has the history and every image."""
     original = replay.read(stored_run(tmp_path))
     file = export.export(original.folder.path, None)
     images.clean()
@@ -329,7 +329,7 @@ def test_lost_files_are_told_before_the_guest_is_rebuilt(tmp_path, monkeypatch):
 @pytest.mark.parametrize("field", ["server_files", "user_files"])
 @pytest.mark.parametrize("name", ["run/link/../../notes.txt", "/run/../../notes.txt", "notes.txt", "/dev/zero", "/a\0"])
 def test_a_job_with_an_unsafe_path_is_damaged(tmp_path, field, name):
-    """It is refused before any file is copied."""
+    """A job with an unsafe path is refused before any file is copied."""
     with_job(run := stored_run(tmp_path), **{field: (name,)})
     with pytest.raises(HistoryError):
         export.export(run, None)

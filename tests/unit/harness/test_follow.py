@@ -101,7 +101,7 @@ def test_what_is_slow_delays_only_what_would_meet_it(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(("settled_s", "starts_s"), [(0, [1, 4, 7, 10]), (5, [1, 5, 8]), (99, [1, 9])])
 def test_an_episode_waits_for_a_settled_cluster(tmp_path, settled_s, starts_s):
-    """It keeps its length, waits for five seconds at most, and is left out if the run is over by then."""
+    """An episode keeps its length, waits for five seconds at most, and is left out if the run is over by then."""
     steps = [replace(step(at, "pause", 3 * at + 1, 3 * at + 2), episode=at + 1) for at in range(4)]
     calls = [(f, at_s) for f, _, at_s in told(tmp_path, steps, settled_s=settled_s)]
     assert calls == [each for at_s in starts_s for each in (("inject", at_s), ("heal", at_s + 1))]

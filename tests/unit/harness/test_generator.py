@@ -146,7 +146,7 @@ def test_stagger_keeps_the_mean_rate(count: int, duration_ms: float) -> None:
 
 @pytest.mark.parametrize("count", [1, 5, 50])
 def test_bursts_keep_the_mean_rate(count: int) -> None:
-    """That holds with fewer workers than a burst has operations, too. With enough workers, all start together."""
+    """The rate holds even with fewer workers than a burst has operations. With enough workers, all start together."""
     world = World(clients=count, seed=count, duration_ms=1)
     starts = [done.invoke_ns for done in world.run(limit(4000, stagger(0.01, numbered("c"), burst_s=0.1)))]
     assert (starts[-1] - starts[0]) / len(starts) == pytest.approx(10 * MS, rel=0.05)

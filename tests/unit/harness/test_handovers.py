@@ -83,7 +83,7 @@ class Queue:
 
 @pytest.mark.filterwarnings("ignore::UserWarning")
 def test_the_fault_that_hit_the_witness_is_named(tmp_path):
-    """It struck long after the submission of the lost task."""
+    """The fault is named although it struck long after the submission of the lost task."""
     assert workers(Queue(False), tmp_path, timeout=0.5, patience=4).check_claims().verdict == "valid"
     with pytest.raises(AnomalyFound) as found:
         workers(Queue(True), tmp_path, timeout=0.5, patience=4).check_claims()

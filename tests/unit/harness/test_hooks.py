@@ -118,7 +118,7 @@ def test_a_shipped_system_that_hangs_is_an_error_of_the_cluster(monkeypatch: pyt
 
 
 def test_code_that_ignores_its_cancellation_is_left_alone(wording) -> None:
-    """It ends neither at its limit nor when its caller is cancelled, and nobody waits for it."""
+    """Nobody waits for code that ends neither at its limit nor when its caller is cancelled."""
     release = asyncio.Event()
 
     async def stubborn() -> None:

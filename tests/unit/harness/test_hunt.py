@@ -132,7 +132,7 @@ def test_named_faults_decide_the_scenarios(faults, values, played, families):
 
 
 def test_a_scenario_gets_its_workloads_and_small_settings():
-    """It keeps its own timeout, and has enough nodes."""
+    """A scenario in a hunt keeps its own timeout, and has enough nodes."""
     configs = chosen(Hunt("coordinator", faults=("voter-restarts",), values={"backend": "simulated"}), 20)
     assert {each.workload for each in configs} <= {*scenarios.shipped("voter-restarts").facts.first_choices()}
     assert {(each.options["entries"], each.op_timeout_s) for each in configs} == {
@@ -183,7 +183,7 @@ def test_the_leader_is_away_for_longer_than_a_failover_takes(monkeypatch):
 
 @pytest.mark.parametrize(("member", "value"), [("failover_s", "30 s"), ("survives", "pause"), ("survives", ["nap"])])
 def test_a_wrong_member_of_a_system_is_named(monkeypatch, member, value):
-    """It is the system's mistake, and no run begins."""
+    """A wrong attribute is the system's mistake, and no run begins."""
     monkeypatch.setattr(find_system("memory"), member, value, raising=False)
     with pytest.raises(ContractError, match=member):
         Chooser(Hunt("memory"), ExecutorConfig(1))
@@ -215,7 +215,7 @@ def test_only_what_is_promised_is_chosen():
 
 @pytest.mark.netns
 def test_a_described_system_can_be_hunted():
-    """It gets the workloads of its facets, and no option of the hunt's."""
+    """A described system gets the workloads of its facets, and no option of the hunt's."""
     described = Hunt(str(ROOT / "examples/described/kingslayer.toml"), values={"backend": "netns"})
     assert all({*each.options} <= {*workloads.find(each.workload)({}).options} for each in chosen(described, 9))
 
@@ -259,7 +259,7 @@ def test_a_known_panic_hides_no_other(monkeypatch):
 
 
 def test_a_run_without_the_faults_of_a_shrunk_one_has_another_cause():
-    """It gets a test of its own, although its anomaly has the same kind."""
+    """A run with other faults gets a test of its own, although its anomaly has the same kind."""
 
     def seen(seed, *faults):
         anomaly = Anomaly(checker="", kind="stale read", summary="", circumstances=Circumstances((), faults, faults))
@@ -309,7 +309,7 @@ def test_jobs_grow_while_cpus_are_idle_and_fall_after_a_stall():
 
 
 def test_a_hunt_resumes(monkeypatch):
-    """It repeats only the run that was stopped, with the same choices."""
+    """A resumed hunt repeats only the run that was stopped, with the same choices."""
     before = answer(monkeypatch, "valid", "valid", "valid!")
     assert hunt(5).exit_code == 130
     after = answer(monkeypatch, "valid")

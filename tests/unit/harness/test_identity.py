@@ -97,7 +97,7 @@ def test_numbers_and_names_are_no_part_of_a_message(one, other, is_same):
 
 
 def test_a_verdict_of_an_earlier_release_gets_its_message_from_the_history(monkeypatch):
-    """It has no place, so it matches that message in any place, and no other message or kind."""
+    """An old verdict has no place, so it matches that message in any place, and no other message or kind."""
     history, (new,) = anomalies(GO.format("defrag"))
     monkeypatch.setattr(sightings, "_stored", lambda _: (None, history))
     old = identity_of(Anomaly(checker="", kind="panic", summary="", witness=new.witness))

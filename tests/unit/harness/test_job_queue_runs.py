@@ -125,7 +125,7 @@ def test_a_worker_that_ends_is_started_again() -> None:
     ],
 )
 def test_bad_input_accuses_nobody(arguments, error, message) -> None:
-    """It gets one line."""
+    """Bad input gets one line."""
     with pytest.raises(error, match=message) as raised:
         queue("leases", **({"worker": "sleep 100"} | arguments)).check("at least once")
     assert "\n" not in raised.value.message

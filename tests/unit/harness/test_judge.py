@@ -181,7 +181,7 @@ def test_an_interrupted_check_keeps_what_it_found(before: Fixed, verdict: str, c
 
 @pytest.mark.parametrize("error", [ValueError("bug"), RecursionError(), KeyError("k"), AssertionError()])
 def test_a_checker_that_crashes_is_unknown(error: Exception) -> None:
-    """It says nothing of the history: never valid, and it never hides what others found; its traceback is told."""
+    """A crashed checker is never valid, never hides what others found, and has its traceback shown."""
     told: list[str] = []
     summary = judge(GOOD, [VALID, Crashes(error)], warn=told.append)
     assert summary.verdict == "unknown"
@@ -191,7 +191,7 @@ def test_a_checker_that_crashes_is_unknown(error: Exception) -> None:
 
 
 def test_a_checker_without_memory_is_unknown(wording) -> None:
-    """That is a limit, and no crash."""
+    """A lack of memory is a limit, and no crash."""
     summary = judge(GOOD, [VALID, Crashes(MemoryError())])
     assert summary.verdict == "unknown"
     wording(summary.reasons, "crashes", "memory")
@@ -295,7 +295,7 @@ def test_a_run_in_which_no_point_was_reached_is_no_evidence(family, effects) -> 
 
 
 def test_a_fault_that_did_its_work_without_a_hit_is_a_remark(wording) -> None:
-    """It counts as verified, so a reader must be told what it lacks."""
+    """A fault without a hit counts as verified, so a reader must be told what it lacks."""
     events, value = list(history().events), {"kind": "lag", "hits": {}, "note": "n1 did not reach a site"}
     for kind in ("invoke", "ok"):
         events.append(Op(len(events), len(events), NEMESIS, kind, "inject", key=0, value=value))

@@ -93,7 +93,7 @@ def test_only_a_verdict_of_an_example_counts():
 
 
 def test_a_search_goes_on_where_it_stopped(stale, tmp_path, monkeypatch):
-    """It ends with its processor time. What an earlier call has added beyond that time does not count."""
+    """A search ends with its CPU time. What an earlier call has added beyond that time does not count."""
     monkeypatch.setattr(
         "kingslayer.harness.batch.local_executor.LocalExecutor.run", lambda _, config: replace(stale, config=config)
     )

@@ -79,7 +79,7 @@ def test_a_hold_outlasts_the_pause_of_another_worker():
 
 
 def test_a_holder_dies_while_the_worker_with_a_refused_release_lives():
-    """That worker may still renew the lease. It is spared until the lock has passed on, and only one worker is."""
+    """One worker with a refused release is spared until the lock has passed on, because it may still renew."""
     clock, board = Clock(), ScriptBoard("r")
     work = WorkerScripts(
         board, (), Promises(1, False, 20, 10), lambda: clock.now_s, lambda: 0, [], awaits_rare_site=object
@@ -153,7 +153,7 @@ def test_the_slot_of_the_last_leader_is_still_watched():
 
 
 def test_a_leader_outlasts_the_leases_from_before_the_last_heal():
-    """It may lead on one of them, and then a second leader comes when that lease expires."""
+    """A leader may lead on an old lease, and then a second leader comes when that lease expires."""
     clock, promises = Clock(), Promises(2, False, 5, 10, 2)
     work = WorkerScripts(
         ScriptBoard("r"), (), promises, lambda: clock.now_s, lambda: 1 if clock.now_s < 5 else math.inf, []

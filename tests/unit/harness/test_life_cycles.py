@@ -266,7 +266,7 @@ def test_a_mistake_is_found_without_faults(tmp_path, service, plain, kind):
 @pytest.mark.parametrize("cycles", [pytest.param("all", marks=pytest.mark.slow), "no"])
 @pytest.mark.parametrize("service", [LongLockDelay, SlowReaper])
 def test_a_slow_service_is_valid(tmp_path, service, cycles):
-    """It need not declare its pace."""
+    """A slow service need not declare its pace."""
     summary = session.run(config(service, cycles, plain="yes"), tmp_path, has_report=False).summary
     assert summary.verdict == "valid", (summary.anomalies[:1], summary.reasons)
 

@@ -84,7 +84,7 @@ def run(tmp_path, monkeypatch):
 
 
 def test_a_queue_that_withholds_tasks_with_deadlines_is_invalid(run, monkeypatch):
-    """It takes the seconds until the deadline for a date."""
+    """A queue is invalid if it takes the seconds until the deadline for a date."""
     assert run(config("tokens"), deadline_s=600) == ("valid", set())
 
     is_free = Service.is_free

@@ -58,7 +58,7 @@ def test_only_a_run_that_is_not_valid_shows_the_traceback(tmp_path):
 
 
 def test_a_node_that_fails_init_shows_its_traceback(tmp_path):
-    """It is the hint."""
+    """The node's traceback is the hint."""
     refusal = '{"src": "n0", "dest": "c0", "body": {"type": "error", "code": 13, "in_reply_to": 1}}'
     with pytest.raises(ContractError) as caught:
         Maelstrom(tmp_path)("sh", "-c", 'read init; echo "$0" >&2; echo "$1"; sleep 99', PYTHON, refusal, nodes=1)
@@ -66,7 +66,7 @@ def test_a_node_that_fails_init_shows_its_traceback(tmp_path):
 
 
 def test_a_line_past_the_limit_is_called_so(tmp_path, monkeypatch):
-    """It may be perfect JSON."""
+    """The error blames the length of a line, which may be perfect JSON."""
     monkeypatch.setattr(processes, "LINE_BYTES_MAX", 1 << 10)
     with pytest.raises(ContractError, match="1 KiB"):
         Maelstrom(tmp_path)("sh", "-c", "printf %2000s x; sleep 99", nodes=1)

@@ -69,7 +69,7 @@ def test_stores_are_as_weak_as_their_names(name: str, is_fresh: int, is_monotoni
 
 
 def test_compare_and_set() -> None:
-    """It creates a key only on request, and tells true from 1."""
+    """A compare-and-set creates a key only on request, and tells true from 1."""
     store, cas = services(Random(1))["seq-kv"], {"type": "cas", "key": "k", "from": True, "to": 1}
     requests = [cas, cas | {"create_if_not_exists": True}, cas, cas | {"from": 1}]
     assert [store.answer("n1", each).get("code") for each in requests] == [20, None, 22, None]
@@ -153,7 +153,7 @@ def test_a_broken_program_is_explained(tmp_path: Path, script: str, facts) -> No
 
 
 def test_a_program_that_does_not_start_is_explained(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, wording) -> None:
-    """It may be missing, not executable, without its #! line, or silent."""
+    """The program may be missing, not executable, without its #! line, or silent."""
     maelstrom, path = Maelstrom(tmp_path), tmp_path / "node"
     with wording.raises(UsageError, tmp_path / "node"):
         maelstrom(path)

@@ -88,7 +88,7 @@ def test_evidence_that_is_taken_away_is_named(valid_runs, workload, names, nodes
 
 @given(st.sampled_from(WORKLOADS), st.integers(0, 8), st.sampled_from([None, KeyError, MemoryError, KeyboardInterrupt]))
 def test_a_checker_without_a_result_is_named(valid_runs, workload, at, error):
-    """It may return nothing, crash, run out of memory, or be interrupted."""
+    """The checker may return nothing, crash, run out of memory, or be interrupted."""
 
     def broken(_):
         if error:
@@ -118,7 +118,7 @@ def test_an_alarm_at_the_start_of_a_long_log_is_found_and_stored(tmp_path):
 
 @pytest.mark.parametrize("padding", range(900, 1010, 12))
 def test_an_alarm_on_the_border_of_two_chunks_is_found_once(tmp_path, monkeypatch, padding):
-    """It has two lines."""
+    """An alarm of two lines is found once, although a chunk of the log ends within it."""
 
     async def boot(self, nodes):
         await Memory.boot(self, nodes)
@@ -140,7 +140,7 @@ def test_an_alarm_on_the_border_of_two_chunks_is_found_once(tmp_path, monkeypatc
     ],
 )
 def test_a_crash_is_not_excused_by_what_cannot_have_caused_it(tmp_path, system, found, cause):
-    """That is later damage to its files, or a flag of the JVM. A real lack of memory leaves the run unknown."""
+    """Neither later damage nor a flag of the JVM excuses a crash. A real lack of memory leaves the run unknown."""
     faults = fault("pause", 0.5, params='target = "one", nodes = ["n3"]')
     faults += fault("damage", 4, params='target = "one", nodes = ["n2"], how = "flip", files = "log"')
     result = run(tmp_path, system, faults, nodes=3)

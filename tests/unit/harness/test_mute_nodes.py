@@ -92,12 +92,12 @@ def test_a_node_that_may_be_right_is_not_accused(run, trouble) -> None:
     ("otherwise", "verdict"), [(Indefinite("503"), "unknown"), ("hang", "unknown"), (NotLeader(), "valid")], ids=repr
 )
 def test_a_node_that_served_only_during_a_fault_is_not_accused(run, otherwise, verdict) -> None:
-    """It looks like a node that broke after a late start, unless it says that it does not lead."""
+    """A standby looks like a node that broke after a late start, unless it says that it does not lead."""
     summary, _ = run(lambda node, time_s: node == "n2" and not 1.1 < time_s < 1.9 and otherwise)
     assert summary.verdict == verdict
 
 
 def test_a_mistake_in_the_client_hides_whether_a_node_answers(run) -> None:
-    """That is neither an anomaly nor a pass."""
+    """A mistake in the client is neither an anomaly nor a pass."""
     summary, _ = run(lambda node, time_s: node == "n3" and time_s > 1.1 and KeyError("value"))
     assert summary.verdict == "unknown"

@@ -157,13 +157,13 @@ def test_a_table_is_no_evidence_for_another_one(monkeypatch: pytest.MonkeyPatch)
 
 
 def test_ctrl_c_loses_no_finding(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It may never come again."""
+    """A night keeps a bug that it found before Ctrl-C, because the bug may never come again."""
     answer(monkeypatch, "stale read!")
     assert night(RUNS).exit_code == 1
 
 
 def test_a_night_resumes(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It repeats only the run that was stopped, also if its journal is cut off. After its end, a new night begins."""
+    """A night repeats only the stopped run, also if its journal is cut off. After its end, a new night begins."""
     before = answer(monkeypatch, "valid", "valid", "valid!")
     assert night(f"{RUNS}seeds = 4").exit_code == 130
     with (LATEST / "runs.jsonl").open("a") as file:
@@ -242,7 +242,7 @@ def test_a_wrong_pattern_of_a_known_finding_is_told_before_the_first_run(wording
 
 @pytest.mark.parametrize("damage", ["link", "store"])
 def test_a_journal_leads_to_no_file_outside_its_store(monkeypatch, damage):
-    """It may be a link itself, or name a folder elsewhere as a run."""
+    """The journal may be a link itself, or name a folder elsewhere as a run."""
     answer(monkeypatch, "valid", "valid!")
     night(text := f"jobs = 1\n{RUNS}seeds = 5")
     (notes := Path("notes.txt").resolve()).write_text("mine")
@@ -271,7 +271,7 @@ def test_triage_writes_only_into_a_file_of_known_findings(monkeypatch):
 
 @pytest.mark.parametrize("name", ["../known.toml", "../other.toml", "ruff.toml", "commented.sh"])
 def test_results_cannot_steer_triage_to_another_file(name, monkeypatch):
-    """It changes no findings of another project, and creates no settings of another tool."""
+    """`triage` changes no findings of another project, and creates no settings of another tool."""
     Path("other.toml").write_text('[[finding]]\nsystem = "a"\nversion = "1"\nkind = "b"')
     Path("project").mkdir()
     monkeypatch.chdir("project")

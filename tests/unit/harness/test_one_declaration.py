@@ -46,7 +46,7 @@ def test_the_reference_has_each_option() -> None:
 
 
 def test_a_night_means_what_the_flags_mean() -> None:
-    """It also has the default interval of the workload."""
+    """A night's run also has the default interval of the workload."""
     table = {"systems": ["memory"], "workloads": ["lock"], "faults": ["none"], **VALUES}
     (series,) = series_of(Night(runs=(table,)), Path("night.toml"))
     assert series.config == CONFIG
@@ -54,7 +54,7 @@ def test_a_night_means_what_the_flags_mean() -> None:
 
 @pytest.mark.parametrize("config", [CONFIG, replace(CONFIG, backend="ssh", hosts="a,b,c", rate=0.0, adapts=("rate",))])
 def test_a_case_loses_no_option(config, tmp_path, monkeypatch) -> None:
-    """It is read back as it was written, with itself as the schedule."""
+    """A case is read back as it was written, with itself as the schedule."""
     monkeypatch.chdir(tmp_path)
     case = read_case(written(config))
     assert case.config == replace(config, schedule=str(case.path))

@@ -85,7 +85,7 @@ def test_a_mistake_is_found(tmp_path, form, mistake, kind):
 
 
 def test_the_verdict_says_what_did_not_apply(tmp_path):
-    """It names the parts that the service lacks, and no other."""
+    """The verdict names the parts that the service lacks, and no other."""
     summary = session.run(config("visibility timeout", nemesis=()), tmp_path, has_report=False).summary
     names = {check.name for check in summary.checks if check.result == "not applicable"}
     assert names >= {"status", "epochs", "owner_check", "steal"}
@@ -97,7 +97,7 @@ def test_the_verdict_says_what_did_not_apply(tmp_path):
     ["bare tasks", "tokens", "bare lock", "bare election", "election without terms", "bare leases", "bare queue"],
 )
 def test_try_calls_only_what_the_service_has(form):
-    """It finds no mistake, and misses no method."""
+    """`try` finds no mistake, and misses no method."""
     calls, _ = try_system(config(form), Quiet())
     assert not any(calls.mistakes.values())
     assert not any("not called" in line for line in calls.skipped)

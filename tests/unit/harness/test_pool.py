@@ -96,7 +96,7 @@ def test_simulated_runs_share_a_process_until_it_dies() -> None:
 
 
 def test_a_run_that_hangs_is_killed_at_the_outer_limit(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It is an error, and its process is gone."""
+    """A run that hangs is an error, and its process is gone."""
     for name, value in (("OUTER_S", 1), ("OUTER_FACTOR", 1), ("GRACE_S", 0.1)):
         monkeypatch.setattr(local_executor, name, value)
     (found,) = outcomes(14)

@@ -34,7 +34,7 @@ def kinds(result):
 @pytest.mark.parametrize("system", ["Forgetful", "LateAndForgetful"])
 @pytest.mark.parametrize("workload", ["register", "lock", "election", "lease", "bank", "task-claim"])
 def test_a_server_that_stores_nothing_is_invalid_after_a_kill(tmp_path, system, workload):
-    """That holds although the kill outlasts every lock of the clients, and later writes hide the loss."""
+    """The loss is found although the kill outlasts every lock of the clients, and later writes hide it."""
     result = run(tmp_path, system, fault(lasts=4), workload=workload)
     assert ("lost task" if workload == "task-claim" else "lost state") in kinds(result)
 
@@ -132,7 +132,7 @@ def test_a_wait_that_runs_out_on_a_busy_machine_names_the_machine(tmp_path, monk
 
 @pytest.mark.parametrize("failures", [1, 2])
 def test_a_heal_that_succeeds_later_is_no_error(tmp_path, monkeypatch, failures):
-    """It is tried again at once, and again when the clients are done."""
+    """A failed heal is tried again at once, and again when the clients are done."""
     heal, errors = Pause.heal, [FaultError("too slow")] * failures
 
     async def flaky(self):

@@ -56,7 +56,7 @@ def test_an_error_stands_when_good_workers_agree():
 
 
 def test_a_worker_is_left_out_only_for_failures_in_a_row():
-    """It gets runs again after a restart."""
+    """A dask worker that was left out gets runs again after a restart."""
     roster = roster_of("ab")
     for failing in ["a", ""] * STRIKES_MAX:
         tried(roster, "a", failing)

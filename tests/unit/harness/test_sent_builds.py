@@ -84,7 +84,7 @@ def test_a_python_system_is_sent_with_the_users_own_packages(tmp_path, monkeypat
     ("start", "changed"), [("own-db", "own-db"), ("{}/own-db", "own-db"), ("python3 {}/main.py", "imported.py")]
 )
 def test_what_a_run_finds_outside_the_copy_is_compared(tmp_path, monkeypatch, start, changed):
-    """That is a program on the PATH, and code at an absolute path, but not the interpreter."""
+    """A program on the PATH and code at an absolute path are compared, but not the interpreter."""
     for name in ("own-db", "main.py", "imported.py"):
         write(f"../opt/{name}")
     monkeypatch.setenv("PATH", str(tmp_path / "opt"), prepend=os.pathsep)

@@ -140,7 +140,7 @@ def test_a_paused_server_does_not_outlive_a_kill_of_the_harness():
 
 
 def test_a_client_that_goes_round_its_address_is_told():
-    """It is not accused, although this one gives the lock to everybody."""
+    """A client that bypasses its address is not accused, although this one gives the lock to everybody."""
 
     class Local(Lock):
         def __init__(self, worker, address):
@@ -156,7 +156,7 @@ def test_a_client_that_goes_round_its_address_is_told():
 
 
 def test_a_client_that_is_sent_elsewhere_is_told():
-    """It asks its address once, as a client of Sentinel does, and so no fault of connections can hit its lock."""
+    """A client that asks its address only once, as with Sentinel, is told that connection faults miss its lock."""
     turn = threading.Lock()
 
     class Redirected(Lock):
@@ -262,7 +262,7 @@ def test_a_server_gets_its_init_and_its_setup_before_the_workers():
     ],
 )
 def test_a_step_of_the_server_that_fails_gets_one_line(keys, said, monkeypatch):
-    """It has the last words of the step."""
+    """The error has the last words of the step."""
     monkeypatch.setattr(server_nodes, "SETUP_S", 0.1)
     with pytest.raises((UsageError, ClusterError, ContractError), match=rf"^[^\n]*{said}[^\n]*$"):
         Workers(Lock, server=Server(command=COMMAND, **keys)).check_lock()

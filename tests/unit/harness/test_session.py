@@ -187,7 +187,7 @@ def test_a_rate_that_is_too_low_for_a_verdict_is_refused(tmp_path: Path, wording
 
 
 def test_a_run_is_stored_under_the_name_of_its_system(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """That is not the name of its class or of its file."""
+    """The folder has the system's name, and not that of its class or of its file."""
     monkeypatch.setattr(Memory, "name", "my-db")
     assert run(config(time_limit_s=0.1), tmp_path, Silent()).folder.path.parent.name == "my-db-1-register"
 

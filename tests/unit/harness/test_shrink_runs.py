@@ -143,7 +143,7 @@ def test_one_hit_is_enough_for_a_test():
 
 
 def test_the_header_says_what_matters(wording):
-    """It names the trigger, the rate, what was removed, and what could not be."""
+    """The header of a case names the trigger, the rate, what was removed, and what could not be."""
     shrinker = search(lambda case, _: "pause" in kinds(case) and case.config.nodes >= 3, [BOTH])
     lines = explanation(MIXED, shrinker.kept[-1], shrinker, is_stopped=False)
     wording("\n".join(lines), "pause", "10 of 10", "kill", "3 nodes", "1 node")
@@ -160,7 +160,7 @@ def test_the_header_names_a_fault_that_only_raises_the_rate():
 
 @pytest.mark.parametrize(("measured_s", "test_s"), [(8, 24), (30, 40), (60, 60)])
 def test_a_test_without_faults_has_time_for_a_slower_machine(measured_s, test_s):
-    """It would otherwise end before the operation that shows the anomaly."""
+    """A case has spare time, so that it does not end before the operation that shows the anomaly."""
     case = Case(MIXED.config, ()).changed(system="etcd", backend="netns", time_limit_s=measured_s)
     assert lasting(case, TrialResults(Rate(10, 10), Rate(10, 10))).config.time_limit_s == test_s
 

@@ -101,7 +101,7 @@ class Crashing(Memory):
 
 
 def test_a_server_that_dies_at_every_start() -> None:
-    """It is started several times, with growing pauses."""
+    """A server that keeps dying is started several times, with growing pauses."""
     silent, _ = wait(Crashing(), kill)
     assert (silent["n2"].state, silent["n2"].starts, silent["n2"].excuse) == ("dead", 6, "")
 
@@ -122,7 +122,7 @@ def test_a_server_that_is_starting_once_more_is_told_with_the_log_of_its_last_en
 
 
 def test_a_server_is_left_alone_while_a_fault_is_not_gone() -> None:
-    """It may be no member of the cluster, and must not come back with its old data."""
+    """The server may be no member of the cluster, and must not come back with its old data."""
     assert wait(Memory(), kill, healed=False)[0]["n2"].starts == 0
 
 
@@ -145,7 +145,7 @@ class Refusing(Memory):
 
 
 def test_a_server_that_cannot_be_started_proves_nothing(wording) -> None:
-    """That is the machine's fault or the user's, not the server's."""
+    """A failure to start the server is the machine's fault or the user's, not the server's."""
     excuse = wait(Refusing(), kill)[0]["n2"].excuse
     wording(excuse, "Refusing.start", "OSError: no such program", "test_silent_nodes.py")
 

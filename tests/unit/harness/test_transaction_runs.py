@@ -62,7 +62,7 @@ def test_every_bug_of_a_key_space_is_found(bug: str, tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("workload", [*WORKLOADS, "bank", "keyspace"])
 def test_the_correct_form_is_never_accused(workload: str, tmp_path: Path) -> None:
-    """It is valid, also under faults."""
+    """The correct system is valid, also under faults."""
     for seed in range(CORRECT_SEEDS):
         summary = run(workload, seed, tmp_path)
         assert (summary.verdict, summary.error, summary.anomalies) == ("valid", None, ())

@@ -39,7 +39,7 @@ def code():
 
 @pytest.mark.parametrize(("method", "location"), [("give", "mine.py:4"), ("release", "locks.py:4")])
 def test_the_place_of_a_request(code, method, location):
-    """It is the user's innermost line, or the line of the library's method if the user has none."""
+    """A request's place is the user's innermost line, or the line of the library's method if the user has none."""
     locations = []
     call_plain(partial(code[method]), CallBreakpoint(CallAim(2), None, set()), locations.append)
     assert locations == [location]

@@ -339,7 +339,7 @@ def test_a_client_that_blocks_is_told_with_its_line() -> None:
 
 
 def test_a_slow_import_is_no_mistake(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """It blocks the event loop once, for long only on a busy machine. Its time is not charged to the next line."""
+    """An import may block the event loop once. Its time is not charged to the next line."""
     (tmp_path / "slow_library.py").write_text("import time\ntime.sleep(1.5)\n")
     monkeypatch.syspath_prepend(tmp_path)
 
@@ -358,7 +358,7 @@ def tried(system: str, nodes: int = 1, **options: str) -> dict[str, TrialCalls]:
 
 
 def test_followers_that_do_not_say_why_they_refuse_get_advice(monkeypatch):
-    """That is no mistake, and the node that serves is tried."""
+    """An unexplained refusal is no mistake, and the node that serves is tried."""
     monkeypatch.setattr("kingslayer.clusters.systems.memory.facet.NotLeader", lambda leader: Definite("no"))
     calls = tried("memory", 3, followers="refuse")["register"]
     assert not any(calls.mistakes.values())

@@ -67,7 +67,7 @@ class Forgetful(Lasting):
 
 
 def test_a_queue_that_forgets_its_tasks(tmp_path):
-    """It loses them in a kill, and not if requests are lost."""
+    """The queue loses its tasks in a kill, and not if requests are lost."""
     options = {"server": Server(command=[sys.executable, "-Sc", QUEUE, "{port}"]), "time_limit": 5, "patience": 3}
     assert Workers(Queue, faults="lose-request", seed=1, store=tmp_path, **options).check_claims().verdict == "valid"
     with pytest.raises(AnomalyFound, match="lost task"):
@@ -75,7 +75,7 @@ def test_a_queue_that_forgets_its_tasks(tmp_path):
 
 
 def test_a_lock_that_forgets_its_hold(tmp_path):
-    """It is stuck once a release is lost."""
+    """The lock is stuck once a release is lost."""
     options = {"server": SERVER, "faults": "lose-request", "count": 3, "time_limit": 8, "patience": 3, "seed": 9}
     assert Workers(Lasting, store=tmp_path, **options).check_lock().verdict == "valid"
     with pytest.raises(AnomalyFound, match="stuck"):  # noqa: PT012

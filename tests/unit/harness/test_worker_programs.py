@@ -81,7 +81,7 @@ def kinds(result):
 
 
 def test_a_correct_lock_is_valid_while_its_holder_is_paused_and_killed():
-    """It has only try_acquire, and release needs the grant. The build runs first, in the description's folder."""
+    """The lock has only try_acquire, and release needs the grant. Its build runs first, in the description's folder."""
     file = describe("lock", LOCK, program="sh built.sh", build="cp worker.sh built.sh", faults="pause,kill")
     faults = schedule(
         {"kind": "pause-worker", "start_s": 0.1, "stop_s": 0.3, "params": {"call": "take", "request": 2}},
@@ -175,7 +175,7 @@ def test_an_elector_that_never_stops_is_found():
 
 
 def test_a_paused_elector_does_not_count_as_a_leader():
-    """It cannot say that it has stopped, so the history has no answer of it during the pause."""
+    """A paused elector cannot say that it has stopped, so the history has no answer of it during the pause."""
     file = describe("leader", ELECTOR, faults="pause")
     pause = {"kind": "pause-worker", "start_s": 0.3, "stop_s": 0.8, "params": {"call": "take", "request": 0}}
     history = run(file, schedule=schedule(pause)).history
@@ -294,7 +294,7 @@ def test_an_unknown_key_of_the_workers_is_refused(key, fact):
 
 
 def test_an_option_of_clusters_is_refused(wording):
-    """It would be ignored otherwise."""
+    """An option of clusters is an error for workers, and is not silently ignored."""
     with wording.raises(UsageError, "--rate"):
         run(describe("lock", LOCK), rate=10)
 

@@ -115,7 +115,7 @@ def test_a_double_claim_is_found() -> None:
 
 
 def test_a_stored_run_is_checked_again_and_replayed(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It has run.json like any run, so `check` and `report` need no model. The replay line gives the seed."""
+    """The run has run.json like any run, so `check` and `report` need no model. The replay line gives the seed."""
     monkeypatch.setenv("KINGSLAYER_SEED", "41")
     with pytest.raises(AnomalyFound, match=r"replay: KINGSLAYER_SEED=41 pytest \S+::test_a_stored_run"):
         InVirtualTime(Lease("race").connect, time_limit=0.5).check_lock()
@@ -142,7 +142,7 @@ def test_locks_and_leaders(check_it: Any, kind: str) -> None:
 
 
 def test_a_lock_is_held_only_to_its_promises() -> None:
-    """It need not check its owner, but it must last for its timeout."""
+    """A lock need not check its owner, but it must last for its timeout."""
     InVirtualTime(Lease("anybody releases", 0.3).connect, timeout=0.3, count=3, time_limit=2, seed=1).check_lock()
     with pytest.raises(AnomalyFound, match="double grant"):
         InVirtualTime(Lease(timeout_s=0.01).connect, timeout=30, time_limit=1, seed=1).check_lock()
@@ -208,7 +208,7 @@ def test_wrong_answers_of_locks_and_leaders() -> None:
 
 
 def test_ctrl_c_ends_a_run_whose_functions_hang() -> None:
-    """It comes through as KeyboardInterrupt."""
+    """Ctrl-C comes through as KeyboardInterrupt."""
     first, over = threading.Lock(), threading.Event()
 
     def claim(_: Queue) -> None:

@@ -69,7 +69,7 @@ def test_a_mistake_in_a_system_ends_the_boot(system: str, facts, hint_facts, wor
 
 
 def test_an_exception_of_a_shipped_system_is_a_bug_of_kingslayer() -> None:
-    """It comes through as it is, so that the command asks for a report."""
+    """The exception comes through as it is, so that the command asks for a report."""
     with pytest.raises(ZeroDivisionError), hook(Memory(), "boot"):
         raise ZeroDivisionError
 

@@ -99,14 +99,14 @@ def test_an_admin_action_that_was_always_refused_is_no_verified_fault(tmp_path):
 
 
 def test_a_cluster_that_fails_in_a_change_of_members_is_stuck(tmp_path):
-    """That holds although the fault is not verified, and followers never say that they are followers."""
+    """The cluster is stuck although the fault is not verified, and followers never say that they are followers."""
     assert kinds(run(tmp_path, "FailsInChange", fault("membership", params='target = "one", nodes = ["n3"]'))) == {
         "stuck"
     }
 
 
 def test_a_follower_that_hangs_is_found_where_only_the_leader_is_ready(tmp_path):
-    """It answered "not the leader" before its restart."""
+    """A follower that hangs is found because it answered "not the leader" before its restart."""
     assert kinds(run(tmp_path, "FollowerHangs", fault(params='target = "one", nodes = ["n3"]'))) == {"never recovered"}
 
 

@@ -49,7 +49,7 @@ def test_a_late_read_points_to_the_fault_after_the_write():
 
 
 def test_the_blamed_operation_is_the_wrong_one():
-    """It need not end last, and it may have failed."""
+    """The blamed operation need not end last, and it may have failed."""
     wrong = call(2, 13, 14, "fail")
     assert found([*call(1, 6, 7), *wrong, *call(3, 13, 44)], blamed=wrong[0]) == (7, 14, "n2", [1, 0])
 

@@ -67,7 +67,7 @@ def test_the_count_of_another_check_is_no_evidence():
 
 
 def test_what_does_not_apply_is_left_out():
-    """That is a promise of another workload, or one that only a run can discover."""
+    """A promise of another workload is left out, and so is one that only a run can discover."""
     assert standing(LOCK_EXCLUSION, run(READS)) is None
     assert standing(LOCK_TOKENS, run(workload="lock")) is None
 
@@ -112,7 +112,7 @@ def test_only_stored_evidence_counts_in_a_run_that_has_it():
 
 
 def test_a_cell_has_not_held_if_a_run_with_its_fault_broke_the_promise():
-    """It is broken if the fault came before any of the wrong answers."""
+    """A cell is broken if the fault came before any of the wrong answers."""
     good = with_evidence(run(), LINEARIZABLE, none=1, kill=1, pause=1, clock=1, partition=1)
     bad = stale_reads(["kill", "pause", "clock"], ("kill",), ("pause", "kill"))
     assert {fault: cell.state for fault, cell in standing(LINEARIZABLE, good, bad).cells.items()} == {

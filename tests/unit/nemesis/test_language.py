@@ -162,7 +162,7 @@ def test_no_file_is_told(tmp_path: Path, wording) -> None:
 
 
 def test_a_change_of_members_may_share_the_links(tmp_path: Path, wording) -> None:
-    """Then partitions come meanwhile, planned or fixed, and kills do not. Nothing else can be shared."""
+    """Partitions, planned or fixed, overlap a change that shares the links. Kills do not; nothing else is shared."""
     change = '[[fault]]\nkind = "%s"\nat = 0\nlasts = 60\nparams = { target = "one", shares = [%s] }\n'
     phase, cut = '[[phase]]\nfaults = ["partition", "kill"]', '[[fault]]\nkind = "partition"\nat = 1\nlasts = 1'
     for others in (phase, cut):

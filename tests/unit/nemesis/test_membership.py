@@ -125,7 +125,7 @@ def test_a_member_that_does_not_answer_fails_the_fault(wording) -> None:
 
 
 def test_only_a_change_that_shares_the_links_comes_during_a_partition(wording) -> None:
-    """It waits longer than other changes for a member that is late, and still keeps faults of servers away."""
+    """Such a change waits longer than others for a member that is late, and still keeps faults of servers away."""
 
     async def story(cluster: Cluster, nemesis: Nemesis, system: Changing) -> None:
         await nemesis.invoke(Call("inject", 0, {"kind": "partition", "shape": "one", "order": NAMES}))

@@ -15,7 +15,7 @@ FOLLOWERS = {"db.(*Pipe).flush", "db.(*Node).follow", "db.(*Node).accept", "db.r
 
 
 def test_a_sweep_takes_each_function_of_the_leader_once():
-    """It leaves out rare work, and what followers run too."""
+    """A sweep leaves out rare work, and what followers run too."""
     hits = Counter()
     for seed in range(len(OWN)):
         hits[next_function(LOOKS, FOLLOWERS, hits, seed)] += 1

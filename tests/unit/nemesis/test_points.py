@@ -88,7 +88,7 @@ def test_no_crash_waits_long_while_frequent_snapshots_have_spared_sites():
 
 
 def test_a_rhythm_is_the_time_between_pieces_of_work():
-    """It takes two pieces, and is forgotten when the next one is long overdue."""
+    """A rhythm takes two pieces, and is forgotten when the next one is long overdue."""
     rhythms, periods = Rhythms(), []
     for now_s in (10, 10.25, 14.25, 14.5):
         rhythms.note("site", now_s)
@@ -112,7 +112,7 @@ def test_wrong_parameters_are_refused(wrong):
 
 
 def test_the_option_points_is_the_pattern_of_faults_at_points(wording):
-    """It changes nothing else in the plan. Without such a fault, or if it is no regular expression, it is refused."""
+    """`points` changes nothing else in the plan. It is refused without such a fault, or if it is no valid pattern."""
     config = RunConfig(system="etcd", nemesis=("kill", "function-point"), points="raft")
     limited, plain = plan_run(config).steps, plan_run(replace(config, points="")).steps
     for step, before in zip(limited, plain, strict=True):

@@ -50,7 +50,7 @@ def paused(tmp_path_factory):
     ],
 )
 def test_only_an_anomaly_with_all_signs_is_known(paused, kind, is_late, changes, is_known):
-    """It needs the kind, the release and the options of an entry, and must come after its fault."""
+    """A known anomaly needs the kind, the release and the options of an entry, and must come after its fault."""
     anomaly = Anomaly(checker="", kind=kind, summary="", witness=(len(paused.events) - 1 if is_late else 0,))
     assert bool(explanation(anomaly, replace(ETCD, **changes), paused)) == is_known
 

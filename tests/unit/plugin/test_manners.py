@@ -47,7 +47,7 @@ def test_pytest_counts_as_selected_only_the_tests_that_run(pytester):
 
 
 def test_the_suite_runs_beside_unit_tests(pytester):
-    """It stays away if a test uses the cluster, or if only the ini file asks for one."""
+    """The suite stays away if a test uses the cluster, or if only the ini file asks for one."""
     pytester.makepyfile(test_unit=UNIT)
     pytester.runpytest(*MEMORY, BUG, "-x").assert_outcomes(passed=1, failed=1)
     pytester.runpytest("-ocluster=3", *MEMORY[1:]).assert_outcomes(passed=1)
@@ -66,7 +66,7 @@ def test_the_suite_runs_beside_unit_tests(pytester):
     ],
 )
 def test_a_session_that_tested_no_cluster_fails(pytester, workers, test, code):
-    """It says what to type."""
+    """The failure says what to type."""
     result = pytester.runpytest(*MEMORY, *workers, pytester.makepyfile(test))
     assert (result.ret, f"--pyargs {SUITE}" in result.stdout.str()) == (code, bool(code))
 
@@ -223,7 +223,7 @@ def test_a_wrong_budget_or_number_of_jobs_is_refused(pytester, option):
 
 
 def test_last_failed_keeps_the_seed_of_each_test(pytester):
-    """That holds beside a failed unit test, and for failures of different sessions. A given seed wins."""
+    """Seeds are kept beside a failed unit test, and for failures of different sessions. A given seed wins."""
     pytester.makepyfile(test_unit="def test_unit(): assert False")
     first = runs(pytester.runpytest(*MEMORY, BUG, "-k", "unit or [register]"))
     first += runs(pytester.runpytest(*UNSEEDED, BUG, "--cluster-seed=8", "-k", "[append]"))
@@ -235,7 +235,7 @@ def test_last_failed_keeps_the_seed_of_each_test(pytester):
 
 @pytest.mark.parametrize("named", [(), ("--pyargs", SUITE)])
 def test_the_suite_has_one_id(pytester, named):
-    """It works with --deselect and in JUnit, and does not depend on the seed."""
+    """A test's id works with --deselect and in JUnit, and does not depend on the seed."""
     pytester.makeini("[pytest]")
     ids = collected(pytester, *MEMORY, *named)
     assert ids == collected(pytester, *MEMORY, "--cluster-seed=8")

@@ -189,7 +189,7 @@ def test_suite_begins_with_the_life_cycles(pytester: pytest.Pytester) -> None:
 
 
 def test_suite_plays_the_scenarios_that_fit(pytester: pytest.Pytester) -> None:
-    """It says what the others need, and plays none if the faults are chosen."""
+    """The suite says what the other scenarios need, and plays none if the faults are chosen."""
     options = (*SUITE, "--cluster=3", *MEMORY[1:], "--cluster-seed=1", "-k", "wakes-alone or blackout")
     result = pytester.runpytest(*options)
     result.assert_outcomes(passed=1, skipped=1, deselected=result.parseoutcomes()["deselected"])

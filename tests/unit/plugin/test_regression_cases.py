@@ -58,7 +58,7 @@ def test_a_case_runs_at_its_own_size_and_excuses_no_other_case(pytester):
 
 @pytest.mark.parametrize("ini", ["", "testpaths = unit"])
 def test_cases_run_in_addition_to_the_suite(pytester, ini):
-    """That holds for a released regression test, too, and for cases outside of `testpaths`."""
+    """Cases run beside the suite, including a released regression test and cases outside of `testpaths`."""
     pytester.makeini(f"[pytest]\n{ini}")
     shutil.copytree(ROOT / "tests/released/1ca0d290/regressions", "unit")
     written(RUN)
@@ -109,7 +109,7 @@ def test_a_test_can_expect_the_anomaly_of_a_known_bug(pytester):
 
 @pytest.mark.parametrize(("workload", "absent"), [("register", 0), ("lock", 1)])
 def test_a_known_bug_is_absent_only_from_runs_that_could_show_it(workload, absent):
-    """It is a bug of locks."""
+    """Only runs that test locks count as runs without a known bug of locks."""
     build()
     written(replace(RUN, workload="lock"), known="T-1")
     runs = f'systems = ["{SYSTEM}"]\nworkloads = ["{workload}"]\nfaults = ["none"]\ntime_limit = 3\nrate = 100'

@@ -114,7 +114,7 @@ def test_only_a_whole_green_session_looks_green(pytester, code, options, expecte
 
 
 def test_an_interrupted_test_keeps_its_runs(pytester):
-    """It is listed as not done, like the tests after it."""
+    """An interrupted test is listed as not done, like the tests after it."""
     stop = "def test_stop(run_workload):\n run_workload(nemesis='pause')\n raise KeyboardInterrupt\n"
     pytester.makepyfile(test_own=f"{GOOD}{stop}def test_late(cluster): pass")
     pytester.runpytest(*MEMORY, no_reraise_ctrlc=True)
@@ -134,7 +134,7 @@ def test_a_killed_session_replaces_an_older_green_one(pytester):
 
 
 def test_a_published_finding_is_shown_as_known(pytester, monkeypatch):
-    """It has its note and its link, and is neither red nor green."""
+    """A published finding has its note and its link, and is neither red nor green."""
     monkeypatch.setattr(published, "published", lambda: [published.Published(system="memory", note="an old story")])
     pytester.runpytest(*MEMORY, *REGISTER, "--cluster-option=bug=stale-reads").assert_outcomes(xfailed=1)
     assert (status(), grid(), len(links())) == (("known", "passed"), {"pause": ["1 known"]}, 1)

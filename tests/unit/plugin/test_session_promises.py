@@ -84,7 +84,7 @@ def test_a_cell_of_the_grid_has_its_count_and_an_example(pytester):
 
 
 def test_an_example_in_the_grid_stays_text():
-    """It quotes what a server answered."""
+    """An example stays text although it quotes what a server answered."""
     markup = '"><img src=x>'
     label = ReportLink(markup, "valid", "")
     row = PromiseRow(label, [markup], markup, [PromiseCell(label, markup, [markup])])

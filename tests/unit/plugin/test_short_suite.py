@@ -42,7 +42,7 @@ def test_each_test_of_the_full_suite_can_be_selected(pytester):
 
 
 def test_a_failed_test_is_repeated_also_if_the_seed_leaves_it_out(pytester):
-    """That is the promise of --lf."""
+    """--lf repeats a failed test, whichever tests the new seed chooses."""
     left = min({*collected(pytester, "--cluster-full")} - {*collected(pytester)})
     (cache := Path(".pytest_cache/v/cache")).mkdir(parents=True, exist_ok=True)
     (cache / "lastfailed").write_text(f'{{"{SUITE}::{left}": true}}')

@@ -93,7 +93,7 @@ def test_a_write_is_called_lost_only_if_it_is_gone_for_good(rest, is_lost):
 
 
 def test_a_stuck_lock_shows_its_last_grant(wording):
-    """It also shows what the holder did last, and counts the requests that may have been granted since."""
+    """The report also shows what the holder did last, and counts the requests that may have been granted since."""
     grants = op(0, "acquire", answer={"token": 1}), op(1, "acquire", answer={"token": 2}, process=1)
     unknown = op(2, "release", outcome="info", process=1), op(3, "acquire", outcome="info", process=2)
     recorded = history(*grants, *unknown, op(8, "try_acquire", outcome="fail"), op(9, "try_acquire", outcome="fail"))

@@ -88,7 +88,7 @@ def test_a_long_witness_keeps_its_guilty_operation() -> None:
 
 
 def test_the_overlap_of_two_holds_is_marked() -> None:
-    """It reaches from the second grant to the end of the hold that ends first."""
+    """The mark reaches from the second grant to the end of the hold that ends first."""
     drawing = examples()["double grant"].drawing
     assert drawing is not None
     one, clash, other, _ = drawing.stripes

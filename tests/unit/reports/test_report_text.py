@@ -15,7 +15,7 @@ from tests.unit.reports.sample import sample
 
 
 def test_a_valid_run_says_what_was_checked(wording) -> None:
-    """It names the size of the history, what was proved, and the faults."""
+    """The text names the size of the history, what was proved, and the faults."""
     run = sample(4_000)
     first, *rest = explain(run.summary, run.history)
     wording(first, "VALID")
@@ -26,7 +26,7 @@ def test_a_valid_run_says_what_was_checked(wording) -> None:
 
 
 def test_a_check_that_was_not_done_is_named_once() -> None:
-    """It is not also called partly done."""
+    """A check that was not done is not also called partly done."""
     missing = checks.not_checked("delivery", "a task is missing"), checks.gap("delivery", "no task came back")
     assert checked(Summary(verdict="unknown", checks=missing)).count("delivery") == 1
 

@@ -152,7 +152,7 @@ def test_a_changed_plan_survives_pruning_and_a_backup():
 
 
 def test_waiting_ends_when_the_plan_is_finished(capsys):
-    """It outlasts an outage, a retry after a pause, and tasks that tasks add."""
+    """The wait outlasts an outage, a retry after a pause, and tasks that tasks add."""
 
     async def scene(facets):
         team = await planned(facets, a="", b="a")

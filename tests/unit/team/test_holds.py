@@ -115,7 +115,7 @@ def test_who_is_cut_off_stops_before_another_one_holds_the_file() -> None:
 
 
 def test_an_agent_of_the_first_release_frees_no_pattern() -> None:
-    """It reads one pattern of each hold, and writes back only that one, which must keep all agents out."""
+    """An old agent reads and writes back only one pattern of each hold, which must keep all agents out."""
 
     class OldHold(msgspec.Struct):
         pattern: str

@@ -84,7 +84,7 @@ def test_long_lists_are_paged():
     ],
 )  # fmt: skip
 def test_bad_input_is_an_error(tool, arguments, fact):
-    """It changes nothing: a claimed task stays claimed."""
+    """Bad input changes nothing: a claimed task stays claimed."""
 
     async def scene(facets):
         team, call = agent(facets), client(agent(facets))
@@ -131,7 +131,7 @@ def test_own_holds_do_not_block():
 
 
 def test_a_lost_hold_is_told_in_the_next_answer():
-    """That may be an error, too. `release_files` fails as well."""
+    """The next answer reports a lost hold even if it is an error. `release_files` fails as well."""
 
     async def scene(facets):
         team, network = linked(facets)

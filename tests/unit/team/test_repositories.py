@@ -65,7 +65,7 @@ def test_a_committed_hook_guards_all_worktrees():
 
 @pytest.mark.parametrize(("place", "is_refused"), [("main", False), ("third", False), ("other", True)])
 def test_one_program_starts_two_agents(tmp_path, monkeypatch, place, is_refused):
-    """It commits ann's files in her worktree and in a new one, and not in bob's."""
+    """The program commits ann's files in her worktree and in a new one, and not in bob's."""
     sh("git worktree add ../third")
     monkeypatch.chdir(tmp_path / place)
     sh("touch a; git add a")

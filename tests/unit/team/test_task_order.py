@@ -50,7 +50,7 @@ def test_the_order_of_tasks():
 
 
 def test_a_task_waits_for_others_and_reads_their_results(wording):
-    """It is ready when all are completed, also if one failed first; and it cannot wait for itself or a later one."""
+    """A task is ready when all others are completed, also after a failure. It cannot await itself or a later one."""
 
     async def scene(facets):
         team = agent(facets)

@@ -161,7 +161,7 @@ def test_a_task_outlasts_the_end_of_its_iterator() -> None:
 
 @pytest.mark.parametrize("is_taken", [False, True], ids=["nobody took it", "somebody took it"])
 def test_an_agent_that_is_cut_off_doubts_its_claim(is_taken: bool) -> None:
-    """It says no before another agent can begin, and yes again only if none has. A late failure uses up no try."""
+    """An agent says no before another can begin, and yes again only if none has. A late failure uses up no try."""
 
     async def scene(facets: Facets) -> None:
         (late, network), other = linked(facets), agent(facets)
@@ -186,7 +186,7 @@ def test_an_agent_that_is_cut_off_doubts_its_claim(is_taken: bool) -> None:
 
 
 def test_an_agent_does_not_wait_for_ever_for_its_service(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It outlasts outages below the limit, however many, and ends after a longer one."""
+    """An agent outlasts outages below the limit, however many, and ends after a longer one."""
     monkeypatch.setattr(working, "OUTAGE_S", 60)
 
     async def scene(facets: Facets) -> None:

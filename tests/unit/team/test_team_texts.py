@@ -68,7 +68,7 @@ def test_braces_have_limits(pattern):
     ],
 )
 def test_one_pattern_covers_several(patterns, expected):
-    """It is their common folder, and has neither braces nor brackets."""
+    """The covering pattern is their common folder, and has neither braces nor brackets."""
     assert cover_of(patterns) == expected
 
 
@@ -113,7 +113,7 @@ def test_a_text_may_begin_with_a_dash(words, text, priority):
 
 @pytest.mark.parametrize("words", [["x", "--fiel"], ["x", "--file"]])
 def test_a_wrong_option_is_no_text(words):
-    """It is refused, and does not become a result."""
+    """A wrong option is refused, and does not become a result."""
     with pytest.raises(click.UsageError, match=words[1]):
         cli_tasks.done.make_context("done", words)
 
@@ -171,7 +171,7 @@ def test_the_text_of_a_task_gets_into_no_script(command):
     ],
 )  # fmt: skip
 def test_the_text_of_a_task_may_be_an_argument(command):
-    """That includes the arguments of a script, and a task that is meant as a whole script."""
+    """A task's text may be an argument, also of a script, or may be meant as a whole script."""
     assert require_task_outside_scripts(shlex.split(command)) is None
 
 

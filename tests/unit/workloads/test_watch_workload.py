@@ -122,7 +122,7 @@ def test_slow_watches_start_at_random_after_a_compaction() -> None:
     ("deletions", "expected"), [((20, 50, 40, 90), {50, 100 - KEPT}), ((20, 30, 90), {100 - KEPT})]
 )
 def test_some_compactions_are_at_a_deletion(deletions, expected) -> None:
-    """It is the newest one that is old enough and lies after the previous compaction."""
+    """A compaction aims at the newest deletion that is old enough and lies after the previous compaction."""
 
     class Deleting(Scripted):
         async def delete(self, key):

@@ -72,7 +72,7 @@ def test_any_number_of_clients_gets_in() -> None:
 
 
 def test_an_agent_does_not_try_to_join_itself() -> None:
-    """That would succeed in a partition, and the agent would stay alone afterwards."""
+    """Joining itself would succeed in a partition, and the agent would stay alone afterwards."""
     nodes = [SimpleNamespace(name=f"n{at}", ip=f"10.0.0.{at}", folder="/node") for at in (1, 2, 3)]
     consul = SimpleNamespace(drawn={}, installed=SimpleNamespace(command=["consul"]))
     assert json.loads(Consul._command(consul, nodes[1], nodes)[-1])["retry_join"] == ["10.0.0.1", "10.0.0.3"]

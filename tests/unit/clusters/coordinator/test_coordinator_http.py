@@ -99,7 +99,7 @@ def test_any_bytes_are_a_request_or_refused(sent: bytes) -> None:
     ids=lambda value: str(value)[:60],
 )
 def test_a_malformed_head_is_refused(sent: bytes, status: int) -> None:
-    """It is refused before its body has arrived."""
+    """A request with a malformed head is refused before its body has arrived."""
     with pytest.raises(BadRequestError) as caught:
         taken(sent)
     assert caught.value.status == status
@@ -163,7 +163,7 @@ def test_a_malformed_request_changes_nothing(method: str, target: str, body: byt
 
 @pytest.mark.parametrize("query", ["from=", "from=-1", "from=x", "form=1", "prefix=%ff"])
 def test_a_watch_with_wrong_fields_is_refused(query: str) -> None:
-    """It does not begin at another place, or with other keys, than was meant."""
+    """A watch does not begin at another place, or with other keys, than was meant."""
     with pytest.raises(BadRequestError):
         watch_fields(f"/changes?{query}")
 
@@ -302,7 +302,7 @@ def test_a_watch_that_missed_changes_ends() -> None:
 
 
 def test_a_client_without_the_secret_is_refused() -> None:
-    """It gets 401, and the connection ends."""
+    """A client without the secret gets 401, and the connection ends."""
 
     async def main() -> None:
         cluster = Alone("geheim")

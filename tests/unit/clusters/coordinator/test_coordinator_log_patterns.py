@@ -47,7 +47,7 @@ def test_an_error_in_a_callback_is_an_anomaly_unless_memory_is_lacking(monkeypat
 
 
 def test_an_error_that_ends_the_node_is_an_anomaly(monkeypatch):
-    """It is raised, too, so Python prints its traceback."""
+    """A fatal error is raised, too, so Python prints its traceback."""
 
     async def work(*_):
         raise KeyError(3)

@@ -136,7 +136,7 @@ def test_an_optional_dependency_may_lack_its_image(launches, caplog):
 
 
 def test_a_one_shot_service_is_no_node(launches):
-    """It runs before the nodes. A service that is only awaited to be healthy is a node."""
+    """A one-shot service runs before the nodes. A service that is only awaited to be healthy is a node."""
     needs = {"init": {"condition": "service_completed_successfully"}, "b": {"condition": "service_healthy"}}
     found = launches(a={"depends_on": needs, "volumes": ["v:/v"]}, b={}, init={"volumes": ["v:/v"]})
     assert [each.root.hostname for each in found] == ["a", "b"]
@@ -178,7 +178,7 @@ def test_a_volume_may_be_shared_if_nobody_writes(launches):
 
 
 def test_a_secret_is_a_mounted_file(launches, tmp_path):
-    """It has Docker's usual path."""
+    """A secret has Docker's usual path."""
     (a,) = launches(PROJECT | {"secrets": {"s": {"file": "c.yaml"}}}, a={"secrets": ["s"]})
     assert a.root.mounts == {"/run/secrets/s": str(tmp_path / "c.yaml")}
 
@@ -191,7 +191,7 @@ def test_an_inactive_profile_gives_no_node(launches, monkeypatch):
 
 
 def test_files_and_folders_are_mounted(launches, tmp_path):
-    """That holds for either spelling of volumes. Only a folder without :ro may hold data."""
+    """Either spelling of volumes is mounted. Only a folder without :ro may hold data."""
     file = str(tmp_path / "c.yaml")
     short = [f"{file}:/file:rw", f"{tmp_path}:/conf:ro,z", f"{tmp_path}:/data:rw", "named:/more", "/anonymous"]
     a, b = launches(a={"volumes": short}, b={"volumes": [{"source": str(tmp_path), "target": "/c", "read_only": True}]})

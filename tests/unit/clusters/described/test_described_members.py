@@ -98,7 +98,7 @@ def test_a_description_has_only_the_capabilities_of_its_tables(tmp_path):
 
 
 def test_the_first_node_joins_like_any_other(tmp_path):
-    """It is erased after its removal, does not found a second cluster, and is not added twice."""
+    """The first node is erased after its removal, does not found a second cluster, and is not added twice."""
     system, node = described(tmp_path, MEMBERS), Node(tmp_path)
     for _ in "12":
         asyncio.run(system.add(node))

@@ -84,7 +84,7 @@ def test_what_is_left_out_is_nothing() -> None:
 
 
 def test_the_id_of_a_lease(wording) -> None:
-    """It is read from the reply; a reply without an id is an error."""
+    """The id of a lease is read from the reply; a reply without an id is an error."""
     assert leases.lease_reply(field(1, b"") + field(2, 77) + field(3, 2)) == (77, 2)
     with wording.raises(WireError):
         leases.lease_reply(field(1, b""))

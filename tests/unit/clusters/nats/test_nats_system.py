@@ -78,7 +78,7 @@ def test_an_older_version_tells_the_leader_and_no_term(monkeypatch: pytest.Monke
 
 
 def test_a_single_server_is_the_leader(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It has no raft. Without a status, faults that wait until the cluster has settled would never come."""
+    """A single server reports that it leads, or faults that wait for a settled cluster would never come."""
     reply = {"account_details": [{"stream_detail": [{"name": "KV_kingslayer", "cluster": {}}]}]}
     assert status(monkeypatch, "2.15.1", reply, is_alone=True) == NodeStatus("leader", None, "n1")
 

@@ -40,7 +40,7 @@ def test_reconfiguration_is_on_only_if_nodes_are_replaced(monkeypatch, is_on):
 
 
 def test_a_change_without_reconfiguration_is_refused_at_once(wording):
-    """It would fail only after half a minute of tries."""
+    """The change is refused at once, and not after half a minute of tries."""
     with wording.raises(UsageError, "n1", "reconfigEnabled"):
         asyncio.run(ZooKeeper().remove(NODES[0]))
 

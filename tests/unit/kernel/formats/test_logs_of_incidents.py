@@ -39,7 +39,7 @@ SAVED = {
 @pytest.mark.parametrize("saved", SAVED)
 @pytest.mark.parametrize("system", ["etcd", "consul"])
 def test_real_logs_are_valid_until_one_term_changes(result, monkeypatch, system, saved):
-    """That holds for one file and for three, across pieces, and beyond the terms that the history keeps."""
+    """A changed term is found in one file or three, across pieces, and beyond the terms that the history keeps."""
     monkeypatch.setattr(text_files, "_CHUNK_BYTES", 701)
     monkeypatch.setattr(server_logs, "KEPT_MAX", 1)
     logs = [path.read_text() for path in sorted(LOGS.glob(f"{system}*"))]
@@ -130,7 +130,7 @@ def test_each_anomaly_has_a_valid_twin(result, args, columns, rows, right, wrong
 @pytest.mark.parametrize("shape", [list, as_events])
 @pytest.mark.parametrize(("yes", "no"), [("t", "f"), ("OK", "busy"), ({"ok": True}, {"ok": False}), ("y", "timeout")])
 def test_a_refusal_is_no_success(result, form, shape, yes, no):
-    """That holds for a lock and for a cas, in each format."""
+    """A refused lock or cas does not count as a success, in any format."""
 
     def saved(*steps):
         records = in_turn(*((f, None, {"input": given, "output": answer}) for f, given, answer in steps), key="k")
@@ -226,7 +226,7 @@ def test_one_name_in_two_files_hides_no_second_holder(result):
 
 @pytest.mark.parametrize("who", ["a", "admin"])
 def test_a_release_of_unknown_outcome_may_arrive_late(result, who):
-    """It neither accuses nor acquits, unless a renewal shows that the hold went on."""
+    """A release of unknown outcome neither accuses nor acquits, unless a renewal shows that the hold went on."""
     rows = f"a acquire 1; {who} release 2 timeout; a acquire 3; b acquire 5"
     assert result("lock --ttl 9s", table(rows, "output")) == "unknown"
     assert result("lock --ttl 9s", table(f"{rows}; a renew 6", "output")) == "double grant"

@@ -65,7 +65,7 @@ def test_two_spellings_of_one_number_are_refused(tmp_path, values, wording):
 
 
 def test_pandas_may_write_an_integer_as_a_float(tmp_path):
-    """It does so in a column with a gap."""
+    """pandas writes integers as floats in a column with a missing value."""
     assert checked(tmp_path, as_table(in_turn(("write", 3), ("read", 3.0))))[0].verdict == "valid"
 
 

@@ -86,7 +86,7 @@ def test_a_process_goes_on_after_its_drain(tmp_path: Path) -> None:
 def test_an_initial_value_is_no_operation(
     tmp_path: Path, model: str, calls: str, initial: Any, facts, row: str, wording
 ) -> None:
-    """It is shown as what it is, in sentence and table. No process wrote it, and it counts as no operation."""
+    """Sentence and table show an initial value as such. No process wrote it, and it counts as no operation."""
     text = said(tmp_path, events(calls), model, initial)
     wording(text, *facts, row, f"{calls.count(';') + 1} operation{'s' * (';' in calls)}")
     assert "process -1" not in text

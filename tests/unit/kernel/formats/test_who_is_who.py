@@ -134,7 +134,7 @@ def test_a_field_that_may_be_the_token_is_a_question(result):
     ],
 )
 def test_a_job_that_succeeds_twice_is_shown(result, rows, expected):
-    """It is an anomaly unless the delivery allows it."""
+    """A second success is an anomaly unless the delivery allows it."""
     assert result(f"task-claim --ttl 30s {LINES}", log(rows)) == expected
     assert result(f"task-claim --ttl 30s --at-least-once {LINES}", log(rows)) == "valid"
     assert gives(result.last["reasons"], "--at-least-once", "task k")
@@ -152,7 +152,7 @@ def test_a_job_may_be_retried_and_claimed_by_one_at_a_time(result):
 
 
 def test_one_file_without_a_process_is_one_client(result):
-    """That holds for a text log and for a table."""
+    """A text log or a table without processes belongs to one client."""
     text = log("0 - claimed; 4 - done; 60 - claimed; 64 - done")
     assert result(f"task-claim --at-most-once {BY_FILE}", text) == TWICE
     assert result("task-claim --at-most-once", "time,x,f,key\n" + text.replace(" ", ",")) == TWICE
