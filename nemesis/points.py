@@ -245,7 +245,7 @@ def awaited(
     for name, site in sites.items():
         is_worth_waiting = 0 < site.period_s <= period_s_max or (site.recent and _is_commit(name))
         if action in CRASHES and is_worth_waiting:
-            candidates += _untested_turns(name, site, sides)
+            candidates += _untested_positions(name, site, sides)
 
     def rank(turn: SweepPosition) -> tuple[int, ...]:
         """Prefer earlier calls, then rare sites, then renames and truncations, then the preferred side."""
@@ -255,7 +255,7 @@ def awaited(
     return min(candidates, key=rank, default=None)
 
 
-def _untested_turns(name: str, site: Site, sides: Sequence[bool]) -> list[SweepPosition]:
+def _untested_positions(name: str, site: Site, sides: Sequence[bool]) -> list[SweepPosition]:
     """Return the crashes to try next at a site of periodic work, such as compaction.
 
     A crash comes on one side of a call: just before it, or just after it. The result has each allowed side of the
@@ -263,13 +263,13 @@ def _untested_turns(name: str, site: Site, sides: Sequence[bool]) -> list[SweepP
     next later call that is due, up to call number REPEATS_MAX.
     """
     tested_sides = {action.endswith(AFTER) for action in site.actions if action.removesuffix(AFTER) in DEADLY}
-    turns = [SweepPosition(name, 1, side) for side in sides if side not in tested_sides]
+    positions = [SweepPosition(name, 1, side) for side in sides if side not in tested_sides]
 
     # Each call takes one hit per side. With two sides, 3 hits mean that the next crash comes after the second call.
     tested_calls, next_side = divmod(site.hits, len(sides))
     if 0 < tested_calls < min(site.per_period, REPEATS_MAX):
-        turns.append(SweepPosition(name, tested_calls + 1, sorted(sides)[next_side]))
-    return turns
+        positions.append(SweepPosition(name, tested_calls + 1, sorted(sides)[next_side]))
+    return positions
 
 
 def _is_commit(site: str) -> bool:

@@ -22,11 +22,11 @@ from msgspec.structs import replace
 
 from kingslayer.api.errors import UsageError
 from kingslayer.platforms.needs import require_posix
-from kingslayer.team.holds.holds import FileHolds, Hold
+from kingslayer.team.holds.holds import FileHold, FileHolds
 from kingslayer.team.leaders.elections import TeamElections, skip_epochs
 from kingslayer.team.leaders.leader_state import LeaderEvent, LeaderState, wish_of_vote
 from kingslayer.team.leaders.leaderships import SUBTREE, Leaderships
-from kingslayer.team.leaders.leading import Candidate, Leading, require_candidate, write_notes
+from kingslayer.team.leaders.leading import AgentCandidate, Leading, require_candidate, write_notes
 from kingslayer.team.leases import belief
 from kingslayer.team.leases.keeping import LeasedKey
 from kingslayer.team.leases.roster import Agent, Roster
@@ -54,7 +54,7 @@ _REASON_CHARS_MAX: Final = 1000
 _WAIT_POLL_S: Final = 0.5
 
 
-class Status(msgspec.Struct, frozen=True):
+class TeamStatus(msgspec.Struct, frozen=True):
     """What the service confirmed while it was asked, between `at_s` and now.
 
     Attributes:
@@ -73,7 +73,7 @@ class Status(msgspec.Struct, frozen=True):
     leaders: Sequence[LeaderState]
     agents: Sequence[Agent]
     tasks: Sequence[TaskInfo]
-    holds: Sequence[Hold]
+    holds: Sequence[FileHold]
     counts: Mapping[str, int] = {}
     needs: Mapping[str, Sequence[str]] = {}
     health: Health | None = None
@@ -331,7 +331,7 @@ class Team:
             LeaseLostError: the body was cancelled, because this agent may not lead any more.
             SteppedDownError: the body was cancelled, because there is a better candidate.
         """
-        candidate = Candidate(name, self._elections, self._roster, self._board, self._leaderships, self._now_s)
+        candidate = AgentCandidate(name, self._elections, self._roster, self._board, self._leaderships, self._now_s)
         return candidate.lead(lease_s, _names(can), load_max)
 
     async def report_load(self, load: float | None) -> None:
@@ -420,7 +420,7 @@ class Team:
         around = os.environ.get(places.HOLDS, "").split()
         return self._holds.hold(patterns, lease_s, wait_s, around, pid, reentrant=reentrant)
 
-    async def held_files(self) -> list[Hold]:
+    async def held_files(self) -> list[FileHold]:
         """Return which agent holds which files."""
         return [*(await self._holds.present()).values()]
 
@@ -460,7 +460,7 @@ class Team:
             names.add(DEFAULT_PROJECT)
         return {name: (await self._backups_of(name).board.busy())[0] for name in sorted(names)}
 
-    async def summary(self) -> Status:
+    async def summary(self) -> TeamStatus:
         """Return the status with only the claimed tasks. Its cost does not grow with the number of tasks."""
         at_s = time.time()
         agents, _ = await self._roster.look()
@@ -473,9 +473,9 @@ class Team:
         health = None
         with suppress(UnreachableError):  # a user of etcd may not be allowed to see it
             health = await self.health()
-        return Status(at_s, leaders, agents, claimed, holds, counts, needs, health, self.project)
+        return TeamStatus(at_s, leaders, agents, claimed, holds, counts, needs, health, self.project)
 
-    async def status(self) -> Status:
+    async def status(self) -> TeamStatus:
         """Return who leads, who is here, and all tasks."""
         summary = await self.summary()
         tasks = await self.tasks()
@@ -561,4 +561,4 @@ async def connect(on: str = "", *, project: str = "", name: str = "") -> AsyncIt
     await team.close()
 
 
-__all__ = ["Status", "Team", "connect"]
+__all__ = ["Team", "TeamStatus", "connect"]

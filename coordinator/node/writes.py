@@ -47,7 +47,7 @@ class Writes:
 
         Args:
             client: gets the outcome.
-            command: for the State.
+            command: for the ReplicatedState.
             deadline: the tick at which the client gets an answer in any case.
         """
         self._last += 1

@@ -95,7 +95,7 @@ class AppendEntries(NamedTuple):
 
 
 class AppendReply(NamedTuple):
-    """The answer to an Append.
+    """The answer to an AppendEntries.
 
     Attributes:
         term: the term of the node that answers.

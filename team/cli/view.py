@@ -13,7 +13,7 @@ from kingslayer.team.service.node_health import Health
 from kingslayer.team.storage.records import DEFAULT_PROJECT
 from kingslayer.team.tasks.board import TaskInfo
 from kingslayer.team.tasks.cards import STATES
-from kingslayer.team.team import Status
+from kingslayer.team.team import TeamStatus
 
 DAY_S: Final = 86_400
 TEXT_CHARS: Final = 60
@@ -22,7 +22,7 @@ EVENTS: Final = 5
 """This many events of each election are shown."""
 
 
-def status_lines(status: Status) -> Iterator[str]:
+def status_lines(status: TeamStatus) -> Iterator[str]:
     """Yield who leads, how the tasks stand, and who is here."""
     if status.project != DEFAULT_PROJECT:
         yield f"{'project':<12}{status.project}"

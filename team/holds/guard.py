@@ -11,7 +11,7 @@ from typing import Final
 
 from kingslayer.api.errors import UsageError
 from kingslayer.platforms import processes
-from kingslayer.team.holds.holds import HeldError, Hold
+from kingslayer.team.holds.holds import FileHold, HeldError
 from kingslayer.team.holds.patterns import covers
 from kingslayer.team.leases.belief import host, machine
 from kingslayer.team.leases.roster import Agent
@@ -126,7 +126,7 @@ def client_pid() -> int:
     return os.getppid()
 
 
-def _is_own(hold: Hold, agents: Sequence[Agent]) -> bool:
+def _is_own(hold: FileHold, agents: Sequence[Agent]) -> bool:
     """Return whether the holder makes this commit: it has this agent's name, or it has started git.
 
     One program may start several agents. So the second rule does not count in the worktree of another agent.

@@ -37,7 +37,7 @@ class HeldError(HarnessError):
     exit_code = 1
 
 
-class Hold(msgspec.Struct, frozen=True, omit_defaults=True):
+class FileHold(msgspec.Struct, frozen=True, omit_defaults=True):
     """Files that an agent holds.
 
     Attributes:
@@ -71,7 +71,7 @@ class Hold(msgspec.Struct, frozen=True, omit_defaults=True):
         return any(conflict(own, other) for own in self.patterns for other in patterns)
 
 
-_Holds = dict[str, Hold]
+_Holds = dict[str, FileHold]
 """By their keys."""
 
 
@@ -142,7 +142,7 @@ class FileHolds:
         for pattern in patterns:
             choices_of(pattern)
 
-        def take() -> Awaitable[LeasedKey | tuple[str, Hold]]:
+        def take() -> Awaitable[LeasedKey | tuple[str, FileHold]]:
             return self.take(patterns, lease_s, pid, lambda key: reentrant and (key in self._own or key in around))
 
         key = await self._wait(take, patterns, self._now_s() + wait_s, around)
@@ -157,7 +157,7 @@ class FileHolds:
 
     async def take(
         self, patterns: Sequence[str], lease_s: float, pid: int = 0, is_own: Callable[[str], bool] = lambda _: False
-    ) -> LeasedKey | tuple[str, Hold]:
+    ) -> LeasedKey | tuple[str, FileHold]:
         """Hold files if nobody else does. `is_own` says of the key of another hold that it does not count.
 
         Returns:
@@ -167,14 +167,14 @@ class FileHolds:
             OpError, UnreachableError: nobody knows whether they are held. Soon they certainly are not.
         """
 
-        def other_of(holds: _Holds) -> tuple[str, Hold] | None:
+        def other_of(holds: _Holds) -> tuple[str, FileHold] | None:
             return next(((key, hold) for key, hold in holds.items() if not is_own(key) and hold.meets(patterns)), None)
 
         if other := other_of(await self.standing()):
             return other
         key = LeasedKey(self._leases, f"team/hold/{secrets.token_hex(8)}", lease_s, self._now_s)
         pattern, several = (patterns[0], ()) if len(patterns) == 1 else (cover_of(patterns), tuple(patterns))
-        mine = Hold(pattern, self._me, time.time(), several, lease_s, machine(), pid or os.getpid())
+        mine = FileHold(pattern, self._me, time.time(), several, lease_s, machine(), pid or os.getpid())
 
         def enter(now: _Holds | None) -> _Holds:
             now = now or {}
@@ -207,7 +207,7 @@ class FileHolds:
             self._own.discard(key.name)
 
     async def _wait(
-        self, take: Callable[[], Awaitable[LeasedKey | tuple[str, Hold]]], patterns: Sequence[str], end_s: float,
+        self, take: Callable[[], Awaitable[LeasedKey | tuple[str, FileHold]]], patterns: Sequence[str], end_s: float,
         around: Collection[str],
     ) -> LeasedKey:  # fmt: skip
         told = None

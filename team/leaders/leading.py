@@ -114,7 +114,7 @@ async def write_notes(elections: TeamElections, name: str, epoch: int, text: str
     await elections.change(name, epoch, lambda now: msgspec.structs.replace(now, notes=text))
 
 
-class Candidate:
+class AgentCandidate:
     """This agent as a candidate of an election.
 
     Args:

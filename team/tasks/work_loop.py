@@ -25,7 +25,7 @@ def why_left(frame: FrameType | None, loop: int) -> BaseException:
     return ClientError(f"an exception left the loop at {Path(frame.f_code.co_filename).name}:{frame.f_lineno}")
 
 
-class Work(AsyncGenerator[ClaimedTask, None]):
+class WorkLoop(AsyncGenerator[ClaimedTask, None]):
     """Tasks, one after the other. Asking for the next one completes the last one.
 
     Args:
@@ -78,7 +78,7 @@ class Work(AsyncGenerator[ClaimedTask, None]):
 class _Loop:
     """The iterator of one `async for` statement. Only that statement refers to it."""
 
-    def __init__(self, work: Work, frame: int) -> None:
+    def __init__(self, work: WorkLoop, frame: int) -> None:
         self._work = work
         self._frame = frame
         self._owner = asyncio.current_task()

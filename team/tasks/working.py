@@ -17,7 +17,7 @@ from kingslayer.team.tasks.board import TaskBoard
 from kingslayer.team.tasks.card_index import Ticket
 from kingslayer.team.tasks.claiming import Claimer
 from kingslayer.team.tasks.claims import OUTAGE_S, ClaimedTask
-from kingslayer.team.tasks.work_loop import Work
+from kingslayer.team.tasks.work_loop import WorkLoop
 
 POLL_S: Final = 1.0
 """How often an idle agent asks for work."""
@@ -46,7 +46,7 @@ class TaskWorker:
         self._left: dict[ClaimedTask, BaseException] = {}
         self._settling: set[asyncio.Task[None]] = set()
 
-    def work(self, can: Sequence[str], *, wait: bool, steal_s: float) -> Work:
+    def work(self, can: Sequence[str], *, wait: bool, steal_s: float) -> WorkLoop:
         """Return the tasks of this agent; see Team.work."""
         is_known = False
 
@@ -78,7 +78,7 @@ class TaskWorker:
                 told = news
                 await asyncio.sleep(POLL_S)
 
-        return Work(claim, self.left)
+        return WorkLoop(claim, self.left)
 
     async def claim(self, name: str, can: Sequence[str], for_s: float | None) -> ClaimedTask | None:
         """Claim a task; see Team.claim."""

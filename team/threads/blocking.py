@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 from kingslayer.team.leaders.leading import Leading
 from kingslayer.team.tasks.claims import ClaimedTask
 from kingslayer.team.tasks.loop_exits import caller, is_turn
-from kingslayer.team.tasks.work_loop import Work, why_left
+from kingslayer.team.tasks.work_loop import WorkLoop, why_left
 from kingslayer.team.team import Team, connect
 from kingslayer.team.threads.background import thread_loop
 from kingslayer.team.threads.contexts import OpenContext
@@ -79,7 +79,7 @@ class _Items:
             raise StopIteration from None
 
     def __del__(self) -> None:
-        if self._loop is not None and isinstance(self._items, Work):
+        if self._loop is not None and isinstance(self._items, WorkLoop):
             self._items.leave(why_left(caller(), self._loop))
 
 

@@ -46,7 +46,7 @@ def test_the_life_cycles_submit_a_task_twice_at_once(tmp_path):
     [(racy.LimitsLocks, []), (racy.ReapsSlowly, ["lasting_ids"]), (racy.ReusesIds, ["reusable_ids", "unique_ids"])],
 )
 def test_a_service_may_have_limits_and_its_own_rule_for_ids(service, promises, tmp_path):
-    """It meets races through one node and through several, and a crowd. Its promises about ids hold."""
+    """The service meets races through one node and through several, and a crowd. Its promises about ids hold."""
     config = racy.config(service, *promises)
     summary = summary_of(config, tmp_path)
     assert summary.verdict == "valid", (summary.anomalies[:2], summary.reasons)

@@ -35,7 +35,7 @@ _ADDRESS: Final = re.compile(r" at 0x[0-9a-f]+(?=>)")
 
 
 class SimulatedNetwork(Network):
-    """Implements tcp.Links."""
+    """Implements tcp.SimulatedLinks."""
 
     def __init__(self, loop: SimulatedLoop) -> None:
         super().__init__()
@@ -145,7 +145,7 @@ class SimulatedNode(MemoryNode):
         raise await asyncio.shield(self._misuse)
 
     def log(self, line: str) -> None:
-        """See process.Machine."""
+        """See process.SimulatedMachine."""
         super().log(self._repeatable(line))
 
     def _repeatable(self, text: str) -> str:
@@ -153,7 +153,7 @@ class SimulatedNode(MemoryNode):
         return _ADDRESS.sub("", text.replace(self.folder, self.name))
 
     def ended(self, code: int, exception: str = "") -> None:
-        """See process.Machine. An end because of a refused call is not a crash of the system."""
+        """See process.SimulatedMachine. An end because of a refused call is not a crash of the system."""
         if not self._misuse.done():
             now_s = self._loop.now_s
             output = self._files[self._log][self._log_start :][-OUTPUT_BYTES:]
@@ -163,7 +163,7 @@ class SimulatedNode(MemoryNode):
         self._become("dead")
 
     def misused(self, what: str, instead: str) -> None:
-        """See process.Machine."""
+        """See process.SimulatedMachine."""
         if not self._misuse.done():
             self._misuse.set_result(
                 ContractError(f"{self.name}: {what}", f"use {instead} (`kingslayer docs how-to-simulate`)")

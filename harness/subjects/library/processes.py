@@ -132,7 +132,7 @@ class _Forked(LibraryProcess):
 
 
 class ForkServer:
-    """Starts and removes the workers' processes. Implements slots.Starter; see fork_server.py."""
+    """Starts and removes the workers' processes. Implements slots.WorkerStarter; see fork_server.py."""
 
     def __init__(self, control: socket.socket, name: str, recipe: bytes) -> None:
         self._control = control

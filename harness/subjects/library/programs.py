@@ -341,7 +341,7 @@ _UNANSWERED: Final = (
 
 @dataclass
 class Launcher:
-    """Starts and removes the programs of one run. Implements slots.Starter.
+    """Starts and removes the programs of one run. Implements slots.WorkerStarter.
 
     Attributes:
         links: each worker slot's relay to the server; empty without a server.

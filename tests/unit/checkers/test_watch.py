@@ -335,7 +335,7 @@ def test_a_service_without_past_changes(wording) -> None:
 
 
 def test_a_service_that_drops_changes_by_itself(wording) -> None:
-    """It may refuse a watch although nobody has compacted, and the verdict says that this was not judged."""
+    """A service may refuse a watch although nobody has compacted, and the verdict says that this was not judged."""
     items = [ONE, watch(None, C1)]
     assert WatchChecker().check(history([*items, refused(1, 9)])).status == "invalid"
     verdict = WatchChecker().check(history([*items, refused(1, 9)._replace(answer={"from": 9})]))

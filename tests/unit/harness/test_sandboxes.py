@@ -34,7 +34,7 @@ from kingslayer.harness.subjects.cluster.sandboxed import inside
 from kingslayer.harness.places import messages
 from kingslayer.harness.places import sandbox
 os.environ["TMPDIR"] = sys.argv[1]
-job = msgspec.json.decode(sys.stdin.buffer.readline(), type=sandbox.Job)
+job = msgspec.json.decode(sys.stdin.buffer.readline(), type=sandbox.SandboxJob)
 def send(line):
     sys.stdout.buffer.write(line)
     sys.stdout.flush()

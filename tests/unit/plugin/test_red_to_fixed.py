@@ -16,7 +16,7 @@ from tests.source import ROOT
 from tests.wording import gives
 
 SERVICE = """
-from kingslayer.clusters.systems.memory.bugs.leases import Ended
+from kingslayer.clusters.systems.memory.bugs.leases import RemembersEnded
 from kingslayer.clusters.systems.memory.system import Memory
 from kingslayer.coordinator.machine.outcome import DONE, outcome
 
@@ -24,7 +24,7 @@ RELEASES = True
 LOSS_RATE = 0
 
 
-class Table(Ended):
+class Table(RemembersEnded):
     term = None
 
     def __init__(self, random):

@@ -186,10 +186,10 @@ def test_text_stays_text_under_github_actions(pytester, monkeypatch, snapshot):
     pytester.makepyfile(
         test_own=r"""
         import pytest
-        from kingslayer.harness.plugin.log import Log
+        from kingslayer.harness.plugin.log import PytestLog
         SAID = "<img src=x> [a](b) | %0A ##[error]one\n::warning::two\r::notice::three"
         def test_skip(cluster): pytest.skip(SAID)
-        def test_fail(cluster): Log().warn(SAID), print(SAID), pytest.fail(SAID)
+        def test_fail(cluster): PytestLog().warn(SAID), print(SAID), pytest.fail(SAID)
         """
     )
     printed = pytester.runpytest(*MEMORY, "-vv", "--log-cli-level=WARNING").stdout.str()

@@ -21,7 +21,7 @@ def collected(pytester, *words, seed=1):
 
 
 def test_seeds_rotate_only_the_end_of_the_short_suite(pytester):
-    """It begins with the life cycles, and has walks, and the faults on the leader for each core workload."""
+    """The suite begins with the life cycles, and has walks, and the faults on the leader for each core workload."""
     sessions = [collected(pytester, seed=seed) for seed in range(3)]
     (always,) = {tuple(tests[:-ROTATING_MIN]) for tests in sessions}
     assert always[0].startswith("test_life_cycles")

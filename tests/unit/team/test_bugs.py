@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from kingslayer.api.errors import HarnessError
 from kingslayer.team.leaders import leading
-from kingslayer.team.leaders.leading import Candidate
+from kingslayer.team.leaders.leading import AgentCandidate
 from kingslayer.team.leases.belief import Belief
 from kingslayer.team.leases.keeping import LeasedKey
 from kingslayer.team.leases.roster import Roster
@@ -34,7 +34,7 @@ from kingslayer.team.team import Team
 from tests.unit.team.in_memory import Link, agent, play
 
 BROKEN = "two agents do the same work"
-ATTEND = Candidate._attend
+ATTEND = AgentCandidate._attend
 ROUNDS = 15
 SEED = 3
 """With this seed, so many rounds are enough to find each bug."""
@@ -107,7 +107,7 @@ def hearsay(belief: Belief, _: float) -> bool:
     return belief.until_s > -inf
 
 
-async def free_first(candidate: Candidate, epoch: int, key: LeasedKey, load_max: float) -> None:
+async def free_first(candidate: AgentCandidate, epoch: int, key: LeasedKey, load_max: float) -> None:
     """Say goodbye as soon as the work is told to stop, and not when it has."""
     await ATTEND(candidate, epoch, key, load_max)
     await candidate._elections.resign("x", key)
@@ -129,7 +129,7 @@ def claim_in_two_steps(*_: Any) -> None:
 
 BUGS: dict[str, tuple[Scene, Any]] = {
     "leads by hearsay": (lead_in_turn, patch.object(Belief, "holds", hearsay)),
-    "frees before it ends": (lead_in_turn, patch.object(Candidate, "_attend", free_first)),
+    "frees before it ends": (lead_in_turn, patch.object(AgentCandidate, "_attend", free_first)),
     "cleans up unfenced": (share_tasks, patch.object(leading, "clean_up", clean_up_unfenced)),
     "claims in two steps": (share_tasks, patch.object(Claimer, "_require_free", claim_in_two_steps)),
 }
