@@ -17,7 +17,7 @@ from kingslayer.api.protocols import Checker, Client
 from kingslayer.checkers.every_run.liveness import Liveness
 from kingslayer.generator import Context, Generator, calls, on_keys, until_ok
 from kingslayer.history.op import Call
-from kingslayer.workloads.canaries import Canary
+from kingslayer.workloads.data.canaries import Canary
 
 STUCK_S: Final = 10.0
 """After the last heal, an operation that never succeeds for this long is stuck."""
@@ -75,8 +75,8 @@ class Traits(NamedTuple):
     Attributes:
         stores: the operations whose success leaves state that a fault can destroy. If empty, all operations count.
         untimed: the operations to exclude from latency measurements, because they block or never reach a server.
-        canary: a test value or lock that must survive faults, for workloads whose own state is overwritten or expires.
-        why_no_canary: the reason, if such a workload has none.
+        canary: a value that must survive faults, for workloads that overwrite their own.
+        why_no_canary: the reason, if a workload needs a canary or a kept hold, and has none.
         delay_s: how much longer an operation may fail, because the service holds back what has expired.
         writes: whether a call writes, if its name does not tell. A step of a schedule may wait for such a call.
         only_add: makes clients add new data and touch none of it, until a time in nanoseconds.

@@ -27,6 +27,7 @@ from kingslayer.checkers.leases.holds import (
 from kingslayer.checkers.leases.lifetimes import LeaseHold
 from kingslayer.checkers.leases.unsafe_writes import unsafe_writes
 from kingslayer.checkers.locks.hold import conflicts
+from kingslayer.checkers.locks.kept import with_lost_state
 from kingslayer.checkers.words import seconds
 from kingslayer.history.history import History, Operation
 from kingslayer.history.leaders import CAMPAIGN, LEADER, WATCH, Sighting, of_clients
@@ -86,7 +87,7 @@ class Elections:
             HistoryError: an operation's value is not what the workload election records.
         """
         held = holds(history, ELECTIONS, self._features)
-        findings = self._findings(history, held)
+        findings = with_lost_state(history, self._findings(history, held))
         return verdict_of(
             self.name,
             findings,

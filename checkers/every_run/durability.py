@@ -1,7 +1,7 @@
 """The checker of canaries: state that is stored before a fault, left alone, and read back after the heal.
 
-A *control* is a second canary that is stored on the healed cluster, to see whether such state vanishes without any
-fault.
+Up to release 0.6.0, holds were canaries too, and stored runs still have their events. There, a *control* is a second
+canary that was stored on the healed cluster, to see whether such state vanishes without any fault.
 """
 
 from __future__ import annotations
@@ -45,6 +45,14 @@ class _ReadBack(NamedTuple):
     stored: Op
     read: Op
     reading: CanaryReading
+
+
+class StateSeen(NamedTuple):
+    """What a look at a canary or a kept hold has shown."""
+
+    stored_ns: int
+    read_ns: int
+    seen: Seen
 
 
 class Durability:
@@ -98,39 +106,51 @@ class Durability:
         restarts = [fault for fault in history.faults if fault.has(Effect.RESTARTS)]
         if restarts and self._why_not:
             return verdict_of(self.name, lost, checks=[checks.gap(self.name, self._why_not)])
-        if not (restarts and self._has_canary):
-            why = "the run has no canary" if restarts else "no fault restarted a server"
-            return verdict_of(self.name, lost, checks=[checks.not_applicable(self.name, why)])
+        if restarts and not self._has_canary:
+            return verdict_of(self.name, lost, checks=[checks.not_applicable(self.name, "the run has no canary")])
 
         # If even a control went missing, the server shortens times to live.
         is_cut_short = any(reading.control_of and reading.state == "missing" for _, reading in events)
-        was_any_found = any(read_back.reading.state == "found" for read_back in read_backs)
-        survived = 0
-        results = {}  # by reason, so that none is repeated
-        for fault in restarts:
-            states = _states_after(history, fault, read_backs)
-            why = f"nothing that was stored before fault {fault.fault} ({fault.kind}) could be read back after it"
-            has_expired = "expired" in states or ("missing" in states and is_cut_short)
-            if has_expired:
-                why = f"the server let the {events[0][1].what} expire before it could be read back after a restart"
-            # A canary that the server let expire, or that the run's own read may have taken, is only a gap. Any other
-            # restart without a surviving canary leaves the verdict unknown.
-            if "found" in states:
-                survived += 1
-            elif has_expired or (states == {"unclear"} and was_any_found):
-                results[why] = checks.gap(self.name, why)
-            else:
-                results[why] = checks.not_checked(self.name, why)
-        situations = {"restarts": survived} if survived else None
-        return verdict_of(self.name, lost, checks=[*results.values()], situations=situations)
+        outcomes = [
+            StateSeen(
+                store.time, read.time, "expired" if is_cut_short and reading.state == "missing" else reading.state
+            )
+            for store, read, reading in read_backs
+        ]
+        return verdict_on_restarts(history, lost, outcomes, events[0][1].what if events else "key")
 
 
-def _states_after(history: History, fault: FaultWindow, read_backs: Sequence[_ReadBack]) -> set[Seen]:
-    """Return the states of the canaries that were stored before a fault, and read after it."""
+def verdict_on_restarts(history: History, lost: Sequence[Finding], outcomes: Sequence[StateSeen], noun: str) -> Verdict:
+    """Return the verdict on durability, which needs state that has survived each restart."""
+    name = Durability.name
+    restarts = [fault for fault in history.faults if fault.has(Effect.RESTARTS)]
+    if not restarts:
+        return verdict_of(name, lost, checks=[checks.not_applicable(name, "no fault restarted a server")])
+
+    was_any_found = any(outcome.seen == "found" for outcome in outcomes)
+    survived = 0
+    results = {}  # by reason, so that none is repeated
+    for fault in restarts:
+        states = _states_after(history, fault, outcomes)
+        why = f"nothing that was stored before fault {fault.fault} ({fault.kind}) could be read back after it"
+        if "expired" in states:
+            why = f"the server let the {noun} expire before it could be read back after a restart"
+        # A hold that the server let expire, or that the run's own probe may have taken, is only a gap. Any other
+        # restart without surviving state leaves the verdict unknown.
+        if "found" in states:
+            survived += 1
+        elif "expired" in states or (states == {"unclear"} and was_any_found):
+            results[why] = checks.gap(name, why)
+        else:
+            results[why] = checks.not_checked(name, why)
+    situations = {"restarts": survived} if survived else None
+    return verdict_of(name, lost, checks=[*results.values()], situations=situations)
+
+
+def _states_after(history: History, fault: FaultWindow, outcomes: Sequence[StateSeen]) -> set[Seen]:
+    """Return what was seen after a fault of the state from before it."""
     end_ns = fault.end_ns or history.events[-1].time
-    return {
-        reading.state for stored, read, reading in read_backs if stored.time <= fault.inject_ns and end_ns <= read.time
-    }
+    return {seen for stored_ns, read_ns, seen in outcomes if stored_ns <= fault.inject_ns and end_ns <= read_ns}
 
 
 def _lost(stored: Op, missing: Op, reading: CanaryReading) -> Finding:

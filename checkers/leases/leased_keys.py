@@ -19,6 +19,7 @@ from kingslayer.checkers.leases.lifetimes import (
     kept_promises,
     lease_situations,
 )
+from kingslayer.checkers.locks.kept import with_lost_state
 from kingslayer.checkers.words import seconds, show
 from kingslayer.history.history import NEVER_COMPLETES, History, Operation
 from kingslayer.history.op import freeze
@@ -88,7 +89,7 @@ class LeasedKeys:
         # without `attach` has no keys to speak of.
         situations = lease_situations(lease_holds(history), expires=True)
         proved = kept_promises("key" if "attach" in self._promised.facts else "grant", situations)
-        findings = self.findings(history)
+        findings = with_lost_state(history, self.findings(history))
         return verdict_of(
             self.name, findings, engine=ENGINE, proved=proved, situations=situations, one_for_each=["key"]
         )

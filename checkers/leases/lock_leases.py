@@ -16,6 +16,7 @@ from kingslayer.checkers.leases.lifetimes import (
     kept_promises,
     lease_situations,
 )
+from kingslayer.checkers.locks.kept import with_lost_state
 from kingslayer.checkers.words import seconds, show
 from kingslayer.history.history import History
 from kingslayer.history.verdict import Verdict
@@ -72,7 +73,7 @@ class LockLeases:
             HistoryError: events do not pair, or lack what the workload lock puts there.
         """
         locks = holds(history, LOCKS, self._features).values()
-        findings = [*self._findings(history, locks)]
+        findings = with_lost_state(history, self._findings(history, locks))
         # Count the answers that could have shown a bug, so that a valid verdict claims only what was tested.
         situations = lease_situations([hold for held in locks for hold in held], expires=LOCK_EXPIRY in self._promised)
         proved = kept_promises("lock", situations)

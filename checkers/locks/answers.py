@@ -13,6 +13,7 @@ from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.leases.lifetimes import LeaseHold
 from kingslayer.checkers.life_cycles import by_key, is_of_cycle
 from kingslayer.checkers.locks.hold import UNLIMITED_NS
+from kingslayer.checkers.locks.kept import is_kept
 from kingslayer.checkers.locks.specification import CHECK, RELEASE, RENEW, TAKE, HoldSpecification, KeyState
 from kingslayer.checkers.locks.waits import Waits, asked_ttl_s
 from kingslayer.checkers.races import is_of_crowd
@@ -106,7 +107,8 @@ class HoldAnswers:
 
         if findings or doubts:
             return verdict_of(self.name, findings, one_for_each=["kind"], checks=doubts[:1])
-        usual_ns = max((hold.ttl_ns for hold in all_holds if not is_of_cycle(hold.key)), default=UNLIMITED_NS)
+        usual = (hold for hold in all_holds if not is_of_cycle(hold.key) and not is_kept(hold.key))
+        usual_ns = max((hold.ttl_ns for hold in usual), default=UNLIMITED_NS)
         long_keys = [hold.key for hold in all_holds if hold.ttl_ns > usual_ns]
         return explained(self.name, answers, hints_at_limit(history, accused, long_keys))
 

@@ -15,6 +15,7 @@ from kingslayer.checkers.leases.holds import LOCKS, both_held, certain_holds, co
 from kingslayer.checkers.leases.lifetimes import LeaseHold
 from kingslayer.checkers.leases.unsafe_writes import GuardedAccess, accesses, unsafe_writes
 from kingslayer.checkers.locks.hold import conflicts
+from kingslayer.checkers.locks.kept import with_lost_state
 from kingslayer.checkers.words import seconds, show
 from kingslayer.history.history import History
 from kingslayer.history.verdict import Verdict
@@ -71,7 +72,7 @@ class MutualExclusion:
 
         return verdict_of(
             self.name,
-            _findings(locks),
+            with_lost_state(history, _findings(locks)),
             one_for_each=("key", "kind"),
             engine=ENGINE,
             proved=f"{proved}.",

@@ -295,6 +295,13 @@ class Worker:
         if is_in_own_task:
             self._clear_deadline()
 
+    async def move(self, node: str) -> None:
+        """Let an idle worker go on as a new client that stays at this node."""
+        await self._retire()
+        self._route = None
+        self._node = node
+        self._open_s = CONNECT_S
+
     def _reroute(self, call: Call, began_ns: int, reason: BaseException | None, *, answered: bool = False) -> bool:
         """Tell the worker's Route about a failed operation. Return whether the worker now talks to another node."""
         if self._route is None or not self._route.failed(call, began_ns, reason, answered=answered):
@@ -396,6 +403,7 @@ class Drive:
         nemesis_workers: int = 1,
     ) -> None:
         self._recorder = recorder
+        self._make_client = client
         self._timeout_ns = int(timeout_s * SECOND_NS)
         nemesis_workers = 0 if nemesis is None else nemesis_workers
         workers = concurrency + nemesis_workers
@@ -420,6 +428,28 @@ class Drive:
     async def connect(self) -> None:
         """Open all clients, so that the run does not begin while client programs still start."""
         await asyncio.gather(*(worker.connect() for worker in self._clients))
+
+    @property
+    def contexts(self) -> list[Context]:
+        """The contexts of the workers with clients."""
+        return [worker.context for worker in self._clients]
+
+    def beside(self, clients: int, timeout_s: float) -> Drive:
+        """Return further clients for a run with faults. They share only the history with these.
+
+        They take the process numbers of the nemesis's first worker, which has a name instead.
+        """
+        workers = len(self._workers)
+        assert workers > len(self._clients)
+        drive = Drive(self._recorder, self.routes.nodes, self._make_client, None, clients, timeout_s)
+        for context in drive.contexts:
+            context.process = len(self._clients) + context.worker * workers
+            context.workers = clients * workers
+        return drive
+
+    async def move(self, worker: int, node: str) -> None:
+        """Let an idle worker go on as a new client that stays at this node."""
+        await self._clients[worker].move(node)
 
     def observe(self, listener: Listener) -> None:
         """Register a listener that is called after each client operation."""

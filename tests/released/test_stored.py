@@ -151,6 +151,7 @@ def by_the_clock(monkeypatch):
     monkeypatch.setattr(ReplicaWatch, "jobs", AsyncMock(side_effect=lambda **_: []))
     monkeypatch.setattr(ReplicaWatch, "close", AsyncMock())
     monkeypatch.setattr(ClusterSubject, "_canary", lambda _: None)
+    monkeypatch.setattr(ClusterSubject, "_kept_script", lambda _: None)
     monkeypatch.setattr(pace, "FINAL_TIMEOUT_S", 0)
     monkeypatch.setattr(last_phase._Source, "_watch_progress", lambda *_: None)  # it wakes waiting clients
 

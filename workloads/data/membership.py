@@ -27,7 +27,7 @@ from kingslayer.generator import Generator, Script, calls, every, mix, on_keys, 
 from kingslayer.history.history import History
 from kingslayer.history.op import Call
 from kingslayer.history.verdict import Verdict
-from kingslayer.workloads import canaries
+from kingslayer.workloads.data import canaries
 from kingslayer.workloads.data.register import RegisterClient, RegisterWorkload
 from kingslayer.workloads.workload import STUCK_S, Traits, require
 

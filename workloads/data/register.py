@@ -22,7 +22,7 @@ from kingslayer.checkers import checker_for
 from kingslayer.checkers.every_run.liveness import Liveness
 from kingslayer.generator import Context, Generator, Source, Wait, calls, limit, mix, on_keys, retry
 from kingslayer.history.op import Call
-from kingslayer.workloads import canaries
+from kingslayer.workloads.data import canaries
 from kingslayer.workloads.data.witnesses import FreshKeys
 from kingslayer.workloads.workload import LAST, STUCK_S, FacetClient, Traits, features_in, require, until_changed
 

@@ -22,7 +22,7 @@ from kingslayer.checkers.every_run.liveness import Liveness
 from kingslayer.checkers.transactions.levels import LEVELS, STRONGEST
 from kingslayer.generator import Generator, calls, limit, mix, on_keys, retry
 from kingslayer.history.op import Call
-from kingslayer.workloads import canaries
+from kingslayer.workloads.data import canaries
 from kingslayer.workloads.workload import KEYS, LAST, STUCK_S, FacetClient, Traits, key_names, require, until_changed
 
 WRITES_PER_KEY: Final = 60

@@ -25,7 +25,6 @@ from kingslayer.history.history import History
 from kingslayer.history.leaders import CAMPAIGN, of_clients
 from kingslayer.history.op import Call
 from kingslayer.primitives.election import ELECTION_EXPIRY
-from kingslayer.workloads import canaries
 from kingslayer.workloads.holds.holding import FEW_CLIENTS, HoldingClient, HoldingWorkload, OwnGrant
 from kingslayer.workloads.scripts.times import now_s
 from kingslayer.workloads.workload import STUCK_S, key_names, require
@@ -131,6 +130,7 @@ class ElectionWorkload(HoldingWorkload):
     name = "election"
     summary = "candidates campaign and observers watch; one candidate leads at a time, in terms that grow"
     facets: Sequence[str] = ("election",)
+    hold_fs = ELECTIONS
     usual_ttl_s = 2.0
     renewal = "renew"
     end = "resign"
@@ -139,12 +139,10 @@ class ElectionWorkload(HoldingWorkload):
         super().__init__(options)
         self._keys = key_names(options, "e")
         self._numbers = itertools.count(1)
-        # Without the query `leader`, only a rival's campaign can show that the canary has survived.
-        canary = canaries.LEADERSHIP if "leader" in self.features else canaries.UNOBSERVED_LEADERSHIP
-        self.traits = self._traits(("campaign",), canary, self._keys)
+        self.traits = self._traits(("campaign",), "leadership", self._keys)
         # Pauses are multiples of this time. A very long time to live would leave the clients idle.
         self._pace_s = self.usual_ttl_s if self._is_long_lived else self.ttl_s
-        self.scripts = self._scripts(
+        self._make_scripts(
             self._keys, lambda _, key, ttl_s: self._campaign(key, ttl_s), take=CAMPAIGN, wait=CAMPAIGN, look="leader"
         )
 
@@ -184,7 +182,7 @@ class ElectionWorkload(HoldingWorkload):
         live = Liveness(self._supported("campaign", "leader"), bound_s, rare=(self.renewal, self.end), expiry=expiry)
         elections = Elections(self.features)
         # `_hold_checkers` adds those that locks have too: they count the evidence, and judge the scripted cases.
-        return (LEADERS, elections, live, *self._hold_checkers(ELECTIONS, [elections.findings]))
+        return (LEADERS, elections, live, *self._hold_checkers([elections.findings]))
 
     def process(self, random: Random) -> Script:
         """Yield one client's operations forever: observe an election, or campaign and act as its leader."""

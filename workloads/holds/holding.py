@@ -17,6 +17,7 @@ from __future__ import annotations
 import math
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from copy import copy
 from dataclasses import dataclass
 from functools import partial
 from itertools import chain
@@ -35,6 +36,7 @@ from kingslayer.checkers.leases.lifetimes import LeaseHold
 from kingslayer.checkers.life_cycles import Cycle, State, cycles_of
 from kingslayer.checkers.locks.answers import HoldAnswers
 from kingslayer.checkers.locks.evidence import Holders
+from kingslayer.checkers.locks.kept import KeptHolds
 from kingslayer.checkers.locks.specification import HoldSpecification
 from kingslayer.checkers.races import RACE, TWIN_OF
 from kingslayer.generator import Context, Generator, Script, Source, Wait, on_keys, script
@@ -44,8 +46,7 @@ from kingslayer.primitives import roles
 from kingslayer.primitives.lock import LOCK_FINAL_EXPIRY
 from kingslayer.primitives.registry import resolve
 from kingslayer.promises.facts import AWAITED_S, RETURN_S
-from kingslayer.workloads import canaries
-from kingslayer.workloads.canaries import Canary
+from kingslayer.workloads.holds.kept import KeptScript
 from kingslayer.workloads.holds.lasting_keys import LastingKeys, OrphanTracker
 from kingslayer.workloads.holds.operations import HoldOperations
 from kingslayer.workloads.holds.source import HoldScripts
@@ -268,6 +269,7 @@ class HoldingWorkload(ABC):
     """The base class of the lock and election workloads. It scripts how a holder behaves.
 
     Attributes:
+        hold_fs: the operations from which holds are read.
         usual_ttl_s: the time to live without the option `ttl_s`.
         renewal, end: the names of the operations that renew and release a hold.
         questions: the names of other operations that ask whether the lock or leadership is still held.
@@ -276,6 +278,7 @@ class HoldingWorkload(ABC):
 
     options: Mapping[str, Sequence[str]] = MappingProxyType({"ttl_s": (), "keys": KEYS, **SCRIPT_OPTIONS})
     facets: Sequence[str]
+    hold_fs: Sequence[str]
     usual_ttl_s: float
     renewal: str
     end: str
@@ -300,18 +303,20 @@ class HoldingWorkload(ABC):
         # How long a service may withhold an expired hold. If it declares no lock delay, it may still have one.
         self._delay_s = (features.lock_delay_s or RETURN_S) if features.expires else 0.0
         self.scripts: HoldScripts | None = None
+        self.kept: KeptScript | None = None
 
-    def _scripts(
+    def _make_scripts(
         self, keys: Sequence[str], request: Callable[[str, str, float], Call], *, take: str, wait: str, look: str = ""
-    ) -> HoldScripts | None:
-        """Return the scripts, if the run plays any. Each needs a fresh key, so `keys=1` rules them out.
+    ) -> None:
+        """Set `scripts` and `kept`, if the run can play them. Each needs a fresh key, so `keys=1` rules them out.
 
         Args:
             request: returns the request for a key, from the operation, the key and the time to live.
             take, wait, look: see HoldOperations.
         """
-        if mode_in(self._options) is Mode.NO or len(keys) == 1:
-            return None
+        mode = mode_in(self._options)
+        if len(keys) == 1:
+            return
 
         def name(*fs: str) -> str:
             return next(iter(self._supported(*fs)), "")
@@ -334,22 +339,21 @@ class HoldingWorkload(ABC):
         if expires and LOCK_FINAL_EXPIRY in self._promised:
             cycles += [Cycle(State.LONG_EXPIRED, f) for f in operations.of_holder if f != operations.end]
         times = Times(self.features, self.ttl_s, self._specification.late_ns / 1e9, self._delay_s, expires=expires)
-        return HoldScripts(self._options, cycles, times, operations) if cycles else None
+        if cycles and mode is not Mode.NO:
+            self.scripts = HoldScripts(self._options, cycles, times, operations)
+        if not self.features.needs_connection:  # such a hold need not survive a restart
+            source = HoldScripts({}, cycles, copy(times), operations)
+            self.kept = KeptScript(source, KeptHolds(self._holds))
 
-    def _hold_checkers(
-        self,
-        fs: Sequence[str],
-        rules: Sequence[Callable[[History], Iterable[Finding]]],
-    ) -> list[Checker]:
+    def _holds(self, history: History) -> Iterator[LeaseHold]:
+        return chain.from_iterable(holds(history, self.hold_fs, self.features).values())
+
+    def _hold_checkers(self, rules: Sequence[Callable[[History], Iterable[Finding]]]) -> list[Checker]:
         """Return the checkers that count how often each promise was tested, and those that judge the life cycles.
 
-        `fs` names the operations from which holds are read. `rules` are the workload's own checks: a key that they
-        accuse is not reported a second time.
+        `rules` are the workload's own checks: a key that they accuse is not reported a second time.
         """
-
-        def read(history: History) -> Iterator[LeaseHold]:
-            return chain.from_iterable(holds(history, fs, self.features).values())
-
+        read = self._holds
         specification = self._specification
         # Only `cycles=all` plays every script for sure, so only then must a released key be seen to change hands.
         is_required = self.scripts is not None and self.scripts.mode is Mode.ALL and not self.scripts.given
@@ -412,11 +416,8 @@ class HoldingWorkload(ABC):
         last_keys = partial(self._final_keys, keys, has_one=True) if len(keys) == 1 else lambda: [LAST]
         return on_keys(last_keys, 1, lambda _: script(hold))
 
-    def _traits(self, grants: Sequence[str], canary: Canary, keys: Sequence[str]) -> Traits:
-        """Return the workload's metadata, including the extra lock that is held across faults to detect lost state.
-
-        With one key there is no extra lock, because the service may have only one.
-        """
+    def _traits(self, grants: Sequence[str], noun: str, keys: Sequence[str]) -> Traits:
+        """Return the workload's metadata. With one key no hold is kept, because the service may have only one."""
         # `stores` leave state that a fault can destroy. `untimed` operations wait or never reach a server, so their
         # latency means nothing. `delay_s` gives the final phase time for a lock delay.
         traits = Traits(
@@ -424,11 +425,9 @@ class HoldingWorkload(ABC):
             untimed=(*roles.WAITING_TAKES, "freeze", "write"),
             delay_s=0.0 if self._is_long_lived else self._delay_s,
         )
-        if self.features.needs_connection:  # such a hold need not survive a restart
+        if self.features.needs_connection or len(keys) > 1:
             return traits
-        if len(keys) > 1:
-            return traits._replace(canary=canaries.fitted(canary._replace(ttl_s=self.ttl_s), self.features))
-        why = f"with keys=1, no {canary.what} is left alone during a restart, so a loss may go unseen"
+        why = f"with keys=1, no {noun} is left alone during a restart, so a loss may go unseen"
         return traits._replace(why_no_canary=why)
 
     def generator(self) -> Generator:

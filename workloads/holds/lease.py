@@ -26,6 +26,7 @@ from kingslayer.checkers.leases.leased_keys import LeasedKeys, lease_holds
 from kingslayer.checkers.life_cycles import Cycle, State, cycles_of
 from kingslayer.checkers.locks.answers import HoldAnswers
 from kingslayer.checkers.locks.evidence import Holders
+from kingslayer.checkers.locks.kept import KeptHolds, is_kept
 from kingslayer.checkers.locks.specification import HoldSpecification
 from kingslayer.generator import Generator, Script, on_keys, retry, script
 from kingslayer.history.history import History
@@ -33,7 +34,7 @@ from kingslayer.history.op import Call, freeze
 from kingslayer.primitives.leases import LEASE_FINAL_EXPIRY
 from kingslayer.primitives.registry import resolve
 from kingslayer.promises.facts import AWAITED_S
-from kingslayer.workloads import canaries
+from kingslayer.workloads.holds.kept import KeptScript
 from kingslayer.workloads.holds.operations import HoldOperations
 from kingslayer.workloads.holds.source import HoldScripts
 from kingslayer.workloads.scripts.options import SCRIPT_OPTIONS, Mode, mode_in
@@ -66,12 +67,13 @@ RENEW_CHANCE: Final = 0.3
 def _new_leases(history: History) -> Iterator[Answer]:
     """Yield whether each granted lease has a unique id, to detect services that reuse one lease per client.
 
-    A client's first grant cannot show such reuse, so it is skipped unless its id is a duplicate.
+    A client's first grant cannot show such reuse, so it is skipped unless its id is a duplicate. Kept holds
+    are skipped too: they meet a restarted server, which repeats ids if it has lost its state.
     """
     ids: set[Any] = set()
     clients: set[int | str] = set()
     for operation in history.operations(("grant",)):
-        if operation.answer is None:
+        if operation.answer is None or is_kept(operation.invocation.key):
             continue
         client = operation.invocation.process
         lease = freeze(history.value(operation.answer, Lease).id)
@@ -144,13 +146,13 @@ class LeaseWorkload:
         self._has_keys = "attach" in features
         self._promised = resolve("leases", features)
         self._check_f = "read" if self._has_keys else "keep_alive"
-        canary = (canaries.LEASED_KEY if self._has_keys else canaries.of_bare_leases())._replace(ttl_s=self._ttl_s)
-        self.traits = Traits(stores=("attach", "keep_alive"), canary=canaries.fitted(canary, features))
+        self.traits = Traits(stores=("attach", "keep_alive"))
         self._ids: dict[str, Any] = {}
         self._numbers = itertools.count(1)
         self._valid: dict[str, int] = {}  # name → how often it will still be renewed
         self._ended: deque[str] = deque(maxlen=ENDED)
         self.scripts = None if mode_in(options) is Mode.NO else self._scripts(options)
+        self.kept = None if features.needs_connection else KeptScript(self._scripts({}), KeptHolds(lease_holds))
 
     def _scripts(self, options: Mapping[str, Any]) -> HoldScripts:
         """Return the scripts that try each operation in each state of a lease, or that let operations race.

@@ -22,7 +22,6 @@ from kingslayer.checkers.locks.checker import MutualExclusion
 from kingslayer.generator import Generator, Script, on_keys, once, repeat, sleep, then, until_ok
 from kingslayer.history.op import DISCONNECT, Call, freeze
 from kingslayer.primitives.lock import LOCK_DISCONNECT, LOCK_EXPIRY
-from kingslayer.workloads import canaries
 from kingslayer.workloads.holds.holding import LATE_TTLS, Guarded, HoldingClient, HoldingWorkload, OwnGrant
 from kingslayer.workloads.scripts.times import now_s
 from kingslayer.workloads.workload import STUCK_S, key_names, require
@@ -136,6 +135,7 @@ class LockWorkload(HoldingWorkload):
     summary = "clients take locks with a time to live; one client holds each at a time, and fencing tokens grow"
     facets: Sequence[str] = ("lock",)
     options: Mapping[str, Sequence[str]] = MappingProxyType({**HoldingWorkload.options, "hot_keys": HOT_KEYS})
+    hold_fs = LOCKS
     usual_ttl_s = 3.0
     renewal = "extend"
     end = "release"
@@ -148,9 +148,8 @@ class LockWorkload(HoldingWorkload):
         self._hot_keys = key_names(options, "hot", "hot_keys", HOT_KEYS)
         self._identities = Identities()
         self._take_f = self._supported("try_acquire", "acquire")[0]
-        canary = canaries.LOCK if "try_acquire" in self.features else canaries.AWAITED_LOCK
-        self.traits = self._traits(("try_acquire", "acquire"), canary, self._keys)
-        self.scripts = self._scripts(
+        self.traits = self._traits(("try_acquire", "acquire"), "lock", self._keys)
+        self._make_scripts(
             self._keys, lambda f, key, ttl_s: Call(f, key, {"ttl_s": ttl_s}), take=self._take_f, wait="acquire"
         )
         if self.scripts and self.features.ttl_unit != "none":
@@ -214,7 +213,7 @@ class LockWorkload(HoldingWorkload):
 
         exclusion = MutualExclusion(self.features)
         leases = LockLeases(late_s=self._specification.late_ns / 1e9, features=self.features)
-        return (exclusion, leases, liveness, *self._hold_checkers(LOCKS, [exclusion.findings, leases.findings]))
+        return (exclusion, leases, liveness, *self._hold_checkers([exclusion.findings, leases.findings]))
 
     def process(self, random: Random) -> Script:
         """Yield one client's operations forever: acquire a random lock, use it, and pause."""

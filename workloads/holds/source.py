@@ -44,14 +44,14 @@ class HoldScripts(ScriptSource):
         self.changes = [f for f in (operations.take, operations.renew, operations.end) if f]
         self.renewal = operations.renew
         self.holds_many = operations.is_named or operations.is_portable
-        self._operations = operations
+        self.by_role = operations
         self._numbers = itertools.count(1)
         if not operations.is_contended:  # no successor can measure it
             times.lag_s = 0.0
 
     def new_target(self, play: Play) -> Target:
         """Return a key that nobody has used."""
-        return HoldKey(play, f"{play.script.prefix}{next(self._numbers)}", self._operations, self.blocked)
+        return HoldKey(play, f"{play.script.prefix}{next(self._numbers)}", self.by_role, self.blocked)
 
     def roles(self, script: Script) -> dict[str, bool]:
         """Return each actor, and whether its requests may hang: behind a holder, or in a fault."""
@@ -60,7 +60,7 @@ class HoldScripts(ScriptSource):
         for position, step in enumerate(script.steps):
             meets_holder = position > 0 or len(step.requests) > 1
             for request in step.requests:
-                may_hang = is_in_fault or (request.f == self._operations.wait and meets_holder)
+                may_hang = is_in_fault or (request.f == self.by_role.wait and meets_holder)
                 # A service may limit the holds of one client, and a crowd would use them all up.
                 roles[request.actor] = roles.get(request.actor, script.keys > 1) or may_hang
             if step.awaits(Moment.FAULT_BEGINS, Moment.FAULT_ENDS):
@@ -72,20 +72,20 @@ class HoldScripts(ScriptSource):
 
     def trial(self, ttl: Ttl) -> Script:
         """Return a script that only gets a hold."""
-        return script(line("a", self._operations.take, f"ttl={ttl}"))
+        return script(line("a", self.by_role.take, f"ttl={ttl}"))
 
     def takeover(self) -> Script:
         """Return a script in which a rival waits for a short hold."""
-        operations = self._operations
+        operations = self.by_role
         return script(line("a", operations.take, "ttl=short"), operations.rival(ANY, "until granted"))
 
     def allows_twin(self, f: str) -> bool:
         """Return whether any client can use a grant."""
-        return self._operations.is_portable
+        return self.by_role.is_portable
 
     def check_request(self, request: Request, earlier: Sequence[Request]) -> None:
         """Refuse an observer with a name, a former grant that no request can name, and a second lease."""
-        operations = self._operations
+        operations = self.by_role
         if request.actor != ANY and request.f not in (*self.takes, *operations.of_holder):
             raise UsageError(f"{request.f} is about no grant", f"write `{ANY}: {request.f}`")
         if request.grant == "former" and not operations.is_named:
@@ -95,7 +95,7 @@ class HoldScripts(ScriptSource):
 
     def whole_run(self) -> Script:
         """Return the script that shows a hidden limit on the time to live."""
-        operations = self._operations
+        operations = self.by_role
         return script(
             line("a", operations.take, "ttl=long"),
             "wait until the run ends",
@@ -105,7 +105,7 @@ class HoldScripts(ScriptSource):
 
     def life_cycles(self, random: Random) -> Iterator[Round]:
         """Yield all life cycles side by side, and then the sweep, which needs the lag that they have measured."""
-        operations = self._operations
+        operations = self.by_role
         expires = self.times.expires
         yield Round(
             [*life_cycles.enumerated(operations, self.cycles), *life_cycles.waiters(operations, expires=expires)],
@@ -115,7 +115,7 @@ class HoldScripts(ScriptSource):
 
     def races(self, random: Random) -> Iterator[Round]:
         """Yield the quick races, those that wait, and last the crowds, which may use up a service's limits."""
-        operations = self._operations
+        operations = self.by_role
         expires = self.times.expires
         valid = races.of_valid_holds(operations)
         repeats = [race for _ in range(RACE_REPEATS) for race in random.sample(valid, len(valid))]
@@ -130,7 +130,7 @@ class HoldScripts(ScriptSource):
 
     def across(self, plan: FaultPlan, random: Random) -> Iterator[Round]:
         """Yield one round: each state, and then as many of their operations and of the drawn scripts as fit."""
-        operations = self._operations
+        operations = self.by_role
         others = across_faults.each_operation(operations, plan)
         others += [drawn.draw(operations, random, awaits_expiry=plan.awaits_expiry, faults=1) for _ in range(DRAWN)]
         random.shuffle(others)
@@ -138,8 +138,8 @@ class HoldScripts(ScriptSource):
 
     def during(self, random: Random) -> list[Script]:
         """Return scripts that get, renew and end holds while a fault lasts."""
-        return across_faults.within_fault(self._operations, random, is_slow=self.times.is_slow)
+        return across_faults.within_fault(self.by_role, random, is_slow=self.times.is_slow)
 
     def fresh_hold(self) -> Script:
         """Return the script whose long hold is made during a fault."""
-        return across_faults.fresh_hold(self._operations)
+        return across_faults.fresh_hold(self.by_role)

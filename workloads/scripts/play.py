@@ -114,6 +114,7 @@ class Play:
     Attributes:
         actors: the client of each actor that still has a request to send.
         is_required: it is played again if bad luck keeps it from the states that it tests.
+        answer: the last answer to a probe. A grant leaves none.
         cue: lets it play its last step before a fault.
         is_in_fault: it is playing the steps that are meant for the time of the fault.
     """
@@ -126,6 +127,7 @@ class Play:
         self.cue = asyncio.Event()
         self.others_end = asyncio.Event()
         self.is_in_fault = script.begins_in_fault
+        self.answer: Answer | None = None
         self.is_done = False
         self.is_required = False
         self.prefers_one_node = False
@@ -188,6 +190,16 @@ class Play:
         await self.give_back()
         return has_reached_end
 
+    async def go_on(self, part: Script) -> bool:
+        """Play a part of a script on the key of the earlier parts. Return whether it went as it is written."""
+        self.script = part
+        self.targets = self.targets or [self._new_target(self)]
+        self.answer = None
+        self._bounds = []
+        self._gap = ""
+        await self._play_steps()
+        return not self._gap
+
     def note_gap(self, why: str) -> None:
         """Note that the present step does not go as it is written. The first reason counts."""
         if self._bounds and not self._gap:
@@ -200,6 +212,7 @@ class Play:
 
     def note_answer(self, request: Request, answer: Answer) -> None:
         """Note a gap if the service has not answered a request that is sent only once, outside a fault."""
+        self.answer = answer
         is_repeated = request.manner in (Manner.MEANWHILE, Manner.UNTIL_GRANTED)
         is_unanswered = answer.outcome == "info" or answer.is_undelivered
         if is_unanswered and not (is_repeated or self.is_in_fault):

@@ -93,7 +93,7 @@ def with_options(config: RunConfig, wanted: Mapping[str, str]) -> RunConfig:
 def as_stored(config: RunConfig) -> RunConfig:
     """Return a stored configuration without the scripts that its scenario has gained since.
 
-    A stored run names its scripts. One that names none has found its bug without them, perhaps by a canary.
+    A stored run names its scripts. One that names none has found its bug without them, perhaps by a kept hold.
     """
     modes = [shipped(name).facts.options.get(CYCLES) for name in config.nemesis if name in FILES]
     has_gained_scripts = Mode.FAULTS_UNDER_LOAD in modes and config.workload in workloads.WORKLOADS

@@ -33,6 +33,7 @@ from kingslayer.harness.subjects.cluster.clients.checked_facets import Described
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.driving.aim import Aim
 from kingslayer.harness.subjects.cluster.driving.features import features_of
+from kingslayer.harness.subjects.cluster.driving.kept import KeptPlays
 from kingslayer.harness.subjects.cluster.driving.pace import Pace
 from kingslayer.harness.subjects.cluster.driving.scenario import (
     END_MARGIN_S,
@@ -42,7 +43,7 @@ from kingslayer.harness.subjects.cluster.driving.scenario import (
     unmixed,
     with_patience,
 )
-from kingslayer.harness.subjects.cluster.driving.scripts import player_of
+from kingslayer.harness.subjects.cluster.driving.scripts import RunJournal, player_of
 from kingslayer.harness.subjects.cluster.evidence import (
     aftermath,
     answers,
@@ -75,7 +76,8 @@ from kingslayer.primitives.registry import own_sentences
 from kingslayer.reports.words import amount
 from kingslayer.text.quoting import command_line
 from kingslayer.workloads import Workload
-from kingslayer.workloads.canaries import Canary
+from kingslayer.workloads.data.canaries import Canary
+from kingslayer.workloads.holds.kept import KeptScript, kept_script_of
 from kingslayer.workloads.holds.leadership import NAME as LEADERSHIP
 from kingslayer.workloads.scripts.between_strikes import take_fresh_hold
 from kingslayer.workloads.scripts.options import ACROSS_FAULTS
@@ -305,6 +307,7 @@ class ClusterSubject(Subject):
             digests=self._cluster.has_digest,
             sparse_digests=self._cluster.info.sparse_digests,
             canary=self._canary() is not None,
+            kept_holds=self._kept_script() is not None,
             why_no_canary=traits_of(self._workload).why_no_canary,
             scenario=msgspec.to_builtins(scenario.facts) if scenario else None,
             features=self._features,
@@ -336,10 +339,14 @@ class ClusterSubject(Subject):
         return self._player is not None and self._player.source.mode in ACROSS_FAULTS
 
     def _canary(self) -> Canary | None:
-        """Return the workload's kind of canary if a fault restarts servers, and no scripts keep holds across it."""
+        """Return the workload's kind of canary if a fault restarts servers."""
+        return traits_of(self._workload).canary if self._may_have(Effect.RESTARTS) else None
+
+    def _kept_script(self) -> KeptScript | None:
+        """Return the script of a kept hold if a fault restarts servers, and no other scripts cross it."""
         if self._has_scripts_across_faults():
             return None
-        return traits_of(self._workload).canary if self._may_have(Effect.RESTARTS) else None
+        return kept_script_of(self._workload) if self._may_have(Effect.RESTARTS) else None
 
     async def _boot(self, run: Run) -> None:
         """Boot the system. If that fails, save the logs and say how the servers ended.
@@ -381,7 +388,7 @@ class ClusterSubject(Subject):
         default_processes = CLIENT_PROCESSES if needs_processes else 0
         await cluster.start_clients(self.config.client_processes or default_processes, self.config)
 
-        self._replicas = ReplicaWatch(run, cluster, self.config, self._faults, traits_of(self._workload).canary)
+        self._replicas = ReplicaWatch(run, cluster, self.config, self._faults, self._workload, self.client)
         jobs = await self._replicas.jobs(has_idle=any(step.kind == IDLE for step in self.schedule.steps))
         self._reigns = Reigns(cluster)
         jobs += [self._poll_status(name, run.recorder) for name in cluster.names if cluster.has_status]
@@ -422,14 +429,14 @@ class ClusterSubject(Subject):
         """
         cluster = self._cluster
         config = self.config
-        canaries = self._make_canaries(run.recorder)
+        kept = self._make_kept_plays(run, drive)
         self._pace = Pace(
             run,
             cluster,
             config,
             self._workload,
             self.schedule,
-            canaries,
+            kept or self._make_canaries(run.recorder),
             self._player,
             self._boot_s,
             self._watcher.acknowledged,
@@ -438,7 +445,7 @@ class ClusterSubject(Subject):
         self.gates = self._pace.gates
         if self._player:
             self._watcher.while_serving = partial(take_fresh_hold, self._player)
-        jobs: list[Job] = []
+        jobs: list[Job] = [kept.run()] if kept else []
         if not recovery.is_virtual(config):
             with suppress(Interrupted):
                 await unless(run.stop, drive.connect())
@@ -463,14 +470,21 @@ class ClusterSubject(Subject):
         kind = self._canary()
         if not kind:
             return None
+        facet = partial(self._cluster.facet, self.config.facet(kind.facet), options=self.config.options)
+        return Canaries(kind, facet, self._cluster.names, recorder)
 
-        # A canary must live until the next wait for recovery: for one fault, or else for a whole episode.
+    def _make_kept_plays(self, run: Run, drive: Drive) -> KeptPlays | None:
+        """Return what plays the run's kept holds; None if it needs none."""
+        kept = self._kept_script()
+        if not kept:
+            return None
+
+        # A hold must live until the next wait for recovery: for one fault, or else for a whole episode.
         if self.schedule.waits:
             faults_s = self.config.interval_s
         else:
             faults_s = max((step.stop_s for step in self.schedule.steps if step.episode <= 1), default=0)
-        facet = partial(self._cluster.facet, self.config.facet(kind.facet), options=self.config.options)
-        return Canaries(kind, facet, self._cluster.names, recorder, faults_s)
+        return KeptPlays(kept, drive, self._cluster.names, RunJournal(run), faults_s)
 
     def _is_disturbed(self) -> bool:
         return self._faults is not None and bool(self._faults.active())
@@ -518,7 +532,6 @@ class ClusterSubject(Subject):
 
         if self._replicas and not late_nodes:
             await unless(run.stop, self._replicas.catch_up())
-        # Check that the last canary has survived.
         await unless(run.stop, self._pace.certainty.unless_proved(self._pace.read_back()))
         has_rivals = self._cluster.has_status and len(self._cluster.names) > 1
         if has_rivals and not late_nodes:

@@ -333,6 +333,7 @@ MODULES = {
     "kingslayer.harness.subjects.cluster.evidence.panics": "kingslayer.harness.subjects.cluster.evidence.certainty",
     # workloads/ got a folder for each kind of primitive
     "kingslayer.workloads.append": "kingslayer.workloads.data.append",
+    "kingslayer.workloads.canaries": "kingslayer.workloads.data.canaries",
     "kingslayer.workloads.election": "kingslayer.workloads.holds.election",
     "kingslayer.workloads.holding": "kingslayer.workloads.holds.holding",
     "kingslayer.workloads.keyspace": "kingslayer.workloads.data.keyspace",

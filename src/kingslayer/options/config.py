@@ -355,7 +355,8 @@ class Expected(msgspec.Struct, frozen=True, kw_only=True):
         logs: the logs of each node, which are searched for alarms.
         statuses, digests: whether the nodes can report those.
         sparse_digests: as in SystemInfo.
-        canary: whether state is stored before restarts, and read back.
+        canary: whether a canary is stored before restarts, and read back.
+        kept_holds: whether a hold is kept across restarts instead.
         why_no_canary: the reason, if the workload needs that and cannot have it.
         scenario: the table [scenario] of the run's scenario, if it has one.
         left_out: the optional faults of that scenario that the run cannot have, each with the reason.
@@ -387,6 +388,7 @@ class Expected(msgspec.Struct, frozen=True, kw_only=True):
     promises: dict[str, str] = {}
     without: tuple[str, ...] | None = None
     own_promises: dict[str, str] = {}
+    kept_holds: bool = False
 
 
 class RunRecord(msgspec.Struct, frozen=True, kw_only=True):

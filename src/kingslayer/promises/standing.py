@@ -244,7 +244,7 @@ def _times_counted(promise: Promise, run: PromiseRun) -> int:
 
 
 def why_not_read_back(summary: Summary) -> str:
-    """Return why a run that needed a canary found none after its restarts; an empty string otherwise."""
+    """Return why a run that needed a canary or a kept hold found none after its restarts; else an empty string."""
     checks = [check for check in summary.checks if check.name == "durability"]
     if any(check.result is CheckResult.PASSED for check in checks):
         return ""

@@ -1,8 +1,9 @@
 """Systems in memory that forget, are slow, or hide something from the verdict."""
 
 import asyncio
+from dataclasses import replace
 
-from kingslayer import ClusterError, Definite, NodeDigest
+from kingslayer import ClusterError, Definite, Features, NodeDigest
 from kingslayer.clusters.systems.coordinator.system import Coordinator
 from kingslayer.clusters.systems.memory.machine import MemoryMachine
 from kingslayer.clusters.systems.memory.system import Memory
@@ -135,13 +136,26 @@ class RefusesChange(HangsInChange):
 
 
 class CapsLocks(Intercepted):
-    """It is correct, but shortens every time to live to 3 s without saying so."""
+    """It shortens every time to live to 3 s without saying so."""
 
     async def call(self, name, method, *args):
         if name != "try_acquire" or args[1] <= 3:
             return await method(*args)
         grant = await method(args[0], 3)
         return type(grant)(grant.key, grant.id, grant.token)
+
+
+class DeclaresCap(CapsLocks):
+    info = replace(Memory.info, features={"lock": Features(ttl_max_s=3)})
+
+
+class StaleAfterRestart(Intercepted):
+    """It loses nothing, but its observers see nothing for 2 s after a restart."""
+
+    async def call(self, name, method, *args):
+        if name in ("leader", "read") and self.has_restarted_within(2):
+            return None
+        return await method(*args)
 
 
 class WaitsOutLeases(Intercepted):
@@ -213,10 +227,10 @@ class ForgetsShortLocks(Intercepted, Forgetful):
 
 
 class ForgetsAndLimits(Intercepted, Forgetful):
-    """It stores nothing, and refuses a client's second canary."""
+    """It stores nothing, and refuses a client's second kept hold."""
 
     async def call(self, name, method, *args):
-        if name == "try_acquire" and args[0].startswith("canary"):
+        if name == "try_acquire" and args[0].startswith("kept"):
             if vars(self).get("last") is method.__self__:
                 raise Definite("quota exceeded")
             self.last = method.__self__

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from kingslayer.checkers.locks.kept import is_kept
 from kingslayer.clusters.systems.memory.bugs.election import ELECTION_BUGS
 from kingslayer.harness.check import check
 from kingslayer.history.history import History
@@ -83,5 +84,5 @@ def test_everything_that_leaders_do_happens(tmp_path: Path) -> None:
     assert {op.value["fenced"] for op in ok if op.f == "write"} == {True, False}
     assert {event["kind"] for op in ok if op.f == "watch" for event in op.value} == {"elected", "changed", "resigned"}
     healed_ns = max(fault.end_ns or 0 for fault in history.faults)
-    won = {op.key for op in ok if op.f == "campaign" and op.time > healed_ns}
+    won = {op.key for op in ok if op.f == "campaign" and op.time > healed_ns and not is_kept(op.key)}
     assert won == {"last", *(f"e{number}" for number in range(6))}

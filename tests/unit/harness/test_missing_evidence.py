@@ -49,7 +49,7 @@ def without(events, name, nodes):
         "divergence": lambda op: op.f == "digest" and op.node in nodes,
         "recovery": lambda op: op.f == "ready" and op.node in nodes and op.index > first,
         "single leader": lambda op: str(op.process).startswith("status"),
-        "durability": lambda op: op.f == "canary" and op.index > first,
+        "durability": lambda op: str(op.key).startswith(("canary", "kept")) and op.index > first,
         "liveness": lambda op: type(op.process) is int and op.index > final,
         "whole run": lambda op: op.f == "end",
     }[name]

@@ -56,13 +56,13 @@ def test_the_limits_of_a_server_hide_no_lost_lock(tmp_path, system):
 
 
 def test_a_lock_that_expires_early_by_design_is_no_loss(tmp_path):
-    """The control shows that the canary would not have lasted without the fault either, and the verdict says so."""
-    summary = run(tmp_path, "CapsLocks", fault(lasts=4), workload="lock", time_limit_s=9.0).summary
+    """The kept hold would not have lasted without the fault either, and the verdict says so."""
+    summary = run(tmp_path, "DeclaresCap", fault(lasts=4), workload="lock", time_limit_s=9.0).summary
     assert summary.verdict == "valid"
     assert [check.name for check in summary.checks if not check.required] == ["durability"]
 
 
-def test_the_long_lease_of_a_canary_makes_nobody_look_stuck(tmp_path):
+def test_a_kept_hold_makes_nobody_look_stuck(tmp_path):
     """The run waits as long as a server may wait for it."""
     assert run(tmp_path, "WaitsOutLeases", fault(at=3), workload="lock").summary.verdict == "valid"
     assert not kinds(planned := run(tmp_path, "WaitsOutLeases", workload="lock", nemesis=("kill",)))

@@ -2,7 +2,7 @@
 
     baseline → [ make state → faults → heal → recover → test that state ]* → enough evidence
 
-Scripts make and test the state, or else a canary stands for it. The clients keep working throughout. Each step waits
+Scripts make and test the state, or else `SpareState` does. The clients keep working throughout. Each step waits
 for its condition during the schedule's gaps between faults, so a healthy cluster on a fast machine causes no delay. A
 longer wait postpones the later faults and the end of the run by the same amount. The faults and their order do not
 change.
@@ -33,8 +33,8 @@ from kingslayer.harness.subjects.cluster.driving.load import SLOW_S, Load, Meter
 from kingslayer.harness.subjects.cluster.driving.scripts import strike_of
 from kingslayer.harness.subjects.cluster.driving.throttle import Throttle
 from kingslayer.harness.subjects.cluster.evidence import recovery
-from kingslayer.harness.subjects.cluster.evidence.canaries import Canaries
 from kingslayer.harness.subjects.cluster.evidence.certainty import Certainty
+from kingslayer.harness.subjects.cluster.evidence.spare_state import SpareState
 from kingslayer.history.op import CATCH_UP, RUN, WAIT, Call, EventType
 from kingslayer.nemesis import FAMILIES
 from kingslayer.nemesis.schedule.follow import Gates
@@ -61,8 +61,8 @@ RELAX_S: Final = 3.0
 """After this long without a success, clients get a generous timeout, unless the user has set one."""
 COLD_TIMEOUT_S: Final = 5.0
 """The timeout of client programs until the cluster is measured. Each timeout would cost the start of a program."""
-CANARY_LEAD_S: Final = 0.5
-"""How long before its fault a short-lived canary is stored, so that storing it does not delay the fault."""
+LEAD_S: Final = 0.5
+"""How long before its fault short-lived state is stored, so that storing it does not delay the fault."""
 OK_WANTED: Final = 100
 """A run is extended until this many operations have succeeded, unless the user has set a time limit.
 
@@ -97,7 +97,7 @@ class Pace:
         config: RunConfig,
         workload: Workload,
         schedule: Schedule,
-        canaries: Canaries | None,
+        spare: SpareState | None,
         player: Player | None,
         boot_s: float,
         acknowledged: Callable[[float], None],
@@ -115,7 +115,7 @@ class Pace:
         self._run = run
         self._cluster = cluster
         self._workload = workload
-        self._canaries = canaries
+        self._spare = spare
         self._steps = sorted(schedule.steps, key=lambda step: step.start_s)
         # If the run waits for recovery between its faults, it also does so after the last one.
         self._waits_at_end = bool(schedule.waits) or any(step.episode for step in self._steps)
@@ -178,7 +178,7 @@ class Pace:
         self.is_holding = False
 
         await self._await_healed(self._steps)
-        self._is_read_back = await self._renew_canary()  # now, because its time to live may be short
+        self._is_read_back = await self._renew_spare()  # now, because its time to live may be short
         self._faults_over.set()
 
     async def _settle_load(self) -> None:
@@ -210,7 +210,7 @@ class Pace:
                 return
 
             planned_s = begin_s + step.start_s
-            await self._store_canary_before(planned_s + self.gates.delay_s)
+            await self._store_spare_before(planned_s + self.gates.delay_s)
             await self._open_gate(position, planned_s + self.gates.delay_s)
 
         # A fault that outlasts the time limit is not waited for: the clients stop before its heal.
@@ -226,7 +226,7 @@ class Pace:
         if scripts:
             later = self._steps[position + 1 :]
             ungated = [*itertools.takewhile(lambda other: other.fault not in self.gates.closed, later)]
-            await asyncio.sleep(due_s - self._now_s() - CANARY_LEAD_S)
+            await asyncio.sleep(due_s - self._now_s() - LEAD_S)
             await scripts.prepare(strike_of([step, *ungated], is_last=ungated == later))
         if not (self.player and self.player.is_quiet):
             await self._expose_last_write(step, due_s)
@@ -239,18 +239,15 @@ class Pace:
             scripts.began()
 
     async def read_back(self) -> None:
-        """Check that the test value or lock (the canary) stored before the last fault has survived.
+        """Read back the spare state from before the last fault, unless that is done.
 
-        If a canary with a TTL was lost, also test whether one survives without faults; see `Canaries.control`.
-
-        After a restart, a correct server may grant nothing until its longest TTL has expired. The canary has the
+        After a restart, a correct server may grant nothing until its longest TTL has expired. A kept hold has the
         longest TTL, so this method allows for that time before liveness is judged.
         """
-        if canaries := self._canaries:
+        if spare := self._spare:
             await self._faults_over.wait()
-            patience_s = PATIENCE_S + canaries.ttl_s
-            if self._is_read_back or await canaries.renew(patience_s, self._meter.node):
-                await canaries.control(self._patience_s, self._run.observer.phase)
+            if not self._is_read_back:
+                await spare.renew(PATIENCE_S + spare.ttl_s, self._meter.node)
 
     def _on_operation_end(self, call: Call, node: str, began_ns: int, outcome: EventType) -> None:
         """Measure a finished operation, and report a successful write to the faults that wait for one."""
@@ -344,23 +341,23 @@ class Pace:
                     recovery.record(self._cluster, self._run.recorder, name, None)
         self._starts[name] = node.starts
 
-    async def _store_canary_before(self, due_s: float) -> None:
-        """Store a test value or lock that must survive the fault due at `due_s`.
+    async def _store_spare_before(self, due_s: float) -> None:
+        """Store the spare state that must survive the fault due at `due_s`.
 
         If more than half of its TTL would be spent by then, store a fresh one just before the fault.
         """
-        canaries = self._canaries
-        if canaries is None:
+        spare = self._spare
+        if spare is None:
             return
         begin_s = self._now_s()
-        if not await self._renew_canary():
-            self._give_up(f"a canary to be stored and read back ({canaries.last_error})", self._now_s() - begin_s)
+        if not await self._renew_spare():
+            self._give_up(f"a {spare.what} to be stored and read back ({spare.last_error})", self._now_s() - begin_s)
             return
 
         left_s = due_s - self._now_s()
-        if 0 < canaries.ttl_s / 2 < left_s:
-            await asyncio.sleep(left_s - CANARY_LEAD_S)
-            await self._renew_canary()
+        if 0 < spare.ttl_s / 2 < left_s:
+            await asyncio.sleep(left_s - LEAD_S)
+            await self._renew_spare()
 
     async def _expose_last_write(self, step: Step, due_s: float) -> None:
         """Let clients only add new data just before every other power cut, if the workload can do that.
@@ -387,11 +384,11 @@ class Pace:
             await asyncio.sleep(POLL_S)
         asyncio.get_running_loop().call_later(EXPOSED_S, self.traffic.stops.discard, step.kind)
 
-    async def _renew_canary(self) -> bool:
-        """Store a new canary and read the last one back. Return whether both were done."""
-        if self._canaries is None or self._has_given_up:
+    async def _renew_spare(self) -> bool:
+        """Store new spare state and read the last one back. Return whether both were done."""
+        if self._spare is None or self._has_given_up:
             return False
-        return await self._canaries.renew(self._patience_s * self._slowdown(), self._meter.node)
+        return await self._spare.renew(self._patience_s * self._slowdown(), self._meter.node)
 
     async def _gather_evidence(self) -> None:
         """Extend a run whose time limit is open until it has enough successes for a verdict; see OK_WANTED."""
@@ -424,7 +421,7 @@ class Pace:
         """Wait until an operation in `fs` that began after `since_ns` succeeds. An empty `fs` accepts any."""
         begin_s = self._now_s()
         latest = self._meter.succeeded_ns
-        grace_s = self._canaries.ttl_s if self._canaries else 0.0  # see `read_back`
+        grace_s = self._spare.ttl_s if self._spare else 0.0  # see `read_back`
         if self.player:
             grace_s = max(grace_s, self.player.longest_hold_s)
         while not (self._has_given_up or any(latest.get(f, -1) >= since_ns for f in fs or latest)):

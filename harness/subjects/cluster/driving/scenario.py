@@ -30,7 +30,6 @@ from kingslayer.checkers.findings import verdict_of
 from kingslayer.harness.signals.hooks import is_users
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.driving.leader_guess import LeaderGuess
-from kingslayer.harness.subjects.cluster.evidence.canaries import TTLS_S
 from kingslayer.harness.subjects.cluster.registry import find_system, is_simulated
 from kingslayer.history import checks
 from kingslayer.history.causes import Cause
@@ -49,7 +48,9 @@ from kingslayer.nemesis.targets import NO_LEADER
 from kingslayer.options.config import OPTIONS, RunConfig, Schedule
 from kingslayer.primitives.primitive import Trait
 from kingslayer.primitives.registry import facets_with
+from kingslayer.workloads.holds.kept import kept_script_of
 from kingslayer.workloads.holds.leadership import NAME as LEADERSHIP
+from kingslayer.workloads.scripts.times import LONG_MAX_S
 from kingslayer.workloads.workload import Workload, stuck_after_s, traits_of
 
 MARGIN: Final = 1.5
@@ -150,13 +151,13 @@ def promises_failover(system: System) -> bool:
 def old_holds_s(workload: Workload) -> float:
     """Return how long a new leader may grant nothing, because holds that its predecessor granted may still be valid.
 
-    Besides the workload's own holds, there may be a canary, which has a long TTL. `delay_s` is the lock delay.
+    Besides the workload's own holds, there may be a kept hold, which has a long TTL. `delay_s` is the lock delay.
     """
     if facets_with(Trait.EXPIRING).isdisjoint(workload.facets):
         return 0.0
     traits = traits_of(workload)
-    canary_s = TTLS_S[0] if traits.canary and traits.canary.ttl_s else 0.0
-    return stuck_after_s(workload) + max(traits.delay_s, canary_s)
+    kept_s = LONG_MAX_S if kept_script_of(workload) else 0.0
+    return stuck_after_s(workload) + max(traits.delay_s, kept_s)
 
 
 def with_patience(schedule: Schedule, failover_s: float, workload: Workload) -> Schedule:

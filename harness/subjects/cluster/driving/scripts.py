@@ -22,13 +22,17 @@ from kingslayer.workloads.workload import Workload
 
 
 @dataclass(frozen=True)
-class _Journal:
+class RunJournal:
+    """The history of a run, as scripts see it."""
+
     run: Run
 
     def next_index(self) -> int:
+        """Return the index of the next event."""
         return self.run.recorder.next_index
 
     def record(self, key: str, played: Played) -> None:
+        """Add the event about a script."""
         self.run.recorder.record(RUN, "info", SCRIPT, None, key, msgspec.to_builtins(played))
 
 
@@ -41,7 +45,7 @@ def player_of(workload: Workload, config: RunConfig, system: System, run: Run) -
     if not is_users(system):
         source.holds_many = True
     workers = script_workers(source, config.concurrency, config.nodes)
-    return Player(source, workers, config.seed, _Journal(run)) if workers else None
+    return Player(source, workers, config.seed, RunJournal(run)) if workers else None
 
 
 def strike_of(steps: Sequence[Step], *, is_last: bool) -> Strike:

@@ -22,6 +22,7 @@ from kingslayer.harness.subjects.cluster.evidence import recovery
 from kingslayer.history.op import Call
 from kingslayer.options.config import RunConfig
 from kingslayer.primitives import roles
+from kingslayer.workloads.holds.kept import spare_hold
 from kingslayer.workloads.workload import Workload, one_change, traits_of
 
 ANSWER_S: Final = 10.0
@@ -113,7 +114,7 @@ _LIFE_CYCLES: Final = (
 class Probe:
     """Repeats a read that has worked, if there is one, and then plays the workload's life cycle.
 
-    If it has neither, it stores a canary, or else makes the workload's final change once more.
+    If it has neither, it stores a canary or takes a hold, or else makes the workload's final change once more.
 
     Attributes:
         like: the workload's operations that are of the same kind as its first request.
@@ -168,8 +169,8 @@ class Probe:
         if canary := traits_of(self._workload).canary:
             attempt.last = "store"
             async with _opened(self._facet(canary.facet, node)) as facet:
-                await attempt.do("store", canary.store, facet, next(self._keys), canary.ttl_s)
-        elif change := one_change(self._workload):
+                await attempt.do("store", canary.store, facet, next(self._keys))
+        elif change := spare_hold(self._workload, next(self._keys)) or one_change(self._workload):
             await self._invoke(node, change, attempt)
 
     async def _invoke(self, node: str, call: Call, attempt: Attempt) -> None:

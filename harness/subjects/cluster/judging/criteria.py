@@ -33,6 +33,7 @@ from kingslayer.nemesis.scenarios import ScenarioSpec, scenario_in
 from kingslayer.options.config import DESCRIPTION, RunRecord
 from kingslayer.primitives.registry import OWN, own_sentences
 from kingslayer.workloads.holds import leadership
+from kingslayer.workloads.holds.kept import kept_script_of
 from kingslayer.workloads.own.classes import LOADED
 from kingslayer.workloads.workload import traits_of
 
@@ -60,7 +61,7 @@ def criteria(record: RunRecord, workload: workloads.Workload | None = None) -> C
             *([GivenScripts(scripts)] if scripts else []),
             *chosen.checkers(),
             *omitted,
-            *of_every_run(record),
+            *_of_every_run(record, chosen),
             progress,
             *_availability(record, chosen),
             *_of_leaders(record, chosen),
@@ -90,6 +91,15 @@ def _missing_code(record: RunRecord) -> list[str]:
         with suppress(UsageError):
             find_system(DESCRIPTION)
     return [name for name in stored if name not in own_sentences(stored)]
+
+
+def _of_every_run(record: RunRecord, workload: workloads.Workload) -> Sequence[Checker]:
+    """Return the checkers of every run. If it keeps holds, their checker takes the place of that of canaries."""
+    checkers = of_every_run(record)
+    kept = kept_script_of(workload) if record.expected and record.expected.kept_holds else None
+    if kept is None:
+        return checkers
+    return [kept.checker if checker.name == kept.checker.name else checker for checker in checkers]
 
 
 def _availability(record: RunRecord, workload: workloads.Workload) -> list[Checker]:

@@ -4,21 +4,27 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+from collections.abc import Callable
 from typing import Final
 
 from kingslayer.api.capabilities import NodeStatus
+from kingslayer.api.protocols import Client
 from kingslayer.harness.run.runner import Job, Run
+from kingslayer.harness.signals.hooks import limited
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.evidence import recovery
-from kingslayer.harness.subjects.cluster.evidence.canaries import store_once
+from kingslayer.harness.subjects.cluster.evidence.canaries import opened
 from kingslayer.harness.subjects.cluster.evidence.replicas.catch_up import NUDGE_S, POLL_S, CatchUpWait
 from kingslayer.harness.subjects.cluster.evidence.replicas.evidence import Evidence, index_in
 from kingslayer.harness.subjects.cluster.evidence.replicas.logs import ReplicaLogs
 from kingslayer.harness.subjects.cluster.evidence.replicas.polling import DigestPoller
+from kingslayer.harness.subjects.cluster.evidence.spare_state import CALL_S
 from kingslayer.history.op import CATCH_UP
 from kingslayer.nemesis.nemesis import Nemesis
 from kingslayer.options.config import RunConfig
-from kingslayer.workloads.canaries import VALUE, Canary
+from kingslayer.workloads.data.canaries import VALUE
+from kingslayer.workloads.holds.kept import kept_script_of, spare_hold
+from kingslayer.workloads.workload import Workload, traits_of
 
 BOUND_S: Final = 25.0
 """How long a lagging replica may make no progress. The duration of the longest fault is added to it.
@@ -30,7 +36,7 @@ BOUND_FAILOVERS: Final = 10
 _ALLOW_SPARE_REGISTER: Final = ("set", "append", "task-claim", "queue")
 """The workloads during which the harness may write a spare register, to make a lagging replica catch up.
 
-The list matters only for workloads that do not define a test value or lock (a canary) to store instead.
+The list matters only for workloads that have neither a canary nor spare holds.
 """
 
 
@@ -38,19 +44,28 @@ class ReplicaWatch:
     """Compares the replicas throughout a run, and checks that they catch up while the clients are stopped.
 
     Args:
-        canary: the kind of test value or lock to store if a lagging replica needs one more write to catch up.
+        client: returns an unopened client of the workload for a node.
 
     Attributes:
         has_found: whether a replica was found to be stuck.
     """
 
     def __init__(
-        self, run: Run, cluster: Cluster, config: RunConfig, faults: Nemesis | None, canary: Canary | None
+        self,
+        run: Run,
+        cluster: Cluster,
+        config: RunConfig,
+        faults: Nemesis | None,
+        workload: Workload,
+        client: Callable[[str], Client],
     ) -> None:
         self._run = run
         self._cluster = cluster
         self._config = config
         self._faults = faults
+        self._workload = workload
+        self._client = client
+        canary = traits_of(workload).canary
         may_write_register = config.workload in _ALLOW_SPARE_REGISTER and VALUE.facet in cluster.system.facets
         self._canary = VALUE if canary is None and may_write_register else canary
         self._evidence = Evidence(run.recorder)
@@ -99,7 +114,7 @@ class ReplicaWatch:
             if not (is_needed and await self._are_comparable()):
                 return
 
-            nudge = self._nudge if self._canary else None
+            nudge = self._nudge if self._canary or kept_script_of(self._workload) else None
             names = tuple(self._cluster.names)
             wait = CatchUpWait(names, self._run.recorder, self._logs, self._indexes, nudge, self._is_disturbed, bound_s)
             behind = await wait.run()
@@ -181,16 +196,20 @@ class ReplicaWatch:
 
     async def _nudge(self) -> bool:
         """Write once, because some followers learn of a commit only with the next entry. Return whether it worked."""
-        assert self._canary is not None
         cluster = self._cluster
         config = self._config
         number = next(self._numbers)
         leader = await cluster.leader() if cluster.has_status else None
         # If no leader is known, each attempt tries the next node.
         node = leader or cluster.names[number % len(cluster.names)]
-        facet = cluster.facet(config.facet(self._canary.facet), node, config.options)
+        key = f"nudge{number}"
         try:
-            await store_once(facet, self._canary, f"nudge{number}")
+            if canary := self._canary:
+                async with opened(cluster.facet(config.facet(canary.facet), node, config.options)) as facet:
+                    await limited(CALL_S, canary.store, facet, key)
+            else:
+                async with opened(self._client(node)) as client:
+                    await limited(CALL_S, client.invoke, spare_hold(self._workload, key))
         except Exception:  # a client may raise anything; the wait tries again
             return False
         return True
