@@ -30,8 +30,10 @@ async def take_fresh_hold(player: Player) -> None:
 
     source.allow_usual_load(UsualLoad.PAUSED)
     end_s = now_s() + DELAY_MAX_S
-    while player.stage.outage.is_on and now_s() < end_s and not has_hold():
-        if play := await player.begin(script, within_s=0):
-            plays.append(play)
-        await until(has_hold, NEXT_CLIENT_S)
-    source.allow_usual_load(UsualLoad.FREE)
+    try:
+        while player.stage.outage.is_on and now_s() < end_s and not has_hold():
+            if play := await player.begin(script, within_s=0):
+                plays.append(play)
+            await until(has_hold, NEXT_CLIENT_S)
+    finally:
+        source.allow_usual_load(UsualLoad.FREE)
