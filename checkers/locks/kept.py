@@ -21,7 +21,7 @@ from kingslayer.primitives import roles
 
 KEPT: Final = "kept-hold"
 """Begins the key of a kept hold."""
-_EARLY_ENDS: Final = ("lost early", "early grant", "double grant", "two leaders at once")
+_EARLY_ENDS: Final = ("lost early", "denied", "early grant", "double grant", "two leaders at once")
 _HINT: Final = "if the server shortens a long time to live without saying so, give its limit as ttl_max_s"
 
 
@@ -34,7 +34,8 @@ def with_lost_state(history: History, findings: Iterable[Finding]) -> list[Findi
     """Return the findings with one "lost state" for each kept hold that has ended early.
 
     No client has touched such a hold, so its end breaks durability. Its other anomalies, such as a repeated token, only
-    follow from the loss. If the last observer has seen the hold, an earlier read was only stale.
+    follow from the loss. If the last observer has seen the hold, an earlier read was only stale. That is no
+    anomaly here, as for a canary; other scripts test observers.
     """
     findings = [*findings]
     early_ends = [finding for finding in findings if is_kept(finding.key) and finding.kind in _EARLY_ENDS]
@@ -43,10 +44,10 @@ def with_lost_state(history: History, findings: Iterable[Finding]) -> list[Findi
 
     looks = history.operations((*roles.HOLD_CHECKS, LEADER))
     last_seen = {look.answer.key: look.answer.value for look in looks if look.answer and is_kept(look.answer.key)}
-    early_ends = [finding for finding in early_ends if last_seen.get(finding.key) is None]
-    losses = [finding._replace(kind="lost state", promise=None) for finding in first_of_each(early_ends, "key")]
+    gone = [finding for finding in early_ends if last_seen.get(finding.key) is None and finding.kind != "denied"]
+    losses = [finding._replace(kind="lost state", promise=None) for finding in first_of_each(gone, "key")]
     lost_keys = [loss.key for loss in losses]
-    return [finding for finding in findings if finding.key not in lost_keys] + losses
+    return [finding for finding in findings if finding.key not in lost_keys and finding not in early_ends] + losses
 
 
 @dataclass(frozen=True)
@@ -71,7 +72,8 @@ class KeptHolds:
 
         usual_ns = max((hold.ttl_ns for hold in holds if not is_kept(hold.key)), default=0)
         has_long_holds = any(hold.ttl_ns > usual_ns for hold in kept)
-        if has_long_holds and any(outcome.seen == "missing" for outcome in outcomes):
+        last_seen = {outcome.stored_ns: outcome.seen for outcome in outcomes}
+        if has_long_holds and "missing" in last_seen.values():
             return replace(verdict, reasons=(*verdict.reasons, _HINT))
         return verdict
 
