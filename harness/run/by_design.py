@@ -9,12 +9,14 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from kingslayer.checkers.circumstances import CircumstanceReader
+from kingslayer.checkers.every_run.durability import Durability
 from kingslayer.checkers.findings import MAX_REPORTED, MAX_UNREPORTED
 from kingslayer.checkers.linearizability.checker import Linearizable
 from kingslayer.harness.run.withdrawals import Withdrawal, advice
 from kingslayer.history import checks
 from kingslayer.history.causes import Cause, gravest
 from kingslayer.history.checks import CheckResult
+from kingslayer.history.effects import Effect
 from kingslayer.history.history import History
 from kingslayer.history.verdict import Anomaly, Summary, Verdict
 from kingslayer.promises.cluster import DURABILITY, LOSSES
@@ -43,6 +45,7 @@ class ByDesign:
         so_far = Summary(verdict="invalid", promises=design.promises, faults=history.fault_outcomes())
         self._run = PromiseRun(design.workload, so_far)
         self._losing_faults: set[str] = set()
+        self._restarts = {fault.kind for fault in history.faults if fault.has(Effect.RESTARTS)}
 
     def sifted(self, checker: str, verdict: Verdict) -> Verdict:
         """Return a checker's verdict without the anomalies that are by design. An excused check counts them."""
@@ -51,6 +54,10 @@ class ByDesign:
         # The checker of a user's promise has its name. A promise that is not made needs no evidence.
         if Withdrawal(checker) in self._withdrawals and verdict.cause is Cause.UNDECIDED:
             return Verdict(status="valid", checks=(checks.excused(checker, f'`without` has "{checker}"', ()),))
+        is_about_lost_state = checker == Durability.name and (verdict.anomalies or verdict.cause is Cause.UNDECIDED)
+        if is_about_lost_state and self._restarts and self._restarts <= self._may_lose_state():
+            self._losing_faults |= self._restarts
+            return Verdict(status="valid", checks=(checks.excused(checker, "`without` has withdrawn it", ()),))
 
         used = Counter[Withdrawal]()
         left = []
@@ -97,6 +104,15 @@ class ByDesign:
         breaches = [(promise_broken_by(anomaly, self._run).name, anomaly) for anomaly in summary.anomalies]
         notes = [advice(breaches)] if breaches else []
         return replace(summary, withdrawn=withdrawn, reasons=(*summary.reasons, *notes))
+
+    def _may_lose_state(self) -> set[str]:
+        """Return the fault families under which durability is withdrawn."""
+        return {
+            row.fault
+            for row in DURABILITY
+            for withdrawal in self._withdrawals
+            if withdrawal.promise == row.name and (not withdrawal.faults or row.fault in withdrawal.families)
+        }
 
     def _withdrawal_of(self, anomaly: Anomaly) -> Withdrawal | None:
         anomaly = self._reader.described(anomaly)

@@ -56,6 +56,10 @@ class Forgetful(Memory):
         await super().start(node)
 
 
+class ForgetfulByDesign(Forgetful):
+    info = replace(Memory.info, without=["durability.crash under restart"])
+
+
 class LateAndForgetful(Intercepted, Forgetful):
     """It also serves nobody for 3 s after its boot."""
 

@@ -81,8 +81,15 @@ def test_a_hold_is_probed_after_the_only_client_has_stopped(tmp_path, workload):
 def test_a_stale_read_is_no_loss(tmp_path, workload):
     """The observer asks again, and then sees the hold."""
     result = run(tmp_path, "StaleAfterRestart", fault(), workload=workload)
-    assert "lost state" not in kinds(result)
+    assert not [anomaly for anomaly in result.summary.anomalies if is_kept(anomaly.key)]
+    assert not [reason for reason in result.summary.reasons if "ttl_max_s" in reason]
     assert durability(result.summary) == ["passed"]
+
+
+@pytest.mark.parametrize("workload", ["lock", "register"])
+def test_withdrawn_durability_needs_no_evidence(tmp_path, workload):
+    """A server that forgets by design has nothing to read back."""
+    assert durability(run(tmp_path, "ForgetfulByDesign", fault(), workload=workload).summary) == ["excused"]
 
 
 def test_a_hidden_limit_on_the_time_to_live_gets_a_hint(tmp_path):
