@@ -9,47 +9,23 @@ from typing import Any, Final
 from kingslayer.api.errors import UsageError
 from kingslayer.api.features import Features
 from kingslayer.compat import forwarding
+from kingslayer.primitives.catalog import BUILT_IN
 from kingslayer.primitives.primitive import Trait
 from kingslayer.primitives.registry import OWN, facets_with
-from kingslayer.workloads.data.append import AppendWorkload
-from kingslayer.workloads.data.keyspace import KeyspaceWorkload
-from kingslayer.workloads.data.log import LogWorkload
-from kingslayer.workloads.data.membership import MembershipWorkload
-from kingslayer.workloads.data.queue import QueueWorkload
-from kingslayer.workloads.data.register import RegisterWorkload
-from kingslayer.workloads.data.set import SetWorkload
-from kingslayer.workloads.data.transactions import BankWorkload, TxnAppendWorkload, TxnRegisterWorkload
-from kingslayer.workloads.data.watch import WatchWorkload
-from kingslayer.workloads.holds.election import ElectionWorkload
 from kingslayer.workloads.holds.leadership import LeadershipWorkload
-from kingslayer.workloads.holds.lease import LeaseWorkload
-from kingslayer.workloads.holds.lock import LockWorkload
 from kingslayer.workloads.own.classes import ClassWorkload, load_class
 from kingslayer.workloads.own.workload import OwnWorkload
-from kingslayer.workloads.tasks.task_claim import TaskClaimWorkload
 from kingslayer.workloads.workload import FEATURES, Workload, WorkloadFactory
 
-WORKLOADS: Mapping[str, WorkloadFactory] = {
-    "register": RegisterWorkload,
-    "set": SetWorkload,
-    "append": AppendWorkload,
-    "lock": LockWorkload,
-    "election": ElectionWorkload,
-    "task-claim": TaskClaimWorkload,
-    "watch": WatchWorkload,
-    "lease": LeaseWorkload,
-    "membership": MembershipWorkload,
-    "txn-append": TxnAppendWorkload,
-    "txn-register": TxnRegisterWorkload,
-    "bank": BankWorkload,
-    "keyspace": KeyspaceWorkload,
-}
 
-ON_REQUEST: Final[Mapping[str, WorkloadFactory]] = {
-    "log": LogWorkload,
-    "queue": QueueWorkload,
-    "leadership": LeadershipWorkload,
-}
+def _of_built_in(*, on_request: bool) -> dict[str, WorkloadFactory]:
+    primitives = [primitive for primitive in BUILT_IN.values() if primitive.is_on_request == on_request]
+    return {name: code.loaded for primitive in primitives for name, code in primitive.workload_classes.items()}
+
+
+WORKLOADS: Mapping[str, WorkloadFactory] = _of_built_in(on_request=False)
+
+ON_REQUEST: Final[Mapping[str, WorkloadFactory]] = {**_of_built_in(on_request=True), "leadership": LeadershipWorkload}
 """The workloads that the built-in test suite and batches of runs leave out, unless the user names them."""
 
 BUILT_ON_CAS: Final = frozenset(("set", "append"))

@@ -9,7 +9,7 @@ from kingslayer import workloads
 from kingslayer.api.capabilities import HasAdministration, HasDigest, HasMembership, HasStatus
 from kingslayer.api.protocols import System
 from kingslayer.api.system_info import info_of
-from kingslayer.harness.batch.sessions.record import Addition, Scope
+from kingslayer.harness.batch.sessions.record import Scope
 from kingslayer.harness.subjects.cluster.driving.scenario import (
     DISK_FAULTS,
     STATELESS,
@@ -21,6 +21,8 @@ from kingslayer.harness.subjects.cluster.driving.scenario import (
 from kingslayer.harness.subjects.cluster.session import fitting_workloads
 from kingslayer.nemesis import FAMILIES, scenarios
 from kingslayer.nemesis.families.idle import IDLE
+from kingslayer.primitives.built_in import Addition
+from kingslayer.primitives.catalog import BUILT_IN
 
 ADDITIONS_MAX: Final = 3
 """How many additions the results suggest. They are next steps, not a list of all that is missing."""
@@ -54,28 +56,6 @@ TASK_STATUS: Final = Addition(
     'states = { queued = "submitted", running = "claimed", done = "completed" }',
     "reference-features",
 )
-OF_FACETS: Final = {
-    "lock": Addition(
-        "If the server has locks, the workload `lock` checks that one client at a time holds each.",
-        "[client.lock]\n"
-        'try_acquire = { request = "POST /locks/{key}?ttl={ttl_s}", result = { id = "/id" }, no = 409 }\n'
-        'release = { request = "DELETE /locks/{grant.key}?id={grant.id}", no = 409 }',
-        "reference-features",
-    ),
-    "register": Addition(
-        "If the server stores values, the workload `register` looks for stale reads and lost writes.",
-        '[client.register]\nread = { request = "GET /keys/{key}", result = "/value", no = 404 }\n'
-        'write = { request = "PUT /keys/{key}", json = { value = "{value}" } }',
-        "reference-description",
-    ),
-    "tasks": Addition(
-        "If the server hands out tasks, the workload `task-claim` looks for lost tasks and double claims.",
-        '[client.tasks]\nsubmit = { request = "POST /jobs", json = { payload = "{task.id}" } }\n'
-        'claim = { request = "POST /claim?ttl={ttl_s}", result = { task = "/payload", id = "/id" }, no = 404 }\n'
-        'complete = { request = "DELETE /jobs/{claim.id}", no = 409 }',
-        "reference-features",
-    ),
-}
 
 
 def scope_of(system: System, impossible: Mapping[str, str], nodes: int | None = None) -> Scope:
@@ -113,5 +93,6 @@ def _additions(system: System, nodes: int | None) -> tuple[Addition, ...]:
     if has_replicas:
         additions += [addition for capability, addition in OF_REPLICAS.items() if not isinstance(system, capability)]
 
-    additions += [addition for facet, addition in OF_FACETS.items() if facet not in system.facets]
+    lacking = [primitive for name, primitive in BUILT_IN.items() if name not in system.facets]
+    additions += [primitive.suggestion for primitive in lacking if primitive.suggestion]
     return tuple(additions[:ADDITIONS_MAX])

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import secrets
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
@@ -11,6 +11,7 @@ from kingslayer.api.errors import Definite, NotLeader
 from kingslayer.api.facets import Put, Range, Task
 from kingslayer.api.features import Features, facts_of
 from kingslayer.harness.trial.lost_messages import Invoke
+from kingslayer.primitives.catalog import BUILT_IN
 from kingslayer.promises.facts import WHOLE_PROTOCOL
 from kingslayer.workloads.tasks.client import plain_task
 
@@ -143,101 +144,95 @@ async def _leave(membership: Any, text: str) -> None:
         await membership.leave(text)
 
 
-CHANGES: Final[Mapping[str, ChangingMethods]] = {
-    "register": ChangingMethods(
-        "read",
-        lambda register: register.read("warm"),
-        (
-            ChangingMethod(
-                "write",
-                lambda register, text: register.write(_key(text), text),
-                _reads,
-                prepare=lambda register, text: register.write(_key(text), 0),
-            ),
-            ChangingMethod("cas", lambda register, text: register.cas(_key(text), None, text), _reads, prepare=_reads),
+OF_REGISTER: Final = ChangingMethods(
+    "read",
+    lambda register: register.read("warm"),
+    (
+        ChangingMethod(
+            "write",
+            lambda register, text: register.write(_key(text), text),
+            _reads,
+            prepare=lambda register, text: register.write(_key(text), 0),
+        ),
+        ChangingMethod("cas", lambda register, text: register.cas(_key(text), None, text), _reads, prepare=_reads),
+    ),
+)
+OF_LOCK: Final = ChangingMethods(
+    "try_acquire",
+    lambda lock: lock.try_acquire(_word(), TTL_S),
+    (
+        ChangingMethod("acquire", lambda lock, text: lock.acquire(text, TTL_S), _is_locked),
+        ChangingMethod("try_acquire", lambda lock, text: lock.try_acquire(text, TTL_S), _is_locked),
+    ),
+)
+OF_ELECTION: Final = ChangingMethods(
+    "leader",
+    lambda election: election.leader("warm"),
+    (ChangingMethod("campaign", lambda election, text: election.campaign(_key(text), text, TTL_S), _leads),),
+)
+OF_LEASES: Final = ChangingMethods(
+    "read", lambda leases: leases.read("warm"), (ChangingMethod("attach", _attach, _reads),)
+)
+OF_WATCH: Final = ChangingMethods(
+    "revision",
+    lambda watch: watch.revision(),
+    (ChangingMethod("put", lambda watch, text: watch.put(_key(text), text), _was_put),),
+)
+OF_TASKS: Final = ChangingMethods(
+    "status",
+    lambda tasks: tasks.status("warm"),
+    (
+        ChangingMethod("submit", lambda tasks, text: tasks.submit(Task(_key(text), payload=text)), _is_task),
+        ChangingMethod(
+            "claim",
+            lambda tasks, text: tasks.claim(text, [], _key(text)),
+            _claimed,
+            prepare=lambda tasks, text: tasks.submit(Task(_key(text), timeout_s=TTL_S)),
         ),
     ),
-    "lock": ChangingMethods(
-        "try_acquire",
-        lambda lock: lock.try_acquire(_word(), TTL_S),
-        (
-            ChangingMethod("acquire", lambda lock, text: lock.acquire(text, TTL_S), _is_locked),
-            ChangingMethod("try_acquire", lambda lock, text: lock.try_acquire(text, TTL_S), _is_locked),
+)
+OF_TRANSACTIONS: Final = ChangingMethods(
+    "transact",
+    lambda transactions: transactions.transact([["r", "warm", None]]),
+    (
+        ChangingMethod(
+            "transact",
+            lambda transactions, text: transactions.transact([["w", _key(text), text]]),
+            _transacted,
+            prepare=_transacted,
         ),
     ),
-    "election": ChangingMethods(
-        "leader",
-        lambda election: election.leader("warm"),
-        (ChangingMethod("campaign", lambda election, text: election.campaign(_key(text), text, TTL_S), _leads),),
-    ),
-    "leases": ChangingMethods("read", lambda leases: leases.read("warm"), (ChangingMethod("attach", _attach, _reads),)),
-    "watch": ChangingMethods(
-        "revision",
-        lambda watch: watch.revision(),
-        (ChangingMethod("put", lambda watch, text: watch.put(_key(text), text), _was_put),),
-    ),
-    "tasks": ChangingMethods(
-        "status",
-        lambda tasks: tasks.status("warm"),
-        (
-            ChangingMethod("submit", lambda tasks, text: tasks.submit(Task(_key(text), payload=text)), _is_task),
-            ChangingMethod(
-                "claim",
-                lambda tasks, text: tasks.claim(text, [], _key(text)),
-                _claimed,
-                prepare=lambda tasks, text: tasks.submit(Task(_key(text), timeout_s=TTL_S)),
-            ),
+)
+OF_KEYSPACE: Final = ChangingMethods(
+    "commit",
+    lambda keyspace: keyspace.commit([Range("warm", "warm!")]),
+    (ChangingMethod("commit", lambda keyspace, text: keyspace.commit([Put(_key(text), text)]), _committed),),
+)
+# A look for one value would take the others.
+OF_QUEUE: Final = ChangingMethods("dequeue", lambda queue: queue.dequeue(), ())
+OF_LOG: Final = ChangingMethods(
+    "poll",
+    lambda log: log.poll("warm", 1),
+    (ChangingMethod("send", lambda log, text: log.send(_key(text), int(text)), _was_sent, _was_sent, text=_digits),),
+)
+OF_MEMBERSHIP: Final = ChangingMethods(
+    "members",
+    lambda membership: membership.members(),
+    (
+        ChangingMethod(
+            "join",
+            lambda membership, text: membership.join(text, text, False),
+            _is_member,
+            undo=_leave,
+            text=_address,
         ),
     ),
-    "transactions": ChangingMethods(
-        "transact",
-        lambda transactions: transactions.transact([["r", "warm", None]]),
-        (
-            ChangingMethod(
-                "transact",
-                lambda transactions, text: transactions.transact([["w", _key(text), text]]),
-                _transacted,
-                prepare=_transacted,
-            ),
-        ),
-    ),
-    "keyspace": ChangingMethods(
-        "commit",
-        lambda keyspace: keyspace.commit([Range("warm", "warm!")]),
-        (ChangingMethod("commit", lambda keyspace, text: keyspace.commit([Put(_key(text), text)]), _committed),),
-    ),
-    "queue": ChangingMethods(
-        "dequeue", lambda queue: queue.dequeue(), ()
-    ),  # a look for one value would take the others
-    "log": ChangingMethods(
-        "poll",
-        lambda log: log.poll("warm", 1),
-        (
-            ChangingMethod(
-                "send", lambda log, text: log.send(_key(text), int(text)), _was_sent, _was_sent, text=_digits
-            ),
-        ),
-    ),
-    "membership": ChangingMethods(
-        "members",
-        lambda membership: membership.members(),
-        (
-            ChangingMethod(
-                "join",
-                lambda membership, text: membership.join(text, text, False),
-                _is_member,
-                undo=_leave,
-                text=_address,
-            ),
-        ),
-    ),
-}
-"""By name of the facet."""
+)
 
 
 def changes_of(kind: str, features: Features) -> ChangingMethods:
     """Return the changes of a facet. Without a method that shows a change, nothing can be proved about it."""
-    changes = CHANGES[kind]
+    changes: ChangingMethods = BUILT_IN[kind].client.changes.loaded
     if kind == "tasks" and WHOLE_PROTOCOL not in facts_of(kind, features):
         submit = ChangingMethod("submit", lambda tasks, text: tasks.submit(plain_task(text, TTL_S)), _has_status)
         is_visible = "status" in features and "server_ids" not in features

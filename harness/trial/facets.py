@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Final
 
@@ -14,7 +14,6 @@ from kingslayer.api.facets import FROM_NOW, Compare, Delete, Entry, Facet, Put, 
 from kingslayer.api.features import facts_of
 from kingslayer.api.plain_values import plain
 from kingslayer.clusters.systems.described.facet_calls import (
-    FIRST_CALLS,
     POLL_S,
     SWAPPED,
     polls_of,
@@ -29,7 +28,8 @@ from kingslayer.clusters.systems.described.facet_calls import (
     use_writes,
 )
 from kingslayer.clusters.systems.described.symptoms import DescriptionMistake
-from kingslayer.harness.trial.calls import CALL_S, AnswerMissing, Trial, TrialCalls
+from kingslayer.harness.trial.calls import CALL_S, AnswerMissing, TrialCalls
+from kingslayer.primitives.catalog import BUILT_IN
 from kingslayer.promises.facts import WHOLE_PROTOCOL
 
 TTL_S: Final = 10.0
@@ -75,7 +75,7 @@ class _CheckingCaller:
 
 
 async def _first_calls(calls: TrialCalls, client: Facet) -> Any:
-    return await FIRST_CALLS[calls.kind](_CheckingCaller(calls, client), calls.key)
+    return await BUILT_IN[calls.kind].client.first_calls.loaded(_CheckingCaller(calls, client), calls.key)
 
 
 async def try_register(calls: TrialCalls, make: Make) -> None:
@@ -318,19 +318,3 @@ async def try_log(calls: TrialCalls, make: Make) -> None:
     first, second = await use_log(_CheckingCaller(calls, client), "try")
     calls.require("send", 0 < first < second, f"returned the offsets {first} and {second}: they must grow from 1 on")
     await calls.call("close", client)
-
-
-TRIALS: Final[Mapping[str, Trial]] = {
-    "register": try_register,
-    "lock": try_lock,
-    "election": try_election,
-    "leases": try_leases,
-    "watch": try_watch,
-    "tasks": try_tasks,
-    "membership": try_membership,
-    "transactions": try_transactions,
-    "keyspace": try_keyspace,
-    "queue": try_queue,
-    "log": try_log,
-}
-"""By name of the facet."""

@@ -29,9 +29,8 @@ from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.judging.promised import promises_of
 from kingslayer.harness.subjects.cluster.registry import system_of
 from kingslayer.harness.subjects.cluster.session import Session, check_options, fitting_workloads
-from kingslayer.harness.trial.calls import AnswerMissing, TrialCalls, closing
+from kingslayer.harness.trial.calls import AnswerMissing, Trial, TrialCalls, closing
 from kingslayer.harness.trial.facet_changes import prove
-from kingslayer.harness.trial.facets import TRIALS
 from kingslayer.harness.trial.following import Following
 from kingslayer.harness.trial.node_relays import Proxies
 from kingslayer.harness.trial.own import OwnTrial
@@ -187,7 +186,8 @@ async def try_facet(calls: TrialCalls, make: Callable[[], Any], observer: Observ
     async with closing(make) as connect:
         try:
             with suppress(AnswerMissing):
-                await TRIALS[calls.kind](calls, connect)
+                trial: Trial = BUILT_IN[calls.kind].client.trial.loaded
+                await trial(calls, connect)
         except UnknownTask as error:
             calls.note_mistake("claim", f"failed: {error}")
         except (LookupError, TypeError, ValueError, AttributeError):  # a trial has taken the last result apart

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from kingslayer.api.capabilities import actions_of
 from kingslayer.api.errors import HarnessError, OpError, describe
-from kingslayer.clusters.systems.described.shared_state import PROBES, why_unrelated
+from kingslayer.clusters.systems.described.shared_state import facet_to_probe, why_unrelated
 from kingslayer.harness.signals.watchdog import Blocked
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.evidence.recovery import silent_nodes
@@ -44,7 +44,7 @@ async def try_cluster(cluster: Cluster, options: Mapping[str, Any], serving: str
 
 async def _try_sharing(calls: TrialCalls, cluster: Cluster, options: Mapping[str, Any], serving: str) -> None:
     pair = [serving, *(name for name in cluster.names if name != serving)][:2]
-    kind = next((kind for kind in PROBES if kind in cluster.system.facets), None)
+    kind = facet_to_probe(cluster.system.facets)
     if kind is None or len(pair) < 2:
         return
     why = None

@@ -15,7 +15,7 @@ from kingslayer.clusters.systems.described import templates
 from kingslayer.clusters.systems.described.description import Description
 from kingslayer.clusters.systems.described.facet import Channel, DescribedFacet
 from kingslayer.clusters.systems.described.features import SESSION
-from kingslayer.clusters.systems.described.http_client import CHANNELS, HttpChannel
+from kingslayer.clusters.systems.described.http_client import channel_class
 from kingslayer.clusters.systems.described.operations import HttpOperation, operations_of
 from kingslayer.clusters.systems.described.own import OwnFacet, OwnTable
 from kingslayer.clusters.systems.described.ports import Port
@@ -235,7 +235,7 @@ class DescribedClients:
         return self._new_client(name, self._http_channel(name, operations, node), options)
 
     def _http_channel(self, name: str, operations: Mapping[str, HttpOperation], node: Node) -> Channel:
-        channel: Channel = CHANNELS.get(name, HttpChannel)(operations, self._values(node), self.sources[name])
+        channel: Channel = channel_class(name)(operations, self._values(node), self.sources[name])
         if any(operation.renews_receipt for operation in operations.values()):
             can_refuse = [method for method, operation in operations.items() if operation.can_refuse]
             channel = RenewingChannel(channel, self._receipts.setdefault(name, Receipts()), can_refuse)

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final, Protocol
@@ -272,16 +272,26 @@ async def use_log(call: FacetCaller, key: str) -> list[int]:
     return offsets
 
 
-FIRST_CALLS: Final[Mapping[str, Callable[[FacetCaller, str], Awaitable[Any]]]] = {
-    "register": use_register,
-    "lock": use_lock,
-    "election": use_election,
-    "leases": use_lease,
-    "watch": lambda call, key: call("revision"),
-    "tasks": use_tasks,
-    "transactions": lambda call, key: call("transact", [["r", key, None]]),
-    "keyspace": lambda call, key: call("commit", [Range(key, f"{key}!")]),
-    "membership": lambda call, key: call("members"),
-    "queue": lambda call, key: call("dequeue"),
-    "log": use_log,
-}
+async def use_watch(call: FacetCaller, key: str) -> Any:
+    """Return the current revision."""
+    return await call("revision")
+
+
+async def use_transactions(call: FacetCaller, key: str) -> Any:
+    """Read one key in a transaction."""
+    return await call("transact", [["r", key, None]])
+
+
+async def use_keyspace(call: FacetCaller, key: str) -> Any:
+    """Read the range of one key."""
+    return await call("commit", [Range(key, f"{key}!")])
+
+
+async def use_membership(call: FacetCaller, key: str) -> Any:
+    """Return the members."""
+    return await call("members")
+
+
+async def use_queue(call: FacetCaller, key: str) -> Any:
+    """Ask the empty queue for a message."""
+    return await call("dequeue")

@@ -19,9 +19,10 @@ from kingslayer.api.features import FULL
 from kingslayer.api.protocols import FacetFactory, Node
 from kingslayer.clusters.systems.described.exchanges import listening
 from kingslayer.clusters.systems.described.facet import DescribedFacet
-from kingslayer.clusters.systems.described.facet_calls import FIRST_CALLS, POLLS_MAX, use_register
+from kingslayer.clusters.systems.described.facet_calls import POLLS_MAX
 from kingslayer.clusters.systems.described.program import OPEN_S
 from kingslayer.clusters.systems.described.symptoms import DescriptionMistake, NoAnswer
+from kingslayer.primitives.catalog import BUILT_IN
 
 PATIENCE_S: Final = 15.0
 """How long the cluster may take to answer, after each node is ready."""
@@ -50,7 +51,9 @@ async def require_answers(
     """
     loop = asyncio.get_running_loop()
     deadline_s = loop.time() + PATIENCE_S
-    first_calls = partial(use_register, has_cas=has_cas, creates=creates) if name == "register" else FIRST_CALLS[name]
+    first_calls = BUILT_IN[name].client.first_calls.loaded
+    if name == "register":
+        first_calls = partial(first_calls, has_cas=has_cas, creates=creates)
     failure = None
     for attempt, node in enumerate(itertools.cycle(nodes)):
         client = BootCaller(name, make(node, {}))

@@ -8,7 +8,7 @@ from __future__ import annotations
 import math
 import secrets
 from collections.abc import AsyncIterator, Mapping
-from typing import Any, Final, NamedTuple
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -23,6 +23,7 @@ from kingslayer.clusters.systems.described.operations import CREATE, LEASE, OLD_
 from kingslayer.clusters.systems.described.requests import reply_summary
 from kingslayer.clusters.systems.described.templates import Values
 from kingslayer.clusters.systems.shared.http import HttpConnection, Reply
+from kingslayer.primitives.catalog import BUILT_IN
 
 
 class HttpChannel:
@@ -321,15 +322,10 @@ class LogChannel(HttpChannel):
             ) from None
 
 
-CHANNELS: Final[Mapping[str, type[HttpChannel]]] = {
-    "register": RegisterChannel,
-    "lock": LockChannel,
-    "tasks": TasksChannel,
-    "election": ElectionChannel,
-    "queue": QueueChannel,
-    "log": LogChannel,
-}
-"""The HTTP client class for each group of operations, such as "lock", that needs more than HttpChannel."""
+def channel_class(facet: str) -> type[HttpChannel]:
+    """Return the class that sends the described requests of a facet."""
+    own = BUILT_IN[facet].client.channel if facet in BUILT_IN else None
+    return own.loaded if own else HttpChannel
 
 
 def _has_nothing(reply: Reply) -> bool:

@@ -10,7 +10,7 @@ import asyncio
 import re
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from contextlib import suppress
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from kingslayer.api.errors import OpError
 from kingslayer.api.facet_values import TRIAL_PREFIX
@@ -20,6 +20,7 @@ from kingslayer.clusters.systems.described.facet import AnsweredNo
 from kingslayer.clusters.systems.described.facet_calls import POLL_S, POLLS_MAX, TTL_S, WRITTEN
 from kingslayer.clusters.systems.described.first_calls import BootCaller
 from kingslayer.clusters.systems.described.servers import Launch
+from kingslayer.primitives.catalog import BUILT_IN
 
 KEY: Final = f"{TRIAL_PREFIX}shared"
 CONFIG_CHARS_MAX: Final = 100_000
@@ -107,34 +108,46 @@ async def _probe_tasks(first: BootCaller, other: BootCaller) -> bool:
     return await _never_finds(lambda: completes_a_task(other)) and await completes_a_task(first)
 
 
-PROBES: Final[Mapping[str, tuple[Callable[[BootCaller, BootCaller], Awaitable[bool]], str]]] = {
-    "register": (_probe_register, "{other} never reads a key that was written on {one}"),
-    "lock": (_probe_lock, "{one} and {other} grant the same lock at once"),
-    "election": (_probe_election, "a candidate wins on {one}, and its rival wins on {other}"),
-    "leases": (_probe_leases, "{other} does not know a lease that {one} has granted"),
-    "log": (_probe_log, "{other} never returns a message that was sent to {one}"),
-    "tasks": (_probe_tasks, "{other} never hands out a task that was submitted to {one}"),
-}
-"""By facet: a function that returns whether two nodes are unrelated, and what it then saw."""
+class SharingProbe(NamedTuple):
+    """A function that returns whether two nodes are unrelated, and what it then saw."""
+
+    finds_unrelated: Callable[[BootCaller, BootCaller], Awaitable[bool]]
+    evidence: str
+
+
+OF_REGISTER: Final = SharingProbe(_probe_register, "{other} never reads a key that was written on {one}")
+OF_LOCK: Final = SharingProbe(_probe_lock, "{one} and {other} grant the same lock at once")
+OF_ELECTION: Final = SharingProbe(_probe_election, "a candidate wins on {one}, and its rival wins on {other}")
+OF_LEASES: Final = SharingProbe(_probe_leases, "{other} does not know a lease that {one} has granted")
+OF_LOG: Final = SharingProbe(_probe_log, "{other} never returns a message that was sent to {one}")
+OF_TASKS: Final = SharingProbe(_probe_tasks, "{other} never hands out a task that was submitted to {one}")
+
+
+def facet_to_probe(facets: Collection[str], preferred: Iterable[str] = ()) -> str | None:
+    """Return the first of a system's facets that has a probe."""
+    possible = [name for name, primitive in BUILT_IN.items() if primitive.client.sharing_probe and name in facets]
+    return next((name for name in (*preferred, *possible) if name in possible), None)
 
 
 async def why_unrelated(kind: str, clients: Mapping[str, Any], features: Features) -> str | None:
     """Return what shows that two nodes share no state; "" if they do, and None if a call fails.
 
     Args:
-        kind: one of PROBES.
+        kind: from `facet_to_probe`.
         clients: an unopened client of each of the two nodes, by the node's name.
     """
-    probe, evidence = PROBES[kind]
+    code = BUILT_IN[kind].client.sharing_probe
+    assert code is not None
+    probe: SharingProbe = code.loaded
     calls = [BootCaller(kind, client) for client in clients.values()]
     try:
         for call in calls:
             call.features = features
             await call("open")
-        if not await probe(*calls):
+        if not await probe.finds_unrelated(*calls):
             return ""
         first_node, other_node = clients
-        return evidence.format(one=first_node, other=other_node)
+        return probe.evidence.format(one=first_node, other=other_node)
     except (OpError, OSError):  # for example, only the leader serves
         return None
     finally:

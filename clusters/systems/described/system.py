@@ -44,7 +44,7 @@ from kingslayer.clusters.systems.described.servers import (
     commands_of,
 )
 from kingslayer.clusters.systems.described.services import ComposeService, Service, services_in
-from kingslayer.clusters.systems.described.shared_state import PROBES, knows_of, why_unrelated
+from kingslayer.clusters.systems.described.shared_state import facet_to_probe, knows_of, why_unrelated
 from kingslayer.clusters.systems.described.starter import Starter
 from kingslayer.clusters.systems.described.status import StatusFetcher
 from kingslayer.clusters.systems.described.steps import MACHINE_PID, Step, step_of
@@ -301,7 +301,7 @@ class DescribedSystem:
     async def _refuse_unrelated_nodes(self) -> None:
         """Raise UsageError if the nodes are not described as peers, and indeed share no state."""
         # One facet is enough. Those that the run uses come first.
-        kind = next((kind for kind in (*self.probed_facets, *PROBES) if kind in PROBES and kind in self.facets), None)
+        kind = facet_to_probe(self.facets, self.probed_facets)
         if len(self._nodes) < 2 or self._are_peers():
             return
         if kind is None:

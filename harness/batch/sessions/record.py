@@ -16,6 +16,7 @@ from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.repeats import Answer
 from kingslayer.harness.findings.known import Known
 from kingslayer.harness.run.store import RunFolder
+from kingslayer.primitives.built_in import Addition
 from kingslayer.text.quoting import command_line
 
 RECORD: Final = "session.json"
@@ -71,14 +72,6 @@ class RecordedTest(msgspec.Struct, frozen=True):
     why: str = ""
     runs: tuple[RecordedRun, ...] = ()
     replayed: Replayed | None = None
-
-
-class Addition(msgspec.Struct, frozen=True):
-    """A suggested addition to a system's TOML file: its benefit, example lines, and the manual's page about it."""
-
-    gain: str
-    lines: str
-    page: str
 
 
 class Scope(msgspec.Struct, frozen=True):

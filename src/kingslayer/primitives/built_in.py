@@ -2,11 +2,42 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Mapping, Sequence
+from typing import NamedTuple
+
+import msgspec
 
 from kingslayer.primitives.operation import Operation, Role
 from kingslayer.primitives.primitive import Primitive, Trait
+from kingslayer.promises.code import Code
 from kingslayer.promises.row import Promise
+
+
+class Addition(msgspec.Struct, frozen=True):
+    """A suggested addition to a system's TOML file: its benefit, example lines, and the manual's page about it."""
+
+    gain: str
+    lines: str
+    page: str
+
+
+class ClientCode(NamedTuple):
+    """The code that tries out a primitive's client.
+
+    Attributes:
+        first_calls: a short sequence of calls, which finds mistakes in a description at each boot.
+        trial: the longer sequence of `kingslayer try`.
+        changes: the methods of which `try` proves that they send once.
+        channel: the class that sends described requests, if they need more than plain HTTP.
+        sharing_probe: finds out whether two nodes are unrelated.
+    """
+
+    first_calls: Code
+    trial: Code
+    changes: Code
+    channel: Code | None = None
+    sharing_probe: Code | None = None
 
 
 class BuiltIn(Primitive):
@@ -14,6 +45,11 @@ class BuiltIn(Primitive):
 
     Args:
         protocol: the class with the types and the contract of each operation.
+        workloads: their classes by name, the main one first.
+        rank: its place among the primitives of a trait, from 1. A scenario prefers the first that a system has.
+        further_traits: by workload, the traits that also stand for a workload other than the main one.
+        is_on_request: the suite and batches leave its workloads out, unless the user names them or nothing else fits.
+        suggestion: what the results propose to a description that lacks it.
         optional_protocol: the class with the operations that `protocol` leaves out.
         parts: what a service may lack, each with what it means.
         default_promises: the keys that are checked unless `without` names them, each with what it means.
@@ -32,8 +68,13 @@ class BuiltIn(Primitive):
         *,
         protocol: type,
         promises: Iterable[Promise],
-        workloads: Sequence[str],
+        workloads: Mapping[str, Code],
+        client: ClientCode,
         traits: Iterable[Trait] = (),
+        rank: float = math.inf,
+        further_traits: Mapping[str, Sequence[Trait]] = {},
+        is_on_request: bool = False,
+        suggestion: Addition | None = None,
         optional_protocol: type = object,
         parts: Mapping[str, str] = {},
         default_promises: Mapping[str, str] = {},
@@ -46,7 +87,13 @@ class BuiltIn(Primitive):
         super().__init__(name, operations)
         self.protocol = protocol
         self.promises = [*promises]
-        self.workloads = workloads
+        self.workloads = [*workloads]
+        self.workload_classes = workloads
+        self.client = client
+        self.rank = rank
+        self.further_traits = further_traits
+        self.is_on_request = is_on_request
+        self.suggestion = suggestion
         self.traits = {Trait.RANKED, *traits}
         self.optional_protocol = optional_protocol
         self.parts = parts

@@ -8,9 +8,10 @@ from __future__ import annotations
 from typing import Final
 
 from kingslayer.api.facets import Election
-from kingslayer.primitives.built_in import BuiltIn
+from kingslayer.primitives.built_in import BuiltIn, ClientCode
 from kingslayer.primitives.operation import Operation, Role
 from kingslayer.primitives.primitive import Trait
+from kingslayer.promises.code import Code
 from kingslayer.promises.facts import (
     TTL,
 )
@@ -104,8 +105,16 @@ ELECTION: Final = BuiltIn(
         ELECTION_OBSERVERS,
         ELECTION_WAITER,
     ),
-    workloads=["election"],
-    traits=[Trait.CORE, Trait.SCRIPTED, Trait.EXPIRING, Trait.HANDOUTS],
+    workloads={"election": Code("kingslayer.workloads.holds.election:ElectionWorkload")},
+    client=ClientCode(
+        first_calls=Code("kingslayer.clusters.systems.described.facet_calls:use_election"),
+        trial=Code("kingslayer.harness.trial.facets:try_election"),
+        changes=Code("kingslayer.harness.trial.changes:OF_ELECTION"),
+        channel=Code("kingslayer.clusters.systems.described.http_client:ElectionChannel"),
+        sharing_probe=Code("kingslayer.clusters.systems.described.shared_state:OF_ELECTION"),
+    ),
+    rank=8,
+    traits=[Trait.CORE, Trait.SCRIPTED, Trait.EXPIRING, Trait.HANDOUTS, Trait.EXCLUSIVE],
     parts={
         "renew": "a renewal keeps the leadership for another time to live",
         "resign": "nobody leads after resigning",

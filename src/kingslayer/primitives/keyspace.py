@@ -5,9 +5,10 @@ from __future__ import annotations
 from typing import Final
 
 from kingslayer.api.facets import Keyspace
-from kingslayer.primitives.built_in import BuiltIn
+from kingslayer.primitives.built_in import BuiltIn, ClientCode
 from kingslayer.primitives.operation import Operation
 from kingslayer.primitives.primitive import Trait
+from kingslayer.promises.code import Code
 from kingslayer.promises.data import OF_REGISTERS, OF_REVISIONS, OF_TRANSACTIONS, READS
 from kingslayer.promises.row import Promise
 
@@ -27,6 +28,12 @@ KEYSPACE: Final = BuiltIn(
     },
     protocol=Keyspace,
     promises=(REVISIONS,),
-    workloads=["keyspace"],
+    workloads={"keyspace": Code("kingslayer.workloads.data.keyspace:KeyspaceWorkload")},
+    client=ClientCode(
+        first_calls=Code("kingslayer.clusters.systems.described.facet_calls:use_keyspace"),
+        trial=Code("kingslayer.harness.trial.facets:try_keyspace"),
+        changes=Code("kingslayer.harness.trial.changes:OF_KEYSPACE"),
+    ),
+    rank=3,
     traits=[Trait.VALUES],
 )

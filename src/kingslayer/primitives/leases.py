@@ -8,9 +8,10 @@ from __future__ import annotations
 from typing import Final
 
 from kingslayer.api.facets import Leases
-from kingslayer.primitives.built_in import BuiltIn
+from kingslayer.primitives.built_in import BuiltIn, ClientCode
 from kingslayer.primitives.operation import Operation, Role
 from kingslayer.primitives.primitive import Trait
+from kingslayer.promises.code import Code
 from kingslayer.promises.holds import EXPIRES_SOON
 from kingslayer.promises.row import Promise
 
@@ -50,7 +51,14 @@ LEASES: Final = BuiltIn(
     },
     protocol=Leases,
     promises=(LEASE_LASTS, LEASE_STAYS_ENDED, LEASE_FINAL_EXPIRY),
-    workloads=["lease"],
+    workloads={"lease": Code("kingslayer.workloads.holds.lease:LeaseWorkload")},
+    client=ClientCode(
+        first_calls=Code("kingslayer.clusters.systems.described.facet_calls:use_lease"),
+        trial=Code("kingslayer.harness.trial.facets:try_leases"),
+        changes=Code("kingslayer.harness.trial.changes:OF_LEASES"),
+        sharing_probe=Code("kingslayer.clusters.systems.described.shared_state:OF_LEASES"),
+    ),
+    rank=7,
     traits=[Trait.SCRIPTED, Trait.EXPIRING, Trait.HANDOUTS],
     parts={
         "revoke": "a revoked lease is gone",

@@ -8,9 +8,10 @@ from __future__ import annotations
 from typing import Final
 
 from kingslayer.api.facets import Lock
-from kingslayer.primitives.built_in import BuiltIn
+from kingslayer.primitives.built_in import Addition, BuiltIn, ClientCode
 from kingslayer.primitives.operation import Operation, Role
 from kingslayer.primitives.primitive import Trait
+from kingslayer.promises.code import Code
 from kingslayer.promises.facts import (
     CONNECTION,
     NO_TTL,
@@ -117,8 +118,16 @@ LOCK: Final = BuiltIn(
         LOCK_TOKENS,
         LOCK_WAITER,
     ),
-    workloads=["lock"],
-    traits=[Trait.CORE, Trait.SCRIPTED, Trait.EXPIRING, Trait.HANDOUTS],
+    workloads={"lock": Code("kingslayer.workloads.holds.lock:LockWorkload")},
+    client=ClientCode(
+        first_calls=Code("kingslayer.clusters.systems.described.facet_calls:use_lock"),
+        trial=Code("kingslayer.harness.trial.facets:try_lock"),
+        changes=Code("kingslayer.harness.trial.changes:OF_LOCK"),
+        channel=Code("kingslayer.clusters.systems.described.http_client:LockChannel"),
+        sharing_probe=Code("kingslayer.clusters.systems.described.shared_state:OF_LOCK"),
+    ),
+    rank=4,
+    traits=[Trait.CORE, Trait.SCRIPTED, Trait.EXPIRING, Trait.HANDOUTS, Trait.EXCLUSIVE],
     parts={
         "try_acquire": "a request that never waits",
         "extend": "an extension keeps the lock for another time to live",
@@ -134,5 +143,12 @@ LOCK: Final = BuiltIn(
     emulated="acquire",
     grant_placeholders=("grant.id", "grant.token"),
     session_trial_ttl_s=3.0,
+    suggestion=Addition(
+        "If the server has locks, the workload `lock` checks that one client at a time holds each.",
+        "[client.lock]\n"
+        'try_acquire = { request = "POST /locks/{key}?ttl={ttl_s}", result = { id = "/id" }, no = 409 }\n'
+        'release = { request = "DELETE /locks/{grant.key}?id={grant.id}", no = 409 }',
+        "reference-features",
+    ),
     template="lock_service",
 )

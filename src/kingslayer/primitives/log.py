@@ -5,8 +5,9 @@ from __future__ import annotations
 from typing import Final
 
 from kingslayer.api.facets import Log
-from kingslayer.primitives.built_in import BuiltIn
+from kingslayer.primitives.built_in import BuiltIn, ClientCode
 from kingslayer.primitives.operation import Operation, Role
+from kingslayer.promises.code import Code
 from kingslayer.promises.data import OF_COLLECTIONS
 from kingslayer.promises.row import Promise
 
@@ -27,5 +28,13 @@ LOG: Final = BuiltIn(
     },
     protocol=Log,
     promises=(LOG_OFFSETS,),
-    workloads=["log"],
+    workloads={"log": Code("kingslayer.workloads.data.log:LogWorkload")},
+    client=ClientCode(
+        first_calls=Code("kingslayer.clusters.systems.described.facet_calls:use_log"),
+        trial=Code("kingslayer.harness.trial.facets:try_log"),
+        changes=Code("kingslayer.harness.trial.changes:OF_LOG"),
+        channel=Code("kingslayer.clusters.systems.described.http_client:LogChannel"),
+        sharing_probe=Code("kingslayer.clusters.systems.described.shared_state:OF_LOG"),
+    ),
+    is_on_request=True,
 )

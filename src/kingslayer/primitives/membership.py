@@ -5,8 +5,9 @@ from __future__ import annotations
 from typing import Final
 
 from kingslayer.api.facets import Membership
-from kingslayer.primitives.built_in import BuiltIn
+from kingslayer.primitives.built_in import BuiltIn, ClientCode
 from kingslayer.primitives.operation import Operation, Role
+from kingslayer.promises.code import Code
 from kingslayer.promises.row import Promise
 
 MEMBERS: Final = Promise(
@@ -39,5 +40,10 @@ MEMBERSHIP: Final = BuiltIn(
     },
     protocol=Membership,
     promises=(MEMBERS,),
-    workloads=["membership"],
+    workloads={"membership": Code("kingslayer.workloads.data.membership:MembershipWorkload")},
+    client=ClientCode(
+        first_calls=Code("kingslayer.clusters.systems.described.facet_calls:use_membership"),
+        trial=Code("kingslayer.harness.trial.facets:try_membership"),
+        changes=Code("kingslayer.harness.trial.changes:OF_MEMBERSHIP"),
+    ),
 )

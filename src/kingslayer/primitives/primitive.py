@@ -22,6 +22,8 @@ class Trait(StrEnum):
     EXPIRING = "expiring"  # it grants something for a time to live
     VALUES = "values"  # clients read what others have written
     HANDOUTS = "handouts"  # it hands something out: a hold, a task or a message
+    EXCLUSIVE = "exclusive"  # clients compete for a key
+    DELIVERIES = "deliveries"  # what one client submits, another one receives
     RANKED = "ranked"  # scenarios know which mistakes it can show. Without this trait, it gets every scenario
 
 

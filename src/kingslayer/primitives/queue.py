@@ -5,9 +5,10 @@ from __future__ import annotations
 from typing import Final
 
 from kingslayer.api.facets import Queue
-from kingslayer.primitives.built_in import BuiltIn
+from kingslayer.primitives.built_in import BuiltIn, ClientCode
 from kingslayer.primitives.operation import Operation
 from kingslayer.primitives.primitive import Trait
+from kingslayer.promises.code import Code
 from kingslayer.promises.data import READS
 from kingslayer.promises.facts import (
     AT_MOST_ONCE,
@@ -41,7 +42,15 @@ QUEUE: Final = BuiltIn(
     },
     protocol=Queue,
     promises=(QUEUE_DELIVERY, QUEUE_SINGLE_DELIVERY),
-    workloads=["queue"],
-    traits=[Trait.HANDOUTS],
+    workloads={"queue": Code("kingslayer.workloads.data.queue:QueueWorkload")},
+    client=ClientCode(
+        first_calls=Code("kingslayer.clusters.systems.described.facet_calls:use_queue"),
+        trial=Code("kingslayer.harness.trial.facets:try_queue"),
+        changes=Code("kingslayer.harness.trial.changes:OF_QUEUE"),
+        channel=Code("kingslayer.clusters.systems.described.http_client:QueueChannel"),
+    ),
+    rank=6,
+    is_on_request=True,
+    traits=[Trait.HANDOUTS, Trait.DELIVERIES],
     parts={"acknowledge": "a value that was not acknowledged is delivered again"},
 )

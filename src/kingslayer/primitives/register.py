@@ -5,9 +5,10 @@ from __future__ import annotations
 from typing import Final
 
 from kingslayer.api.facets import Deletes, Register
-from kingslayer.primitives.built_in import BuiltIn
+from kingslayer.primitives.built_in import Addition, BuiltIn, ClientCode
 from kingslayer.primitives.operation import Operation, Role
 from kingslayer.primitives.primitive import Trait
+from kingslayer.promises.code import Code
 from kingslayer.promises.data import OF_COLLECTIONS, OF_REGISTERS
 from kingslayer.promises.row import Promise
 
@@ -30,8 +31,27 @@ REGISTER: Final = BuiltIn(
     protocol=Register,
     optional_protocol=Deletes,
     promises=(LINEARIZABLE,),
-    workloads=["register", "set", "append"],
+    workloads={
+        "register": Code("kingslayer.workloads.data.register:RegisterWorkload"),
+        "set": Code("kingslayer.workloads.data.set:SetWorkload"),
+        "append": Code("kingslayer.workloads.data.append:AppendWorkload"),
+    },
+    client=ClientCode(
+        first_calls=Code("kingslayer.clusters.systems.described.facet_calls:use_register"),
+        trial=Code("kingslayer.harness.trial.facets:try_register"),
+        changes=Code("kingslayer.harness.trial.changes:OF_REGISTER"),
+        channel=Code("kingslayer.clusters.systems.described.http_client:RegisterChannel"),
+        sharing_probe=Code("kingslayer.clusters.systems.described.shared_state:OF_REGISTER"),
+    ),
+    rank=1,
     traits=[Trait.CORE, Trait.VALUES],
+    further_traits={"append": [Trait.VALUES]},
     parts={"delete": "a deleted key stays deleted"},
+    suggestion=Addition(
+        "If the server stores values, the workload `register` looks for stale reads and lost writes.",
+        '[client.register]\nread = { request = "GET /keys/{key}", result = "/value", no = 404 }\n'
+        'write = { request = "PUT /keys/{key}", json = { value = "{value}" } }',
+        "reference-description",
+    ),
     template="description",
 )

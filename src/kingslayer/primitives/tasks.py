@@ -8,9 +8,10 @@ from __future__ import annotations
 from typing import Final
 
 from kingslayer.api.facets import Heartbeats, Tasks
-from kingslayer.primitives.built_in import BuiltIn
+from kingslayer.primitives.built_in import Addition, BuiltIn, ClientCode
 from kingslayer.primitives.operation import Operation, Role
 from kingslayer.primitives.primitive import Trait
+from kingslayer.promises.code import Code
 from kingslayer.promises.facts import (
     AT_LEAST_ONCE,
     AT_MOST_ONCE,
@@ -273,8 +274,16 @@ TASKS: Final = BuiltIn(
         DEADLINES,
         EXHAUSTIVE_CLAIMS,
     ),
-    workloads=["task-claim"],
-    traits=[Trait.CORE, Trait.SCRIPTED, Trait.EXPIRING, Trait.HANDOUTS],
+    workloads={"task-claim": Code("kingslayer.workloads.tasks.task_claim:TaskClaimWorkload")},
+    client=ClientCode(
+        first_calls=Code("kingslayer.clusters.systems.described.facet_calls:use_tasks"),
+        trial=Code("kingslayer.harness.trial.facets:try_tasks"),
+        changes=Code("kingslayer.harness.trial.changes:OF_TASKS"),
+        channel=Code("kingslayer.clusters.systems.described.http_client:TasksChannel"),
+        sharing_probe=Code("kingslayer.clusters.systems.described.shared_state:OF_TASKS"),
+    ),
+    rank=5,
+    traits=[Trait.CORE, Trait.SCRIPTED, Trait.EXPIRING, Trait.HANDOUTS, Trait.DELIVERIES],
     parts={
         "status": "a status agrees with the claims and the completion",
         "results": "a status has the result of the completion",
@@ -311,5 +320,12 @@ TASKS: Final = BuiltIn(
     },
     grant_placeholders=("claim.token", "claim.epoch"),
     session_trial_ttl_s=1.0,
+    suggestion=Addition(
+        "If the server hands out tasks, the workload `task-claim` looks for lost tasks and double claims.",
+        '[client.tasks]\nsubmit = { request = "POST /jobs", json = { payload = "{task.id}" } }\n'
+        'claim = { request = "POST /claim?ttl={ttl_s}", result = { task = "/payload", id = "/id" }, no = 404 }\n'
+        'complete = { request = "DELETE /jobs/{claim.id}", no = 409 }',
+        "reference-features",
+    ),
     template="task_queue",
 )

@@ -5,9 +5,10 @@ from __future__ import annotations
 from typing import Final
 
 from kingslayer.api.facets import Transactions
-from kingslayer.primitives.built_in import BuiltIn
+from kingslayer.primitives.built_in import BuiltIn, ClientCode
 from kingslayer.primitives.operation import Operation
 from kingslayer.primitives.primitive import Trait
+from kingslayer.promises.code import Code
 from kingslayer.promises.data import OF_COLLECTIONS, OF_REGISTERS, OF_TRANSACTIONS, READS
 from kingslayer.promises.row import Promise
 
@@ -34,6 +35,16 @@ TRANSACTIONS: Final = BuiltIn(
     },
     protocol=Transactions,
     promises=(ISOLATION,),
-    workloads=["txn-append", "txn-register", "bank"],
+    workloads={
+        "txn-append": Code("kingslayer.workloads.data.transactions:TxnAppendWorkload"),
+        "txn-register": Code("kingslayer.workloads.data.transactions:TxnRegisterWorkload"),
+        "bank": Code("kingslayer.workloads.data.transactions:BankWorkload"),
+    },
+    client=ClientCode(
+        first_calls=Code("kingslayer.clusters.systems.described.facet_calls:use_transactions"),
+        trial=Code("kingslayer.harness.trial.facets:try_transactions"),
+        changes=Code("kingslayer.harness.trial.changes:OF_TRANSACTIONS"),
+    ),
+    rank=2,
     traits=[Trait.VALUES],
 )

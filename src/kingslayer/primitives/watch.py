@@ -5,8 +5,9 @@ from __future__ import annotations
 from typing import Final
 
 from kingslayer.api.facets import Watch
-from kingslayer.primitives.built_in import BuiltIn
+from kingslayer.primitives.built_in import BuiltIn, ClientCode
 from kingslayer.primitives.operation import Operation, Role
+from kingslayer.promises.code import Code
 from kingslayer.promises.data import OF_REVISIONS
 from kingslayer.promises.row import Promise
 
@@ -43,5 +44,10 @@ WATCH: Final = BuiltIn(
     },
     protocol=Watch,
     promises=(WATCH_DELIVERY,),
-    workloads=["watch"],
+    workloads={"watch": Code("kingslayer.workloads.data.watch:WatchWorkload")},
+    client=ClientCode(
+        first_calls=Code("kingslayer.clusters.systems.described.facet_calls:use_watch"),
+        trial=Code("kingslayer.harness.trial.facets:try_watch"),
+        changes=Code("kingslayer.harness.trial.changes:OF_WATCH"),
+    ),
 )

@@ -422,4 +422,3 @@ def test_try_makes_the_first_calls_of_a_boot(monkeypatch):
     monkeypatch.setattr(facets._CheckingCaller, "__call__", recorded)
     kinds = {calls.kind for calls in tried("memory", 1).values()}
     assert asked == kinds & set(BUILT_IN)
-    assert set(facets.FIRST_CALLS) == set(facets.TRIALS) == set(BUILT_IN)

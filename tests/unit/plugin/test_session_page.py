@@ -18,6 +18,7 @@ from kingslayer.harness.plugin import scope, summary
 from kingslayer.harness.plugin.pacing import Pacing
 from kingslayer.harness.plugin.tally import DESELECTED, UNREACHED
 from kingslayer.harness.subjects.cluster.registry import find_system
+from kingslayer.primitives.catalog import BUILT_IN
 
 pytest_plugins = ["pytester"]
 
@@ -202,22 +203,22 @@ def test_text_stays_text_under_github_actions(pytester, monkeypatch, snapshot):
 def test_the_suggested_lines_work(tmp_path):
     """A description accepts each suggestion, and then no longer gets it."""
     start = '[server]\nstart = "true"\njoin = "true"\nready = 7000\n[client]\nport = 7000\n'
-    added = [scope.OF_FACETS["tasks"]]
+    added = [BUILT_IN["tasks"].suggestion]
     while True:
         (file := tmp_path / f"{len(added)}.toml").write_text(start + "\n".join(addition.lines for addition in added))
         if not (suggested := scope.scope_of(find_system(str(file))("", {}), {}).additions):
             break
         assert suggested[0] not in added
         added.append(suggested[0])
-    assert len(added) == len(scope.OF_FACETS) + len(scope.OF_REPLICAS) + 1
+    assert len(added) == sum(bool(primitive.suggestion) for primitive in BUILT_IN.values()) + len(scope.OF_REPLICAS) + 1
 
 
 def test_a_single_queue_gets_no_suggestion_for_replicas(tmp_path):
     """What its own operations lack comes first."""
     start = '[server]\nstart = "true"\nready = 7000\n[client]\nport = 7000\n'
-    (file := tmp_path / "queue.toml").write_text(start + scope.OF_FACETS["tasks"].lines)
+    (file := tmp_path / "queue.toml").write_text(start + BUILT_IN["tasks"].suggestion.lines)
     suggested = scope.scope_of(find_system(str(file))("", {}), {}, nodes=1).additions
-    assert suggested == (scope.TASK_STATUS, scope.OF_FACETS["lock"], scope.OF_FACETS["register"])
+    assert suggested == (scope.TASK_STATUS, BUILT_IN["register"].suggestion, BUILT_IN["lock"].suggestion)
 
 
 def test_the_grid_blames_no_fault_for_an_anomaly_that_needs_none(pytester):
