@@ -13,6 +13,7 @@ from random import Random
 from typing import Final
 
 from kingslayer.nemesis import FAMILIES
+from kingslayer.nemesis.scenarios.traits import ranked
 from kingslayer.nemesis.schedule.run_plan import CONNECTIONS
 from kingslayer.primitives.primitive import Trait
 from kingslayer.primitives.registry import workloads_with
@@ -24,7 +25,7 @@ BEST_FIRST: Final = (
     *("restarts", "quorum-walk", "leader-under-fire", "statement-fails", "statement-hangs", "commit-answer-lost"),
     *("pause-between-queries", "replica-clock-is-wrong", "leader-stays-dead"),
     *("watch", "follower-needs-snapshot", "leader-wakes-alone", "late-messages", "successor-writes-once"),
-    *("damaged-log", "register", "lock", "task-claim", "election", "wrong-clocks", "split-votes", "slow-takeover"),
+    *("damaged-log", *ranked([Trait.CORE]), "wrong-clocks", "split-votes", "slow-takeover"),
     *("blackout", "leases-under-pauses", "leases-change-hands", "old-leader-returns", "leader-in-minority", "dense"),
 )
 """The order of tests after the life cycles, in the short suite and under `--cluster-budget`.

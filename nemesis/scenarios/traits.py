@@ -3,23 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Final
 
+from kingslayer.primitives.catalog import BUILT_IN
 from kingslayer.primitives.primitive import Trait
 from kingslayer.primitives.registry import every
-
-_USUAL_ORDER: Final = (
-    "register",
-    "append",
-    "txn-append",
-    "keyspace",
-    "lock",
-    "task-claim",
-    "queue",
-    "lease",
-    "election",
-)
-"""The order of the workloads of one trait; any others follow. A scenario names those that it wants earlier."""
 
 
 def ranked(entries: Iterable[str]) -> list[str]:
@@ -39,7 +26,9 @@ def unranked() -> list[str]:
 
 
 def _of_trait(trait: Trait) -> list[str]:
-    primitives = [primitive for primitive in every().values() if {trait, Trait.RANKED} <= primitive.traits]
-    candidates = {name for primitive in primitives for name in primitive.workloads}
-    usual = [name for name in _USUAL_ORDER if name in candidates]
-    return usual + [primitive.workloads[0] for primitive in primitives]
+    names = []
+    for primitive in sorted(BUILT_IN.values(), key=lambda primitive: primitive.rank):
+        if trait in primitive.traits:
+            names.append(primitive.workloads[0])
+        names += [name for name, traits in primitive.further_traits.items() if trait in traits]
+    return names
