@@ -117,7 +117,8 @@ def test_no_circumstance_changes_a_verdict(is_heavy):
             "correct, valid",
             id="deposed leader with an unlisted status",
         ),
-        pytest.param(Draw("bare lock", "private keys", clients=1), "broken, unknown", id="never contended"),
+        pytest.param(Draw("lock by connection", "private keys", clients=1), "broken, unknown", id="never contended"),
+        pytest.param(Draw("bare lock", "private keys", clients=1), "broken, invalid", id="contended by a kept hold"),
     ],
 )
 def test_a_cell_of_the_matrix(tmp_path, draw, wanted):
