@@ -21,7 +21,7 @@ from kingslayer.primitives.watch import WATCH
 
 BUILT_IN: Final[Mapping[str, BuiltIn]] = {
     primitive.name: primitive
-    for primitive in (REGISTER, LOCK, ELECTION, TASKS, WATCH, LEASES, MEMBERSHIP, TRANSACTIONS, KEYSPACE, QUEUE, LOG)
+    for primitive in (REGISTER, LOCK, ELECTION, TASKS, WATCH, LEASES, MEMBERSHIP, TRANSACTIONS, KEYSPACE, LOG, QUEUE)
 }
 
 
