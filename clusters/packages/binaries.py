@@ -41,8 +41,11 @@ def content_name(kind: str, files: Sequence[Path]) -> str:
 
 
 @answered_by_caller
-def copy_binary(path: Path) -> Installed:
+def copy_binary(path: Path, library_folders: Sequence[str] = ()) -> Installed:
     """Return a copy of a program that runs on any node. A script stays in its place, and needs its interpreter there.
+
+    Args:
+        library_folders: are searched before those of this process's LD_LIBRARY_PATH.
 
     Raises:
         UsageError: the file is missing, is not a Linux executable, or needs a library that this host lacks.
@@ -59,7 +62,7 @@ def copy_binary(path: Path) -> Installed:
         raise UsageError(f"{path} was built for macOS, and the nodes run Linux", hint)
     if not head.startswith(b"\x7fELF"):
         raise UsageError(f"{path} is not a Linux executable", "give the server's executable file, not an archive")
-    libraries = _libraries(path)
+    libraries = _libraries(path, library_folders)
 
     def fill(folder: Path) -> None:
         copies = {f"bin/{path.name}": path} | {f"lib/{name}": file for name, file in libraries.items()}
@@ -87,12 +90,14 @@ def _head(path: Path) -> bytes:
         ) from error
 
 
-def _libraries(path: Path) -> dict[str, Path]:
+def _libraries(path: Path, folders: Sequence[str]) -> dict[str, Path]:
     """Return the shared libraries of a program, its loader included, by the names under which it asks for them."""
     if not IS_LINUX:  # the nodes must have them
         return {}
     argv = ["ldd", str(path.resolve())]
     env = os.environ | {"LC_ALL": "C"}
+    if folders:
+        env["LD_LIBRARY_PATH"] = ":".join(filter(None, [*folders, env.get("LD_LIBRARY_PATH")]))
     try:
         done = subprocess.run(argv, capture_output=True, errors="replace", timeout=LDD_LIMIT_S, env=env)  # noqa: S603
     except FileNotFoundError:  # then the nodes must have the libraries

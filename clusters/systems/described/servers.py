@@ -133,6 +133,14 @@ def commands_of(description: Description) -> dict[str, list[str]]:
     return commands
 
 
+def _library_folders(description: Description, chosen: Values) -> list[str]:
+    """Return the folders of the server's LD_LIBRARY_PATH, except for those that differ between the nodes."""
+    values = {**chosen, "here": str(description.folder)}
+    entries = str(description.server.env.get("LD_LIBRARY_PATH", "")).split(":")
+    shared = [entry for entry in entries if entry and templates.names_in(entry) <= values.keys()]
+    return [str(description.folder / templates.fill(entry, values)) for entry in shared]
+
+
 class ProgramServers:
     """Servers that run a program from this host. Files that its command names are made visible to the nodes.
 
@@ -144,6 +152,7 @@ class ProgramServers:
     def __init__(self, description: Description, chosen: Values, *, is_installed: bool = False) -> None:
         self._description = description
         self._is_installed = is_installed
+        self._library_folders = _library_folders(description, chosen)
         self._env: dict[str, str] = {}
         self._commands = commands_of(description)
         self._words_on_node: dict[str, Sequence[str]] = {}
@@ -190,7 +199,7 @@ class ProgramServers:
             return
 
         try:
-            installed = copy_binary(path)
+            installed = copy_binary(path, self._library_folders)
         except UsageError as error:
             raise UsageError(f"{where}: {error.message}", error.hint) from None
         self._words_on_node[program] = installed.command

@@ -15,6 +15,8 @@ import pytest
 from kingslayer.api.errors import UsageError
 from kingslayer.clusters.packages import copies
 from kingslayer.clusters.packages.binaries import copy_binary
+from kingslayer.clusters.systems.described.description import read_description
+from kingslayer.clusters.systems.described.servers import ProgramServers
 from kingslayer.clusters.systems.shared import builds
 from kingslayer.harness.subjects.cluster.configure import configure
 from kingslayer.harness.subjects.cluster.registry import system_of
@@ -159,3 +161,17 @@ def test_copies_that_nobody_uses_are_removed() -> None:
     for name in ("used", "new"):
         copies.copy_once(name, name, lambda folder: None)
     assert (old.exists(), used.exists()) == (False, True)
+
+
+@needs_compiler
+def test_a_description_says_where_its_libraries_are() -> None:
+    """LD_LIBRARY_PATH in `[server] env` counts when the program is copied."""
+    Path("lib").mkdir()
+    Path("library.c").write_text("int answer(void) { return 42; }")
+    Path("main.c").write_text("int answer(void); int main(void) { return answer(); }")
+    subprocess.run(["cc", "-shared", "-fPIC", "-o", "lib/libanswer.so", "library.c"], check=True)
+    subprocess.run(["cc", "-o", "server", "main.c", "-Llib", "-lanswer"], check=True)
+    Path("my.toml").write_text('[server]\nstart = "./server"\nready = 1\nenv.LD_LIBRARY_PATH = "{folder}:{here}/lib"')
+
+    (copy,) = ProgramServers(read_description("my.toml"), {}).paths
+    assert (copy / "lib/libanswer.so").exists()
