@@ -30,7 +30,8 @@ def serve(ip, *functions):
                     answer = by_path[self.path](**json.loads(request or "{}"))
                 status = 409 if answer is None else 200
             except (sqlite3.Error, OSError) as error:
-                status, answer = 503, str(error)
+                status = 503
+                answer = str(error)
 
             body = json.dumps(answer).encode()
             self.send_response(status)

@@ -11,17 +11,18 @@ from serving import serve
 
 IP, REDIS, BUG = sys.argv[1:]
 
-# A period lasts for half a second, and the lease for three periods. So a successor has some periods to catch up on.
+# A period lasts for 0.1 s, so even a leader that restarts and still has its lease must catch up on some periods.
 TICK = """
-local me, bug = ARGV[1], ARGV[2]
+local me, process, bug = ARGV[1], ARGV[2], ARGV[3]
 local leader = redis.call('GET', 'leader')
 if leader and leader ~= me then return '' end
 redis.call('SET', 'leader', me, 'PX', 1500)
 
 local time = redis.call('TIME')
-local now = (time[1] - 1700000000) * 2 + math.floor(time[2] / 500000)
+local now = (time[1] - 1700000000) * 10 + math.floor(time[2] / 100000)
 local last = tonumber(redis.call('GET', 'fired') or now)
-if not leader and bug == 'successor-starts-now' then last = now end
+local is_successor = redis.call('GETSET', 'process', process) ~= process
+if is_successor and bug == 'successor-starts-now' then last = math.max(last, now - 1) end
 for period = last + 1, now do
     for _, job in ipairs(redis.call('SMEMBERS', 'jobs')) do redis.call('APPEND', 'job:' .. job, period .. ' ') end
 end
@@ -44,10 +45,10 @@ def evaluate(script, *arguments):
 
 
 def fire():
-    me = uuid.uuid4().hex
+    process = uuid.uuid4().hex
     while True:
         with suppress(OSError):
-            evaluate(TICK, me, BUG)
+            evaluate(TICK, IP, process, BUG)
         time.sleep(0.1)
 
 
