@@ -9,6 +9,7 @@ from typing import Any, Final
 from msgspec import UNSET
 
 from kingslayer.history.op import READY, Op
+from kingslayer.primitives.signatures import NUMBER
 from kingslayer.reports import words
 from kingslayer.reports.words import Show
 
@@ -127,7 +128,9 @@ def did(invoke: Op, complete: Op | None, show: Show) -> str:
     values: dict[str, Any] = {"argument": invoke.value, "answer": complete.value, "key": invoke.key}
     values = _fields(invoke.value) | _fields(complete.value) | values
     texts = {name: show(value) for name, value in values.items() if value is not None}
-    for phrase in _DID.get(_SAME.get(invoke.f, invoke.f), ()):
+    # Only the grants of a user's primitive have a number. Its `acquire` need not be about a lock.
+    known_phrases = () if NUMBER in values else _DID.get(_SAME.get(invoke.f, invoke.f), ())
+    for phrase in known_phrases:
         with suppress(KeyError):
             return phrase.format_map(texts)
     return f"did “{words.op_text(invoke, complete, show)}”"

@@ -65,9 +65,11 @@ class OwnPromise:
 
         self.evidence = [result for result in results if isinstance(result, EvidencePiece)]
         findings = [result for result in results if isinstance(result, Finding)]
-        undecided = [result for result in results if isinstance(result, checks.Check)]
+        unchecked = [result for result in results if isinstance(result, checks.Check)]
+        undecided = [check for check in unchecked if check.required]
+        gaps = [check for check in unchecked if not check.required]
         outcome = undecided[:1] if undecided or findings else [self._by_evidence()]
-        return verdict_of(self.name, findings, checks=outcome, one_for_each=("key",))
+        return verdict_of(self.name, findings, checks=[*outcome, *gaps], one_for_each=("key",))
 
     def _by_evidence(self) -> checks.Check:
         if self.evidence:
@@ -122,7 +124,10 @@ class OwnChecker:
         """Return the checker's verdict."""
         try:
             with guarded(f"the checker {self.name}", len(history.columns)):
-                return self._checker.check(history)
+                verdict = self._checker.check(history)
+            if not isinstance(verdict, Verdict):
+                raise ContractError(f"the checker {self.name} returned a {type(verdict).__name__}", "return a Verdict")
+            return verdict
         except ContractError as error:
             return _mistake(self.name, error)
 

@@ -8,7 +8,7 @@ from typing import Final
 from kingslayer.checkers.evidence.pieces import ONLY_NOW, EvidencePiece
 from kingslayer.checkers.findings import Finding, events_of
 from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE
-from kingslayer.checkers.own.specification import OwnSpecification, OwnState, TooManyOrders
+from kingslayer.checkers.own.specification import ANYTHING, OwnSpecification, OwnState, TooManyOrders
 from kingslayer.checkers.specifications import NO, NOBODY, UNKNOWN, YES, AnsweredRequest, Freedoms, first_unexplained
 from kingslayer.checkers.words import show
 from kingslayer.history import checks
@@ -27,7 +27,11 @@ STATES_SHOWN: Final = 3
 
 
 class KeyJudge:
-    """Searches for an order of each key's requests that a rule accepts. `roles` are by the names of operations."""
+    """Searches for an order of each key's requests that a rule accepts. `roles` are by the names of operations.
+
+    Attributes:
+        unjudged_keys: how many keys had answers after a lost result that the rule needed.
+    """
 
     def __init__(
         self,
@@ -37,6 +41,7 @@ class KeyJudge:
         history: History,
         operations: Mapping[Request, Operation],
     ) -> None:
+        self.unjudged_keys = 0
         self._promise = promise
         self._rule = rule
         self._roles = roles
@@ -56,6 +61,11 @@ class KeyJudge:
                     results = [checks.not_checked(self._promise.name, f"the requests on {key} have too many orders")]
             yield from results
 
+        if self.unjudged_keys:
+            name = self._promise.name
+            share = f"{self.unjudged_keys} of {len(telling.by_key())} keys"
+            yield checks.gap(name, f"on {share}, {name} needed the result of a lost answer, and judged no later one")
+
     def _is_lost_read(self, request: Request) -> bool:
         return request.outcome == "unknown" and self._roles.get(request.f) is Role.READ
 
@@ -69,6 +79,8 @@ class KeyJudge:
         if wrong:
             yield self._finding(by_row[wrong.operation.row], changes, specification)
             return
+        if any(step.answer != UNKNOWN and ANYTHING in specification.met[step.operation.row] for step in steps):
+            self.unjudged_keys += 1
         for step in steps:
             if step.answer != UNKNOWN and specification.forbids_another_answer(step):
                 yield self._piece(step, changes, specification)

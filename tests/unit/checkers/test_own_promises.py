@@ -17,6 +17,7 @@ from kingslayer.primitives import user_code
 from kingslayer.primitives.loading import primitives_in
 from kingslayer.primitives.mistakes import mistakes_in
 from kingslayer.primitives.signatures import NUMBER
+from kingslayer.reports.phrases import did
 from tests.source import ROOT
 from tests.wording import gives
 
@@ -265,3 +266,18 @@ def test_the_search_agrees_with_brute_force(drawn):
     patient = Primitive("semaphore", timed.operations)
     patient.step("Two permits", initial=frozenset())(timed.rules["semaphore.permits"].function)
     assert (status_of(patient, *requests) != "invalid") == is_explained(requests, {})
+
+
+def test_keys_that_a_lost_result_leaves_unjudged_are_counted():
+    primitive = stepped(lambda total, request: total + 1 if request.result == total + 1 else None)
+    checker = OwnPromise(primitive, primitive.promises[0])
+    requests = [Sent("add", 0, result=1), Sent("add", 1, "info"), Sent("add", 2, result=3)]
+
+    (gap,) = [check for check in checker.check(history_of(requests)).checks if not check.required]
+    assert "1 of 1" in gap.why
+    assert all(check.required for check in checker.check(history_of(requests[:2])).checks)
+
+
+def test_a_report_calls_no_permit_a_lock():
+    for operation in history_of([acquire(1, 0), release(1, 1)]).operations():
+        assert "lock" not in did(operation.invocation, operation.completion, str)
