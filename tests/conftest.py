@@ -15,7 +15,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from kingslayer.platforms.signals import STOPPING
-from kingslayer.primitives.registry import OWN
+from kingslayer.primitives.registry import LOADED, OWN
 from tests import failed_runs
 from tests.same_host import SESSION, SameHost
 from tests.versions import KEPT
@@ -117,3 +117,4 @@ def _no_own_primitives():
     """Keep the primitives that a test has loaded out of the lists of workloads and promises that others compare."""
     yield
     OWN.clear()
+    LOADED.clear()

@@ -10,7 +10,8 @@ from kingslayer.api.errors import UsageError
 from kingslayer.api.features import Features
 from kingslayer.compat import forwarding
 from kingslayer.primitives.catalog import BUILT_IN
-from kingslayer.primitives.primitive import Trait
+from kingslayer.primitives.classes import ClassPrimitive
+from kingslayer.primitives.primitive import Primitive, Trait
 from kingslayer.primitives.registry import OWN, facets_with
 from kingslayer.workloads.holds.leadership import LeadershipWorkload
 from kingslayer.workloads.own.classes import ClassWorkload, load_class
@@ -51,7 +52,13 @@ def every() -> Mapping[str, WorkloadFactory]:
 
 
 def _of_users() -> dict[str, WorkloadFactory]:
-    return {name: partial(OwnWorkload, primitive) for name, primitive in OWN.items()}
+    return {name: _factory_of(primitive) for name, primitive in OWN.items()}
+
+
+def _factory_of(primitive: Primitive) -> WorkloadFactory:
+    if isinstance(primitive, ClassPrimitive):
+        return partial(ClassWorkload, primitive.workload_class, promises=primitive.by_checker)
+    return partial(OwnWorkload, primitive)
 
 
 def find(name: str) -> WorkloadFactory:

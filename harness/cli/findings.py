@@ -48,6 +48,7 @@ FOLDER = click.Path(file_okay=False, path_type=Path)
     help="Write no test. Instead, search for the anomaly in the deterministic emulator, and keep a run that has it in "
     "--store, so that `kingslayer replay` can repeat it exactly.",
 )
+@options.LOAD
 @options.STORE
 def shrink(
     folder: Path, to: Path, kind: str, seconds: float, minutes: float, exact: bool, store: Path, **where: Any
@@ -115,6 +116,7 @@ def _shrink_exact(folder: Path, store: Path, kind: str | int, seconds: float, jo
     type=click.Path(dir_okay=False, path_type=Path),
     help="Write no cases. Instead, add the bugs to this file, such as known.toml.",
 )
+@options.LOAD
 def triage(folder: Path, yes: bool, path: Path | None = None, ticket: str = "", to: Path = Path("regressions")) -> None:
     """Mark new bugs of a night or a pytest session as known.
 

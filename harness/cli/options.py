@@ -42,6 +42,23 @@ STORE = click.option(
 )
 
 
+def _load(context: click.Context, _option: click.Parameter, names: tuple[str, ...]) -> None:
+    if not names or context.resilient_parsing:
+        return
+    from kingslayer.harness.findings.named_code import load_named
+
+    for name in names:
+        load_named(name)
+
+
+LOAD = click.option(
+    "--load",
+    metavar="NAME",
+    multiple=True,
+    expose_value=False,
+    callback=_load,
+    help="Load a workload (module:Class) or a description with `extends` that only the stored run names.",
+)
 ANOMALY = click.option(
     "--anomaly",
     metavar="N",

@@ -69,6 +69,7 @@ class _Console(output.Console):
     help="For an exact run: stop at this time of the history, to a tenth of a second, and keep each node's files, log "
     "and stacks.",
 )
+@options.LOAD
 @options.STORE
 def replay(path: Path, until: float | None, store: Path, **flags: Any) -> int:
     """Repeat a run or a case, to see whether its bug is fixed.

@@ -145,8 +145,8 @@ def known_bugs(known_file: Path, warn: Callable[[str], None], *folders: Path) ->
     return [*open_cases([FOLDER, known_file.parent / FOLDER, *folders]), *read_known(known_file, warn)]
 
 
-def read_case(path: Path) -> RegressionCase:
-    """Return the case in a file.
+def read_case(path: Path, near: Path | None = None) -> RegressionCase:
+    """Return the case in a file. Its description is at or above the folder `near`, by default that of the file.
 
     Raises:
         UsageError: the file is malformed.
@@ -158,7 +158,7 @@ def read_case(path: Path) -> RegressionCase:
     check_keys(path, tables.get("found"), Found.__struct_fields__)
 
     file = read_toml(path, _File, HINT)
-    _own_workloads(path, file)  # this loads the promises that the case may name
+    _own_workloads(near or path.parent, file)  # this loads the promises that the case may name
     check_names(path, file.bug)
     if file.known:
         _require_promises(f"{path}:{known_line(path)}", file.bug)
@@ -197,7 +197,7 @@ def check_script(case: RegressionCase) -> None:
         check_scripts(case.config, system_of(case.config))
 
 
-def _own_workloads(path: Path, file: _File) -> list[str]:
+def _own_workloads(near: Path, file: _File) -> list[str]:
     """Load and name the primitives of a case's system, unless the case has a built-in workload."""
     run = _OF_SCRIPTS | file.run
     is_built_in = any(run.get("workload") in primitive.workloads for primitive in BUILT_IN.values())
@@ -205,7 +205,7 @@ def _own_workloads(path: Path, file: _File) -> list[str]:
         return []
     config = RunConfig(system=str(run["system"]))
     # The run itself reports a description that is missing or wrong.
-    with suppress(UsageError), chdir(project_of(config, path.parent)):
+    with suppress(UsageError), chdir(project_of(config, near)):
         return load_primitives(find_system(config.system))
     return []
 
@@ -220,7 +220,7 @@ def _with_script(path: Path, file: _File, config: RunConfig, script: Lines) -> R
     if config.subject != CLUSTER:
         raise UsageError(f"{where}: only a cluster plays scripts", "remove `subject`")
 
-    workload = workload_of(script, _own_workloads(path, file))
+    workload = workload_of(script, _own_workloads(path.parent, file))
     if "workload" not in file.run:
         config = replace(config, workload=workload)
     if "nodes" not in file.run:

@@ -14,7 +14,7 @@ from kingslayer.nemesis.families.idle import IDLE
 from kingslayer.options.config import CLUSTER, RunConfig
 from kingslayer.primitives.registry import promise_table
 from kingslayer.promises.row import Promise
-from kingslayer.promises.standing import PromiseRun, times_held
+from kingslayer.promises.standing import PromiseRun, own_situations, times_held
 from kingslayer.workloads.scripts.options import AWAITED, CYCLES
 
 
@@ -42,7 +42,8 @@ def tests(bug: Bug, config: RunConfig, summary: Summary) -> bool:
     if bug.life_cycle and is_scripted and not _has_played(bug.life_cycle, summary):
         return False
     if not bug.promises and summary.evidence is not UNSET:
-        return bool(summary.evidence)
+        rows = promise_table(summary.own_promises or {})
+        return bool(summary.evidence) or any(own_situations(row, summary) for row in rows)
     row = _row_of(bug, config, summary)
     if row is None:
         return True
@@ -76,7 +77,7 @@ def _row_of(bug: Bug, config: RunConfig, summary: Summary) -> Promise | None:
 
 
 def _is_counted_by_fault(row: Promise, summary: Summary) -> bool:
-    return summary.evidence is not UNSET and not (row.count or row.fault)
+    return summary.evidence is not UNSET and not (row.count or row.fault or own_situations(row, summary))
 
 
 def _families_met(row: Promise, summary: Summary) -> set[str]:

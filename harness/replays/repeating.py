@@ -36,7 +36,7 @@ def case_of_run(path: Path, choice: Choice, scratch: Path, warn: Callable[[str],
     failure = read_failure(path, choice, warn)
     run = unshrunk(path)
     case = RegressionCase(scratch / f"run{cases.SUFFIX}", failure.bug, run.config, Found(commit=failure.record.commit))
-    return cases.read_case(cases.write_case(case, run.schedule(), ()))
+    return cases.read_case(cases.write_case(case, run.schedule(), ()), near=Path())
 
 
 def until_decided(

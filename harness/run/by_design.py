@@ -76,7 +76,8 @@ class ByDesign:
         if len(verdict.unreported) >= MAX_UNREPORTED:
             results.append(checks.not_checked(checker, "there are too many anomalies to tell that all are by design"))
         # This checker proves only its first anomalies. Its reasons count the other keys, which may have met no fault.
-        if checker == Linearizable.name and any(withdrawal.faults for withdrawal in used):
+        # In a user's workload, its name follows that of the workload.
+        if checker.rpartition(".")[2] == Linearizable.name and any(withdrawal.faults for withdrawal in used):
             results += [checks.not_checked(checker, f"{why}; that may not be by design") for why in verdict.reasons]
 
         shown = min(len(verdict.anomalies), MAX_REPORTED)

@@ -34,10 +34,12 @@ from kingslayer.harness.trial.facet_changes import prove
 from kingslayer.harness.trial.following import Following
 from kingslayer.harness.trial.node_relays import Proxies
 from kingslayer.harness.trial.own import OwnTrial
+from kingslayer.harness.trial.own_workloads import try_workloads
 from kingslayer.harness.trial.serving import Answers, ask_all, note
 from kingslayer.harness.trial.whole_cluster import try_cluster
 from kingslayer.options.config import RunConfig
 from kingslayer.primitives.catalog import BUILT_IN
+from kingslayer.primitives.classes import ClassPrimitive
 from kingslayer.primitives.registry import OWN, promise_table
 from kingslayer.promises.row import Promise
 from kingslayer.reports.words import amount
@@ -66,7 +68,7 @@ def try_system(config: RunConfig, observer: Observer) -> Sequence[TrialCalls]:
         observer: receives the progress.
 
     Returns:
-        For each facet, and then for the cluster, what was called, and the mistakes.
+        For each facet, the cluster, and each whole workload of the user's: what was called, and the mistakes.
 
     Raises:
         HarnessError: the configuration is wrong, or the system does not start within LIMIT_S.
@@ -85,7 +87,10 @@ def try_system(config: RunConfig, observer: Observer) -> Sequence[TrialCalls]:
                         return tried
             raise AssertionError("the attempt with a single node must either boot or raise an error")
 
-    return run_loop(whole())
+    tried = run_loop(whole())
+    if any(mistakes for calls in tried for mistakes in calls.mistakes.values()):
+        return tried  # a workload would only repeat the mistakes of its facets
+    return [*tried, *try_workloads(session, replace(config, nodes=len(tried[0].nodes)), observer)]
 
 
 def promised(config: RunConfig) -> dict[Promise, str]:
@@ -170,7 +175,7 @@ def _client(name: str, cluster: Cluster, config: RunConfig, node: str, ip: str =
 
 async def try_facet(calls: TrialCalls, make: Callable[[], Any], observer: Observer) -> None:
     """Call each method of a facet."""
-    if calls.kind in OWN:
+    if calls.kind in OWN and not isinstance(OWN[calls.kind], ClassPrimitive):
         observer.phase(f"trying {calls.name}")
         async with closing(make) as connect:
             with suppress(AnswerMissing):

@@ -4,7 +4,7 @@ import asyncio
 import itertools
 from dataclasses import replace
 
-from kingslayer import Broken, Call, Definite, Indefinite, Kept, Operation, Primitive, checker_for
+from kingslayer import Broken, Call, Definite, Indefinite, Kept, Operation, Primitive, Verdict, checker_for
 from kingslayer.clusters.systems.memory.system import Memory
 from kingslayer.generator import calls, limit, mix
 
@@ -150,3 +150,39 @@ class Crashing(Settings):
 
     def generator(self):
         return calls(lambda _: Call("read", 1 / 0))
+
+
+class Agreeable:
+    """Any answer will do."""
+
+    name = "agreeable"
+
+    def check(self, history):
+        return Verdict(status="valid")
+
+
+class Idle(Settings):
+    """Its checker counts nothing."""
+
+    name = "idle"
+
+    def checkers(self):
+        return [Agreeable()]
+
+
+class WithWorkloads(Memory):
+    """Names whole workloads."""
+
+    info = replace(Memory.info, extends=["own_system:Settings", "own_system:Idle"])
+
+    def __init__(self, version, options):
+        super().__init__(version, options)
+        self.facets = {"register": self.facets["register"]}
+
+
+class Stale(WithWorkloads):
+    info = replace(WithWorkloads.info, without=["settings.linearizable"])
+
+
+class WithCrashing(WithWorkloads):
+    info = replace(Memory.info, extends="own_system:Crashing")

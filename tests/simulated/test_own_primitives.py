@@ -7,12 +7,17 @@ from pathlib import Path
 import pytest
 
 import kingslayer
+from kingslayer.harness.findings import chances
+from kingslayer.harness.findings.bug import Bug
 from kingslayer.harness.findings.cases import read_case
+from kingslayer.harness.run.observer import Quiet
 from kingslayer.harness.subjects.cluster.configure import configure
+from kingslayer.harness.subjects.cluster.registry import system_of
+from kingslayer.harness.subjects.cluster.session import check_bug
+from kingslayer.harness.trial.run import try_system
 from kingslayer.history.scripts import played_scripts
-from kingslayer.primitives.registry import OWN
+from kingslayer.primitives.registry import LOADED, OWN
 from kingslayer.promises.standing import PromiseRun, PromiseState, standings
-from kingslayer.workloads.own.classes import LOADED
 from tests.simulated import own_system
 from tests.source import ROOT
 from tests.wording import gives
@@ -108,3 +113,48 @@ def test_an_exception_in_a_generator_names_its_line(run):
     with pytest.raises(kingslayer.ContractError) as raised:
         run("memory", f"{MODULE}:Crashing")
     assert gives(str(raised.value), f"own_system.py:{own_system.Crashing.generator.__code__.co_firstlineno + 1}")
+
+
+@pytest.mark.parametrize(
+    ("system", "promise", "options", "verdict", "state"),
+    [
+        ("WithWorkloads", "settings.linearizable", {}, "valid", PromiseState.HELD),
+        ("WithWorkloads", "settings.linearizable", {"bug": "stale-reads"}, "invalid", PromiseState.BROKEN),
+        ("Stale", "settings.linearizable", {"bug": "stale-reads"}, "valid", PromiseState.WITHDRAWN),
+        ("WithWorkloads", "idle.agreeable", {}, "unknown", PromiseState.NOT_TESTED),
+    ],
+)
+def test_each_checker_of_a_named_class_is_a_promise(run, system, promise, options, verdict, state):
+    workload = promise.partition(".")[0]
+    summary = run(system, workload, "partition", **options).summary
+    OWN.clear()
+
+    standing = standings([PromiseRun(workload, summary)], {})[0]
+    assert (summary.verdict, standing.promise.name, standing.state) == (verdict, promise, state)
+
+
+def test_a_clean_run_of_a_named_class_speaks_for_a_fix_only_with_the_fault_of_the_bug(run):
+    result = run("WithWorkloads", "settings", "partition")
+    bugs = [Bug(promises=("settings.linearizable",), faults=(fault,)) for fault in ("partition", "kill")]
+    assert [chances.tests(bug, result.record.config, result.summary) for bug in bugs] == [True, False]
+
+
+def test_try_runs_a_named_class():
+    def tried(system):
+        return {calls.name: calls for calls in try_system(configure(f"{MODULE}:{system}", {"nodes": 3}), Quiet())}
+
+    correct = tried("WithWorkloads")
+    assert correct["settings"].proved
+    assert gives(correct["idle"].skipped[0], "idle.agreeable")
+    assert gives(tried("WithCrashing")["settings"].mistakes["settings"][0].text, "ZeroDivisionError")
+
+
+def test_an_inherited_bug_may_affect_a_new_primitive_but_not_the_extension_of_another():
+    def check(system, workload):
+        config = configure(f"{MODULE}:{system}", {"workload": workload, "options": {"bug": "stale-reads"}})
+        check_bug(config, system_of(config))
+
+    check("Semaphores", "semaphore")
+    check("Extended", "my_register")
+    with pytest.raises(kingslayer.UsageError):
+        check("Extended", "my_lock")

@@ -7,32 +7,29 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from random import Random
-from typing import Any, Final
+from typing import Any
 
 from kingslayer.api.errors import ContractError, UsageError
 from kingslayer.api.protocols import Checker
 from kingslayer.checkers.own.checker import OwnChecker
+from kingslayer.checkers.own.counted import CountedPromise
 from kingslayer.generator.base import Context, Generator, Source, Wait
 from kingslayer.history.op import Call
-from kingslayer.primitives.loading import HINT, module_at
+from kingslayer.primitives.classes import class_in, is_shipped, new_workload
+from kingslayer.primitives.loading import module_at
+from kingslayer.primitives.registry import LOADED
 from kingslayer.primitives.user_code import blamed, guarded
-
-LOADED: Final[set[str]] = set()
-"""The classes that a command of this process has named."""
-_METHODS: Final = ("client", "generator", "final", "checkers")
-_ATTRIBUTES: Final = ("name", "facets", "options")
+from kingslayer.promises.row import Promise
 
 
 def load_class(name: str) -> type:
     """Return the class of a workload. Its module is imported already, or is a file in the current folder.
 
-    The name may come from a stored run that `shrink` repeats, so it must not reach other code on this machine.
-
     Raises:
         UsageError: there is no such class.
         ContractError: its module fails.
     """
-    module_name, _, class_name = name.partition(":")
+    module_name = name.partition(":")[0]
     path = Path(f"{module_name}.py")
     module = sys.modules.get(module_name)
     if module is None:
@@ -41,24 +38,23 @@ def load_class(name: str) -> type:
             raise UsageError(f"the workload {name} needs the file {path} in the current folder", hint)
         module = module_at(path)
 
-    found = vars(module).get(class_name)
-    if not isinstance(found, type):
-        raise UsageError(f"{module_name} has no class {class_name!r}", "name a workload as module:Class")
-    if missing := [method for method in _METHODS if not hasattr(found, method)]:
-        raise UsageError(f"the workload {name} lacks {', '.join(missing)}", HINT)
+    found = class_in(module, name)
     LOADED.add(name)
     return found
 
 
 class ClassWorkload:
-    """Wraps a user's workload, so that its mistakes are errors with its file and line."""
+    """Wraps a user's workload, so that its mistakes are errors with its file and line.
 
-    def __init__(self, workload_class: type, options: Mapping[str, Any]) -> None:
+    Args:
+        promises: by the names of their checkers, if `extends` names the workload.
+    """
+
+    def __init__(self, workload_class: type, options: Mapping[str, Any], promises: Mapping[str, Promise] = {}) -> None:
         self._what = f"the workload {workload_class.__name__}"
-        with guarded(self._what):
-            self._workload = workload_class(options)
-        if missing := [name for name in _ATTRIBUTES if not hasattr(self._workload, name)]:
-            raise ContractError(f"{self._what} lacks {', '.join(missing)}", HINT)
+        self._workload = new_workload(workload_class, options)
+        self._promises = promises
+        self.summary = getattr(self._workload, "summary", "")
 
     def __getattr__(self, name: str) -> Any:
         member = getattr(self._workload, name)
@@ -69,16 +65,18 @@ class ClassWorkload:
         return member
 
     def checkers(self) -> Sequence[Checker]:
-        """Return its checkers. Those of kingslayer stay as they are, because a run knows some by their class."""
+        """Return its checkers."""
         with guarded(self._what):
             checkers = self._workload.checkers()
             if not checkers:
                 raise ContractError(f"{self._what} has no checker", "return at least one from `checkers`")
-            return [checker if _is_ours(checker) else OwnChecker(checker) for checker in checkers]
+            return [self._wrapped(checker) for checker in checkers]
 
-
-def _is_ours(checker: Checker) -> bool:
-    return type(checker).__module__.startswith("kingslayer.")
+    def _wrapped(self, checker: Checker) -> Checker:
+        # Our own checkers have their own time limits, and a run knows some by their class.
+        bounded = checker if is_shipped(checker) else OwnChecker(checker)
+        promise = self._promises.get(checker.name)
+        return CountedPromise(bounded, promise) if promise else bounded
 
 
 @dataclass(frozen=True)

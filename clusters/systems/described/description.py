@@ -21,7 +21,7 @@ from kingslayer.clusters.systems.described.requests import HttpDefaults
 from kingslayer.clusters.systems.described.tables import NAME, PAGE, VERSION, require_known, table
 from kingslayer.options.settings_files import read_toml
 from kingslayer.primitives.catalog import BUILT_IN
-from kingslayer.primitives.loading import primitives_in
+from kingslayer.primitives.loading import primitives_of
 from kingslayer.text.secrets import CHARS_MIN, keep_secret
 
 OF_ONE_NODE: Final = ("name", "ip", "index", "index0", "folder")
@@ -102,7 +102,7 @@ class ClientTable(HttpDefaults, kw_only=True):
 class _File(msgspec.Struct, kw_only=True):
     name: Annotated[str, msgspec.Meta(pattern=NAME)] | None = None
     version: Annotated[str, msgspec.Meta(pattern=VERSION)] = "dev"
-    extends: str | None = None
+    extends: str | list[str] | None = None
     options: dict[str, str | int | list[str | int]] = {}
     secrets: dict[str, str] = {}
     nodes_min: Annotated[int, msgspec.Meta(ge=1, le=9)] | None = None
@@ -265,7 +265,7 @@ def read_description(file: str) -> Description:
 
     document = table(content, _File, file)
     raw = {} if document.client is None else document.client
-    primitives = primitives_in(Path(file).parent / document.extends, f"{file}: extends") if document.extends else []
+    primitives = primitives_of(document.extends or (), lambda: Path(file).parent, f"{file}: extends")
     own = take_own_tables(raw, primitives)
     requests = _take_requests(raw, file)
     defaults = _option_defaults(document, file)

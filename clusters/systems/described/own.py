@@ -16,6 +16,7 @@ from kingslayer.clusters.systems.described.methods import Method
 from kingslayer.clusters.systems.described.operations import HttpOperation
 from kingslayer.clusters.systems.described.requests import HttpDefaults
 from kingslayer.clusters.systems.described.tables import require_keys
+from kingslayer.primitives.classes import ClassPrimitive
 from kingslayer.primitives.primitive import Primitive
 from kingslayer.primitives.signatures import signatures_of
 
@@ -48,6 +49,8 @@ def take_own_tables(client_table: Any, primitives: Sequence[Primitive]) -> list[
         return []
     tables = []
     for primitive in primitives:
+        if isinstance(primitive, ClassPrimitive):  # it uses the tables of others
+            continue
         requests = {}
         if not primitive.extends:
             requests = client_table.pop(primitive.name, {})

@@ -10,7 +10,14 @@ from msgspec import UNSET
 
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.history.evidence import NO_FAULT
-from kingslayer.promises.standing import PromiseRun, PromiseState, Standing, standings, why_not_read_back
+from kingslayer.promises.standing import (
+    PromiseRun,
+    PromiseState,
+    Standing,
+    own_situations,
+    standings,
+    why_not_read_back,
+)
 from kingslayer.reports.words import amount
 
 Standings = Mapping[str, Sequence[Standing]]
@@ -117,8 +124,9 @@ def how_often_held(standing: Standing, faults_max: int | None) -> str:
     if not standing.faults:
         return f"{how_often}, without faults"
 
-    tried = (run.summary for run in standing.tried)
-    if standing.promise.count or all(summary.evidence is UNSET for summary in tried):
+    tried = [run.summary for run in standing.tried]
+    is_counted = standing.promise.count or any(own_situations(standing.promise, summary) for summary in tried)
+    if is_counted or all(summary.evidence is UNSET for summary in tried):
         # Nothing says that these faults met the situations that were counted.
         return f"{how_often} with {_families(standing.faults, faults_max)}"
     under = Counter({fault: cell.times for fault, cell in standing.cells.items() if cell.state is PromiseState.HELD})

@@ -78,6 +78,7 @@ class Snapshots:
 
         settings: list[object] = [config.system_and_version(), config.binary, config.image, config.upgrade_to]
         settings += [config.hosts, config.subject_options.get("bin"), config.subject_options.get("args")]
+        settings.append(config.workload_file())
         for name, value in sorted(config.options.items()):
             if f"{{{name}}}" in self._descriptions[config.system] or os.path.exists(str(value)):
                 settings.append((name, value))

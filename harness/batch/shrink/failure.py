@@ -15,6 +15,7 @@ from kingslayer.harness.batch.shrink.trials import OK_MIN, Goal
 from kingslayer.harness.check import check
 from kingslayer.harness.findings.bug import Bug
 from kingslayer.harness.findings.checkout import portable, runnable, seen_from_here
+from kingslayer.harness.findings.named_code import require_named
 from kingslayer.harness.findings.sightings import BugSighting, grouped, sightings_of
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.cluster.registry import find_workload
@@ -64,9 +65,10 @@ def read_failure(path: Path, kind: Choice, warn: Callable[[str], None], *, runs_
         runs_here: the cases get another backend if that of the run does not work on this machine.
 
     Raises:
-        UsageError: it is not an invalid run, or lacks that bug.
+        UsageError: it is not an invalid run, lacks that bug, or needs code that nothing else names.
     """
     record = read_record(path)
+    require_named(record.config, path)
     if record.config.subject == CLUSTER:  # its runs will need the code of a user's workload, and so does this check
         find_workload(record.config.system, record.config.workload)
     summary, history = check(path, "", None, warn)
@@ -125,6 +127,7 @@ def unshrunk(path: Path) -> Case:
     """
     record = read_record(path)
     config = record.config
+    require_named(config, path)
     has_file = config.schedule or any(name.endswith(".toml") for name in config.nemesis)
     if config.subject == CLUSTER and config.nemesis and not has_file:
         return Case(config, ())

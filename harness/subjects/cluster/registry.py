@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib
+import os
 import re
 import sys
 from collections.abc import Mapping
@@ -18,7 +19,7 @@ from kingslayer.clusters.systems import SYSTEMS
 from kingslayer.harness.signals.hooks import hook, is_users
 from kingslayer.options.config import DESCRIPTION, RunConfig
 from kingslayer.primitives.loading import load_primitives
-from kingslayer.primitives.registry import OWN
+from kingslayer.primitives.registry import LOADED, OWN
 
 _DESCRIBED: Final = "kingslayer.clusters.systems.described.system:system_class"
 
@@ -62,6 +63,7 @@ def _class_named(name: str) -> Any:
     if name in SYSTEMS:
         return _load(SYSTEMS[name])
     if name.endswith(".toml"):
+        LOADED.add(os.path.join(os.path.realpath(Path(name).parent), Path(name).name))
         return _load(_DESCRIBED)(name)
     if ":" not in name:
         known = ", ".join(SYSTEMS)

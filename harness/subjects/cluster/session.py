@@ -59,8 +59,9 @@ from kingslayer.nemesis import FAMILIES, parts_for
 from kingslayer.nemesis.scenarios import scenario_in
 from kingslayer.nemesis.schedule.run_plan import check_possible, expand, families_of, impossible, left_out, plan_run
 from kingslayer.options.config import RunConfig, Schedule
+from kingslayer.primitives.classes import ClassPrimitive
 from kingslayer.primitives.loading import load_primitives
-from kingslayer.primitives.registry import promise_table
+from kingslayer.primitives.registry import OWN, promise_table
 from kingslayer.reports.words import amount
 from kingslayer.workloads.holds.leadership import NAME as LEADERSHIP
 from kingslayer.workloads.scripts.options import CYCLES, ONLY_CYCLE
@@ -330,7 +331,12 @@ def _check_info(config: RunConfig, system: System) -> None:
         what = f"{system.name} needs at least {info.nodes_min} nodes, but the run has {config.nodes}"
         raise UsageError(what, f"ask for {info.nodes_min} nodes or more")
     for name in load_primitives(system):
-        if name not in system.facets:
+        primitive = OWN[name]
+        if isinstance(primitive, ClassPrimitive):
+            if missing := [facet for facet in primitive.facets if facet not in system.facets]:
+                what = f"{config.system} lacks the facet {missing[0]!r}, which its workload {name} needs"
+                raise UsageError(what, "add that facet, or correct `facets` of the workload")
+        elif name not in system.facets:
             hint = "add it to `facets`; the client of an extension also has the methods of what it extends"
             raise UsageError(f"{config.system} has the primitive {name!r}, but no facet of that name", hint)
     check_entries(info.withdrawn(), [row.name for row in promise_table()], config.system)
@@ -502,7 +508,9 @@ def _cas_shortcoming(system: System) -> str:
 def fitting_workloads(system: System) -> list[str]:
     """Return a system's default workloads. Those ON_REQUEST, such as `log`, count only if no other fits."""
     unfit = workloads.BUILT_ON_CAS if _cas_shortcoming(system) else ()
-    names = [name for name in workloads.fitting(system.facets) if name not in unfit]
+    own = load_primitives(system)
+    of_others = OWN.keys() - own  # their workloads may need only facets that this system has, too
+    names = [name for name in workloads.fitting(system.facets) if name not in (*unfit, *of_others)]
     return names or [name for name in workloads.ON_REQUEST if name in system.facets]
 
 
@@ -526,8 +534,13 @@ def workloads_for_bug(system: System, bug: object) -> list[str]:
 
 def _can_detect(workload: str, system: System, bug: object) -> bool:
     """Return whether a workload uses a facet that a planted bug may affect."""
-    affected = info_of(system).bug_facets.get(str(bug))
-    return not affected or any(facet in affected for facet in workloads.find(workload)({}).facets)
+    bug_facets = info_of(system).bug_facets
+    affected = bug_facets.get(str(bug))
+    facets = workloads.find(workload)({}).facets
+    # A subclass inherits `bug_facets`, and may build the facets that it adds from any others.
+    listed = {facet for of_bug in bug_facets.values() for facet in of_bug}
+    is_unlisted = any(facet in OWN and not OWN[facet].extends and facet not in listed for facet in facets)
+    return not affected or is_unlisted or any(facet in affected for facet in facets)
 
 
 def check_bug(config: RunConfig, system: System) -> None:

@@ -37,7 +37,7 @@ class SystemInfo:
         features: by facet, the optional parts that it has. A facet without an entry has its whole protocol.
         survives: the families of faults under which it keeps its promises. Hunts choose no others. Empty means all.
         without: the promises that it withdraws by their full names, such as "lock.tokens under power".
-        extends: its own primitives, or their file, relative to that of its class. Each needs a facet of its name.
+        extends: its own primitives, their files, and workloads as module:Class. Files are relative to its class's.
         detects_damage: whether a server notices damage to its log, and then neither serves nor votes. Only then does
             the suite damage it.
         digest_lines: regular expressions for log lines with an index, the group `at`, and a checksum of the data at
@@ -90,7 +90,7 @@ class SystemInfo:
     stateless: bool = False
     silent_session_s: float | None = None
     without: Sequence[str] = ()
-    extends: str | Sequence[Primitive] = ()
+    extends: str | Sequence[str | Primitive] = ()
 
     def withdrawn(self) -> tuple[str, ...]:
         """Return the entries of `without`, and those of the facets that give the full name of a promise."""

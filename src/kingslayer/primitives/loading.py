@@ -5,33 +5,58 @@ from __future__ import annotations
 import inspect
 import sys
 import zlib
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import cache
 from pathlib import Path
 from types import ModuleType
-from typing import Final
 
 from kingslayer.api.errors import UsageError
 from kingslayer.api.system_info import info_of
+from kingslayer.primitives.classes import ClassPrimitive, class_in
 from kingslayer.primitives.mistakes import mistakes_in
 from kingslayer.primitives.primitive import Primitive
 from kingslayer.primitives.registry import OWN
-from kingslayer.primitives.user_code import guarded
-
-HINT: Final = "see `kingslayer docs how-to-extend`"
+from kingslayer.primitives.user_code import HINT, guarded
 
 
 def load_primitives(system: object) -> list[str]:
     """Let this process know the primitives of a System or of its class, and return their names."""
-    primitives = info_of(system).extends
     system_class = system if isinstance(system, type) else type(system)
     where = f"{system_class.__name__}: extends"
-    if isinstance(primitives, str):
-        primitives = primitives_in(Path(inspect.getfile(system_class)).parent / primitives, where)
-    else:
-        _check(primitives, where)
+    primitives = primitives_of(info_of(system).extends, lambda: Path(inspect.getfile(system_class)).parent, where)
     OWN.update({primitive.name: primitive for primitive in primitives})
     return [primitive.name for primitive in primitives]
+
+
+def primitives_of(extends: str | Sequence[str | Primitive], folder: Callable[[], Path], where: str) -> list[Primitive]:
+    """Return the primitives that a value of `extends` means. Raises as `primitives_in` does.
+
+    Args:
+        folder: returns where the files are. A System that names no file need not have one itself.
+    """
+    entries = [extends] if isinstance(extends, str) else extends
+    if not isinstance(entries, Sequence) or not all(isinstance(entry, str | Primitive) for entry in entries):
+        raise UsageError(f"{where}: expected the name of a file, or a list of primitives", HINT)
+
+    primitives = []
+    for entry in entries:
+        if isinstance(entry, Primitive):
+            primitives.append(entry)
+        elif ":" in entry and not entry.endswith(".py"):
+            primitives.append(_workload_in(folder(), entry, where))
+        else:
+            primitives += primitives_in(folder() / entry, where)
+    _check(primitives, where)
+    return primitives
+
+
+def _workload_in(folder: Path, name: str, where: str) -> Primitive:
+    module_name = name.rpartition(":")[0]
+    path = folder / f"{module_name}.py"
+    if not (module_name.isidentifier() and path.is_file()):
+        hint = 'for a class in the file mine.py beside this one, write "mine:Class"'
+        raise UsageError(f"{where}: the module of {name} is not in this folder", hint)
+    return ClassPrimitive(class_in(module_at(path), name))
 
 
 def primitives_in(path: Path, where: str) -> list[Primitive]:
@@ -72,8 +97,6 @@ def _executed(path: Path, source: bytes) -> ModuleType:
 
 
 def _check(primitives: Sequence[Primitive], where: str) -> None:
-    if not isinstance(primitives, Sequence) or not all(isinstance(item, Primitive) for item in primitives):
-        raise UsageError(f"{where}: expected the name of a file, or a list of primitives", HINT)
     names = [primitive.name for primitive in primitives]
     for primitive in primitives:
         if names.count(primitive.name) > 1:

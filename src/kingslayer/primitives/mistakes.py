@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from kingslayer.primitives.catalog import BUILT_IN
+from kingslayer.primitives.classes import ClassPrimitive
 from kingslayer.primitives.operation import Operation, Role
 from kingslayer.primitives.primitive import Primitive
 from kingslayer.primitives.requests import EXPIRE
@@ -34,6 +35,10 @@ def mistakes_in(primitive: Primitive) -> Iterator[str]:
         return
     if not primitive.promises:
         yield "has no promise"
+    if isinstance(primitive, ClassPrimitive):
+        if len({row.name for row in primitive.promises}) < len(primitive.promises):
+            yield "has two checkers with the same name"
+        return
 
     for f, operation in primitive.operations.items():
         yield from (f"has the operation {f!r}, {mistake}" for mistake in _of_operation(primitive, f, operation))

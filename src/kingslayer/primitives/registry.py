@@ -13,6 +13,8 @@ from kingslayer.promises.row import Promise, Promised, own_row
 
 OWN: Final[dict[str, Primitive]] = {}
 """The primitives of users, by name. Loading a system adds its own, in place of earlier ones with their names."""
+LOADED: Final[set[str]] = set()
+"""The workloads (module:Class) and the paths of the descriptions whose code this process has loaded."""
 
 
 def every() -> dict[str, Primitive]:

@@ -11,6 +11,7 @@ from typing import Final
 from kingslayer.api.errors import ContractError, HarnessError, describe, place_of
 from kingslayer.primitives.requests import UnknownResult
 
+HINT: Final = "see `kingslayer docs how-to-extend`"
 LIMIT_S: Final = 20.0
 REQUEST_S: Final = 0.001
 """A user's code may take LIMIT_S, and this much more for each request that it judges."""
@@ -29,7 +30,7 @@ def blamed(what: str) -> Iterator[None]:
         raise
     except (Exception, SystemExit, UnknownResult) as error:
         place = place_of(error)
-        hint = f"correct this line: {place.line}" if place else "see `kingslayer docs how-to-extend`"
+        hint = f"correct this line: {place.line}" if place else HINT
         raise ContractError(f"{what} raised {describe(error)}", hint) from error
 
 

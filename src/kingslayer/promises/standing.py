@@ -19,6 +19,8 @@ from kingslayer.primitives.registry import promise_table
 from kingslayer.promises import cluster
 from kingslayer.promises.row import Promise
 
+SITUATIONS: Final = "situations"
+"""The count of the check that has the name of a promise of a user's whole workload."""
 _CLUSTER_CHECKS: Final = frozenset(name for row in cluster.ROWS for name in row.checks)
 
 
@@ -221,10 +223,17 @@ def times_held(promise: Promise, run: PromiseRun) -> int:
         return 0
     if promise.count or summary.evidence is UNSET:
         return _times_counted(promise, run)
+    if times := own_situations(promise, summary):
+        return times
 
     # An anomaly decides the verdict even if another check could not tell whether its promise was kept.
     is_undecided = any(check.is_missing and check.name not in _CLUSTER_CHECKS for check in summary.checks)
     return 0 if is_undecided else times_tested(summary, promise.name)
+
+
+def own_situations(promise: Promise, summary: Summary) -> int:
+    """Return what a checker of a user's whole workload has counted for its promise; 0 for any other promise."""
+    return sum(check.counts.get(SITUATIONS, 0) for check in summary.checks if check.name == promise.name)
 
 
 def _times_counted(promise: Promise, run: PromiseRun) -> int:

@@ -31,10 +31,9 @@ from kingslayer.harness.subjects.cluster.registry import find_system
 from kingslayer.history.scripts import given_in
 from kingslayer.nemesis.scenarios import ScenarioSpec, scenario_in
 from kingslayer.options.config import DESCRIPTION, RunRecord
-from kingslayer.primitives.registry import OWN, own_sentences
+from kingslayer.primitives.registry import LOADED, OWN, own_sentences
 from kingslayer.workloads.holds import leadership
 from kingslayer.workloads.holds.kept import kept_script_of
-from kingslayer.workloads.own.classes import LOADED
 from kingslayer.workloads.workload import traits_of
 
 

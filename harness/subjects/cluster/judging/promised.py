@@ -37,6 +37,8 @@ def promises_of(
     has_lasting_state = False
 
     for name in names:
+        if name in OWN:  # a whole workload has no facet of its name
+            prerequisites |= {row.name: "" for row in OWN[name].promises}
         for position, facet in enumerate(workloads.find(name)({}).facets):
             features = info.features_of(config.facet(facet))
             if discovered and position == 0:
