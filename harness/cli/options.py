@@ -55,6 +55,7 @@ LOAD = click.option(
     "--load",
     metavar="NAME",
     multiple=True,
+    default=None,
     expose_value=False,
     callback=_load,
     help="Load a workload (module:Class) or a description with `extends` that only the stored run names.",
