@@ -9,7 +9,7 @@ from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from itertools import accumulate
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -28,12 +28,13 @@ from kingslayer.checkers.leases.lifetimes import LeaseHold
 from kingslayer.checkers.leases.unsafe_writes import unsafe_writes
 from kingslayer.checkers.locks.hold import conflicts
 from kingslayer.checkers.locks.kept import with_lost_state
+from kingslayer.checkers.promise_rules import PromiseRules
 from kingslayer.checkers.words import seconds
 from kingslayer.history.history import History, Operation
 from kingslayer.history.leaders import CAMPAIGN, LEADER, WATCH, Sighting, of_clients
 from kingslayer.history.op import freeze
 from kingslayer.history.verdict import Verdict
-from kingslayer.primitives.election import ELECTION_TERMS
+from kingslayer.primitives.election import ELECTION, ELECTION_TERMS
 from kingslayer.primitives.registry import resolve
 
 
@@ -41,6 +42,16 @@ class Candidate(msgspec.Struct):
     """The value with which a campaign is invoked."""
 
     id: str
+
+
+class ElectionReading(NamedTuple):
+    """What the rules read of one election. `led` has those of the holds in which a client certainly led."""
+
+    sightings: Sequence[Sighting]
+    campaigns: dict[str, Operation]
+    leader_reads: Sequence[Operation]
+    holds: Sequence[LeaseHold]
+    led: Sequence[LeaseHold]
 
 
 class Elections:
@@ -76,7 +87,9 @@ class Elections:
 
     def __init__(self, features: Features = FULL) -> None:
         self._features = features
-        self._has_terms = ELECTION_TERMS in resolve("election", features)
+        promised = resolve("election", features)
+        self._has_terms = ELECTION_TERMS in promised
+        self._rules = PromiseRules(ELECTION, promised)
 
     def check(self, history: History) -> Verdict:
         """Decide every election.
@@ -108,17 +121,11 @@ class Elections:
         for sighting in of_clients(history):
             elections[freeze(sighting.election)].append(sighting)
         campaigns, leader_reads = _calls(history)
-        findings: list[Finding] = []
+        readings = []
         for key, sightings in elections.items():
-            led = certain_holds(held.get(key, []))
-            if self._has_terms:
-                findings += two_in_one_term(sightings)
-                findings += older_terms(sightings)
-            findings += _without_campaign(sightings, campaigns[key])
-            findings += _after_resigning(sightings, held.get(key, []))
-            findings += _at_once(led)
-            findings += _lost_early(leader_reads[key], led)
-        return findings
+            won = held.get(key, [])
+            readings.append(ElectionReading(sightings, campaigns[key], leader_reads[key], won, certain_holds(won)))
+        return self._rules.findings(readings)
 
 
 def _calls(history: History) -> tuple[dict[Any, dict[str, Operation]], dict[Any, list[Operation]]]:
@@ -135,6 +142,12 @@ def _calls(history: History) -> tuple[dict[Any, dict[str, Operation]], dict[Any,
             candidate = history.value(invocation, Candidate)
             campaigns[freeze(invocation.key)].setdefault(candidate.id, operation)
     return campaigns, leader_reads
+
+
+def wrong_terms(reading: ElectionReading) -> Iterator[Finding]:
+    """Find the terms that have two leaders, or that went back."""
+    yield from two_in_one_term(reading.sightings)
+    yield from older_terms(reading.sightings)
 
 
 def older_terms(sightings: Sequence[Sighting]) -> Iterator[Finding]:
@@ -172,11 +185,11 @@ def _later_term(first: Sighting, other: Sighting) -> Sighting:
     return other if other.term > first.term else first
 
 
-def _without_campaign(sightings: Sequence[Sighting], campaigns: dict[str, Operation]) -> Iterator[Finding]:
+def without_campaign(reading: ElectionReading) -> Iterator[Finding]:
     """Find the first sighting of each leader whose campaign had not begun by then."""
     reported = set()
-    for sighting in sightings:
-        campaign = campaigns.get(sighting.leader)
+    for sighting in reading.sightings:
+        campaign = reading.campaigns.get(sighting.leader)
         if sighting.leader in reported or (campaign is not None and campaign.begin_ns <= sighting.end_ns):
             continue
         reported.add(sighting.leader)
@@ -190,13 +203,15 @@ def _without_campaign(sightings: Sequence[Sighting], campaigns: dict[str, Operat
         yield Finding("never a candidate", summary, events, sighting.election, wrong=sighting)
 
 
-def _after_resigning(sightings: Sequence[Sighting], held: Sequence[LeaseHold]) -> Iterator[Finding]:
+def after_resigning(reading: ElectionReading) -> Iterator[Finding]:
     """Find the answers of `leader` that name a leader after its resignation was acknowledged."""
     # If the service has no terms, a hold has None where a sighting has UNNUMBERED.
     resigned = {
-        (hold.candidate, UNNUMBERED if hold.token is None else hold.token): hold for hold in held if hold.released
+        (hold.candidate, UNNUMBERED if hold.token is None else hold.token): hold
+        for hold in reading.holds
+        if hold.released
     }
-    for sighting in sightings:
+    for sighting in reading.sightings:
         hold = resigned.get((sighting.leader, sighting.term)) if sighting.how == LEADER else None
         if hold is None:
             continue
@@ -207,18 +222,19 @@ def _after_resigning(sightings: Sequence[Sighting], held: Sequence[LeaseHold]) -
             yield Finding("led after it resigned", summary, events_of(resignation, sighting), sighting.election)
 
 
-def _at_once(led: Sequence[LeaseHold]) -> Iterator[Finding]:
+def leaders_at_once(reading: ElectionReading) -> Iterator[Finding]:
     """Find the clients that were elected while another one certainly led."""
-    for reign, other in conflicts(led):
+    for reign, other in conflicts(reading.led):
         elected = seconds(other.since_ns, reign.since_ns, reign.until_ns)[0]
         summary = f"{other.who} was elected at {elected}, but {_led(reign, other.since_ns)}"
         yield both_held("two leaders at once", summary, reign, other)
 
 
-def _lost_early(leader_reads: Sequence[Operation], led: Sequence[LeaseHold]) -> Iterator[Finding]:
+def unseen_leaders(reading: ElectionReading) -> Iterator[Finding]:
     """Find the answers of `leader` that name another one, or none, although one client certainly led all the while."""
+    led = reading.led
     begins = [hold.since_ns for hold in led]
-    for leader_read in leader_reads:
+    for leader_read in reading.leader_reads:
         begun = bisect_left(begins, leader_read.begin_ns)  # events of the same time may have happened in either order
         if not begun or leader_read.end_ns >= led[begun - 1].until_ns:
             continue

@@ -7,16 +7,17 @@ from typing import Any
 
 import numpy as np
 
-from kingslayer.checkers.evidence.pieces import EvidencePiece, Pieces, place
+from kingslayer.checkers.evidence.pieces import EvidencePiece, JudgedRun, Pieces, place
 from kingslayer.checkers.situations import named
 from kingslayer.history.columns import OK
 from kingslayer.history.history import History, Operation
 from kingslayer.history.op import CANARY, FINAL_READ, freeze
-from kingslayer.primitives.register import LINEARIZABLE
+from kingslayer.promises.row import Promise
 
 
-def of_reads(history: History) -> Pieces:
+def of_reads(run: JudgedRun, promise: Promise) -> Pieces:
     """Return the reads that began after a change of their key. A successful `cas` is both."""
+    history = run.history
     columns = history.columns
     is_ok = columns.outcome == OK
     reads = np.flatnonzero(is_ok & named(columns, ("read", "cas", FINAL_READ)))
@@ -34,11 +35,12 @@ def of_reads(history: History) -> Pieces:
     keeps_all = "add" in columns.fs or "append" in columns.fs
     last = np.searchsorted(changed, base[reads] + columns.complete[reads]) - 1
     made = changed[first[follows_a_change] if keeps_all else last] - base[reads]
-    return Pieces(LINEARIZABLE, made, columns.invoke[reads], columns.complete[reads], is_read_back=keeps_all)
+    return Pieces(promise, made, columns.invoke[reads], columns.complete[reads], is_read_back=keeps_all)
 
 
-def of_queue(history: History) -> Iterator[EvidencePiece]:
+def of_queue(run: JudgedRun, _promise: Promise) -> Iterator[EvidencePiece]:
     """Yield each delivery of an acknowledged message."""
+    history = run.history
     enqueues = {freeze(op.invocation.value): op for op in history.operations(["enqueue"]) if op.answer}
     for delivery in history.operations(("dequeue", "drain")):
         if delivery.answer is None:
@@ -49,8 +51,9 @@ def of_queue(history: History) -> Iterator[EvidencePiece]:
                 yield EvidencePiece(None, enqueue, delivery, is_read_back=True)
 
 
-def of_log(history: History) -> Iterator[EvidencePiece]:
+def of_log(run: JudgedRun, _promise: Promise) -> Iterator[EvidencePiece]:
     """Yield each poll with the oldest acknowledged message that it got from each key."""
+    history = run.history
     sends: dict[tuple[Any, Any], Operation] = {}
     for send in history.operations(["send"]):
         if send.answer:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
-from itertools import pairwise, zip_longest
+from itertools import zip_longest
 from typing import Any, Final, NamedTuple
 
 from msgspec import UNSET
@@ -18,149 +18,81 @@ from kingslayer.history.history import History, Operation
 from kingslayer.history.leaders import LEADER
 from kingslayer.history.op import freeze
 from kingslayer.primitives import roles
-from kingslayer.primitives.election import (
-    ELECTION_EXCLUSION,
-    ELECTION_EXPIRY,
-    ELECTION_LASTS,
-    ELECTION_OBSERVERS,
-    ELECTION_RELEASE,
-    ELECTION_STAYS_ENDED,
-    ELECTION_TERMS,
-    ELECTION_WAITER,
-)
-from kingslayer.primitives.leases import LEASE_FINAL_EXPIRY, LEASE_LASTS, LEASE_STAYS_ENDED
-from kingslayer.primitives.lock import (
-    LOCK_DISCONNECT,
-    LOCK_EXCLUSION,
-    LOCK_EXPIRY,
-    LOCK_FINAL_EXPIRY,
-    LOCK_LASTS,
-    LOCK_RELEASE,
-    LOCK_STAYS_ENDED,
-    LOCK_TOKENS,
-    LOCK_WAITER,
-)
 from kingslayer.promises.row import Promise
 
 QUESTIONS: Final = (*roles.HOLD_RENEWALS, *roles.HOLD_CHECKS)
 
 
-class _Rows(NamedTuple):
-    """The promises of one primitive, by what they are about."""
+class _Visit(NamedTuple):
+    """The request of a rival or an observer for a key that a renewal had reserved until some time."""
 
-    lasts: Promise
-    stays_ended: Promise
-    final_expiry: Promise | None = None
-    exclusion: Promise | None = None
-    release: Promise | None = None
-    expiry: Promise | None = None
-    disconnect: Promise | None = None
-    tokens: Promise | None = None
-    waiter: Promise | None = None
+    request: Operation
+    renewal: Operation
+    until_ns: int
 
 
-_ROWS: Final = {
-    "lock": _Rows(
-        lasts=LOCK_LASTS,
-        stays_ended=LOCK_STAYS_ENDED,
-        final_expiry=LOCK_FINAL_EXPIRY,
-        exclusion=LOCK_EXCLUSION,
-        release=LOCK_RELEASE,
-        expiry=LOCK_EXPIRY,
-        disconnect=LOCK_DISCONNECT,
-        tokens=LOCK_TOKENS,
-        waiter=LOCK_WAITER,
-    ),
-    "election": _Rows(
-        lasts=ELECTION_LASTS,
-        stays_ended=ELECTION_STAYS_ENDED,
-        exclusion=ELECTION_EXCLUSION,
-        release=ELECTION_RELEASE,
-        expiry=ELECTION_EXPIRY,
-        tokens=ELECTION_TERMS,
-        waiter=ELECTION_WAITER,
-    ),
-    "lease": _Rows(
-        lasts=LEASE_LASTS,
-        stays_ended=LEASE_STAYS_ENDED,
-        final_expiry=LEASE_FINAL_EXPIRY,
-    ),
-}
+class _Succession(NamedTuple):
+    """Two successive holds of a key, with what may have ended the first. `renewal` is its last one."""
+
+    hold: LeaseHold
+    successor: LeaseHold
+    renewal: Operation
+    disconnect: Operation | None
+    may_be_released: bool
+
+    @property
+    def changes_hands(self) -> bool:
+        """Whether the key must have been free. A re-entrant lock need not be, for its own holder."""
+        return self.successor.holder != self.hold.holder
 
 
-def of_holds(history: History, holds: Sequence[LeaseHold], late_ns: float) -> Iterator[EvidencePiece]:
-    """Yield the evidence about the holds of one primitive. A hold must have ended `late_ns` after its time to live."""
-    if not holds:
-        return
-    reader = _Reader(history, _ROWS[holds[0].noun], late_ns)
-    for of_key in by_key(holds):
-        for hold, successor in zip_longest(of_key, of_key[1:]):
-            yield from reader.confirmations(hold)
-            yield from reader.denials(hold, successor)
-            yield from reader.answers_to_others(hold)
-        for hold, successor in pairwise(of_key):
-            yield from reader.succession(hold, successor)
+class _Denial(NamedTuple):
+    """An answer that a hold had ended, with the release or the next grant that came before, if any."""
+
+    hold: LeaseHold
+    call: Operation
+    end: Operation | None
 
 
-class _Reader:
-    """Finds the evidence about single holds."""
+class HoldsOfRun:
+    """The reading that the functions below share. A hold must have ended `late_ns` after its time to live."""
 
-    def __init__(self, history: History, rows: _Rows, late_ns: float) -> None:
-        self._history = history
-        self._rows = rows
-        self._late_ns = late_ns
-        self._serving = _ServingNodes(history)
+    def __init__(self, history: History, holds: Sequence[LeaseHold], late_ns: float) -> None:
+        self.history = history
+        self.late_ns = late_ns
+        self.serving = _ServingNodes(history)
         self._disconnects = Disconnects(history)
 
         self._requests: dict[Any, list[Operation]] = defaultdict(list)
-        self._marks_refusals = False
+        self.marks_refusals = False
         for request in history.operations((*roles.EXCLUSIVE_TAKES, LEADER)):
             self._requests[freeze(request.invocation.key)].append(request)
             if _has_seen_state(request):
-                self._marks_refusals = True
+                self.marks_refusals = True
 
-    def confirmations(self, hold: LeaseHold) -> Iterator[EvidencePiece]:
-        """Yield the answers that a hold existed, while it had to."""
-        questions = [call for call in (*hold.renewed, *hold.seen) if call.invocation.f not in roles.EXCLUSIVE_TAKES]
-        renewals = hold.renewals
-        for call in (*questions, *hold.released):
-            renewal = last_before(call, renewals)
-            may_be_released = any(end.row != call.row and end.invoke < call.ret for end in hold.releases)
-            if renewal is None or may_be_released:
-                continue
-            if call.end_ns < hold.exists_until_ns(renewal):
-                # A service may acknowledge the release of a hold that it does not know.
-                yield EvidencePiece(
-                    self._rows.lasts, renewal, call, is_read_back=call.invocation.f not in roles.HOLD_ENDS
-                )
+        self.holds: list[LeaseHold] = []
+        self.denials: list[_Denial] = []
+        self.observers: list[_Visit] = []
+        self.rivals: list[_Visit] = []
+        self.successions: list[_Succession] = []
+        for of_key in by_key(holds):
+            self.holds += of_key
+            for hold, successor in zip_longest(of_key, of_key[1:]):
+                self._add_denials(hold, successor)
+                self._add_visits(hold)
+                if successor:
+                    self._add_succession(hold, successor)
 
-    def denials(self, hold: LeaseHold, successor: LeaseHold | None) -> Iterator[EvidencePiece]:
-        """Yield the answers that a hold had ended, when it had to."""
+    def _add_denials(self, hold: LeaseHold, successor: LeaseHold | None) -> None:
         ends = [*hold.released, successor.grant] if successor else hold.released
         gone = {call.row for call in hold.gone}
         for call in hold.calls:
-            is_denied = call.row in gone or is_rejected(call, self._history)
-            if call.invocation.f not in QUESTIONS or not is_denied:
+            if call.invocation.f not in QUESTIONS:
                 continue
-            if end := last_before(call, ends):
-                yield EvidencePiece(self._rows.stays_ended, end, call)
-                continue
-            renewal = last_before(call, hold.renewals)
-            if renewal and self._is_overdue(hold, renewal, call):
-                yield EvidencePiece(self._rows.final_expiry, renewal, call, hold.exists_until_ns(renewal))
+            if call.row in gone or is_rejected(call, self.history):
+                self.denials.append(_Denial(hold, call, last_before(call, ends)))
 
-    def _is_overdue(self, hold: LeaseHold, renewal: Operation, call: Operation) -> bool:
-        """Return whether only its expiry can have ended a hold before a call, and had to."""
-        doubtful = (*hold.maybe_renewed, *hold.releases)
-        if any(other.row < call.row and other.outcome == "info" for other in doubtful):
-            return False
-        # After a fault, a server may begin each time to live again.
-        heals_ns = [fault.end_ns or call.begin_ns for fault in self._history.faults if fault.inject_ns < call.begin_ns]
-        ttl_ns = hold.exists_until_ns(renewal) - renewal.begin_ns
-        return call.begin_ns > max([renewal.end_ns, *heals_ns]) + ttl_ns + self._late_ns
-
-    def answers_to_others(self, hold: LeaseHold) -> Iterator[EvidencePiece]:
-        """Yield what rivals and observers were told who asked during a hold."""
+    def _add_visits(self, hold: LeaseHold) -> None:
         requests = self._requests[freeze(hold.key)]
         first = bisect_left(requests, hold.since_ns, key=BEGIN)
         last = bisect_left(requests, hold.until_ns, key=BEGIN)
@@ -172,56 +104,139 @@ class _Reader:
             # A later answer may show that the hold lasted longer than it had to. A grant was not forbidden then.
             until_ns = min(hold.until_ns, hold.exists_until_ns(renewal))
             if request.invocation.f == LEADER:
-                is_named = request.answer and request.answer.value
-                if is_named and request.end_ns < until_ns:
-                    yield EvidencePiece(ELECTION_OBSERVERS, renewal, request, is_read_back=True)
+                self.observers.append(_Visit(request, renewal, until_ns))
             elif request.who != hold.holder and request.begin_ns < until_ns:
-                yield from self._answer_to_rival(request, renewal, until_ns)
+                self.rivals.append(_Visit(request, renewal, until_ns))
 
-    def _answer_to_rival(self, request: Operation, renewal: Operation, until_ns: int) -> Iterator[EvidencePiece]:
-        """Yield the evidence of a request for a key that had to stay taken until a time."""
+    def _add_succession(self, hold: LeaseHold, successor: LeaseHold) -> None:
+        grant = successor.grant
+        renewal = max([hold.grant, *(other for other in hold.renewed if other.ret < grant.ret)], key=BEGIN)
+        disconnect = self._disconnects.between(hold.grant, grant)
+        may_be_released = any(end.outcome != "fail" and end.invoke < grant.ret for end in hold.releases)
+        self.successions.append(_Succession(hold, successor, renewal, disconnect, may_be_released))
+
+
+def read_backs(reading: HoldsOfRun) -> Iterator[Operation]:
+    """Yield the answers that a server could not have given if it had lost a hold."""
+    for evidence in (confirmations, observations, rivals_kept_out):
+        yield from (piece.answer for piece in evidence(reading, None) if piece.is_read_back)
+
+
+def confirmations(reading: HoldsOfRun, promise: Promise | None) -> Iterator[EvidencePiece]:
+    """Yield the answers that a hold existed, while it had to."""
+    for hold in reading.holds:
+        questions = [call for call in (*hold.renewed, *hold.seen) if call.invocation.f not in roles.EXCLUSIVE_TAKES]
+        renewals = hold.renewals
+        for call in (*questions, *hold.released):
+            renewal = last_before(call, renewals)
+            may_be_released = any(end.row != call.row and end.invoke < call.ret for end in hold.releases)
+            if renewal is None or may_be_released:
+                continue
+            if call.end_ns < hold.exists_until_ns(renewal):
+                # A service may acknowledge the release of a hold that it does not know.
+                yield EvidencePiece(promise, renewal, call, is_read_back=call.invocation.f not in roles.HOLD_ENDS)
+
+
+def denials_after_end(reading: HoldsOfRun, promise: Promise) -> Iterator[EvidencePiece]:
+    """Yield the answers that a hold had ended, after its release or the next grant."""
+    for _, call, end in reading.denials:
+        if end:
+            yield EvidencePiece(promise, end, call)
+
+
+def denials_after_expiry(reading: HoldsOfRun, promise: Promise) -> Iterator[EvidencePiece]:
+    """Yield the answers that a hold had ended, when it had to have expired."""
+    for hold, call, end in reading.denials:
+        if end:
+            continue
+        renewal = last_before(call, hold.renewals)
+        if renewal and _is_overdue(reading, hold, renewal, call):
+            yield EvidencePiece(promise, renewal, call, hold.exists_until_ns(renewal))
+
+
+def _is_overdue(reading: HoldsOfRun, hold: LeaseHold, renewal: Operation, call: Operation) -> bool:
+    """Return whether only its expiry can have ended a hold before a call, and had to."""
+    doubtful = (*hold.maybe_renewed, *hold.releases)
+    if any(other.row < call.row and other.outcome == "info" for other in doubtful):
+        return False
+    # After a fault, a server may begin each time to live again.
+    heals_ns = [fault.end_ns or call.begin_ns for fault in reading.history.faults if fault.inject_ns < call.begin_ns]
+    ttl_ns = hold.exists_until_ns(renewal) - renewal.begin_ns
+    return call.begin_ns > max([renewal.end_ns, *heals_ns]) + ttl_ns + reading.late_ns
+
+
+def observations(reading: HoldsOfRun, promise: Promise | None) -> Iterator[EvidencePiece]:
+    """Yield the answers that named a leader while it had to lead."""
+    for request, renewal, until_ns in reading.observers:
+        is_named = request.answer and request.answer.value
+        if is_named and request.end_ns < until_ns:
+            yield EvidencePiece(promise, renewal, request, is_read_back=True)
+
+
+def rivals_kept_out(reading: HoldsOfRun, promise: Promise | None) -> Iterator[EvidencePiece]:
+    """Yield the requests that were refused or left waiting while their key had to stay taken."""
+    for request, renewal, until_ns in reading.rivals:
         end = request.events[-1]
         is_within = end.time < until_ns
         if _has_seen_state(request) and is_within:
-            yield EvidencePiece(self._rows.exclusion, renewal, request, is_read_back=True)
-            return
+            yield EvidencePiece(promise, renewal, request, is_read_back=True)
+            continue
 
         can_wait = request.invocation.f in roles.WAITING_TAKES
-        if can_wait and request.answer and not is_within:
-            yield EvidencePiece(self._rows.waiter, renewal, request)
-
         # A node that is down or cut off also lets requests wait or fail.
-        if not self._serving.has_served(request, by_ns=min(end.time, until_ns)):
-            return
+        if not reading.serving.has_served(request, by_ns=min(end.time, until_ns)):
+            continue
         failure = failure_of(end)
         if is_within:
-            is_refused = failure is Failure.REFUSED and (can_wait or not self._marks_refusals)
+            is_refused = failure is Failure.REFUSED and (can_wait or not reading.marks_refusals)
             is_withheld = is_refused or (can_wait and failure is Failure.TIMEOUT)
         else:
             is_withheld = can_wait and failure in (None, Failure.REFUSED, Failure.TIMEOUT)
         if is_withheld:
-            yield EvidencePiece(self._rows.exclusion, renewal, request, is_read_back=is_within, is_wait=True)
+            yield EvidencePiece(promise, renewal, request, is_read_back=is_within, is_wait=True)
 
-    def succession(self, hold: LeaseHold, successor: LeaseHold) -> Iterator[EvidencePiece]:
-        """Yield what the next grant of a key shows."""
-        grant = successor.grant
-        if hold.token is not None and successor.token is not None:
-            yield EvidencePiece(self._rows.tokens, hold.grant, grant)
-        disconnect = self._disconnects.between(hold.grant, grant)
-        releases = [end for end in hold.releases if end.outcome != "fail" and end.invoke < grant.ret]
-        if disconnect and not releases:
-            yield EvidencePiece(self._rows.disconnect, disconnect, grant)
-        if successor.holder == hold.holder:  # a re-entrant lock need not have been free
-            return
 
-        renewal = max([hold.grant, *(other for other in hold.renewed if other.ret < grant.ret)], key=BEGIN)
-        expiry_ns = hold.exists_until_ns(renewal)
-        if releases:
-            # A later grant would have come without the release, too. That is so whatever lock delay is declared.
-            if hold.released and grant.end_ns < expiry_ns:
-                yield EvidencePiece(self._rows.release, hold.released[0], grant)
-        elif not disconnect and grant.end_ns >= expiry_ns:
-            yield EvidencePiece(self._rows.expiry, renewal, grant, expiry_ns)
+def woken_waiters(reading: HoldsOfRun, promise: Promise) -> Iterator[EvidencePiece]:
+    """Yield the grants to clients that began to wait during a hold."""
+    for request, renewal, until_ns in reading.rivals:
+        has_waited = request.invocation.f in roles.WAITING_TAKES and request.events[-1].time >= until_ns
+        if has_waited and request.answer:
+            yield EvidencePiece(promise, renewal, request)
+
+
+def successive_tokens(reading: HoldsOfRun, promise: Promise) -> Iterator[EvidencePiece]:
+    """Yield the grants whose token or term has a predecessor."""
+    for pair in reading.successions:
+        if pair.hold.token is not None and pair.successor.token is not None:
+            yield EvidencePiece(promise, pair.hold.grant, pair.successor.grant)
+
+
+def grants_after_disconnect(reading: HoldsOfRun, promise: Promise) -> Iterator[EvidencePiece]:
+    """Yield the grants after a holder had only closed its connection."""
+    for pair in reading.successions:
+        if pair.disconnect and not pair.may_be_released:
+            yield EvidencePiece(promise, pair.disconnect, pair.successor.grant)
+
+
+def grants_after_release(reading: HoldsOfRun, promise: Promise) -> Iterator[EvidencePiece]:
+    """Yield the grants that only a release explains."""
+    for pair in reading.successions:
+        if not (pair.changes_hands and pair.may_be_released):
+            continue
+        grant = pair.successor.grant
+        # A later grant would have come without the release, too. That is so whatever lock delay is declared.
+        if pair.hold.released and grant.end_ns < pair.hold.exists_until_ns(pair.renewal):
+            yield EvidencePiece(promise, pair.hold.released[0], grant)
+
+
+def grants_after_expiry(reading: HoldsOfRun, promise: Promise) -> Iterator[EvidencePiece]:
+    """Yield the grants that only an expiry explains."""
+    for pair in reading.successions:
+        if pair.may_be_released or pair.disconnect:
+            continue
+        expiry_ns = pair.hold.exists_until_ns(pair.renewal)
+        if pair.changes_hands and pair.successor.grant.end_ns >= expiry_ns:
+            yield EvidencePiece(promise, pair.renewal, pair.successor.grant, expiry_ns)
 
 
 class _ServingNodes:

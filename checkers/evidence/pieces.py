@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
-from typing import Final, NamedTuple
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from typing import Any, Final, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
@@ -13,6 +13,7 @@ from numpy.typing import NDArray
 from kingslayer.history.failures import Failure, failure_of
 from kingslayer.history.history import NEVER_COMPLETES, History, Operation
 from kingslayer.history.op import DISCONNECT, Op
+from kingslayer.primitives.primitive import Primitive
 from kingslayer.promises.row import Promise
 
 ONLY_NOW: Final = -1
@@ -47,6 +48,26 @@ class Pieces(NamedTuple):
     given: NDArray[np.int64]
     binds_until_ns: NDArray[np.int64] | int = NEVER_COMPLETES
     is_read_back: NDArray[np.bool_] | bool = False
+
+
+class JudgedRun(NamedTuple):
+    """A history, the checkers that have judged it, and the names of the promises that it tests."""
+
+    history: History
+    checkers: Sequence[Any]
+    promised: Collection[str]
+
+
+def read_run(run: JudgedRun, primitive: Primitive) -> JudgedRun | None:
+    """Return the run itself, if it tests a promise of the primitive."""
+    return run if any(promise.name in run.promised for promise in primitive.promises) else None
+
+
+def of_own_promise(run: JudgedRun, promise: Promise) -> Iterator[EvidencePiece]:
+    """Yield the pieces that a user's rule has found during its check. A stand-in for missing code has none."""
+    for checker in run.checkers:
+        if checker.name == promise.name:
+            yield from getattr(checker, "evidence", ())
 
 
 def place(history: History, event: Op) -> int:

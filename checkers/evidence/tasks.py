@@ -7,7 +7,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from itertools import pairwise
 from operator import attrgetter
-from typing import Any
+from typing import Any, NamedTuple
 
 from kingslayer.checkers.evidence.pieces import ONLY_NOW, Disconnects, EvidencePiece, is_rejected, last_before
 from kingslayer.checkers.life_cycles import by_key
@@ -20,28 +20,46 @@ from kingslayer.promises.row import Promise
 from kingslayer.units import SECOND_NS
 
 
-def of_tasks(history: History, claims: Sequence[ClaimHold], redelivery_s: float | None) -> Iterator[EvidencePiece]:
-    """Yield the evidence about the tasks of a queue whose longest declared back-off is `redelivery_s`."""
-    if not claims:
-        return
-    tasks = TaskHistory(history)
-    absences = _Absences(history, tasks)
-    disconnects = Disconnects(history)
+class _Delivery(NamedTuple):
+    """The first claim of an acknowledged task."""
 
-    for log in tasks.logs.values():
-        yield from _delivery(log)
-        yield from _statuses(log)
-        yield from _deadline(log, absences)
-    for holds in by_key(claims):
-        log = tasks.logs[holds[0].key]
-        for position, hold in enumerate(holds):
-            yield from _while_claimed(log, hold, absences)
-            yield from _late_reports(history, hold, holds[position + 1 :])
-        for hold, successor in pairwise(holds):
-            yield from _succession(hold, successor, disconnects, redelivery_s)
-        yield from _after_last_claim(log, holds[-1], absences)
-    yield from _repeated_submits(history, tasks)
-    yield from _choices(tasks)
+    log: TaskLog
+    submit: Operation
+    grant: Operation
+
+
+class _LateReport(NamedTuple):
+    """An answered report about a claim that had its `end` before, or else had been replaced by a `successor`."""
+
+    hold: ClaimHold
+    report: Operation
+    is_denied: bool
+    end: Operation | None = None
+    successor: ClaimHold | None = None
+
+
+class TasksOfRun:
+    """The reading that the functions below share. `redelivery_s` is the longest back-off that the queue declares."""
+
+    def __init__(self, history: History, claims: Sequence[ClaimHold], redelivery_s: float | None) -> None:
+        self.history = history
+        self.redelivery_s = redelivery_s
+        self.tasks = TaskHistory(history)
+        self.absences = _Absences(history, self.tasks)
+        self.disconnects = Disconnects(history)
+        self.deliveries = [*_deliveries(self.tasks)]
+        self.answered_submits = [*_answered_submits(history, self.tasks)]
+
+        self.holds: list[ClaimHold] = []
+        self.last_holds: list[tuple[TaskLog, ClaimHold]] = []
+        self.successions: list[tuple[ClaimHold, ClaimHold]] = []
+        self.late_reports: list[_LateReport] = []
+        for holds in by_key(claims):
+            self.holds += holds
+            self.last_holds.append((self.tasks.logs[holds[0].key], holds[-1]))
+            self.successions += pairwise(holds)
+            for position, hold in enumerate(holds):
+                self.late_reports += _late_reports(history, hold, holds[position + 1 :])
 
 
 class _Absences:
@@ -83,49 +101,76 @@ def _could_get(claim: TaskOp, log: TaskLog) -> bool:
     return is_capable and claim.request.worker not in log.task.excluded
 
 
-def _delivery(log: TaskLog) -> Iterator[EvidencePiece]:
-    """Yield what the first claim of an acknowledged task shows."""
-    if not (log.grants and log.submits and log.submits[-1].succeeded):
-        return
-    grant = log.grants[0].operation
-    submit = last_before(grant, (op.operation for op in log.submits)) or log.submits[0].operation
-
-    yield EvidencePiece(promises.DELIVERY, submit, grant, is_read_back=log.task is not None)
-    yield EvidencePiece(promises.NO_PHANTOMS, submit, grant)
-    yield EvidencePiece(promises.EXHAUSTIVE_CLAIMS, submit, grant)
-    if log.task and (log.task.capabilities or log.task.excluded):
-        yield EvidencePiece(promises.SUITABLE_WORKERS, submit, grant)
-    if log.promise_of_id is promises.REUSABLE_IDS:
-        yield EvidencePiece(promises.REUSABLE_IDS, submit, grant)
-
-
-def _statuses(log: TaskLog) -> Iterator[EvidencePiece]:
-    """Yield the statuses of a task that was claimed."""
-    changes = [op.operation for op in (*log.grants, *log.ends) if op.succeeded]
-    for op in log.statuses:
-        change = last_before(op.operation, changes)
-        if change is None:
+def _deliveries(tasks: TaskHistory) -> Iterator[_Delivery]:
+    for log in tasks.logs.values():
+        if not (log.grants and log.submits and log.submits[-1].succeeded):
             continue
-        # A queue may delete a finished task, and a lost one looks the same.
-        is_known = op.status is not None
-        binds_until_ns = NEVER_COMPLETES if is_known else ONLY_NOW
-        yield EvidencePiece(promises.STATUS, change, op.operation, binds_until_ns, is_read_back=is_known)
-
-        completion = log.completion
-        if completion and completion.operation.ret < op.operation.invoke:
-            yield EvidencePiece(promises.RESULTS, completion.operation, op.operation, binds_until_ns)
-            yield EvidencePiece(promises.LASTING_STATUS, completion.operation, op.operation, binds_until_ns)
+        grant = log.grants[0].operation
+        submit = last_before(grant, (op.operation for op in log.submits)) or log.submits[0].operation
+        yield _Delivery(log, submit, grant)
 
 
-def _deadline(log: TaskLog, absences: _Absences) -> Iterator[EvidencePiece]:
-    """Yield a claim after the deadline of an unfinished task."""
-    if log.task is None or log.task.deadline_s is None:
-        return
-    submit = log.submits[0]
-    if submit.succeeded and not log.completion:
-        deadline_ns = submit.end + int(log.task.deadline_s * SECOND_NS)
-        for piece in absences.evidence(promises.DEADLINES, log, submit.operation, since_ns=deadline_ns):
-            yield piece._replace(binds_until_ns=min(piece.binds_until_ns, deadline_ns))
+def deliveries(reading: TasksOfRun, promise: Promise) -> Iterator[EvidencePiece]:
+    """Yield the first claims of acknowledged tasks, which also show that the submits were stored."""
+    for log, submit, grant in reading.deliveries:
+        yield EvidencePiece(promise, submit, grant, is_read_back=log.task is not None)
+
+
+def first_claims(reading: TasksOfRun, promise: Promise) -> Iterator[EvidencePiece]:
+    """Yield the first claims of acknowledged tasks."""
+    for _, submit, grant in reading.deliveries:
+        yield EvidencePiece(promise, submit, grant)
+
+
+def constrained_claims(reading: TasksOfRun, promise: Promise) -> Iterator[EvidencePiece]:
+    """Yield the first claims of tasks that not every worker may have."""
+    for log, submit, grant in reading.deliveries:
+        if log.task and (log.task.capabilities or log.task.excluded):
+            yield EvidencePiece(promise, submit, grant)
+
+
+def claims_of_reused_ids(reading: TasksOfRun, promise: Promise) -> Iterator[EvidencePiece]:
+    """Yield the first claims of tasks with the id of an earlier one."""
+    for log, submit, grant in reading.deliveries:
+        if log.promise_of_id is promises.REUSABLE_IDS:
+            yield EvidencePiece(promise, submit, grant)
+
+
+def _status_piece(promise: Promise, change: Operation, op: TaskOp, *, is_read_back: bool = False) -> EvidencePiece:
+    # A queue may delete a finished task, and a lost one looks the same.
+    if op.status is None:
+        return EvidencePiece(promise, change, op.operation, ONLY_NOW)
+    return EvidencePiece(promise, change, op.operation, is_read_back=is_read_back)
+
+
+def statuses(reading: TasksOfRun, promise: Promise) -> Iterator[EvidencePiece]:
+    """Yield the statuses of tasks that were claimed."""
+    for log in reading.tasks.logs.values():
+        changes = [op.operation for op in (*log.grants, *log.ends) if op.succeeded]
+        for op in log.statuses:
+            if change := last_before(op.operation, changes):
+                yield _status_piece(promise, change, op, is_read_back=True)
+
+
+def statuses_after_completion(reading: TasksOfRun, promise: Promise) -> Iterator[EvidencePiece]:
+    """Yield the statuses of completed tasks."""
+    for log in reading.tasks.logs.values():
+        for op in log.statuses:
+            completion = log.completion
+            if completion and completion.operation.ret < op.operation.invoke:
+                yield _status_piece(promise, completion.operation, op)
+
+
+def claims_after_deadline(reading: TasksOfRun, promise: Promise) -> Iterator[EvidencePiece]:
+    """Yield a claim after the deadline of each unfinished task."""
+    for log in reading.tasks.logs.values():
+        if log.task is None or log.task.deadline_s is None:
+            continue
+        submit = log.submits[0]
+        if submit.succeeded and not log.completion:
+            deadline_ns = submit.end + int(log.task.deadline_s * SECOND_NS)
+            for piece in reading.absences.evidence(promise, log, submit.operation, since_ns=deadline_ns):
+                yield piece._replace(binds_until_ns=min(piece.binds_until_ns, deadline_ns))
 
 
 def _renewals(hold: ClaimHold) -> list[Operation]:
@@ -133,23 +178,33 @@ def _renewals(hold: ClaimHold) -> list[Operation]:
     return [hold.grant, *(op.operation for op in hold.renewals)]
 
 
-def _while_claimed(log: TaskLog, hold: ClaimHold, absences: _Absences) -> Iterator[EvidencePiece]:
-    """Yield the answers to the rightful worker, and to its rivals."""
-    renewals = _renewals(hold)
-    valid_until_ns = min(hold.promised_ns, hold.alive_ns, hold.disturbed_ns)
-    for op in (*hold.renewals, *hold.ends[:1]):
-        is_accepted_report = op.succeeded and op.f in REPORTS
-        if is_accepted_report and op.end < valid_until_ns:
-            yield EvidencePiece(promises.LASTS, last_before(op.operation, renewals) or hold.grant, op.operation)
-
-    # Each heartbeat makes a new state, which lasts until the next one.
-    end_ns = min([valid_until_ns, *(op.begin for op in hold.ends)])
-    next_ns = [*(op.begin for op in hold.renewals), end_ns]
-    for renewal, until_ns in zip(renewals, next_ns, strict=True):
-        yield from absences.evidence(promises.EXCLUSION, log, renewal, until_ns=min(until_ns, end_ns))
+def _valid_until_ns(hold: ClaimHold) -> int:
+    return min(hold.promised_ns, hold.alive_ns, hold.disturbed_ns)
 
 
-def _late_reports(history: History, hold: ClaimHold, later: Sequence[ClaimHold]) -> Iterator[EvidencePiece]:
+def timely_reports(reading: TasksOfRun, promise: Promise) -> Iterator[EvidencePiece]:
+    """Yield the accepted reports of rightful workers."""
+    for hold in reading.holds:
+        renewals = _renewals(hold)
+        for op in (*hold.renewals, *hold.ends[:1]):
+            is_accepted_report = op.succeeded and op.f in REPORTS
+            if is_accepted_report and op.end < _valid_until_ns(hold):
+                yield EvidencePiece(promise, last_before(op.operation, renewals) or hold.grant, op.operation)
+
+
+def rivals_kept_out(reading: TasksOfRun, promise: Promise) -> Iterator[EvidencePiece]:
+    """Yield the claims that did not get a task while another worker had it."""
+    for hold in reading.holds:
+        renewals = _renewals(hold)
+        log = reading.tasks.logs[hold.key]
+        # Each heartbeat makes a new state, which lasts until the next one.
+        end_ns = min([_valid_until_ns(hold), *(op.begin for op in hold.ends)])
+        next_ns = [*(op.begin for op in hold.renewals), end_ns]
+        for renewal, until_ns in zip(renewals, next_ns, strict=True):
+            yield from reading.absences.evidence(promise, log, renewal, until_ns=min(until_ns, end_ns))
+
+
+def _late_reports(history: History, hold: ClaimHold, later: Sequence[ClaimHold]) -> Iterator[_LateReport]:
     """Yield the answers to reports about a claim that had ended, or that one of the `later` claims had replaced."""
     for op in (*hold.reports, *hold.repeats):
         report = op.operation
@@ -159,33 +214,80 @@ def _late_reports(history: History, hold: ClaimHold, later: Sequence[ClaimHold])
 
         successors = [other for other in later if other.grant.ret < report.invoke]
         if end := last_before(report, hold.released):
-            yield EvidencePiece(promises.SINGLE_END, end, report)
-        elif successors and successors[-1].holder == hold.holder:
-            yield EvidencePiece(promises.NAMED_GRANTS, successors[-1].grant, report)
+            yield _LateReport(hold, report, is_denied, end=end)
         elif successors:
-            yield EvidencePiece(promises.FENCED_REPORTS, successors[-1].grant, report)
-            if is_denied:
-                yield EvidencePiece(promises.OWNER_CHECK, successors[-1].grant, report)
+            yield _LateReport(hold, report, is_denied, successor=successors[-1])
 
 
-def _succession(
-    hold: ClaimHold, successor: ClaimHold, disconnects: Disconnects, redelivery_s: float | None
-) -> Iterator[EvidencePiece]:
-    """Yield what the next claim of a task shows."""
-    grant = successor.grant
-    yield EvidencePiece(promises.EPOCHS, hold.grant, grant)
+def reports_after_end(reading: TasksOfRun, promise: Promise) -> Iterator[EvidencePiece]:
+    """Yield the answered reports about a claim that had ended."""
+    for late in reading.late_reports:
+        if late.end:
+            yield EvidencePiece(promise, late.end, late.report)
 
-    ends = [op for op in hold.ends if op.operation.invoke < grant.ret]
-    if ends:
-        failures = [op for op in ends if op.succeeded and op.f == "fail"]
-        if failures and _is_retry(hold, successor, redelivery_s):
+
+def reports_on_former_claims(reading: TasksOfRun, promise: Promise) -> Iterator[EvidencePiece]:
+    """Yield the answered reports about a claim whose worker had got the task again."""
+    for late in reading.late_reports:
+        if late.successor and late.successor.holder == late.hold.holder:
+            yield EvidencePiece(promise, late.successor.grant, late.report)
+
+
+def reports_of_former_workers(reading: TasksOfRun, promise: Promise) -> Iterator[EvidencePiece]:
+    """Yield the answered reports about a task that another worker had got."""
+    for late in reading.late_reports:
+        if late.successor and late.successor.holder != late.hold.holder:
+            yield EvidencePiece(promise, late.successor.grant, late.report)
+
+
+def denials_of_former_workers(reading: TasksOfRun, promise: Promise) -> Iterator[EvidencePiece]:
+    """Yield the refused reports about a task that another worker had got."""
+    for late in reading.late_reports:
+        if not late.is_denied:
+            continue
+        if late.successor and late.successor.holder != late.hold.holder:
+            yield EvidencePiece(promise, late.successor.grant, late.report)
+
+
+def successive_claims(reading: TasksOfRun, promise: Promise) -> Iterator[EvidencePiece]:
+    """Yield each further claim of a task."""
+    for hold, successor in reading.successions:
+        grant = successor.grant
+        yield EvidencePiece(promise, hold.grant, grant)
+
+
+def _ends_before(hold: ClaimHold, grant: Operation) -> list[TaskOp]:
+    return [op for op in hold.ends if op.operation.invoke < grant.ret]
+
+
+def claims_after_failure(reading: TasksOfRun, promise: Promise) -> Iterator[EvidencePiece]:
+    """Yield the claims of tasks that had failed."""
+    for hold, successor in reading.successions:
+        grant = successor.grant
+        failures = [op for op in _ends_before(hold, grant) if op.succeeded and op.f == "fail"]
+        if failures and _is_retry(hold, successor, reading.redelivery_s):
             # If the timeout may have brought the task back, a fault may have lost the failure unnoticed.
             binds_until_ns = NEVER_COMPLETES if grant.end_ns < hold.promised_ns else ONLY_NOW
-            yield EvidencePiece(promises.RETRY, failures[0].operation, grant, binds_until_ns, is_read_back=True)
-    elif disconnect := disconnects.between(hold.grant, grant):
-        yield EvidencePiece(promises.DISCONNECT, disconnect, grant)
-    elif grant.end_ns >= hold.promised_ns:
-        yield EvidencePiece(promises.REDELIVERY, _renewals(hold)[-1], grant, hold.promised_ns, is_read_back=True)
+            yield EvidencePiece(promise, failures[0].operation, grant, binds_until_ns, is_read_back=True)
+
+
+def claims_after_disconnect(reading: TasksOfRun, promise: Promise) -> Iterator[EvidencePiece]:
+    """Yield the claims of tasks whose worker had only closed its connection."""
+    for hold, successor in reading.successions:
+        grant = successor.grant
+        disconnect = reading.disconnects.between(hold.grant, grant)
+        if disconnect and not _ends_before(hold, grant):
+            yield EvidencePiece(promise, disconnect, grant)
+
+
+def claims_after_timeout(reading: TasksOfRun, promise: Promise) -> Iterator[EvidencePiece]:
+    """Yield the claims that only a timeout explains."""
+    for hold, successor in reading.successions:
+        grant = successor.grant
+        if _ends_before(hold, grant) or reading.disconnects.between(hold.grant, grant):
+            continue
+        if grant.end_ns >= hold.promised_ns:
+            yield EvidencePiece(promise, _renewals(hold)[-1], grant, hold.promised_ns, is_read_back=True)
 
 
 def _is_retry(failed: ClaimHold, successor: ClaimHold, redelivery_s: float | None) -> bool:
@@ -199,19 +301,29 @@ def _is_retry(failed: ClaimHold, successor: ClaimHold, redelivery_s: float | Non
     return successor.since_ns < failed.promised_ns or not can_be_early
 
 
-def _after_last_claim(log: TaskLog, last: ClaimHold, absences: _Absences) -> Iterator[EvidencePiece]:
-    """Yield the answers which show that a task has stayed away."""
-    if len(log.grants) == 1:
-        yield from absences.evidence(promises.SINGLE_DELIVERY, log, last.grant)
+def stays_delivered(reading: TasksOfRun, promise: Promise) -> Iterator[EvidencePiece]:
+    """Yield the claims that did not get a task a second time."""
+    for log, last in reading.last_holds:
+        if len(log.grants) == 1:
+            yield from reading.absences.evidence(promise, log, last.grant)
 
-    if completion := log.completion:
-        yield from _stays_finished(promises.FINAL_COMPLETION, log, completion.operation, last, absences)
-    # Many queues count the first claim as one of the retries, so this many claims may already be the limit.
-    elif log.task and len(log.grants) >= log.task.retries_max:
-        end = last.released[0] if last.released else last.grant
-        for piece in _stays_finished(promises.RETRY_LIMIT, log, end, last, absences):
-            yield piece
-            yield piece._replace(promise=promises.EXACT_RETRIES)
+
+def stays_completed(reading: TasksOfRun, promise: Promise) -> Iterator[EvidencePiece]:
+    """Yield the answers which show that a completed task has stayed away."""
+    for log, last in reading.last_holds:
+        if completion := log.completion:
+            yield from _stays_finished(promise, log, completion.operation, last, reading.absences)
+
+
+def stays_dead(reading: TasksOfRun, promise: Promise) -> Iterator[EvidencePiece]:
+    """Yield the answers which show that a task has stayed away after its last retry."""
+    for log, last in reading.last_holds:
+        if log.completion:
+            continue
+        # Many queues count the first claim as one of the retries, so this many claims may already be the limit.
+        if log.task and len(log.grants) >= log.task.retries_max:
+            end = last.released[0] if last.released else last.grant
+            yield from _stays_finished(promise, log, end, last, reading.absences)
 
 
 def _stays_finished(
@@ -229,30 +341,40 @@ def _stays_finished(
         yield piece._replace(binds_until_ns=ONLY_NOW) if may_be_claimed else piece
 
 
-def _repeated_submits(history: History, tasks: TaskHistory) -> Iterator[EvidencePiece]:
-    """Yield the answered submits of a task that existed already."""
+def _answered_submits(history: History, tasks: TaskHistory) -> Iterator[tuple[TaskLog, Operation]]:
     for submit in history.operations(["submit"]):
         log = tasks.logs.get(submit.invocation.key)
         if log is None or not (submit.answer or is_rejected(submit, history)):
             continue
+        yield log, submit
+
+
+def repeated_submits(reading: TasksOfRun, promise: Promise) -> Iterator[EvidencePiece]:
+    """Yield the answered submits of a task that existed already."""
+    for log, submit in reading.answered_submits:
         first = next((op.operation for op in log.submits if op.succeeded), submit)
         if first.row < submit.row:
-            yield EvidencePiece(promises.UNIQUE_IDS, first, submit)
+            yield EvidencePiece(promise, first, submit)
+
+
+def submits_after_completion(reading: TasksOfRun, promise: Promise) -> Iterator[EvidencePiece]:
+    """Yield the answered submits of a completed task."""
+    for log, submit in reading.answered_submits:
         completion = log.completion
         if completion and completion.operation.ret < submit.invoke:
-            yield EvidencePiece(promises.LASTING_IDS, completion.operation, submit)
+            yield EvidencePiece(promise, completion.operation, submit)
 
 
-def _choices(tasks: TaskHistory) -> Iterator[EvidencePiece]:
+def overtaking_claims(reading: TasksOfRun, promise: Promise) -> Iterator[EvidencePiece]:
     """Yield the first claims of tasks during which an older, less urgent task waited."""
     # By priority, the latest first claim of the tasks so far. A greater number is more urgent.
     waited_until_ns: dict[int, int] = {}
-    for log in tasks.logs.values():
+    for log in reading.tasks.logs.values():
         if log.task is None or not (log.submits[0].succeeded and log.grants):
             continue
         priority = log.task.priority
         grant = log.grants[0]
         has_overtaken = any(other < priority and grant.end <= until_ns for other, until_ns in waited_until_ns.items())
         if has_overtaken and grant.operation.invocation.key is None:
-            yield EvidencePiece(promises.PRIORITIES, log.submits[0].operation, grant.operation)
+            yield EvidencePiece(promise, log.submits[0].operation, grant.operation)
         waited_until_ns[priority] = max(grant.begin, waited_until_ns.get(priority, 0))

@@ -14,18 +14,20 @@ from kingslayer.api.features import FULL, Features
 from kingslayer.checkers.findings import Finding, verdict_of
 from kingslayer.checkers.leases.lifetimes import (
     LeaseHold,
+    LeaseReading,
     QuietPeriods,
-    contradictions,
     kept_promises,
     lease_situations,
 )
 from kingslayer.checkers.locks.kept import with_lost_state
+from kingslayer.checkers.promise_rules import PromiseRules
 from kingslayer.checkers.words import seconds, show
 from kingslayer.history.history import NEVER_COMPLETES, History, Operation
 from kingslayer.history.op import freeze
 from kingslayer.history.verdict import Verdict
-from kingslayer.primitives.leases import LEASE_FINAL_EXPIRY
+from kingslayer.primitives.leases import LEASE_FINAL_EXPIRY, LEASES
 from kingslayer.primitives.registry import resolve
+from kingslayer.promises.rule import Scope
 from kingslayer.units import SECOND_NS
 
 ENGINE: Final = "lifetimes of leases"
@@ -99,9 +101,18 @@ class LeasedKeys:
         quiet = QuietPeriods(history)
         # Without this promise, a service may let a client renew a lease that has expired.
         is_final = LEASE_FINAL_EXPIRY in self._promised
-        for lease in _leases(history):
-            yield from contradictions(lease.hold, quiet, self._late_ns, is_final=is_final)
-            yield from lease.invented
+        yield from PromiseRules(LEASES, self._promised, Scope.LEASE).findings(
+            LeaseReading(lease.hold, quiet, self._late_ns, is_final, lease.invented) for lease in _leases(history)
+        )
+
+
+def invented_values(reading: LeaseReading) -> Iterator[Finding]:
+    """Find the reads of a value that nobody had attached."""
+    for read in reading.invented:
+        value = read.events[-1].value
+        returned = f"a read of the key of {reading.hold.name} returned {show(value)} at {seconds(read.end_ns)[0]}"
+        summary = f"{returned}, but nobody had attached that value"
+        yield Finding("value never attached", summary, read.events, reading.hold.key)
 
 
 @dataclass(slots=True)
@@ -120,7 +131,7 @@ class _Lease:
     attached: list[Operation] = field(default_factory=list)
     values: dict[Any, int] = field(default_factory=dict)
     reads: list[Operation] = field(default_factory=list)
-    invented: list[Finding] = field(default_factory=list)
+    invented: list[Operation] = field(default_factory=list)
 
 
 def lease_holds(history: History) -> list[LeaseHold]:
@@ -192,6 +203,4 @@ def _add_reads(lease: _Lease) -> None:
             continue
         lease.hold.seen.append(read)
         if lease.values.get(freeze(value), NEVER_COMPLETES) > read.end_ns:
-            returned = f"a read of the key of {lease.hold.name} returned {show(value)} at {seconds(read.end_ns)[0]}"
-            summary = f"{returned}, but nobody had attached that value"
-            lease.invented.append(Finding("value never attached", summary, read.events, lease.hold.key))
+            lease.invented.append(read)

@@ -17,7 +17,7 @@ between request and reply the service handled each of them.
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import accumulate
 from operator import attrgetter
@@ -281,22 +281,41 @@ def _new_terms(history: History) -> Iterable[int]:
                 yield op.time
 
 
-def contradictions(hold: LeaseHold, quiet: QuietPeriods, late_ns: int, *, is_final: bool = True) -> list[Finding]:
-    """Return the anomalies of a lease.
+@dataclass(slots=True)
+class LeaseReading:
+    """What the rules read of one lease.
 
-    Args:
-        hold: the lease.
+    Attributes:
         quiet: the times in which nothing delays the lease's end.
         late_ns: the service may end a lease this much later than its TTL.
         is_final: False if a lease that has expired may be renewed.
+        invented: the reads of its key that returned a value that nobody had attached.
     """
-    early = _ended_early(hold)
-    findings = [_lost(hold, early.renewal, early.gone) if early else None]
-    if is_final:
-        findings += [_revived(hold, early), _late(hold, quiet, late_ns)]
-    else:  # only a release ends such a lease for good
-        findings.append(_revived(replace(hold, gone=[]), None))
-    return [finding for finding in findings if finding]
+
+    hold: LeaseHold
+    quiet: QuietPeriods
+    late_ns: int
+    is_final: bool = True
+    invented: Sequence[Operation] = ()
+
+
+def early_end(reading: LeaseReading) -> Iterator[Finding]:
+    """Find an answer that the lease had ended while it certainly existed."""
+    if early := _ended_early(reading.hold):
+        yield _lost(reading.hold, early.renewal, early.gone)
+
+
+def revival(reading: LeaseReading) -> Iterator[Finding]:
+    """Find an answer that shows the lease after its end. Unless an expiry is final, only a release ends it for good."""
+    hold = reading.hold if reading.is_final else replace(reading.hold, gone=[])
+    if finding := _revived(hold):
+        yield finding
+
+
+def late_expiry(reading: LeaseReading) -> Iterator[Finding]:
+    """Find a lease that outlived its TTL."""
+    if finding := _late(reading.hold, reading.quiet, reading.late_ns):
+        yield finding
 
 
 def lease_situations(holds: Sequence[LeaseHold], *, expires: bool) -> dict[str, int]:
@@ -364,12 +383,13 @@ def _seen_after(hold: LeaseHold, end: Operation) -> Operation | None:
     return min(later, key=END, default=None)
 
 
-def _revived(hold: LeaseHold, early: _EarlyEnd | None) -> Finding | None:
+def _revived(hold: LeaseHold) -> Finding | None:
     """Find an answer that shows the lease after the service had acknowledged its end."""
     end = min((*hold.gone, *hold.released), key=END, default=None)
     seen = None if end is None else _seen_after(hold, end)
     if end is None or seen is None:
         return None
+    early = _ended_early(hold)
     if early and early.gone is end:  # that is "denied", not "revived"
         return None
 

@@ -11,17 +11,19 @@ from kingslayer.checkers.leases.holds import LOCKS, holds
 from kingslayer.checkers.leases.lifetimes import (
     CertainUntil,
     LeaseHold,
+    LeaseReading,
     QuietPeriods,
-    contradictions,
     kept_promises,
     lease_situations,
 )
 from kingslayer.checkers.locks.kept import with_lost_state
+from kingslayer.checkers.promise_rules import PromiseRules
 from kingslayer.checkers.words import seconds, show
 from kingslayer.history.history import History
 from kingslayer.history.verdict import Verdict
-from kingslayer.primitives.lock import LOCK_EXPIRY
+from kingslayer.primitives.lock import LOCK, LOCK_EXPIRY
 from kingslayer.primitives.registry import resolve
+from kingslayer.promises.rule import Scope
 
 ENGINE: Final = "lifetimes of leases"
 _LATE_BY_DESIGN: Final = (
@@ -97,14 +99,14 @@ class LockLeases:
         quiet = QuietPeriods(history)
         # Without this promise, a holder may renew an expired lock that nobody else has taken.
         is_final = "final_expiry" in self._promised.facts
+        of_lease = PromiseRules(LOCK, self._promised, Scope.LEASE)
+        of_lock = PromiseRules(LOCK, self._promised, Scope.LEASES_OF_KEY)
         for held in locks:
-            for hold in held:
-                yield from contradictions(hold, quiet, self._late_ns, is_final=is_final)
-            yield from _expired_grants(held)
-            yield from _early_grants(held)
+            yield from of_lease.findings(LeaseReading(hold, quiet, self._late_ns, is_final) for hold in held)
+            yield from of_lock.findings([held])
 
 
-def _expired_grants(held: Sequence[LeaseHold]) -> Iterator[Finding]:
+def expired_grants(held: Sequence[LeaseHold]) -> Iterator[Finding]:
     """Find the grants with a lease that the service reports as expired."""
     for hold in held:
         if hold.ended:
@@ -117,7 +119,7 @@ def _expired_grants(held: Sequence[LeaseHold]) -> Iterator[Finding]:
             yield Finding("early grant", summary, granted.events, hold.key)
 
 
-def _early_grants(held: Sequence[LeaseHold]) -> Iterator[Finding]:
+def early_grants(held: Sequence[LeaseHold]) -> Iterator[Finding]:
     """Find the grants that lie within another client's certain hold, to clients that never certainly held the lock.
 
     Args:

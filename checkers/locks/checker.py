@@ -6,7 +6,7 @@ Holders write to a simulated resource that checks tokens; see leases/unsafe_writ
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 from kingslayer.api.features import FULL, Features
@@ -16,11 +16,13 @@ from kingslayer.checkers.leases.lifetimes import LeaseHold
 from kingslayer.checkers.leases.unsafe_writes import GuardedAccess, accesses, unsafe_writes
 from kingslayer.checkers.locks.hold import conflicts
 from kingslayer.checkers.locks.kept import with_lost_state
+from kingslayer.checkers.promise_rules import PromiseRules
 from kingslayer.checkers.words import seconds, show
 from kingslayer.history.history import History
 from kingslayer.history.verdict import Verdict
 from kingslayer.primitives.lock import LOCK
 from kingslayer.primitives.operation import Role
+from kingslayer.primitives.registry import resolve
 
 ENGINE: Final = "certain holds"
 
@@ -54,6 +56,7 @@ class MutualExclusion:
 
     def __init__(self, features: Features = FULL) -> None:
         self._features = features
+        self._rules = PromiseRules(LOCK, resolve("lock", features))
 
     def check(self, history: History) -> Verdict:
         """Decide every lock; report the first anomaly of each kind and lock.
@@ -72,7 +75,7 @@ class MutualExclusion:
 
         return verdict_of(
             self.name,
-            with_lost_state(history, _findings(locks)),
+            with_lost_state(history, self._rules.findings(locks)),
             one_for_each=("key", "kind"),
             engine=ENGINE,
             proved=f"{proved}.",
@@ -82,7 +85,7 @@ class MutualExclusion:
 
     def findings(self, history: History) -> list[Finding]:
         """Return every anomaly."""
-        return _findings(holds(history, LOCKS, self._features).values())
+        return self._rules.findings(holds(history, LOCKS, self._features).values())
 
 
 def _successive_tokens(held: Sequence[LeaseHold]) -> int:
@@ -91,17 +94,7 @@ def _successive_tokens(held: Sequence[LeaseHold]) -> int:
     return max(0, tokens - 1)
 
 
-def _findings(locks: Iterable[Sequence[LeaseHold]]) -> list[Finding]:
-    """Apply each rule to the holds of each lock."""
-    findings: list[Finding] = []
-    for held in locks:
-        findings += _double_grants(held)
-        findings += wrong_tokens(held)
-        findings += _stale_writes(held)
-    return findings
-
-
-def _double_grants(held: Sequence[LeaseHold]) -> Iterator[Finding]:
+def double_grants(held: Sequence[LeaseHold]) -> Iterator[Finding]:
     """Find the grants that returned while another client certainly held the lock."""
     for first, other in conflicts(certain_holds(held)):
         granted, begin, end = seconds(other.since_ns, first.since_ns, first.until_ns)
@@ -159,7 +152,7 @@ def _token(hold: LeaseHold) -> int:
     return -1 if hold.token is None else hold.token
 
 
-def _stale_writes(held: Sequence[LeaseHold]) -> Iterator[Finding]:
+def stale_writes(held: Sequence[LeaseHold]) -> Iterator[Finding]:
     """Find the writes that the fenced resource accepted after one with a greater token."""
     newest: GuardedAccess | None = None
     for access in accesses(held):

@@ -10,9 +10,9 @@ from itertools import pairwise
 from operator import attrgetter
 from typing import Final
 
-from kingslayer.checkers.evidence.holds import QUESTIONS, of_holds
-from kingslayer.checkers.evidence.pieces import EvidencePiece
-from kingslayer.checkers.evidence.tasks import of_tasks
+from kingslayer.checkers.evidence.holds import QUESTIONS, HoldsOfRun
+from kingslayer.checkers.evidence.pieces import JudgedRun
+from kingslayer.checkers.evidence.tasks import TasksOfRun
 from kingslayer.checkers.findings import verdict_of
 from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE, LeaseHold, QuietPeriods
 from kingslayer.checkers.life_cycles import RIGHTFUL, by_key, calls_by_state, is_of_cycle
@@ -25,6 +25,7 @@ from kingslayer.history.failures import Failure, failure_of
 from kingslayer.history.history import History, Operation
 from kingslayer.history.verdict import Verdict
 from kingslayer.primitives import roles
+from kingslayer.primitives.primitive import Primitive
 
 _REQUESTS: Final = (*QUESTIONS, *roles.HOLD_ENDS, *REPORTS)
 
@@ -48,6 +49,7 @@ class Holders:
         delay_ns: the lock delay that the service declares.
         needs_handover: a run without faults must show that a release frees its key.
         redelivery_s: the longest back-off that a queue declares.
+        primitive: the one whose promises get their evidence from these holds.
     """
 
     holds: Callable[[History], Iterable[Hold]]
@@ -55,6 +57,7 @@ class Holders:
     delay_ns: int = 0
     needs_handover: bool = False
     redelivery_s: float | None = None
+    primitive: Primitive | None = None
     name = "holders"
 
     def check(self, history: History) -> Verdict:
@@ -83,18 +86,37 @@ class Holders:
             results.append(checks.not_applicable(self.name, "no client used what it was granted"))
         return verdict_of(self.name, (), checks=results)
 
-    def evidence(self, history: History) -> Iterator[EvidencePiece]:
-        """Yield the evidence for the promises about these holds."""
-        holds = [*self.holds(history)]
-        yield from of_holds(history, [hold for hold in holds if isinstance(hold, LeaseHold)], self.late_ns)
-        yield from of_tasks(history, [hold for hold in holds if isinstance(hold, ClaimHold)], self.redelivery_s)
-
     def _is_handover(self, hold: Hold, successor: Hold) -> bool:
         """Return whether a grant came so soon after a release that the old hold's expiry does not explain it."""
         renewed_ns = max(renewal.begin_ns for renewal in (hold.grant, *hold.renewed))
         # This is the earliest grant that an expiry allows: the TTL on a clock that runs fast, plus the lock delay.
         is_early = successor.since_ns < renewed_ns + hold.ttl_ns * (1 - CLOCKS_AGREE) + self.delay_ns
         return bool(hold.released) and is_early and successor.holder != hold.holder
+
+
+def read_holds(run: JudgedRun, primitive: Primitive) -> HoldsOfRun | None:
+    """Return the reading of a run's locks, leaderships or leases; None if it has none."""
+    holders = _holders_of(run, primitive)
+    if holders is None:
+        return None
+    holds = [hold for hold in holders.holds(run.history) if isinstance(hold, LeaseHold)]
+    return HoldsOfRun(run.history, holds, holders.late_ns) if holds else None
+
+
+def read_tasks(run: JudgedRun, primitive: Primitive) -> TasksOfRun | None:
+    """Return the reading of a run's tasks; None if none was claimed."""
+    holders = _holders_of(run, primitive)
+    if holders is None:
+        return None
+    claims = [hold for hold in holders.holds(run.history) if isinstance(hold, ClaimHold)]
+    return TasksOfRun(run.history, claims, holders.redelivery_s) if claims else None
+
+
+def _holders_of(run: JudgedRun, primitive: Primitive) -> Holders | None:
+    for checker in run.checkers:
+        if isinstance(checker, Holders) and checker.primitive is primitive:
+            return checker
+    return None
 
 
 def _never_worked(history: History, holds: Sequence[Hold]) -> Iterator[str]:

@@ -10,7 +10,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from kingslayer.checkers.every_run.durability import Seen, StateSeen, verdict_on_restarts
-from kingslayer.checkers.evidence.holds import of_holds
+from kingslayer.checkers.evidence.holds import HoldsOfRun, read_backs
 from kingslayer.checkers.findings import Finding, first_of_each
 from kingslayer.checkers.leases.lifetimes import LeaseHold
 from kingslayer.checkers.life_cycles import by_key
@@ -79,8 +79,9 @@ class KeptHolds:
 
     def _outcomes(self, history: History, kept: Sequence[LeaseHold]) -> Iterator[StateSeen]:
         """Yield what each probe has shown of its hold."""
-        pieces = of_holds(history, kept, late_ns=math.inf)
-        confirming_rows = {piece.answer.row for piece in pieces if piece.is_read_back}
+        if not kept:
+            return
+        confirming_rows = {answer.row for answer in read_backs(HoldsOfRun(history, kept, late_ns=math.inf))}
         holds = {hold.key: hold for hold in kept}
         maybe_retaken = set()
 

@@ -57,7 +57,7 @@ class TaskAnswers:
     def check(self, history: History) -> Verdict:
         """Report the first unexplained answer of each kind."""
         claims = self.claims
-        specification = TaskSpecification(claims.promised, claims.features.redelivery_s)
+        specification: TaskSpecification = promises.TASKS.specification(claims.promised, claims.features.redelivery_s)
         reader = ClaimReader(history, claims.features, claims.certain_timeout_s)
         tasks = TaskHistory(history)
         freedoms = Freedoms(history, (op.operation for log in tasks.logs.values() for op in log.grants))

@@ -16,19 +16,20 @@ from kingslayer.checkers.excuses import Symptom
 from kingslayer.checkers.findings import Finding, first_of_each
 from kingslayer.checkers.life_cycles import is_of_cycle
 from kingslayer.checkers.locks.hold import UNLIMITED_NS
+from kingslayer.checkers.promise_rules import PromiseRules
 from kingslayer.checkers.situations import contended
 from kingslayer.checkers.symptoms import judged
 from kingslayer.checkers.tasks import hold_rules
-from kingslayer.checkers.tasks.choice import wrong_choices
 from kingslayer.checkers.tasks.claim_holds import ClaimHold, ClaimReader
 from kingslayer.checkers.tasks.operations import TaskHistory, TaskLog
-from kingslayer.checkers.tasks.rules import rules_of
+from kingslayer.checkers.tasks.reading import QueueReading, TaskReading
 from kingslayer.history import checks
 from kingslayer.history.history import History
 from kingslayer.history.verdict import Verdict
 from kingslayer.primitives import tasks as promises
 from kingslayer.primitives.registry import resolve
 from kingslayer.promises.row import Promised
+from kingslayer.promises.rule import Scope
 
 ENGINE: Final = "certain holds"
 SHORTEST_S: Final = 0.25
@@ -36,8 +37,6 @@ SHORTEST_S: Final = 0.25
 
 _CAUSES: Final = ("claimed after its completion", "double claim")
 """Of a task's anomalies that show at the same moment, these are reported, because they explain the others."""
-_CHOICES: Final = (promises.PRIORITIES, promises.EXHAUSTIVE_CLAIMS)
-"""The promises about which task a claim gets. In other queues, a claim may lose a race."""
 _BY_DESIGN: Final = {
     "stale completion accepted": 'answers a former owner with success, state without = ["owner_check"]',
     "stale claim accepted": 'answers a former owner with success, state without = ["owner_check"]',
@@ -160,8 +159,7 @@ class Claims:
     def _examine(self, history: History, tasks: TaskHistory, timeout_s: float) -> tuple[list[Finding], list[Symptom]]:
         """Apply all rules to all tasks. Return the anomalies, and the conflicts that a late report may explain."""
         promised = self.promised
-        rules = rules_of(promised)
-        has_only_our_claims = promises.LASTING_STATUS in promised and promises.EXHAUSTIVE_CLAIMS in promised
+        rules = PromiseRules(promises.TASKS, promised)
         readers: dict[float, ClaimReader] = {}
         anomalies: list[Finding] = []
         for log in tasks.logs.values():
@@ -173,22 +171,13 @@ class Claims:
                 readers[task_timeout_s] = ClaimReader(history, self.features, task_timeout_s)
             holds = readers[task_timeout_s].holds(log)
 
-            # A queue may acknowledge a late report about a finished task, and do nothing. The rules ignore those.
             effective = log
             if idempotent := [op for hold in holds for op in hold.idempotent]:
                 effective = replace(log, ends=[op for op in log.ends if op not in idempotent])
-            for rule, promise in rules.items():
-                anomalies += [finding._replace(promise=promise) for finding in rule(effective)]
-            for finding in hold_rules.of_task(log, holds, promised):
-                # If a script has submitted this id twice, blame the promise about ids that it was testing.
-                anomalies.append(finding._replace(promise=log.promise_of_id or finding.promise))
-            if has_only_our_claims:
-                anomalies += hold_rules.claimed_by_nobody(log, tasks.unknown_open_claims)
+            anomalies += rules.findings([TaskReading(log, effective, holds, promised, tasks.unknown_open_claims)])
 
         anomalies.sort(key=lambda finding: finding.kind not in _CAUSES)
-        # Keep only the kinds of wrong choice that break a promise of this queue.
-        if kinds := [kind for promise in _CHOICES if promise in promised for kind in promise.broken_by]:
-            anomalies += [finding for finding in wrong_choices(tasks) if finding.kind in kinds]
+        anomalies += PromiseRules(promises.TASKS, promised, Scope.QUEUE).findings([QueueReading(tasks, promised)])
         return anomalies, [symptom for reader in readers.values() for symptom in reader.symptoms]
 
     def _timeout_of(self, log: TaskLog, default_s: float) -> float:

@@ -14,6 +14,7 @@ from kingslayer.api.facets import Task
 from kingslayer.checkers.findings import Finding, events_of
 from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE
 from kingslayer.checkers.tasks.operations import TaskHistory, TaskLog, TaskOp
+from kingslayer.checkers.tasks.reading import QueueReading
 from kingslayer.history.history import NEVER_COMPLETES
 from kingslayer.units import SECOND_NS
 
@@ -32,6 +33,12 @@ class _Kind(NamedTuple):
     minus_priority: int
     needs: frozenset[str]
     tasks: list[_Available]
+
+
+def forbidden_choices(reading: QueueReading) -> list[Finding]:
+    """Return the wrong choices that break a promise of this queue. In other queues, a claim may lose a race."""
+    kinds = {kind for promise in reading.promised.rows for kind in promise.broken_by}
+    return [finding for finding in wrong_choices(reading.tasks) if finding.kind in kinds]
 
 
 def wrong_choices(history: TaskHistory) -> Iterator[Finding]:

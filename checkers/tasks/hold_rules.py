@@ -6,37 +6,49 @@
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from functools import wraps
 from itertools import islice
 
 from kingslayer.checkers.findings import MAX_REPORTED, Finding, events_of
 from kingslayer.checkers.locks.hold import conflicts
 from kingslayer.checkers.tasks.claim_holds import ClaimHold
 from kingslayer.checkers.tasks.operations import TaskLog, TaskOp
+from kingslayer.checkers.tasks.reading import TaskReading
 from kingslayer.checkers.words import show
 from kingslayer.history.op import freeze
 from kingslayer.history.verdict import Held
 from kingslayer.primitives import tasks as promises
 from kingslayer.promises.row import Promised
 
+_Rule = Callable[[TaskReading], Iterator[Finding]]
 
-def of_task(log: TaskLog, holds: Sequence[ClaimHold], promised: Promised) -> Iterator[Finding]:
-    """Yield the anomalies of one task."""
-    yield from _former_accepted(log)
-    yield from _after_completion(log, holds)
-    if promises.EXCLUSION in promised:
-        # A queue that gives one task to everybody has a quadratic number of conflicts.
-        yield from (_conflict(log, *pair) for pair in islice(conflicts(holds), MAX_REPORTED))
-        # Without fenced reports, another worker's late report may rightly have ended a claim.
-        if promises.FENCED_REPORTS in promised or len(holds) == 1:
-            yield from _lost_early(log, holds)
-    if promises.SINGLE_DELIVERY in promised:
-        yield from _ran_twice(log)
-    if "retries" in promised.facts:
-        yield from _too_many_retries(log, holds)
-    for status in log.statuses:
-        yield from _unexplained_completion(log, status, promised)
-        yield from _outdated_status(log, holds, status, promised)
+
+def _blames_ids(rule: _Rule) -> _Rule:
+    """If a script has submitted an id twice, let a rule blame the promise about ids that the script was testing."""
+
+    @wraps(rule)
+    def blaming(reading: TaskReading) -> Iterator[Finding]:
+        for finding in rule(reading):
+            yield finding._replace(promise=reading.log.promise_of_id or finding.promise)
+
+    return blaming
+
+
+@_blames_ids
+def overlapping_claims(reading: TaskReading) -> Iterator[Finding]:
+    """Find the claims that were valid at the same time."""
+    # A queue that gives one task to everybody has a quadratic number of conflicts.
+    for first, second in islice(conflicts(reading.holds), MAX_REPORTED):
+        yield _conflict(reading.log, first, second)
+
+
+@_blames_ids
+def wrong_statuses(reading: TaskReading) -> Iterator[Finding]:
+    """Find the statuses that disagree with the claims and the reports."""
+    for status in reading.log.statuses:
+        yield from _unexplained_completion(reading.log, status, reading.promised)
+        yield from _outdated_status(reading.log, reading.holds, status, reading.promised)
 
 
 def late_reports(log: TaskLog) -> int:
@@ -61,8 +73,10 @@ def _report(op: TaskOp) -> str:
     return f"`{op.f}` from {op.request.worker} ({op.span})"
 
 
-def _former_accepted(log: TaskLog) -> Iterator[Finding]:
+@_blames_ids
+def former_accepted(reading: TaskReading) -> Iterator[Finding]:
     """Find accepted reports about a worker's former claim, after the same worker had got the task again."""
+    log = reading.log
     for op in log.repeats:
         if op.request is None or not op.request.former:
             continue
@@ -78,8 +92,11 @@ def _former_accepted(log: TaskLog) -> Iterator[Finding]:
             yield Finding(kind, summary, events_of(*claims, op), log.id, wrong=op, promise=promises.NAMED_GRANTS)
 
 
-def _after_completion(log: TaskLog, holds: Sequence[ClaimHold]) -> Iterator[Finding]:
+@_blames_ids
+def claims_after_completion(reading: TaskReading) -> Iterator[Finding]:
     """Find the claims that were asked for after the task had certainly been completed."""
+    log = reading.log
+    holds = reading.holds
     for first in holds:
         if not first.completion:
             continue
@@ -177,8 +194,14 @@ def _intruder(log: TaskLog, first: ClaimHold, second: ClaimHold) -> TaskOp | Non
     return None
 
 
-def _lost_early(log: TaskLog, holds: Sequence[ClaimHold]) -> Iterator[Finding]:
+@_blames_ids
+def lost_early(reading: TaskReading) -> Iterator[Finding]:
     """Find the reports that were refused although their claim had neither expired nor been ended."""
+    log = reading.log
+    holds = reading.holds
+    # Without fenced reports, another worker's late report may rightly have ended a claim.
+    if len(holds) > 1 and promises.FENCED_REPORTS not in reading.promised:
+        return
     if log.task and log.task.deadline_s is not None:  # the deadline may end a valid claim
         return
     for hold in holds:
@@ -192,16 +215,21 @@ def _lost_early(log: TaskLog, holds: Sequence[ClaimHold]) -> Iterator[Finding]:
                 yield Finding("lost early", summary, events_of(hold.op, *hold.renewals, op), log.id, wrong=op)
 
 
-def _ran_twice(log: TaskLog) -> Iterator[Finding]:
+@_blames_ids
+def ran_twice(reading: TaskReading) -> Iterator[Finding]:
     """Find a task that several workers got from an at-most-once queue. Each reported failure allows one retry."""
+    log = reading.log
     claims = [*{op.new_holder: op for op in log.grants if op.f == "claim"}.values()]
     if len(claims) > 1 + sum(op.possible and op.f == "fail" for op in log.ends):
         summary = f"task {log.id} was {' and '.join(op.granted for op in claims)}, but delivery is at most once"
         yield Finding("job ran twice", summary, events_of(*claims), log.id)
 
 
-def _too_many_retries(log: TaskLog, holds: Sequence[ClaimHold]) -> Iterator[Finding]:
+@_blames_ids
+def too_many_retries(reading: TaskReading) -> Iterator[Finding]:
     """Find the claims of a task whose failures had used up its retries. Late failures may not have counted."""
+    log = reading.log
+    holds = reading.holds
     ends = [hold.ends[0] for hold in holds if hold.ending and not hold.late]
     failures = sorted((op for op in ends if op.succeeded and op.f == "fail"), key=lambda op: op.end)
     if log.task and len(failures) > log.task.retries_max:
@@ -213,12 +241,10 @@ def _too_many_retries(log: TaskLog, holds: Sequence[ClaimHold]) -> Iterator[Find
             yield Finding("too many retries", summary, events_of(*log.submits, *failures[: retries + 1], op), log.id)
 
 
-def claimed_by_nobody(log: TaskLog, unknown_open_claims: Sequence[int]) -> Iterator[Finding]:
-    """Yield the statuses that show a claim before any was sent that may have taken the task.
-
-    `unknown_open_claims` has, in order, the start times of the claims for any task whose outcome is unknown.
-    """
-    begins = [*(op.begin for op in (*log.grants, *log.unknown_claims)), *unknown_open_claims[:1]]
+def claimed_by_nobody(reading: TaskReading) -> Iterator[Finding]:
+    """Yield the statuses that show a claim before any was sent that may have taken the task."""
+    log = reading.log
+    begins = [*(op.begin for op in (*log.grants, *log.unknown_claims)), *reading.unknown_open_claims[:1]]
     for op in log.statuses:
         if op.status and op.status.state == "claimed" and all(op.end < begin for begin in begins):
             summary = f"a status of task {log.id} ({op.span}) shows the state claimed, but no worker can have got it"

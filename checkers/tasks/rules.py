@@ -9,30 +9,29 @@ An `offer` or a `steal` passes a task to another worker, so it both ends a claim
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator
 from itertools import pairwise
 from typing import Final
 
-from kingslayer.api.facets import Task
 from kingslayer.checkers.findings import Finding, events_of
 from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE
 from kingslayer.checkers.tasks.operations import UNNAMED, TaskLog, TaskOp
+from kingslayer.checkers.tasks.reading import TaskReading
 from kingslayer.checkers.words import seconds, show
 from kingslayer.history.history import NEVER_COMPLETES
 from kingslayer.history.op import freeze
 from kingslayer.primitives import tasks as promises
-from kingslayer.promises.row import Promise, Promised
 from kingslayer.units import SECOND_NS
 
-Rule = Callable[[TaskLog], Iterator[Finding]]
 _NOUNS: Final = {"complete": "completion", "fail": "failure", "offer": "offer", "steal": "steal"}
 
 
-def epochs_differ(log: TaskLog) -> Iterator[Finding]:
+def epochs_differ(reading: TaskReading) -> Iterator[Finding]:
     """No two workers get a task at the same epoch.
 
     The same worker may get its own claim again.
     """
+    log = reading.effective
     for earlier, other in pairwise(sorted(log.grants, key=lambda op: (op.epoch, op.end))):
         if earlier.epoch == other.epoch and earlier.new_holder != other.new_holder:
             summary = (
@@ -41,8 +40,9 @@ def epochs_differ(log: TaskLog) -> Iterator[Finding]:
             yield Finding("double claim", summary, events_of(earlier, other), log.id)
 
 
-def epochs_grow(log: TaskLog) -> Iterator[Finding]:
+def epochs_grow(reading: TaskReading) -> Iterator[Finding]:
     """A claim has a greater epoch than any that had returned before it was asked for, and than the one it replaces."""
+    log = reading.effective
     returned = sorted(log.grants, key=lambda op: op.end)
     greatest: TaskOp | None = None
     position = 0
@@ -61,8 +61,9 @@ def epochs_grow(log: TaskLog) -> Iterator[Finding]:
             yield Finding("epoch went back", summary, op.events, log.id)
 
 
-def a_claim_ends_once(log: TaskLog) -> Iterator[Finding]:
+def a_claim_ends_once(reading: TaskReading) -> Iterator[Finding]:
     """The service accepts one operation that ends a claim, and one completion of a task."""
+    log = reading.effective
     if len(log.ends) < 2:
         return
     ended: dict[int, TaskOp] = {}
@@ -79,12 +80,13 @@ def a_claim_ends_once(log: TaskLog) -> Iterator[Finding]:
             yield Finding("claim ended twice", summary, events_of(other, op), log.id)
 
 
-def nothing_stale_is_accepted(log: TaskLog) -> Iterator[Finding]:
+def nothing_stale_is_accepted(reading: TaskReading) -> Iterator[Finding]:
     """The service refuses what names an old claim, and grants no claim of a completed task.
 
     An accepted end is wrong if a newer claim had returned before it was sent, or if it is an offer or a steal that
     skips a claim. A completion is also wrong if it overlaps a newer claim: whichever came first rules out the other.
     """
+    log = reading.effective
     grants = sorted(log.grants, key=lambda op: op.epoch)
     epochs = [op.epoch for op in grants]
     firsts = list(grants)  # firsts[i] is the grant in grants[i:] that returned first
@@ -120,8 +122,9 @@ def nothing_stale_is_accepted(log: TaskLog) -> Iterator[Finding]:
             yield Finding(kind, summary, events_of(first_newer, op), log.id)
 
 
-def submitted_first(log: TaskLog) -> Iterator[Finding]:
+def submitted_first(reading: TaskReading) -> Iterator[Finding]:
     """A task is submitted before anybody sees it."""
+    log = reading.effective
     if log.id.startswith(UNNAMED):  # its submit had no answer, so the history has that under another name
         return
     begun = min([op.begin for op in log.submits], default=NEVER_COMPLETES)
@@ -132,16 +135,20 @@ def submitted_first(log: TaskLog) -> Iterator[Finding]:
             yield Finding("phantom task", summary, op.events, log.id)
 
 
-def submitted_once(log: TaskLog) -> Iterator[Finding]:
+def submitted_once(reading: TaskReading) -> Iterator[Finding]:
     """The service accepts one submit of a task."""
+    log = reading.effective
     accepted = [op for op in log.submits if op.succeeded]
-    if len(accepted) > 1:
+    # With UNIQUE_IDS the workload submits ids twice, and the queue may acknowledge both. A duplicate task then shows as
+    # a double claim.
+    if len(accepted) > 1 and promises.UNIQUE_IDS not in reading.promised:
         summary = f"the service accepted two submits of task {log.id}: {accepted[0].span}, and {accepted[1].span}"
         yield Finding("submitted twice", summary, events_of(*accepted[:2]), log.id)
 
 
-def retries_are_counted(log: TaskLog) -> Iterator[Finding]:
+def retries_are_counted(reading: TaskReading) -> Iterator[Finding]:
     """A task is claimed at most `retries_max` + 1 times. Offers and steals continue a claim."""
+    log = reading.effective
     if log.task is None:
         return
     allowed = log.task.retries_max + 1
@@ -155,8 +162,9 @@ def retries_are_counted(log: TaskLog) -> Iterator[Finding]:
     yield Finding("too many retries", summary, events_of(*log.submits, *claims), log.id)
 
 
-def constraints_are_kept(log: TaskLog) -> Iterator[Finding]:
-    """The worker that gets a task has all capabilities, is not excluded, and claims the task before its deadline."""
+def constraints_are_kept(reading: TaskReading) -> Iterator[Finding]:
+    """The worker that gets a task has all capabilities, and is not excluded."""
+    log = reading.effective
     task = log.task
     if task is None:
         return
@@ -170,11 +178,14 @@ def constraints_are_kept(log: TaskLog) -> Iterator[Finding]:
         if op.new_holder in task.excluded:
             summary = f"task {log.id} excludes {op.new_holder}, but it was {op.granted}"
             yield Finding("constraint broken", summary, events_of(*log.submits, op), log.id, wrong=op.operation)
-    yield from _deadline(log, task)
 
 
-def _deadline(log: TaskLog, task: Task) -> Iterator[Finding]:
-    """Find the claims that were asked for after the deadline had passed, even by a slow clock."""
+def deadline_is_kept(reading: TaskReading) -> Iterator[Finding]:
+    """No claim succeeds that was asked for after the deadline had passed, even by a slow clock."""
+    log = reading.effective
+    task = log.task
+    if task is None:
+        return
     submit = log.submits[0]
     if task.deadline_s is None or not submit.succeeded:
         return
@@ -188,8 +199,9 @@ def _deadline(log: TaskLog, task: Task) -> Iterator[Finding]:
             yield Finding("claimed after its deadline", summary, events_of(submit, op), log.id)
 
 
-def status_is_true(log: TaskLog) -> Iterator[Finding]:
+def status_is_true(reading: TaskReading) -> Iterator[Finding]:
     """A status shows everything that had happened before it was asked for."""
+    log = reading.effective
     if not log.statuses:
         return
     accepted = [op for op in log.submits if op.succeeded]
@@ -246,8 +258,9 @@ def _after_completion(log: TaskLog, done: TaskOp, status: TaskOp) -> Iterator[Fi
         yield _contradicts("completion lost", log, done, status, f"the state {status.status.state}")
 
 
-def result_is_kept(log: TaskLog) -> Iterator[Finding]:
+def result_is_kept(reading: TaskReading) -> Iterator[Finding]:
     """A status shows the result of the accepted completion."""
+    log = reading.effective
     done = log.completion
     if done is None or done.request is None:
         return
@@ -273,30 +286,3 @@ def _name(log: TaskLog, op: TaskOp) -> str:
     """Write an operation that ends a claim, for a message."""
     assert op.request is not None
     return f"the {_NOUNS[op.f]} of {op.request.worker}'s claim of task {log.id} at epoch {op.ended_epoch} ({op.span})"
-
-
-_RULES: Final[Mapping[Rule, Sequence[Promise]]] = {
-    epochs_differ: (promises.EPOCHS,),
-    epochs_grow: (promises.EPOCHS,),
-    nothing_stale_is_accepted: (promises.OWNER_CHECK, promises.EPOCHS, promises.FINAL_COMPLETION),
-    a_claim_ends_once: (promises.SINGLE_END, promises.EPOCHS),
-    retries_are_counted: (promises.EXACT_RETRIES,),
-    status_is_true: (promises.LASTING_STATUS,),
-    result_is_kept: (promises.RESULTS, promises.LASTING_STATUS),
-    submitted_first: (),
-    constraints_are_kept: (),
-}
-"""Each rule with the promises that it needs. Its findings break the first of them."""
-
-
-def rules_of(promised: Promised) -> dict[Rule, Promise | None]:
-    """Return the rules to which a service is held, each with the promise that it tests.
-
-    None means that the kind of each anomaly decides which promise is broken.
-    """
-    rules = {rule: next(iter(needs), None) for rule, needs in _RULES.items() if all(need in promised for need in needs)}
-    # UNIQUE_IDS promises that submits are idempotent: a task that is submitted twice exists once. The workload tests
-    # that by submitting ids twice, and the queue may acknowledge both. A duplicate task then shows as a double claim.
-    if promises.UNIQUE_IDS not in promised:
-        rules[submitted_once] = None
-    return rules

@@ -8,18 +8,14 @@ from typing import TYPE_CHECKING, NamedTuple
 import numpy as np
 
 from kingslayer.checkers.evidence import data
-from kingslayer.checkers.evidence.pieces import Pieces, in_columns
+from kingslayer.checkers.evidence.pieces import EvidencePiece, JudgedRun, Pieces, in_columns
 from kingslayer.checkers.evidence.tally import Count, tally
-from kingslayer.checkers.locks.evidence import Holders
-from kingslayer.checkers.own.checker import OwnPromise
 from kingslayer.checkers.words import show
 from kingslayer.history.evidence import ALL, Evidence
 from kingslayer.history.failures import Failure, failure_of
 from kingslayer.history.history import History
 from kingslayer.history.op import CANARY
-from kingslayer.primitives.log import LOG_OFFSETS
-from kingslayer.primitives.queue import QUEUE_DELIVERY
-from kingslayer.primitives.register import LINEARIZABLE
+from kingslayer.primitives.registry import every
 from kingslayer.reports.phrases import did
 from kingslayer.units import SECOND_NS
 
@@ -40,26 +36,30 @@ def evidence_of(
 ) -> dict[str, dict[str, Evidence]]:
     """Return the evidence for the promises with these names, by promise and fault family."""
     evidence: dict[str, dict[str, Evidence]] = {}
-    for (promise, fault), count in tally(history, _pieces(history, checkers, promised)).items():
+    for (promise, fault), count in tally(history, _pieces(JudgedRun(history, checkers, promised))).items():
         if promise.name in promised:
             by_fault = evidence.setdefault(promise.name, {})
             by_fault[fault] = Evidence(count.times) if fault == ALL else _with_example(history, count)
     return evidence
 
 
-def _pieces(history: History, checkers: Sequence[Checker], promised: Collection[str]) -> Iterator[Pieces]:
-    for checker in checkers:
-        if isinstance(checker, Holders):
-            yield from in_columns(history, checker.evidence(history))
-        if isinstance(checker, OwnPromise):
-            yield from in_columns(history, checker.evidence)
-    if LINEARIZABLE.name in promised:
-        yield data.of_reads(history)
-    if QUEUE_DELIVERY.name in promised:
-        yield from in_columns(history, data.of_queue(history))
-    if LOG_OFFSETS.name in promised:
-        yield from in_columns(history, data.of_log(history))
-    yield data.of_canaries(history)
+def _pieces(run: JudgedRun) -> Iterator[Pieces]:
+    """Yield the pieces of each promise. Those of a promise that the service does not make may still show durability."""
+    single_pieces: list[EvidencePiece] = []
+    for primitive in every().values():
+        reading = primitive.reading.loaded(run, primitive)
+        if reading is None:
+            continue
+        for promise in primitive.promises:
+            found = promise.evidence.loaded(reading, promise) if promise.evidence else ()
+            if isinstance(found, Pieces):
+                yield found
+            else:
+                single_pieces += found
+
+    if single_pieces:
+        yield from in_columns(run.history, single_pieces)
+    yield data.of_canaries(run.history)
 
 
 def _with_example(history: History, count: Count) -> Evidence:

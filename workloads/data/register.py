@@ -22,6 +22,7 @@ from kingslayer.checkers import checker_for
 from kingslayer.checkers.every_run.liveness import Liveness
 from kingslayer.generator import Context, Generator, Source, Wait, calls, limit, mix, on_keys, retry
 from kingslayer.history.op import Call
+from kingslayer.primitives.register import REGISTER
 from kingslayer.workloads.data import canaries
 from kingslayer.workloads.data.witnesses import FreshKeys
 from kingslayer.workloads.workload import LAST, STUCK_S, FacetClient, Traits, features_in, require, until_changed
@@ -163,7 +164,7 @@ class RegisterWorkload:
     traits = Traits(stores=("write", "cas"), canary=canaries.VALUE)
     facets: Sequence[str] = ("register",)
     options: Mapping[str, Sequence[str]] = MappingProxyType({"cas": ("yes", "no"), "witnesses": ("no", "yes")})
-    model = "cas-register"
+    model: str = REGISTER.specification.name
     keys = "k"
     """The prefix of this workload's key names."""
 

@@ -43,6 +43,7 @@ from kingslayer.generator import Context, Generator, Script, Source, Wait, on_ke
 from kingslayer.history.history import History
 from kingslayer.history.op import AGAIN, DISCONNECT, FORMER, INDISTINCT, Call
 from kingslayer.primitives import roles
+from kingslayer.primitives.catalog import BUILT_IN
 from kingslayer.primitives.lock import LOCK_FINAL_EXPIRY
 from kingslayer.primitives.registry import resolve
 from kingslayer.promises.facts import AWAITED_S, RETURN_S
@@ -293,7 +294,10 @@ class HoldingWorkload(ABC):
         self.ttl_s = features.allowed_ttl_s(self._wanted_ttl_s)
         self._promised = resolve(self.facets[0], features)
         grace_s = max(LATE_TTLS * self.ttl_s, LATE_MIN_S)
-        self._specification = HoldSpecification(self._promised, grace_s, features.lock_delay_s)
+        self._primitive = BUILT_IN[self.facets[0]]
+        self._specification: HoldSpecification = self._primitive.specification(
+            self._promised, grace_s, features.lock_delay_s
+        )
         # The number of clients is known only once the generator runs.
         self._clients: float = math.inf
         self.guarded = Guarded()
@@ -358,7 +362,13 @@ class HoldingWorkload(ABC):
         # Only `cycles=all` plays every script for sure, so only then must a released key be seen to change hands.
         is_required = self.scripts is not None and self.scripts.mode is Mode.ALL and not self.scripts.given
         checkers: list[Checker] = [
-            Holders(read, specification.late_ns, specification.delay_ns, needs_handover=is_required)
+            Holders(
+                read,
+                specification.late_ns,
+                specification.delay_ns,
+                needs_handover=is_required,
+                primitive=self._primitive,
+            )
         ]
         if self.scripts:
             checkers.append(HoldAnswers(specification, read, rules))

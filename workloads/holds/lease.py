@@ -31,7 +31,7 @@ from kingslayer.checkers.locks.specification import HoldSpecification
 from kingslayer.generator import Generator, Script, on_keys, retry, script
 from kingslayer.history.history import History
 from kingslayer.history.op import Call, freeze
-from kingslayer.primitives.leases import LEASE_FINAL_EXPIRY
+from kingslayer.primitives.leases import LEASE_FINAL_EXPIRY, LEASES
 from kingslayer.primitives.registry import resolve
 from kingslayer.promises.facts import AWAITED_S
 from kingslayer.workloads.holds.kept import KeptScript
@@ -212,8 +212,9 @@ class LeaseWorkload:
         """
         live = Liveness((self._check_f, "grant"), STUCK_S)
         keys = LeasedKeys(late_s=LATE_S, features=self._features)
-        specification = HoldSpecification(self._promised, LATE_S, delay_s=None)
-        checkers: list[Checker] = [NEW_LEASES, keys, live, Holders(lease_holds, late_ns=specification.late_ns)]
+        specification: HoldSpecification = LEASES.specification(self._promised, LATE_S, delay_s=None)
+        holders = Holders(lease_holds, late_ns=specification.late_ns, primitive=LEASES)
+        checkers: list[Checker] = [NEW_LEASES, keys, live, holders]
         if self.scripts:
             checkers.append(HoldAnswers(specification, lease_holds, [keys.findings]))
             checkers += self.scripts.checkers(lease_holds, specification.late_ns)

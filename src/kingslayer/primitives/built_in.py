@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Mapping, Sequence
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -41,11 +41,13 @@ class ClientCode(NamedTuple):
 
 
 class BuiltIn(Primitive):
-    """A primitive with workloads of its own, whose checkers have its specification and the rules of its promises.
+    """A primitive with workloads of its own and checkers that apply the rules of its promises.
 
     Args:
         protocol: the class with the types and the contract of each operation.
         workloads: their classes by name, the main one first.
+        specification: says which answers are allowed on one key.
+        reading: as in Primitive.
         rank: its place among the primitives of a trait, from 1. A scenario prefers the first that a system has.
         further_traits: by workload, the traits that also stand for a workload other than the main one.
         is_on_request: the suite and batches leave its workloads out, unless the user names them or nothing else fits.
@@ -70,6 +72,8 @@ class BuiltIn(Primitive):
         promises: Iterable[Promise],
         workloads: Mapping[str, Code],
         client: ClientCode,
+        specification: Code | None = None,
+        reading: Code | None = None,
         traits: Iterable[Trait] = (),
         rank: float = math.inf,
         further_traits: Mapping[str, Sequence[Trait]] = {},
@@ -86,7 +90,8 @@ class BuiltIn(Primitive):
     ) -> None:
         super().__init__(name, operations)
         self.protocol = protocol
-        self.promises = [*promises]
+        self._specification = specification
+        self.reading = reading or self.reading
         self.workloads = [*workloads]
         self.workload_classes = workloads
         self.client = client
@@ -103,6 +108,21 @@ class BuiltIn(Primitive):
         self.grant_placeholders = grant_placeholders
         self.session_trial_ttl_s = session_trial_ttl_s
         self.template = template
+        for promise in promises:
+            self.adopt(promise)
+
+    @property
+    def specification(self) -> Any:
+        """The class of its specification, or its model."""
+        assert self._specification, f"{self.name} has no specification"
+        return self._specification.loaded
+
+    def adopt(self, promise: Promise) -> None:
+        """Add a row. Unless the row names its workloads, it gets those of this primitive."""
+        if not promise.workloads:
+            # Rows are constants that are compared by identity, so a copy would not do.
+            object.__setattr__(promise, "workloads", tuple(self.workloads))
+        self.promises.append(promise)
 
     def holder_requests(self) -> list[str]:
         """Return the operations with which a holder renews, checks or ends its own grant."""

@@ -1,7 +1,4 @@
-"""The primitive `election`: one of many candidates leads at a time.
-
-Its specification is in checkers/locks/specification.py.
-"""
+"""The primitive `election`: one of many candidates leads at a time."""
 
 from __future__ import annotations
 
@@ -15,72 +12,87 @@ from kingslayer.promises.code import Code
 from kingslayer.promises.facts import (
     TTL,
 )
-from kingslayer.promises.holds import EXPIRES_SOON, FREED_AT_ONCE, OF_GRANTS
+from kingslayer.promises.holds import EXPIRES_SOON, FREED_AT_ONCE, HOLD_SPECIFICATION, OF_GRANTS
 from kingslayer.promises.row import Promise
+from kingslayer.promises.rule import ALWAYS, LIVENESS, BuiltInRule, JudgedBy
 
 ELECTION_EXCLUSION: Final = Promise(
     name="election.exclusion",
     sentence="One candidate leads at a time",
-    workloads=("election",),
     situation="a campaign while another candidate leads",
+    rules=(BuiltInRule("kingslayer.checkers.elections.checker:leaders_at_once", rank=4),),
+    evidence=Code("kingslayer.checkers.evidence.holds:rivals_kept_out"),
     broken_by=("two leaders at once",),
 )
 ELECTION_LASTS: Final = Promise(
     name="election.lasts",
     sentence="A leader stays in office for as long as it renews",
-    workloads=("election",),
     needs=("renew",),
     situation="a request of the rightful leader",
+    rules=(HOLD_SPECIFICATION,),
+    evidence=Code("kingslayer.checkers.evidence.holds:confirmations"),
     broken_by=("lost early",),
 )
 ELECTION_RELEASE: Final = Promise(
     name="election.release",
     sentence="Another candidate can win after a resignation",
-    workloads=("election",),
     needs=("resign",),
     testable_with=(FREED_AT_ONCE,),
     situation="a victory after a resignation, before the old leadership would have expired",
+    rules=(
+        HOLD_SPECIFICATION,
+        BuiltInRule("kingslayer.checkers.elections.checker:after_resigning", needs=ALWAYS, rank=3),
+    ),
+    evidence=Code("kingslayer.checkers.evidence.holds:grants_after_release"),
     broken_by=("not freed", "led after it resigned"),
 )
 ELECTION_EXPIRY: Final = Promise(
     name="election.expiry",
     sentence="Another candidate can win after the leader went silent",
-    workloads=("election",),
     needs=(TTL,),
     testable_with=(EXPIRES_SOON,),
     situation="a victory after the leader went silent",
+    rules=(HOLD_SPECIFICATION, LIVENESS),
+    evidence=Code("kingslayer.checkers.evidence.holds:grants_after_expiry"),
     broken_by=("late expiry",),
 )
 ELECTION_STAYS_ENDED: Final = Promise(
     name="election.stays_ended",
     sentence="A former leader is told that it does not lead any more",
-    workloads=("election",),
     needs=("renew", TTL),
     testable_with=(EXPIRES_SOON,),
     situation="a renewal of a leadership that has ended",
+    rules=(HOLD_SPECIFICATION,),
+    evidence=Code("kingslayer.checkers.evidence.holds:denials_after_end"),
     broken_by=("revived",),
 )
 ELECTION_TERMS: Final = Promise(
     name="election.terms",
     sentence="Terms grow, and each has one leader",
-    workloads=("election",),
     needs=("terms",),
     situation="two leaders of one election, one after the other",
+    rules=(BuiltInRule("kingslayer.checkers.elections.checker:wrong_terms", rank=1),),
+    evidence=Code("kingslayer.checkers.evidence.holds:successive_tokens"),
     broken_by=("two leaders in one term", "term went back"),
 )
 ELECTION_OBSERVERS: Final = Promise(
     name="election.observers",
     sentence="Observers are told the leader while its leadership is valid",
-    workloads=("election",),
     needs=("leader",),
     situation="an observer asks while a candidate leads",
+    rules=(
+        BuiltInRule("kingslayer.checkers.elections.checker:without_campaign", needs=ALWAYS, rank=2),
+        BuiltInRule("kingslayer.checkers.elections.checker:unseen_leaders", needs=ALWAYS, rank=5),
+    ),
+    evidence=Code("kingslayer.checkers.evidence.holds:observations"),
     broken_by=("never a candidate", "lost early"),
 )
 ELECTION_WAITER: Final = Promise(
     name="election.waiter",
     sentence="A waiting candidate wins when nobody leads",
-    workloads=("election",),
     situation="a victory of a candidate that began to wait while another one led",
+    rules=(JudgedBy("kingslayer.checkers.locks.answers:HoldAnswers"),),
+    evidence=Code("kingslayer.checkers.evidence.holds:woken_waiters"),
     broken_by=("waiter not woken",),
     is_discovered=True,
 )
@@ -95,6 +107,8 @@ ELECTION: Final = BuiltIn(
         "watch": Operation("election", role=Role.READ, waits=True),
     },
     protocol=Election,
+    specification=HOLD_SPECIFICATION,
+    reading=Code("kingslayer.checkers.locks.evidence:read_holds"),
     promises=(
         ELECTION_EXCLUSION,
         ELECTION_LASTS,

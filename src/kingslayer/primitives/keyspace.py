@@ -15,7 +15,6 @@ from kingslayer.promises.row import Promise
 REVISIONS: Final = Promise(
     name="keyspace.revisions",
     sentence="Ranges and conditional writes follow the order of the revisions",
-    workloads=("keyspace",),
     situation="a read of a range after a write in it",
     count=READS,
     broken_by=("inconsistent snapshot", "broken comparison", *OF_REVISIONS, *OF_REGISTERS, *OF_TRANSACTIONS),

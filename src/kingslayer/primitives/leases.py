@@ -1,7 +1,4 @@
-"""The primitive `leases`: keys that end with their lease.
-
-Its specification is in checkers/locks/specification.py.
-"""
+"""The primitive `leases`: keys that end with their lease."""
 
 from __future__ import annotations
 
@@ -12,31 +9,38 @@ from kingslayer.primitives.built_in import BuiltIn, ClientCode
 from kingslayer.primitives.operation import Operation, Role
 from kingslayer.primitives.primitive import Trait
 from kingslayer.promises.code import Code
-from kingslayer.promises.holds import EXPIRES_SOON
+from kingslayer.promises.holds import EXPIRES_SOON, HOLD_SPECIFICATION
 from kingslayer.promises.row import Promise
+from kingslayer.promises.rule import BuiltInRule, Scope
 
 LEASE_LASTS: Final = Promise(
     name="lease.lasts",
     sentence="A lease lasts for its time to live after each renewal",
-    workloads=("lease",),
     situation="a request about a valid lease",
+    rules=(
+        BuiltInRule("kingslayer.checkers.leases.lifetimes:early_end", scope=Scope.LEASE, rank=1),
+        BuiltInRule("kingslayer.checkers.leases.leased_keys:invented_values", scope=Scope.LEASE, rank=4),
+    ),
+    evidence=Code("kingslayer.checkers.evidence.holds:confirmations"),
     broken_by=("lost early", "denied", "value never attached"),
 )
 LEASE_STAYS_ENDED: Final = Promise(
     name="lease.stays_ended",
     sentence="A lease that has ended stays ended",
-    workloads=("lease",),
     situation="a request about a lease that was revoked",
+    rules=(BuiltInRule("kingslayer.checkers.leases.lifetimes:revival", scope=Scope.LEASE, rank=2),),
+    evidence=Code("kingslayer.checkers.evidence.holds:denials_after_end"),
     broken_by=("revived",),
     is_discovered=True,
 )
 LEASE_FINAL_EXPIRY: Final = Promise(
     name="lease.final_expiry",
     sentence="A lease ends when nobody renews it",
-    workloads=("lease",),
     needs=("final_expiry",),
     testable_with=(EXPIRES_SOON,),
     situation="a request long after the expiry",
+    rules=(BuiltInRule("kingslayer.checkers.leases.lifetimes:late_expiry", scope=Scope.LEASE, rank=3),),
+    evidence=Code("kingslayer.checkers.evidence.holds:denials_after_expiry"),
     broken_by=("late expiry",),
 )
 
@@ -50,6 +54,8 @@ LEASES: Final = BuiltIn(
         "read": Operation("key", role=Role.READ),
     },
     protocol=Leases,
+    specification=HOLD_SPECIFICATION,
+    reading=Code("kingslayer.checkers.locks.evidence:read_holds"),
     promises=(LEASE_LASTS, LEASE_STAYS_ENDED, LEASE_FINAL_EXPIRY),
     workloads={"lease": Code("kingslayer.workloads.holds.lease:LeaseWorkload")},
     client=ClientCode(

@@ -1,7 +1,4 @@
-"""The primitive `lock`: one client at a time holds a key.
-
-Its specification is in checkers/locks/specification.py.
-"""
+"""The primitive `lock`: one client at a time holds a key."""
 
 from __future__ import annotations
 
@@ -18,78 +15,99 @@ from kingslayer.promises.facts import (
     QUESTION,
     TTL,
 )
-from kingslayer.promises.holds import EXPIRES_SOON, FREED_AT_ONCE, OF_GRANTS
+from kingslayer.promises.holds import EXPIRES_SOON, FREED_AT_ONCE, HOLD_SPECIFICATION, OF_GRANTS
 from kingslayer.promises.row import Condition, Promise
+from kingslayer.promises.rule import ALWAYS, LIVENESS, BuiltInRule, JudgedBy, Scope
 
 LOCK_EXCLUSION: Final = Promise(
     name="lock.exclusion",
     sentence="One client at a time holds a lock",
-    workloads=("lock",),
     situation="a request while another client holds the lock",
+    rules=(
+        BuiltInRule("kingslayer.checkers.locks.checker:double_grants"),
+        BuiltInRule("kingslayer.checkers.leases.lock_leases:expired_grants", scope=Scope.LEASES_OF_KEY),
+        BuiltInRule("kingslayer.checkers.leases.lock_leases:early_grants", scope=Scope.LEASES_OF_KEY),
+    ),
+    evidence=Code("kingslayer.checkers.evidence.holds:rivals_kept_out"),
     broken_by=("double grant", "early grant"),
 )
 LOCK_LASTS: Final = Promise(
     name="lock.lasts",
     sentence="A holder keeps its lock for as long as it was promised",
-    workloads=("lock",),
     situation="a request of the rightful holder",
+    rules=(BuiltInRule("kingslayer.checkers.leases.lifetimes:early_end", scope=Scope.LEASE, rank=1),),
+    evidence=Code("kingslayer.checkers.evidence.holds:confirmations"),
     broken_by=("lost early", "denied"),
 )
 LOCK_RELEASE: Final = Promise(
     name="lock.release",
     sentence="A released lock can be taken",
-    workloads=("lock",),
     testable_with=(FREED_AT_ONCE,),
     situation="a grant after a release, before the released lock would have expired",
+    rules=(HOLD_SPECIFICATION,),
+    evidence=Code("kingslayer.checkers.evidence.holds:grants_after_release"),
     broken_by=("not freed",),
 )
 LOCK_EXPIRY: Final = Promise(
     name="lock.expiry",
     sentence="An abandoned lock can be taken eventually",
-    workloads=("lock",),
     needs=(TTL,),
     testable_with=(EXPIRES_SOON,),
     situation="a grant after the holder went silent",
+    rules=(HOLD_SPECIFICATION, LIVENESS),
+    evidence=Code("kingslayer.checkers.evidence.holds:grants_after_expiry"),
 )
 LOCK_DISCONNECT: Final = Promise(
     name="lock.disconnect",
     sentence="A lock can be taken after its holder has disconnected",
-    workloads=("lock",),
     needs=(CONNECTION, NO_TTL),
     testable_with=(Condition("try_acquire", "describe try_acquire"),),
     situation="a grant after the holder closed its connection",
+    rules=(LIVENESS,),
+    evidence=Code("kingslayer.checkers.evidence.holds:grants_after_disconnect"),
 )
 LOCK_STAYS_ENDED: Final = Promise(
     name="lock.stays_ended",
     sentence="A former holder is told that its lock has ended",
-    workloads=("lock",),
     needs=(QUESTION, TTL),
     testable_with=(EXPIRES_SOON,),
     situation="an extension or a check of a lock that has ended",
+    rules=(BuiltInRule("kingslayer.checkers.leases.lifetimes:revival", scope=Scope.LEASE, needs=ALWAYS, rank=2),),
+    evidence=Code("kingslayer.checkers.evidence.holds:denials_after_end"),
     broken_by=("revived",),
 )
 LOCK_FINAL_EXPIRY: Final = Promise(
     name="lock.final_expiry",
     sentence="An expired lock cannot be extended",
-    workloads=("lock",),
     needs=(QUESTION, TTL, "final_expiry"),
     testable_with=(EXPIRES_SOON,),
     situation="an extension or a check long after the expiry, while nobody else wants the lock",
+    rules=(
+        BuiltInRule(
+            "kingslayer.checkers.leases.lifetimes:late_expiry", scope=Scope.LEASE, needs=("final_expiry",), rank=3
+        ),
+    ),
+    evidence=Code("kingslayer.checkers.evidence.holds:denials_after_expiry"),
     broken_by=("late expiry",),
 )
 LOCK_TOKENS: Final = Promise(
     name="lock.tokens",
     sentence="Fencing tokens grow",
-    workloads=("lock",),
     situation="two grants of one lock with tokens",
+    rules=(
+        BuiltInRule("kingslayer.checkers.locks.checker:wrong_tokens"),
+        BuiltInRule("kingslayer.checkers.locks.checker:stale_writes"),
+    ),
+    evidence=Code("kingslayer.checkers.evidence.holds:successive_tokens"),
     broken_by=("broken fencing",),
     is_discovered=True,
 )
 LOCK_WAITER: Final = Promise(
     name="lock.waiter",
     sentence="A waiter gets a free lock",
-    workloads=("lock",),
     situation="a grant to a client that began to wait while another one held the lock",
+    rules=(JudgedBy("kingslayer.checkers.locks.answers:HoldAnswers"),),
+    evidence=Code("kingslayer.checkers.evidence.holds:woken_waiters"),
     broken_by=("waiter not woken",),
     is_discovered=True,
 )
@@ -107,6 +125,8 @@ LOCK: Final = BuiltIn(
         "is_held": Operation("grant", role=Role.READ),
     },
     protocol=Lock,
+    specification=HOLD_SPECIFICATION,
+    reading=Code("kingslayer.checkers.locks.evidence:read_holds"),
     promises=(
         LOCK_EXCLUSION,
         LOCK_LASTS,

@@ -10,12 +10,14 @@ from kingslayer.primitives.operation import Operation, Role
 from kingslayer.promises.code import Code
 from kingslayer.promises.data import OF_COLLECTIONS
 from kingslayer.promises.row import Promise
+from kingslayer.promises.rule import JudgedBy
 
 LOG_OFFSETS: Final = Promise(
     name="log.offsets",
     sentence="A log keeps each acknowledged message at its offset",
-    workloads=("log",),
     situation="a poll after a send",
+    rules=(JudgedBy("kingslayer.checkers.objects.kafka:Kafka"),),
+    evidence=Code("kingslayer.checkers.evidence.data:of_log"),
     count="polled_messages",
     broken_by=("offset given twice", "offsets went back", "message skipped", *OF_COLLECTIONS),
 )

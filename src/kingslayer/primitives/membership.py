@@ -13,7 +13,6 @@ from kingslayer.promises.row import Promise
 MEMBERS: Final = Promise(
     name="membership.lists",
     sentence="A list of members shows who has joined and has not left",
-    workloads=("membership",),
     situation="a member joins or leaves while clients list the members",
     count="changes_of_members",
     broken_by=(

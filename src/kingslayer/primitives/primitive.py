@@ -9,6 +9,7 @@ from typing import Any, TypeVar
 from kingslayer.primitives.operation import Operation, Role
 from kingslayer.primitives.requests import Request
 from kingslayer.primitives.rules import HistoryFunction, HistoryRule, ModelRule, Rule, StepRule
+from kingslayer.promises.code import Code
 from kingslayer.promises.row import Promise, own_row
 
 Step = TypeVar("Step", bound=Callable[[Any, Request], Any])
@@ -37,19 +38,25 @@ class Primitive:
 
     Attributes:
         workloads: those that test it, the main one first.
-        rules: what judges each promise that a user has added, by the promise's name.
+        reading: a function that gets a judged run and this primitive. It returns what the `evidence` of the promises
+            reads, or None if the run did not use the primitive.
     """
 
     def __init__(self, name: str, operations: Mapping[str, Operation] = {}, *, extends: str = "") -> None:
         self.name = name
         self.extends = extends
-        self.rules: dict[str, Rule] = {}
+        self.reading = Code("kingslayer.checkers.evidence.pieces:read_run")
         self.operations = dict(operations)
         self.promises: list[Promise] = []
         self.workloads: Sequence[str] = (name,)
         self.traits = {Trait.CORE, Trait.SCRIPTED}
         if any("ttl_s" in operation.arguments for operation in operations.values()):
             self.traits.add(Trait.EXPIRING)
+
+    @property
+    def rules(self) -> dict[str, Rule]:
+        """The rule of each promise that a user has added, by the promise's name."""
+        return {row.name: rule for row in self.promises for rule in row.rules if not isinstance(rule, Code)}
 
     def with_role(self, *roles: Role) -> list[str]:
         """Return the names of the operations that have one of these roles."""
@@ -94,11 +101,10 @@ class Primitive:
         self._add(model.name, sentence, model)
 
     def _add(self, name: str, sentence: str, rule: Rule) -> None:
-        row = own_row(f"{self.name}.{name}", sentence)
+        row = own_row(f"{self.name}.{name}", sentence, rule)
         if row.name in self.rules:
             raise ValueError(f"two promises have the name {row.name}")
         self.promises.append(row)
-        self.rules[row.name] = rule
 
 
 def _require_sentence(sentence: object) -> None:

@@ -14,21 +14,23 @@ from kingslayer.promises.facts import (
     AT_MOST_ONCE,
 )
 from kingslayer.promises.row import Promise
+from kingslayer.promises.rule import JudgedBy
 
 QUEUE_DELIVERY: Final = Promise(
     name="queue.delivery",
     sentence="A queue delivers every acknowledged message, and no other",
-    workloads=("queue",),
     situation="a dequeue after an enqueue",
+    rules=(JudgedBy("kingslayer.checkers.objects.total_queue:TotalQueue"),),
+    evidence=Code("kingslayer.checkers.evidence.data:of_queue"),
     count=READS,
     broken_by=("lost element", "never enqueued"),
 )
 QUEUE_SINGLE_DELIVERY: Final = Promise(
     name="queue.single_delivery",
     sentence="A queue delivers no message twice",
-    workloads=("queue",),
     needs=(AT_MOST_ONCE,),
     situation="a dequeue after an enqueue",
+    rules=(JudgedBy("kingslayer.checkers.objects.total_queue:AtMostOnceQueue"),),
     count=READS,
     broken_by=("dequeued twice",),
 )

@@ -11,12 +11,15 @@ from kingslayer.primitives.primitive import Trait
 from kingslayer.promises.code import Code
 from kingslayer.promises.data import OF_COLLECTIONS, OF_REGISTERS
 from kingslayer.promises.row import Promise
+from kingslayer.promises.rule import JudgedBy
 
 LINEARIZABLE: Final = Promise(
     name="register.linearizable",
     sentence="A read returns the latest acknowledged write",
     workloads=("register", "set", "append", "membership"),
     situation="a read after a write of its key",
+    rules=(JudgedBy("kingslayer.checkers.linearizability.checker:Linearizable"),),
+    evidence=Code("kingslayer.checkers.evidence.data:of_reads"),
     broken_by=(*OF_REGISTERS, *OF_COLLECTIONS),
 )
 
@@ -30,6 +33,7 @@ REGISTER: Final = BuiltIn(
     },
     protocol=Register,
     optional_protocol=Deletes,
+    specification=Code("kingslayer.checkers.models.register:CAS_REGISTER"),
     promises=(LINEARIZABLE,),
     workloads={
         "register": Code("kingslayer.workloads.data.register:RegisterWorkload"),

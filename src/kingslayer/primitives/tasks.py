@@ -1,7 +1,4 @@
-"""The primitive `tasks`: one worker at a time claims a task, until one completes it.
-
-Its specification is in checkers/tasks/specification.py.
-"""
+"""The primitive `tasks`: one worker at a time claims a task, until one completes it."""
 
 from __future__ import annotations
 
@@ -22,7 +19,12 @@ from kingslayer.promises.facts import (
 )
 from kingslayer.promises.holds import EXPIRES_SOON, OF_GRANTS
 from kingslayer.promises.row import Condition, Promise
+from kingslayer.promises.rule import ALWAYS, BuiltInRule, JudgedBy, Scope
 
+_SPECIFICATION: Final = JudgedBy("kingslayer.checkers.tasks.specification:TaskSpecification")
+_REDELIVERY_CHECKER: Final = JudgedBy("kingslayer.checkers.tasks.redelivery:Redelivery")
+_AS_OVERLAP: Final = JudgedBy("kingslayer.checkers.tasks.hold_rules:overlapping_claims")
+_CHOICE: Final = BuiltInRule("kingslayer.checkers.tasks.choice:forbidden_choices", scope=Scope.QUEUE)
 _DECLARED_BACK_OFF: Final = Condition(
     KNOWN_BACK_OFF, "give the longest back-off after a failure, as in redelivery_s = 1"
 )
@@ -30,205 +32,268 @@ _DECLARED_BACK_OFF: Final = Condition(
 DELIVERY: Final = Promise(
     name="tasks.delivery",
     sentence="Every acknowledged task is handed out",
-    workloads=("task-claim",),
     situation="the first claim of an acknowledged task",
+    rules=(_REDELIVERY_CHECKER, _SPECIFICATION),
+    evidence=Code("kingslayer.checkers.evidence.tasks:deliveries"),
     broken_by=("lost task",),
 )
 REDELIVERY: Final = Promise(
     name="tasks.redelivery",
     sentence="A task comes back when its first worker goes silent",
-    workloads=("task-claim",),
     needs=(TTL, AT_LEAST_ONCE),
     testable_with=(EXPIRES_SOON,),
     situation="a claim after the timeout of an abandoned one",
+    rules=(_REDELIVERY_CHECKER, _SPECIFICATION),
+    evidence=Code("kingslayer.checkers.evidence.tasks:claims_after_timeout"),
 )
 DISCONNECT: Final = Promise(
     name="tasks.disconnect",
     sentence="A task comes back when its worker disconnects",
-    workloads=("task-claim",),
     needs=(CONNECTION, AT_LEAST_ONCE),
     situation="a claim after the worker closed its connection",
+    rules=(_REDELIVERY_CHECKER,),
+    evidence=Code("kingslayer.checkers.evidence.tasks:claims_after_disconnect"),
 )
 RETRY: Final = Promise(
     name="tasks.retry",
     sentence="A failed task is tried again at least once",
-    workloads=("task-claim",),
     needs=("fail", AT_LEAST_ONCE),
     testable_with=(_DECLARED_BACK_OFF,),
     situation="a claim after a failure",
+    rules=(_REDELIVERY_CHECKER, _SPECIFICATION),
+    evidence=Code("kingslayer.checkers.evidence.tasks:claims_after_failure"),
 )
 EXCLUSION: Final = Promise(
     name="tasks.exclusion",
     sentence="One worker at a time has a task",
-    workloads=("task-claim",),
     needs=("exclusion",),
     situation="a claim while another worker has a task",
+    rules=(BuiltInRule("kingslayer.checkers.tasks.hold_rules:overlapping_claims", rank=14),),
+    evidence=Code("kingslayer.checkers.evidence.tasks:rivals_kept_out"),
     broken_by=("double claim",),
 )
 LASTS: Final = Promise(
     name="tasks.lasts",
     sentence="A worker keeps its task for as long as it was promised",
-    workloads=("task-claim",),
     needs=("exclusion",),
     situation="a report of the rightful worker",
+    rules=(BuiltInRule("kingslayer.checkers.tasks.hold_rules:lost_early", rank=15),),
+    evidence=Code("kingslayer.checkers.evidence.tasks:timely_reports"),
     broken_by=("lost early",),
 )
 FINAL_COMPLETION: Final = Promise(
     name="tasks.final_completion",
     sentence="A completed task is never handed out again",
-    workloads=("task-claim",),
     needs=("final_completion",),
     situation="claims after a completion",
+    rules=(BuiltInRule("kingslayer.checkers.tasks.hold_rules:claims_after_completion", needs=ALWAYS, rank=13),),
+    evidence=Code("kingslayer.checkers.evidence.tasks:stays_completed"),
     broken_by=("claimed after its completion", "completion lost"),
 )
 NO_PHANTOMS: Final = Promise(
     name="tasks.no_phantoms",
     sentence="Workers get only tasks that were submitted",
-    workloads=("task-claim",),
     situation="a claim that gets a task",
+    rules=(
+        BuiltInRule("kingslayer.checkers.tasks.rules:submitted_first", rank=8),
+        BuiltInRule("kingslayer.checkers.tasks.rules:submitted_once", rank=11),
+    ),
+    evidence=Code("kingslayer.checkers.evidence.tasks:first_claims"),
     broken_by=("phantom task", "submitted twice"),
 )
 SINGLE_DELIVERY: Final = Promise(
     name="tasks.single_delivery",
     sentence="No task is handed out twice",
-    workloads=("task-claim",),
     needs=(AT_MOST_ONCE,),
     situation="claims after a task was handed out",
+    rules=(BuiltInRule("kingslayer.checkers.tasks.hold_rules:ran_twice", rank=16),),
+    evidence=Code("kingslayer.checkers.evidence.tasks:stays_delivered"),
     broken_by=("job ran twice",),
 )
 OWNER_CHECK: Final = Promise(
     name="tasks.owner_check",
     sentence="A worker is refused once another one has its task",
-    workloads=("task-claim",),
     needs=("owner_check",),
     situation="a report after the next claim of the task",
+    rules=(
+        BuiltInRule(
+            "kingslayer.checkers.tasks.rules:nothing_stale_is_accepted",
+            needs=("owner_check", "epochs", "final_completion"),
+            rank=3,
+            names_promise=True,
+        ),
+        _AS_OVERLAP,
+    ),
+    evidence=Code("kingslayer.checkers.evidence.tasks:denials_of_former_workers"),
     broken_by=("stale completion accepted", "stale claim accepted", "completed twice"),
     is_discovered=True,
 )
 FENCED_REPORTS: Final = Promise(
     name="tasks.fenced_reports",
     sentence="The report of a former worker changes nothing",
-    workloads=("task-claim",),
     needs=("fenced_reports",),
     situation="a report after the next claim of the task",
+    rules=(_SPECIFICATION, _AS_OVERLAP),
+    evidence=Code("kingslayer.checkers.evidence.tasks:reports_of_former_workers"),
     is_discovered=True,
 )
 NAMED_GRANTS: Final = Promise(
     name="tasks.named_grants",
     sentence="A report about an old claim does not count for the worker's new one",
-    workloads=("task-claim",),
     needs=("named_grants",),
     situation="a worker gets a task twice, and reports on the first claim",
+    rules=(BuiltInRule("kingslayer.checkers.tasks.hold_rules:former_accepted", needs=ALWAYS, rank=12),),
+    evidence=Code("kingslayer.checkers.evidence.tasks:reports_on_former_claims"),
     is_discovered=True,
 )
 SINGLE_END: Final = Promise(
     name="tasks.single_end",
     sentence="A claim ends once",
-    workloads=("task-claim",),
     needs=("single_end",),
     situation="a second report after a completion or a failure",
+    rules=(
+        BuiltInRule(
+            "kingslayer.checkers.tasks.rules:a_claim_ends_once",
+            needs=("single_end", "epochs"),
+            rank=4,
+            names_promise=True,
+        ),
+        _SPECIFICATION,
+    ),
+    evidence=Code("kingslayer.checkers.evidence.tasks:reports_after_end"),
     broken_by=("claim ended twice",),
 )
 UNIQUE_IDS: Final = Promise(
     name="tasks.unique_ids",
     sentence="A task that is submitted twice exists once",
-    workloads=("task-claim",),
     needs=("unique_ids",),
     situation="a second submit while a worker has the task",
+    rules=(_AS_OVERLAP,),
+    evidence=Code("kingslayer.checkers.evidence.tasks:repeated_submits"),
 )
 LASTING_IDS: Final = Promise(
     name="tasks.lasting_ids",
     sentence="A completed task does not run again if it is submitted again",
-    workloads=("task-claim",),
     needs=("lasting_ids",),
     situation="a second submit after the completion",
+    rules=(JudgedBy("kingslayer.checkers.tasks.hold_rules:claims_after_completion"),),
+    evidence=Code("kingslayer.checkers.evidence.tasks:submits_after_completion"),
 )
 REUSABLE_IDS: Final = Promise(
     name="tasks.reusable_ids",
     sentence="The id of a completed task can be used for a new one",
-    workloads=("task-claim",),
     needs=("reusable_ids",),
     situation="an id is submitted again, while its former worker still reports",
+    rules=(_REDELIVERY_CHECKER, _AS_OVERLAP),
+    evidence=Code("kingslayer.checkers.evidence.tasks:claims_of_reused_ids"),
 )
 EPOCHS: Final = Promise(
     name="tasks.epochs",
     sentence="Each claim of a task has a greater epoch",
-    workloads=("task-claim",),
     needs=("epochs",),
     situation="two claims of one task",
+    rules=(
+        BuiltInRule("kingslayer.checkers.tasks.rules:epochs_differ", rank=1, names_promise=True),
+        BuiltInRule("kingslayer.checkers.tasks.rules:epochs_grow", rank=2, names_promise=True),
+    ),
+    evidence=Code("kingslayer.checkers.evidence.tasks:successive_claims"),
     broken_by=("epoch went back",),
     is_discovered=True,
 )
 STATUS: Final = Promise(
     name="tasks.status",
     sentence="A status agrees with what the workers were told",
-    workloads=("task-claim",),
     needs=("status",),
     situation="a status of a task that was claimed",
+    rules=(
+        BuiltInRule("kingslayer.checkers.tasks.hold_rules:wrong_statuses", needs=ALWAYS, rank=18),
+        BuiltInRule(
+            "kingslayer.checkers.tasks.hold_rules:claimed_by_nobody",
+            needs=("lasting_status", "exhaustive_claims"),
+            rank=19,
+        ),
+    ),
+    evidence=Code("kingslayer.checkers.evidence.tasks:statuses"),
     broken_by=("stale status", "wrong result", "completion lost"),
 )
 RESULTS: Final = Promise(
     name="tasks.results",
     sentence="A task keeps its result",
-    workloads=("task-claim",),
     needs=("results",),
     situation="a status of a completed task",
+    rules=(
+        BuiltInRule(
+            "kingslayer.checkers.tasks.rules:result_is_kept",
+            needs=("results", "lasting_status"),
+            rank=7,
+            names_promise=True,
+        ),
+        JudgedBy("kingslayer.checkers.tasks.hold_rules:wrong_statuses"),
+    ),
+    evidence=Code("kingslayer.checkers.evidence.tasks:statuses_after_completion"),
 )
 LASTING_STATUS: Final = Promise(
     name="tasks.lasting_status",
     sentence="No task is ever forgotten",
-    workloads=("task-claim",),
     needs=("lasting_status",),
     situation="a status of a completed task",
+    rules=(BuiltInRule("kingslayer.checkers.tasks.rules:status_is_true", rank=6, names_promise=True),),
+    evidence=Code("kingslayer.checkers.evidence.tasks:statuses_after_completion"),
 )
 RETRY_LIMIT: Final = Promise(
     name="tasks.retry_limit",
     sentence="No task is retried more often than it allows",
-    workloads=("task-claim",),
     needs=("retries", "fail"),
     testable_with=(_DECLARED_BACK_OFF,),
     situation="a task fails until it has no retry left",
+    rules=(BuiltInRule("kingslayer.checkers.tasks.hold_rules:too_many_retries", needs=("retries",), rank=17),),
+    evidence=Code("kingslayer.checkers.evidence.tasks:stays_dead"),
     broken_by=("too many retries",),
 )
 EXACT_RETRIES: Final = Promise(
     name="tasks.exact_retries",
     sentence="A task gets exactly its attempts, and is then kept as dead",
-    workloads=("task-claim",),
     needs=("exact_retries",),
     testable_with=(EXPIRES_SOON,),
     situation="workers abandon a task until it has no retry left",
+    rules=(BuiltInRule("kingslayer.checkers.tasks.rules:retries_are_counted", rank=5, names_promise=True),),
+    evidence=Code("kingslayer.checkers.evidence.tasks:stays_dead"),
     broken_by=("too many retries",),
 )
 PRIORITIES: Final = Promise(
     name="tasks.priorities",
     sentence="The most urgent task is claimed first",
-    workloads=("task-claim",),
     needs=("priorities",),
     situation="a claim while tasks of different priorities wait",
+    rules=(_CHOICE,),
+    evidence=Code("kingslayer.checkers.evidence.tasks:overtaking_claims"),
     broken_by=("priority inversion",),
 )
 SUITABLE_WORKERS: Final = Promise(
     name="tasks.suitable_workers",
     sentence="A task goes only to a worker that may have it",
-    workloads=("task-claim",),
     needs=(CONSTRAINTS,),
     situation="a claim of a task that not every worker may have",
+    rules=(BuiltInRule("kingslayer.checkers.tasks.rules:constraints_are_kept", needs=ALWAYS, rank=9),),
+    evidence=Code("kingslayer.checkers.evidence.tasks:constrained_claims"),
     broken_by=("constraint broken",),
 )
 DEADLINES: Final = Promise(
     name="tasks.deadlines",
     sentence="No task is claimed after its deadline",
-    workloads=("task-claim",),
     needs=("deadlines",),
     situation="an unfinished task passes its deadline",
+    rules=(BuiltInRule("kingslayer.checkers.tasks.rules:deadline_is_kept", needs=ALWAYS, rank=10),),
+    evidence=Code("kingslayer.checkers.evidence.tasks:claims_after_deadline"),
     broken_by=("claimed after its deadline",),
 )
 EXHAUSTIVE_CLAIMS: Final = Promise(
     name="tasks.exhaustive_claims",
     sentence="A claim finds nothing only if no task is available",
-    workloads=("task-claim",),
     needs=("exhaustive_claims",),
     situation="a claim while a task waits",
+    rules=(_CHOICE,),
+    evidence=Code("kingslayer.checkers.evidence.tasks:first_claims"),
     broken_by=("task withheld",),
 )
 
@@ -246,6 +311,8 @@ TASKS: Final = BuiltIn(
     },
     protocol=Tasks,
     optional_protocol=Heartbeats,
+    specification=_SPECIFICATION,
+    reading=Code("kingslayer.checkers.locks.evidence:read_tasks"),
     promises=(
         DELIVERY,
         REDELIVERY,

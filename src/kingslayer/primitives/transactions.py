@@ -15,7 +15,6 @@ from kingslayer.promises.row import Promise
 ISOLATION: Final = Promise(
     name="transactions.isolation",
     sentence="Transactions are atomic, and keep their isolation level",
-    workloads=("txn-append", "txn-register", "bank"),
     situation="a transaction reads what another one has written",
     count=READS,
     broken_by=(

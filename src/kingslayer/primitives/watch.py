@@ -14,7 +14,6 @@ from kingslayer.promises.row import Promise
 WATCH_DELIVERY: Final = Promise(
     name="watch.delivery",
     sentence="A watch delivers each change once, and in order",
-    workloads=("watch",),
     situation="a change of a watched key",
     count="delivered_changes",
     broken_by=(

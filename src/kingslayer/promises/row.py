@@ -4,7 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
+
+from kingslayer.promises.code import Code
+from kingslayer.promises.rule import BuiltInRule, JudgedBy
+
+if TYPE_CHECKING:
+    from kingslayer.primitives.rules import Rule
 
 
 class Condition(NamedTuple):
@@ -21,12 +27,14 @@ class Promise:
     Attributes:
         name: identifies the row in stored results, such as "lock.release".
         sentence: the promise, as a user would say it.
-        workloads: the workloads that test it; empty if all do.
+        workloads: the workloads that test it. By default those of its primitive; without a primitive, all.
+        rules: what finds its violations.
+        evidence: a function that gets its primitive's reading of a run and this promise, and yields the pieces.
         needs: the facts about a service without which it does not make the promise; see facts.py.
         testable_with: what a test needs besides.
         situation: the situation in which a wrong server answers differently.
-        count: the name under which a passed check counts that situation. Without it, checkers/evidence finds the
-            evidence, and counts it for each fault.
+        count: the name under which a passed check counts that situation. Without it, `evidence` is counted for
+            each fault.
         also_counted: other names of such counts.
         checks: the checks that judge it, unless the workload's own do. All their anomalies break it.
         fault: the only fault family that tests it.
@@ -40,6 +48,8 @@ class Promise:
     name: str
     sentence: str
     workloads: tuple[str, ...] = ()
+    rules: tuple[BuiltInRule | JudgedBy | Rule, ...] = ()
+    evidence: Code | None = None
     needs: tuple[str, ...] = ()
     testable_with: tuple[Condition, ...] = ()
     situation: str
@@ -85,14 +95,16 @@ class Promised:
         return promise in self and not self.prerequisite(promise)
 
 
-def own_row(name: str, sentence: str) -> Promise:
-    """Return the row of a user's promise, such as "ids.unique". A run stores only these two strings."""
+def own_row(name: str, sentence: str, *rules: Rule) -> Promise:
+    """Return the row of a user's promise, such as "ids.unique". A run stores only the two strings."""
     workload = name.partition(".")[0]
     situation = "an answer that its function could have rejected"
     return Promise(
         name=name,
         sentence=sentence,
         workloads=(workload,),
+        rules=rules,
+        evidence=Code("kingslayer.checkers.evidence.pieces:of_own_promise"),
         situation=situation,
         broken_by=(f"{name} broken",),
         is_own=True,

@@ -8,7 +8,7 @@ import pytest
 
 from kingslayer.api.features import Features
 from kingslayer.checkers.leases.holds import LOCKS, holds
-from kingslayer.checkers.leases.lifetimes import QuietPeriods, contradictions
+from kingslayer.checkers.leases.lifetimes import LeaseReading, QuietPeriods, revival
 from kingslayer.checkers.leases.lock_leases import LockLeases
 from kingslayer.checkers.locks.checker import MutualExclusion
 from kingslayer.history.verdict import Verdict
@@ -281,5 +281,5 @@ def test_an_expiry_is_final_by_default() -> None:
     events = Locks().grant(1, 1.0, 1.1).ask(1, "is_held", 4.0, 4.1, held=False).ask(1, "extend", 4.2, 4.3).history()
     (hold,) = holds(events, LOCKS)["l"]
     quiet = QuietPeriods(events)
-    assert [finding.kind for finding in contradictions(hold, quiet, 3 * SECOND_NS)] == ["revived"]
-    assert contradictions(hold, quiet, 3 * SECOND_NS, is_final=False) == []
+    assert [finding.kind for finding in revival(LeaseReading(hold, quiet, 3 * SECOND_NS))] == ["revived"]
+    assert [*revival(LeaseReading(hold, quiet, 3 * SECOND_NS, is_final=False))] == []
