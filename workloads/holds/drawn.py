@@ -12,15 +12,17 @@ STEPS_MAX: Final = 4
 """The most steps before a fault, and after it."""
 
 
-def draw(operations: HoldOperations, random: Random, *, awaits_expiry: bool, faults: int = 0) -> Script:
+def draw(
+    operations: HoldOperations, random: Random, *, awaits_expiry: bool, faults: int = 0, length: int = 1
+) -> Script:
     """Return a grant, a few operations of any actor about any of its grants, and closing probes."""
     draft = _Draft(operations, random, awaits_expiry=awaits_expiry)
     draft.take("a")
     # Nothing waits before a fault, because all other scripts would have to wait, too.
-    for _ in range(random.randint(0, STEPS_MAX)):
+    for _ in range(random.randint(0, length * STEPS_MAX)):
         draft.add_step(may_wait=not faults)
     draft.lines += ["fault"] * faults
-    for _ in range(random.randint(1, STEPS_MAX)):
+    for _ in range(random.randint(1, length * STEPS_MAX)):
         draft.add_step(may_wait=True)
 
     # Only now may a rival be refused. A fair lock would keep its place, and refuse the other actors.

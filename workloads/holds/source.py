@@ -15,7 +15,7 @@ from kingslayer.workloads.holds.key import HoldKey
 from kingslayer.workloads.holds.operations import HoldOperations, line
 from kingslayer.workloads.scripts.play import Play, Target
 from kingslayer.workloads.scripts.script import ANY, Moment, Request, Script, Ttl, script
-from kingslayer.workloads.scripts.source import DRAWN, RACING_S, FaultPlan, Round, ScriptSource
+from kingslayer.workloads.scripts.source import DRAWN, OPTIONAL_S, RACING_S, FaultPlan, Round, ScriptSource
 from kingslayer.workloads.scripts.times import Times
 
 RACE_REPEATS: Final = 60
@@ -109,7 +109,8 @@ class HoldScripts(ScriptSource):
         expires = self.times.expires
         yield Round(
             [*life_cycles.enumerated(operations, self.cycles), *life_cycles.waiters(operations, expires=expires)],
-            [drawn.draw(operations, random, awaits_expiry=expires) for _ in range(DRAWN)],
+            self._drawn(random, awaits_expiry=expires),
+            optional_s=self.length * OPTIONAL_S,
         )
         yield Round([life_cycles.swept(operations, f, offset) for offset in self.sweep() for f in operations.of_holder])
 
@@ -132,7 +133,7 @@ class HoldScripts(ScriptSource):
         """Yield one round: each state, and then as many of their operations and of the drawn scripts as fit."""
         operations = self.by_role
         others = across_faults.each_operation(operations, plan)
-        others += [drawn.draw(operations, random, awaits_expiry=plan.awaits_expiry, faults=1) for _ in range(DRAWN)]
+        others += self._drawn(random, awaits_expiry=plan.awaits_expiry, faults=1)
         random.shuffle(others)
         yield Round(across_faults.each_state(operations, plan), others)
 
@@ -143,3 +144,9 @@ class HoldScripts(ScriptSource):
     def fresh_hold(self) -> Script:
         """Return the script whose long hold is made during a fault."""
         return across_faults.fresh_hold(self.by_role)
+
+    def _drawn(self, random: Random, *, awaits_expiry: bool, faults: int = 0) -> list[Script]:
+        return [
+            drawn.draw(self.by_role, random, awaits_expiry=awaits_expiry, faults=faults, length=self.length)
+            for _ in range(DRAWN)
+        ]

@@ -62,13 +62,14 @@ class ScriptWriter:
             crowd = together(*(self._line(actor, keys.opening) for actor in ACTORS[:4]))
             yield script(crowd, *self._probes(0), prefix=RACE)
 
-    def drawn(self, *, has_fault: bool = False) -> Script:
+    def drawn(self, length: int = 1, *, has_fault: bool = False) -> Script:
         """Return a few random requests of three actors, some of them at the same moment."""
         keys = self._keys
         random = self._random
         lines = [self._line("a", keys.opening)]
         holders = ["a"] if keys.opening in keys.takes else []
-        for _ in range(random.randint(*DRAWN_STEPS)):
+        fewest, most = DRAWN_STEPS
+        for _ in range(random.randint(fewest, length * most)):
             fs = random.choices(self._possible(keys.repeatable, len(holders)), k=random.choice((1, 1, 2)))
             requests = [(random.choice(holders if f in keys.of_holders else ACTORS[:3]), f) for f in fs]
             lines.append(together(*(self._line(actor, f) for actor, f in requests)))

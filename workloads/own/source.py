@@ -78,7 +78,7 @@ class OwnScripts(ScriptSource):
         writer = ScriptWriter(self._keys, random)
         # Scripts that share a queue take each other's tasks before these have reached their state.
         at_once = 1 if self.shares_state else self.at_once()
-        yield Round([*writer.each_change(), *(writer.drawn() for _ in range(DRAWN))], at_once=at_once)
+        yield Round([*writer.each_change(), *(writer.drawn(self.length) for _ in range(DRAWN))], at_once=at_once)
         yield Round([*writer.each_change("wait until overdue", ttl=Ttl.SHORT), *writer.late_changes()])
 
     def races(self, random: Random) -> Iterator[Round]:
@@ -91,7 +91,7 @@ class OwnScripts(ScriptSource):
     def across(self, plan: FaultPlan, random: Random) -> Iterator[Round]:
         """Yield one round: each change before the fault, and as many other scripts as fit."""
         writer = ScriptWriter(self._keys, random)
-        others = [writer.drawn(has_fault=True) for _ in range(DRAWN)]
+        others = [writer.drawn(self.length, has_fault=True) for _ in range(DRAWN)]
         if plan.is_first:
             others += writer.each_change(ANY_FAULT, "wait until overdue", ttl=Ttl.SHORT)
         random.shuffle(others)

@@ -16,7 +16,7 @@ from kingslayer.workloads.own.client import OwnClient
 from kingslayer.workloads.own.keys import OwnKeys
 from kingslayer.workloads.own.load import OwnLoad
 from kingslayer.workloads.own.source import OwnScripts
-from kingslayer.workloads.scripts.options import CYCLES, SCRIPT_OPTIONS, Mode, mode_in
+from kingslayer.workloads.scripts.options import CYCLES, LENGTHS, SCRIPT_LENGTH, SCRIPT_OPTIONS, Mode, mode_in
 from kingslayer.workloads.workload import LAST, STUCK_S, Traits, features_in, seconds_option, until_changed
 
 TTL_S: Final = 1.0
@@ -34,7 +34,12 @@ class OwnWorkload:
         # A run takes the features from the first facet. The last one has all operations.
         self.facets: Sequence[str] = (primitive.extends, self.name) if primitive.extends else (self.name,)
         ttl_option = "timeout" if primitive.extends == "tasks" else "ttl"
-        self.options: Mapping[str, Sequence[str]] = {CYCLES: SCRIPT_OPTIONS[CYCLES], SCRIPT: (), ttl_option: ()}
+        self.options: Mapping[str, Sequence[str]] = {
+            CYCLES: SCRIPT_OPTIONS[CYCLES],
+            SCRIPT: (),
+            SCRIPT_LENGTH: LENGTHS,
+            ttl_option: (),
+        }
 
         ttl_s = seconds_option(options, ttl_option, TTL_S)
         self.keys = OwnKeys(primitive, features_in(options), ttl_s, has_cas=options.get("cas") != "no")

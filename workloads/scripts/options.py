@@ -13,6 +13,9 @@ from kingslayer.history.scripts import faults_in, given_in
 CYCLES: Final = "cycles"
 ONLY_CYCLE: Final = "only_cycle"
 """The option that limits the scripts to one life cycle, such as "release when finished"."""
+SCRIPT_LENGTH: Final = "script_length"
+"""The option that multiplies the greatest number of steps of a drawn script."""
+LENGTHS: Final = tuple(str(factor) for factor in range(1, 9))
 
 
 class Mode(StrEnum):
@@ -30,7 +33,7 @@ AWAITED: Final = (Mode.ALL, Mode.RACES)
 """With these, a run without faults lasts until each script has been played."""
 ACROSS_FAULTS: Final = (Mode.FAULTS, Mode.FAULTS_UNDER_LOAD)
 """With these, each fault is a step of the scripts."""
-SCRIPT_OPTIONS: Final = {CYCLES: tuple(mode.value for mode in Mode), ONLY_CYCLE: (), SCRIPT: ()}
+SCRIPT_OPTIONS: Final = {CYCLES: tuple(mode.value for mode in Mode), ONLY_CYCLE: (), SCRIPT: (), SCRIPT_LENGTH: LENGTHS}
 
 
 def mode_in(options: Mapping[str, Any]) -> Mode:
@@ -51,3 +54,11 @@ def mode_in(options: Mapping[str, Any]) -> Mode:
     if not faults_in(scripts[0]):
         return Mode.ALL
     return Mode(value) if value in ACROSS_FAULTS else Mode.FAULTS
+
+
+def length_in(options: Mapping[str, Any]) -> int:
+    """Return the option `script_length`. Raise UsageError if its value is not allowed."""
+    value = str(options.get(SCRIPT_LENGTH, 1))
+    if value not in LENGTHS:
+        raise UsageError(f"{SCRIPT_LENGTH}={value} is not valid", f"give a whole number from 1 to {LENGTHS[-1]}")
+    return int(value)

@@ -16,7 +16,7 @@ from kingslayer.checkers.locks.hold import Hold
 from kingslayer.checkers.races import Races
 from kingslayer.history.history import History
 from kingslayer.history.scripts import given_in
-from kingslayer.workloads.scripts.options import ACROSS_FAULTS, ONLY_CYCLE, Mode, mode_in
+from kingslayer.workloads.scripts.options import ACROSS_FAULTS, ONLY_CYCLE, Mode, length_in, mode_in
 from kingslayer.workloads.scripts.play import Play, Stage, Target
 from kingslayer.workloads.scripts.script import Request, Script, Ttl
 from kingslayer.workloads.scripts.times import Times
@@ -31,6 +31,8 @@ RACES_AT_ONCE: Final = 3
 """More races at once would wait for each other at the server, and their requests would no longer meet."""
 DRAWN: Final = 20
 """How many scripts are drawn for a round. A slow server gets fewer."""
+OPTIONAL_S: Final = 0.5
+"""For how long a round usually begins its optional scripts."""
 SWEEP: Final = (-0.6, -0.3, -0.1)
 """When the holder of an expired hold acts, in times to live from its return. No event shows when a server reaps it."""
 _VARIANT_OF: Final = {State.LONG_EXPIRED: State.EXPIRED, State.RETAKEN: State.TAKEN}
@@ -54,7 +56,7 @@ class Round(NamedTuple):
 
     scripts: Sequence[Script]
     optional: Sequence[Script] = ()
-    optional_s: float = 0.5
+    optional_s: float = OPTIONAL_S
     at_once: float = math.inf
 
 
@@ -105,6 +107,7 @@ class ScriptSource(ABC):
 
     def __init__(self, options: Mapping[str, Any], cycles: Sequence[Cycle], times: Times) -> None:
         self.mode = mode_in(options)
+        self.length = length_in(options)
         self.given = given_in(options)
         self.cycles = cycles
         self.times = times

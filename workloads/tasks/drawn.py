@@ -13,7 +13,7 @@ STEPS_MAX: Final = 3
 """The most steps before a fault, and after it."""
 
 
-def draw(operations: TaskOperations, random: Random, ttl: Ttl, faults: int = 0) -> Script:
+def draw(operations: TaskOperations, random: Random, ttl: Ttl, faults: int = 0, length: int = 1) -> Script:
     """Return a claim, a few requests of either worker, and closing probes.
 
     The dispatcher cannot know which task it will get, so all scripts of a round have the same timeout.
@@ -21,10 +21,10 @@ def draw(operations: TaskOperations, random: Random, ttl: Ttl, faults: int = 0) 
     deadline = " deadline=far" if random.random() < 0.2 else ""
     draft = _Draft(operations, random)
     draft.lines.append(claim("a", f"ttl={ttl} priority={random.randrange(PRIORITIES)}{deadline}"))
-    for _ in range(random.randint(0, STEPS_MAX)):
+    for _ in range(random.randint(0, length * STEPS_MAX)):
         draft.add_step(ttl, can_expire=operations.expires and ttl is not Ttl.LONG)
     draft.lines += ["fault"] * faults
-    for _ in range(random.randint(1, STEPS_MAX)):
+    for _ in range(random.randint(1, length * STEPS_MAX)):
         draft.add_step(Ttl.USUAL if faults else ttl, can_expire=operations.expires and ttl is not Ttl.LONG)
     return script(*draft.lines, OBSERVE, operations.status)
 

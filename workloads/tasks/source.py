@@ -204,7 +204,7 @@ class TaskScripts(ScriptSource):
         return math.inf if self.holds_many else max(1, len(self._dispatcher.stage.pool.clients) // 2 - 1)
 
     def _drawn(self, random: Random, ttl: Ttl, faults: int = 0) -> list[Script]:
-        return [drawn.draw(self._operations, random, ttl, faults) for _ in range(DRAWN)]
+        return [drawn.draw(self._operations, random, ttl, faults, self.length) for _ in range(DRAWN)]
 
     def _reports_of_twins(self) -> list[str]:
         """Return the reports that a twin may race with any other.
