@@ -8,8 +8,16 @@ import os
 import shlex
 import subprocess
 import sys
+from itertools import chain
+from pathlib import Path
+
+from rich.console import Console
+from rich.table import Column, Table
 
 from kingslayer import HarnessError, RunConfig
+from kingslayer.harness.batch.sessions.formats import page_of
+from kingslayer.harness.batch.sessions.overview import Overview
+from kingslayer.harness.batch.sessions.record import LATEST, read_record
 from kingslayer.harness.subjects.cluster.session import Session
 
 TESTS = [
@@ -18,6 +26,7 @@ TESTS = [
 ]
 # Three clusters share the machine, so each gets twice the usual time to elect the leader for the next fault.
 OPTIONS = ["--cluster=5", "--cluster-jobs=3", "--cluster-stretch=2"]
+LATEST_SESSION = Path("store", LATEST)
 
 
 def run(system, *options):
@@ -25,7 +34,25 @@ def run(system, *options):
     words = [*OPTIONS, f"--cluster-system={system}", *options, *sys.argv[1:], "--pyargs", *TESTS]
     print(f"$ pytest {shlex.join(words)}", flush=True)
     without_project = ["--config-file", os.devnull, "--rootdir", ".", "--noconftest"]  # kingslayer's own settings
-    return subprocess.call([sys.executable, "-m", "pytest", *without_project, *words])
+    earlier = LATEST_SESSION.resolve()
+    code = subprocess.call([sys.executable, "-m", "pytest", *without_project, *words])
+    if LATEST_SESSION.resolve() != earlier:
+        print_grid(LATEST_SESSION)
+    return code
+
+
+def print_grid(folder):
+    """Print the rows of the page's grid that have evidence or an anomaly."""
+    for grid in page_of(folder, Overview([read_record(folder)])).promises.values():
+        table = Table(
+            "how often each promise held", *(Column(fault, justify="right") for fault in grid.columns), box=None
+        )
+        for row in chain.from_iterable(grid.groups.values()):
+            if row.cells:
+                table.add_row(row.sentences[0], *(cell.label.text for cell in row.cells))
+        print()
+        Console(width=None if sys.stdout.isatty() else 120, markup=False).print(table)
+    print(f"\nOn the page, each cell opens an example: {folder / 'results.html'}")
 
 
 def main():

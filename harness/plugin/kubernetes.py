@@ -12,7 +12,7 @@ from kingslayer.api.errors import HarnessError
 from kingslayer.clusters.systems.kubernetes import Kubernetes
 from kingslayer.clusters.systems.kubernetes.local import ApiServer, api_server
 from kingslayer.harness.plugin import options
-from kingslayer.harness.plugin.session import Downloads
+from kingslayer.harness.plugin.downloads import Downloads
 from kingslayer.harness.subjects.cluster.registry import split_system
 
 

@@ -73,6 +73,8 @@ class LiveProgress:
         self._started_s: dict[str, float] = {}
         self._durations_s: dict[str, float] = {}
         self._announced_folders: set[str] = set()
+        self._announced_kinds: set[str] = set()
+        self._is_verbose = getattr(config.option, "verbose", 0) > 0
         self._reported_folders: set[str] = set()
 
     @pytest.hookimpl(trylast=True)
@@ -153,11 +155,13 @@ class LiveProgress:
         if self.until_s is not None:  # further seeds fill the budget
             left_s = max(self.until_s - now_s, time_left_s(usual_s, ages_s, 0))
 
-        left = _rough_duration(left_s)
+        left = f"about {_rough_duration(left_s)} left"
+        if not self._durations_s and self.until_s is None:
+            # An estimate from the age alone would grow for as long as the first run lasts.
+            is_overdue = max(ages_s) > USUAL_RUN_S + LEASES_PER_RUN * self._lease_s
+            left = "no estimate until a run has ended" if is_overdue else f"{left} (a guess until a run has ended)"
         names = ", ".join(f"{name} ({age_s:.0f} s)" for name, age_s in zip(running, ages_s, strict=True))
-        is_guess = not self._durations_s and self.until_s is None
-        caveat = " (a guess until a run has ended)" if is_guess else ""
-        status = f"{unfinished} to go, about {left} left{caveat}; running {names}"
+        status = f"{unfinished} to go, {left}; running {names}"
         if self._is_terminal:
             self._write(_BELOW.format(one_line(status)))
         else:
@@ -171,13 +175,18 @@ class LiveProgress:
             self._print_line(f"running regression cases, {undecided} to go")
 
     def _announce_anomalies(self, summary: Summary | None, store: str) -> None:
-        """Print one anomaly of each kind and the report's path, once for the run in the folder `store`."""
+        """Print the first anomaly of each kind and its report's path: once in a session, or with `-v` once in a run."""
         if summary is None or not summary.anomalies or store in self._announced_folders:
             return
         self._announced_folders.add(store)
         first_of_kind: dict[str, str] = {}
         for anomaly in summary.anomalies:
-            first_of_kind.setdefault(anomaly.kind, anomaly.summary)
+            if self._is_verbose or anomaly.kind not in self._announced_kinds:
+                first_of_kind.setdefault(anomaly.kind, anomaly.summary)
+        if not first_of_kind:
+            return
+
+        self._announced_kinds.update(first_of_kind)
         for kind, sentence in first_of_kind.items():
             self._print_line(f"found {kind}: {sentence}")
         self._print_line(f"report: {near(Path(store) / REPORT)}")

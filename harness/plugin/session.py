@@ -9,8 +9,6 @@ Here "session" always means pytest's. The harness's class `Session` is called th
 from __future__ import annotations
 
 import functools
-import logging
-import os
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -24,6 +22,7 @@ from kingslayer.api.errors import ClusterError, HarnessError
 from kingslayer.api.protocols import System
 from kingslayer.api.system_info import info_of
 from kingslayer.harness.plugin import cases, options
+from kingslayer.harness.plugin.downloads import Downloads
 from kingslayer.harness.plugin.live import LiveProgress
 from kingslayer.harness.plugin.log import PytestLog
 from kingslayer.harness.plugin.one_by_one import RunInChild
@@ -62,36 +61,6 @@ from kingslayer.workloads.scripts.options import CYCLES
 _SEEDS: Final = "kingslayer/seeds"
 """The key in pytest's cache that has the seed of each failed test."""
 _OWN_STATE: Final = "has_own_state"
-
-
-class Downloads(logging.Handler):
-    """A log handler that prints download and build progress, and warnings about containers and descriptions.
-
-    It writes to a copy of stderr, because pytest captures the output of tests and fixtures.
-    """
-
-    def __init__(self, *, repeats: bool = True) -> None:
-        super().__init__(logging.INFO)
-        self._repeats = repeats
-        self._printed: set[str] = set()
-        self._stderr = os.dup(2)
-
-    @classmethod
-    @functools.cache
-    def show(cls) -> None:
-        """Install the handler, once per process."""
-        logging.getLogger("kingslayer.clusters.packages").setLevel(logging.INFO)
-        for name in ("kingslayer.clusters.packages", "kingslayer.harness.places.engine"):
-            logging.getLogger(name).addHandler(cls())
-        for name in ("kingslayer.clusters.systems.described", options.__name__):  # each test reads these files again
-            logging.getLogger(name).addHandler(cls(repeats=False))
-
-    def emit(self, record: logging.LogRecord) -> None:
-        """Print a log record. Without `repeats`, print each message only once."""
-        message = record.getMessage()
-        if self._repeats or message not in self._printed:
-            self._printed.add(message)
-            os.write(self._stderr, f"cluster: {visible(message)}\n".encode())
 
 
 class ClusterSession:

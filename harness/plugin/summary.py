@@ -20,6 +20,7 @@ from kingslayer.harness.batch.sessions.overview import Overview
 from kingslayer.harness.batch.sessions.record import LATEST, PREFIX, RECORD, SessionRecord
 from kingslayer.harness.plugin import github, options
 from kingslayer.harness.plugin.collection import reports_results
+from kingslayer.harness.plugin.repeats import shorten_repeats
 from kingslayer.harness.plugin.scope import scope_of
 from kingslayer.harness.plugin.selection import LEFT
 from kingslayer.harness.plugin.session import ClusterSession
@@ -35,8 +36,6 @@ from kingslayer.text.printable import one_line, visible
 from kingslayer.text.quoting import command_line
 from kingslayer.workloads import suite
 
-VALID_LINES_MAX: Final = 20
-"""The maximum number of valid runs that the terminal summary lists without `-v`."""
 _SAVE_EVERY_S: Final = 10.0
 """The time between saves while tests pass. Each save rewrites the results of all tests."""
 _COLOURS: Final = {"valid": "green", "invalid": "red", PromiseState.HELD: "green", PromiseState.BROKEN: "red"}
@@ -94,12 +93,13 @@ class SessionSummary:
                 self._report_to_github(self._overview)
 
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
-        """Print a "consistency" section with the verdict of each run."""
+        """With `-v`, print a "consistency" section with the verdict of each run."""
         errors = terminalreporter.stats.get("error", ())
         if not self._tally.runs and any(report.when == "collect" for report in errors):
             hint = f"to run only kingslayer's suite, without the tests of this folder, add --pyargs {suite.__name__}"
             terminalreporter.write_line(f"hint: {hint}", yellow=True)
-        if details := [*self._details()]:
+        details = [*self._details()]
+        if details and not self._is_short:
             terminalreporter.section("consistency")
             for line, verdict in details:
                 terminalreporter.write_line(visible(line), **{_COLOURS.get(verdict, "yellow"): True})
@@ -107,12 +107,17 @@ class SessionSummary:
     @pytest.hookimpl(wrapper=True, tryfirst=True, specname="pytest_terminal_summary")
     def pytest_terminal_summary_end(self, terminalreporter: pytest.TerminalReporter) -> Generator[None]:
         """Print the "kingslayer" section with the promises and the result, below pytest's list of failed tests."""
+        if self._overview and self._is_short:
+            shorten_repeats(terminalreporter.stats.get("failed", ()), self._overview.results.new)
         yield
         if self._overview:
             terminalreporter.section("kingslayer")
-            for state, line in formats.promise_lines(self._overview):
+            for state, line in formats.promise_lines(self._overview, is_short=self._is_short):
                 terminalreporter.write_line(line, **{_COLOURS.get(state, "yellow"): True})
-            headline, *rest = formats.lines(self._overview)
+            if self._is_short:
+                for line in self._doubts():
+                    terminalreporter.write_line(visible(f"note: {line}"), yellow=True)
+            headline, *rest = formats.lines(self._overview, is_short=self._is_short)
             terminalreporter.write_line(headline, **{_COLOURS.get(self._overview.status[1], "yellow"): True})
             for line in (*rest, one_line(self._last_line), *self._next_steps(self._overview)):
                 terminalreporter.write_line(line)
@@ -123,11 +128,17 @@ class SessionSummary:
         if self._resume_token:
             self._print(f"::{self._resume_token}::")
 
+    @property
+    def _is_short(self) -> bool:
+        return bool(self._config.option.verbose < 1)
+
     def _next_steps(self, overview: Overview) -> Iterator[str]:
-        """Yield the commands to try next, if the session has found a new bug."""
+        """Yield the commands to try next."""
         if overview.results.new:
             yield f"to mark bugs as known: {command_line(['kingslayer', 'triage', near(self._folder)])}"
             yield f"next: {overview.results.new[0].next_command()}"
+        elif self._is_short and self._has_left_tests():
+            yield "more: -v lists each promise and run; --cluster-full runs the full suite"
 
     def _begin(self) -> None:
         """Write the initial HTML results page, so that a killed session does not leave an older page as the latest."""
@@ -188,26 +199,28 @@ class SessionSummary:
 
     def _details(self) -> Iterator[tuple[str, str]]:
         """Yield the lines of the section "consistency", each with the verdict that gives its colour, or ""."""
-        runs = [run for runs in self._tally.runs.values() for run in runs]
-        valid_count = sum(run.verdict == "valid" for run in runs)
-        is_brief = valid_count > VALID_LINES_MAX and self._config.option.verbose < 1
-        if is_brief:
-            yield f"VALID    {amount(valid_count, 'run')}; -v lists them", "valid"
-        for run in runs:
-            if not (is_brief and run.verdict == "valid"):
+        for runs in self._tally.runs.values():
+            for run in runs:
                 yield run.line(), run.verdict
-
-        # A doubt says why a run could not confirm that its faults had their intended effect.
-        for doubt, count in Counter(run.doubt for run in runs if run.doubt).items():
-            yield f"NOTE     in {amount(count, 'run')}, {doubt}", ""
+        for line in self._doubts():
+            yield f"NOTE     {line}", ""
         for line in self._untested_lines():
             yield line, ""
+
+    def _doubts(self) -> Iterator[str]:
+        """Yield why runs could not confirm that their faults had the intended effect."""
+        doubts = Counter(run.doubt for runs in self._tally.runs.values() for run in runs if run.doubt)
+        for doubt, count in doubts.items():
+            yield f"in {amount(count, 'run')}, {doubt}"
+
+    def _has_left_tests(self) -> bool:
+        return any(case.state == "not run" and case.why == LEFT for case in self._tally.cases.values())
 
     def _untested_lines(self) -> Iterator[str]:
         """Yield a line about the tests that only the full suite runs, and one for each reason to skip scenarios."""
         cases = self._tally.cases.values()
-        if count := sum(case.state == "not run" and case.why == LEFT for case in cases):
-            yield f"NOT RUN  {amount(count, 'test')} of the full suite; --cluster-full runs them"
+        if self._has_left_tests():
+            yield "NOT RUN  the other tests of the full suite; --cluster-full runs them"
 
         scenarios_by_reason: dict[str, list[str]] = {}
         for case in cases:

@@ -2,21 +2,22 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import Final
 
 from kingslayer.harness.batch.campaign import report_link
-from kingslayer.harness.batch.night.promises import Standings, by_change, how_broken, how_often_held, in_state
+from kingslayer.harness.batch.night.promises import (
+    Standings,
+    by_change,
+    by_primitive,
+    how_broken,
+    how_often_held,
+    in_state,
+)
 from kingslayer.history.evidence import NO_FAULT
-from kingslayer.primitives.catalog import BUILT_IN
-from kingslayer.promises.row import Promise
 from kingslayer.promises.standing import Breach, Cell, PromiseState, Standing
 from kingslayer.reports.results import PromiseCell, PromiseGrid, PromiseRow, ReportLink
 from kingslayer.reports.words import amount
-
-_PRIMITIVES: Final = {row: facet.capitalize() for facet, primitive in BUILT_IN.items() for row in primitive.promises}
 
 
 def promise_grids(folder: Path, found: Standings) -> dict[str, PromiseGrid]:
@@ -26,19 +27,14 @@ def promise_grids(folder: Path, found: Standings) -> dict[str, PromiseGrid]:
 
 def _grid(folder: Path, own: Sequence[Standing]) -> PromiseGrid:
     families: set[str] = set()
-    groups = defaultdict(list)
+    groups = by_primitive(own)
     for standing in own:
         families.update(standing.cells, *(run.faults for run in standing.tried))
-        groups[_heading(standing.promise)].append(standing)
     faults = sorted(families - {NO_FAULT})
 
     primitives = sorted(groups, key=lambda primitive: not in_state(groups[primitive], PromiseState.BROKEN))
     rows = {primitive: [*_rows(folder, groups[primitive], [NO_FAULT, *faults])] for primitive in primitives}
     return PromiseGrid(["no fault", *faults], rows)
-
-
-def _heading(promise: Promise) -> str:
-    return promise.workloads[0].capitalize() if promise.is_own else _PRIMITIVES.get(promise, "Whole system")
 
 
 def _rows(folder: Path, group: Sequence[Standing], faults: Sequence[str]) -> Iterator[PromiseRow]:

@@ -10,6 +10,7 @@ from msgspec import UNSET
 
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.history.evidence import NO_FAULT
+from kingslayer.primitives.catalog import BUILT_IN
 from kingslayer.promises.standing import (
     PromiseRun,
     PromiseState,
@@ -23,7 +24,7 @@ from kingslayer.reports.words import amount
 Standings = Mapping[str, Sequence[Standing]]
 """The standing of each promise, by system."""
 
-_FAULTS_MAX: Final = 4
+FAULTS_MAX: Final = 4
 """A line in the terminal names this many fault families. The page names all."""
 _ALIKE_MAX: Final = 3
 """If more promises need the same change, they share one line, unless no run could test them."""
@@ -58,7 +59,7 @@ def lines(found: Standings) -> list[tuple[PromiseState, str]]:
     for system, own in found.items():
         texts = []
         for standing in in_state(own, PromiseState.HELD):
-            texts.append((PromiseState.HELD, f"{standing.promise.sentence}: {how_often_held(standing, _FAULTS_MAX)}"))
+            texts.append((PromiseState.HELD, f"{standing.promise.sentence}: {how_often_held(standing, FAULTS_MAX)}"))
         texts += [(PromiseState.WITHDRAWN, line) for line in map(_withdrawal, own) if line]
         obstacles = {standing.obstacle for standing in own}
         for change, sentences in by_change(own).items():
@@ -84,6 +85,17 @@ def _withdrawal(standing: Standing) -> str:
 def in_state(own: Sequence[Standing], state: PromiseState) -> list[Standing]:
     """Return the standings that have this state."""
     return [standing for standing in own if standing.state is state]
+
+
+def by_primitive(own: Sequence[Standing]) -> dict[str, list[Standing]]:
+    """Group standings under headings such as "Lock"."""
+    built_in = {row: name for name, primitive in BUILT_IN.items() for row in primitive.promises}
+    groups = defaultdict(list)
+    for standing in own:
+        promise = standing.promise
+        name = promise.workloads[0] if promise.is_own else built_in.get(promise, "whole system")
+        groups[name.capitalize()].append(standing)
+    return groups
 
 
 def by_change(own: Sequence[Standing]) -> dict[str, list[str]]:
@@ -128,16 +140,17 @@ def how_often_held(standing: Standing, faults_max: int | None) -> str:
     is_counted = standing.promise.count or any(own_situations(standing.promise, summary) for summary in tried)
     if is_counted or all(summary.evidence is UNSET for summary in tried):
         # Nothing says that these faults met the situations that were counted.
-        return f"{how_often} with {_families(standing.faults, faults_max)}"
+        return f"{how_often} with {families(standing.faults, faults_max)}"
     under = Counter({fault: cell.times for fault, cell in standing.cells.items() if cell.state is PromiseState.HELD})
     del under[NO_FAULT]
-    return f"{how_often}, under {_families(under, faults_max) or 'no fault'}"
+    return f"{how_often}, under {families(under, faults_max) or 'no fault'}"
 
 
-def _families(faults: Counter[str], faults_max: int | None) -> str:
-    families = [family for family, _ in faults.most_common(faults_max)]
-    more = len(faults) - len(families)
-    return ", ".join(families) + (f" and {more} more" if more else "")
+def families(faults: Counter[str], faults_max: int | None) -> str:
+    """Return a phrase with the most frequent fault families."""
+    names = [family for family, _ in faults.most_common(faults_max)]
+    more = len(faults) - len(names)
+    return ", ".join(names) + (f" and {more} more" if more else "")
 
 
 def how_broken(standing: Standing) -> str:

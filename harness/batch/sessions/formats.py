@@ -16,6 +16,7 @@ from kingslayer.harness.batch.night import promises
 from kingslayer.harness.batch.night.promise_grid import promise_grids
 from kingslayer.harness.batch.night.results import is_judged
 from kingslayer.harness.batch.outcome import Outcome
+from kingslayer.harness.batch.sessions.ending import short_lines
 from kingslayer.harness.batch.sessions.overview import Overview, label_of, short_id, state_of, verified
 from kingslayer.harness.batch.sessions.record import RecordedTest, newest_session, read_record
 from kingslayer.harness.run.store import RunFolder
@@ -90,12 +91,16 @@ def page_of(folder: Path, overview: Overview) -> ResultsPage:
     )
 
 
-def promise_lines(overview: Overview) -> list[tuple[PromiseState, str]]:
+def promise_lines(overview: Overview, *, is_short: bool = False) -> list[tuple[PromiseState, str]]:
     """Return the lines with which the terminal summary of a session begins."""
-    return [(state, one_line(cut(line, _PROMISE_CHARS_MAX))) for state, line in promises.lines(overview.standings)]
+    if is_short:
+        listed = [line for standings in overview.standings.values() for line in short_lines(standings)]
+    else:
+        listed = promises.lines(overview.standings)
+    return [(state, one_line(cut(line, _PROMISE_CHARS_MAX))) for state, line in listed]
 
 
-def lines(overview: Overview) -> list[str]:
+def lines(overview: Overview, *, is_short: bool = False) -> list[str]:
     """Return the rest of a session's summary: its status, findings, failures, and coverage."""
     results = overview.results
     sorts = {
@@ -105,7 +110,7 @@ def lines(overview: Overview) -> list[str]:
         "known, but absent": [finding.line() for finding in results.absent],
         "note": [*(finding.resemblance for finding in results.new if finding.resemblance), *overview.remarks()],
         "tested": [overview.evidence()] if overview.judged else [],
-        "changes of leader": [*filter(None, [overview.leaders()])],
+        "changes of leader": [overview.leaders()] if overview.leaders() and not is_short else [],
         "excused": [results.excused] if results.excused else [],
     }
     found = [f"{overview.status[0].capitalize()}. {overview.headline()}", *night.listed(sorts, night.CHAT_ITEMS_MAX)]

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from typing import Final
 
 from kingslayer import workloads
 from kingslayer.api.capabilities import HasDigest
 from kingslayer.api.features import Features
 from kingslayer.api.protocols import System
 from kingslayer.api.system_info import info_of
+from kingslayer.harness.signals.hooks import is_users
 from kingslayer.harness.subjects.cluster.driving.scenario import has_plain_replicas, is_stateless, promises_failover
 from kingslayer.nemesis import FAMILIES, scenarios
 from kingslayer.options.config import RunConfig
@@ -16,6 +18,9 @@ from kingslayer.primitives.registry import OWN, resolve
 from kingslayer.promises import cluster
 from kingslayer.promises.row import Promise, Promised
 from kingslayer.workloads.holds.leadership import NAME as LEADERSHIP
+
+NOT_WITH_BUILT_IN: Final = "kingslayer's client for this system cannot test it"
+"""Stands for a change to a description, which the user of a built-in system cannot make."""
 
 
 def promises_of(
@@ -44,7 +49,10 @@ def promises_of(
             if discovered and position == 0:
                 features = discovered
             promised = resolve(facet, features)
-            prerequisites |= {row.name: promised.prerequisite(row) for row in promised.rows if row.is_tested_by(name)}
+            for row in promised.rows:
+                if row.is_tested_by(name):
+                    change = promised.prerequisite(row)
+                    prerequisites[row.name] = NOT_WITH_BUILT_IN if change and not is_users(system) else change
 
             # Durability is promised only for state that should outlive a server. A lock that ends with its connection
             # does not, and servers that only elect a leader store nothing.

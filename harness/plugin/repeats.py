@@ -1,0 +1,38 @@
+"""Keeps pytest from printing the proof of one bug for each test that has found it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from pathlib import Path
+
+import pytest
+
+from kingslayer.harness.batch.night.results import FoundBug
+from kingslayer.harness.plugin.text import near, runs_of
+from kingslayer.harness.run.store import REPORT
+from kingslayer.text.printable import one_line
+from kingslayer.workloads import suite
+
+
+def shorten_repeats(failures: Iterable[pytest.TestReport], bugs: Sequence[FoundBug]) -> None:
+    """Cut the failure of a suite's test to one line if earlier failures have shown its bug.
+
+    JUnit's file and the page are written by now, and keep the whole message.
+    """
+    shown: list[FoundBug] = []
+    for report in failures:
+        if not report.nodeid.startswith(f"{suite.__name__}::"):
+            continue
+        stores = {run.store for run in runs_of(report.user_properties) if run.verdict == "invalid"}
+        found = [bug for bug in bugs if not stores.isdisjoint(bug.stores) and _is_proved_by(report, bug)]
+        if found and all(bug in shown for bug in found):
+            report.longrepr = one_line(f"the same bug as above; report: {near(Path(min(stores)) / REPORT)}")
+            report.sections.clear()
+        shown += found
+
+
+def _is_proved_by(report: pytest.TestReport, found: FoundBug) -> bool:
+    """Return whether a failure's message is about a bug. It proves only one anomaly, which its first line names."""
+    crash = getattr(report.longrepr, "reprcrash", None)
+    first_line = crash.message.partition("\n")[0] if crash else ""
+    return found.bug is not None and any(kind in first_line for kind in found.bug.kinds)
