@@ -18,7 +18,8 @@ from kingslayer.history.verdict import LATE
 from kingslayer.nemesis import FAMILIES
 from kingslayer.options.limits import cut
 from kingslayer.primitives.catalog import functions_of
-from kingslayer.primitives.registry import promise_table
+from kingslayer.primitives.classes import ClassPrimitive
+from kingslayer.primitives.registry import OWN, promise_table
 from kingslayer.reports.kinds import kinds, plain_name
 from kingslayer.text.text_files import read_text
 
@@ -44,13 +45,19 @@ def check_names(path: Path, bug: Bug) -> None:
     _check(path, "requests", bug.requests, [*_REQUESTS, *(LATE + name for name in _REQUESTS)])
     if bug.published:
         _check(path, "published", [bug.published], [entry.name for entry in published() if entry.name])
-    if len(of_table) < len(bug.promises):
+    if any(map(_has_own_kinds, bug.promises)):
         return
 
     # Some checkers name the promise of their anomaly, so its row need not list the kind.
     unknown = [kind for kind in bug.kinds if plain_name(kind) not in kinds()]
     of_promises = [kind for row in promise_table() if row.name in of_table for kind in row.broken_by]
     _check(path, "kinds", unknown, of_promises or kinds())
+
+
+def _has_own_kinds(promise: str) -> bool:
+    """Return whether a user's checker judges a promise. It may give its anomalies any kind."""
+    primitive = OWN.get(promise.partition(".")[0])
+    return promise.startswith(OTHER) or isinstance(primitive, ClassPrimitive)
 
 
 @contextmanager
