@@ -18,6 +18,8 @@ from kingslayer.primitives.registry import OWN, resolve
 from kingslayer.promises import cluster
 from kingslayer.promises.row import Promise, Promised
 from kingslayer.workloads.holds.leadership import NAME as LEADERSHIP
+from kingslayer.workloads.own.classes import ClassWorkload
+from kingslayer.workloads.workload import Workload, must_recover
 
 NOT_WITH_BUILT_IN: Final = "kingslayer's client for this system cannot test it"
 """Stands for a change to a description, which the user of a built-in system cannot make."""
@@ -41,10 +43,11 @@ def promises_of(
     prerequisites: dict[str, str] = {}
     has_lasting_state = False
 
-    for name in names:
+    chosen = {name: workloads.find(name)({}) for name in names}
+    for name, workload in chosen.items():
         if name in OWN:  # a whole workload has no facet of its name
             prerequisites |= {row.name: "" for row in OWN[name].promises}
-        for position, facet in enumerate(workloads.find(name)({}).facets):
+        for position, facet in enumerate(workload.facets):
             features = info.features_of(config.facet(facet))
             if discovered and position == 0:
                 features = discovered
@@ -71,7 +74,15 @@ def promises_of(
     is_leaderless = is_stateless(system) and has_plain_replicas(system)
     if info.clients_ask_all or is_leaderless:
         prerequisites.pop(cluster.FAILOVER.name, None)
+
+    if chosen and not any(map(_checks_liveness, chosen.values())):
+        del prerequisites[cluster.LIVENESS.name]
     return prerequisites
+
+
+def _checks_liveness(workload: Workload) -> bool:
+    """Return False for a user's class that does not say which of its operations must succeed."""
+    return not isinstance(workload, ClassWorkload) or bool(must_recover(workload))
 
 
 def _facts_of(system: System, nodes: int, *, has_lasting_state: bool) -> frozenset[str]:
