@@ -11,6 +11,7 @@ from kingslayer.checkers.evidence.pieces import EvidencePiece
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.own.reading import read_requests
 from kingslayer.checkers.own.steps import KeyJudge
+from kingslayer.checkers.own.verdicts import well_formed
 from kingslayer.history import checks
 from kingslayer.history.causes import Cause
 from kingslayer.history.history import History, Operation
@@ -125,9 +126,7 @@ class OwnChecker:
         try:
             with guarded(f"the checker {self.name}", len(history.columns)):
                 verdict = self._checker.check(history)
-            if not isinstance(verdict, Verdict):
-                raise ContractError(f"the checker {self.name} returned a {type(verdict).__name__}", "return a Verdict")
-            return verdict
+            return well_formed(verdict, self.name)
         except ContractError as error:
             return _mistake(self.name, error)
 

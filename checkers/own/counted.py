@@ -40,7 +40,8 @@ class CountedPromise:
             )
 
         if times := next(iter(verdict.situations.values()), 0):
-            return replace(verdict, situations={SITUATIONS: times})
+            missed = {name: 0 for name, count in verdict.situations.items() if not count and name != SITUATIONS}
+            return replace(verdict, situations={SITUATIONS: times, **missed})
         why = f"the promise {self.name} has no evidence: its checker counted nothing in the verdict's `situations`"
         return verdict_of(self.name, (), checks=[checks.not_checked(self.name, why)])
 

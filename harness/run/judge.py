@@ -299,7 +299,8 @@ def _check(checker: Checker, history: History, warn: Callable[[str], None]) -> V
         verdict = checker.check(history)
         if not isinstance(verdict, Verdict):
             raise TypeError(f"it returned {verdict!r} instead of a Verdict")
-        return verdict
+        # A user's checker may list an anomaly and forget the status.
+        return replace(verdict, status="invalid") if verdict.anomalies else verdict
     except HarnessError:  # no crash, but a message for the user, such as about a malformed history
         raise
     except MemoryError:

@@ -15,7 +15,7 @@ from kingslayer.checkers.own.checker import OwnChecker
 from kingslayer.checkers.own.counted import CountedPromise
 from kingslayer.generator.base import Context, Generator, Source, Wait
 from kingslayer.history.op import Call
-from kingslayer.primitives.classes import class_in, is_shipped, new_workload
+from kingslayer.primitives.classes import class_in, has_cluster_row, is_shipped, new_workload
 from kingslayer.primitives.loading import module_at
 from kingslayer.primitives.registry import LOADED
 from kingslayer.primitives.user_code import blamed, guarded
@@ -55,6 +55,8 @@ class ClassWorkload:
         self._workload = new_workload(workload_class, options)
         self._promises = promises
         self.summary = getattr(self._workload, "summary", "")
+        if promises:
+            self.checkers()  # a mistake shows before a cluster boots
 
     def __getattr__(self, name: str) -> Any:
         member = getattr(self._workload, name)
@@ -75,8 +77,14 @@ class ClassWorkload:
     def _wrapped(self, checker: Checker) -> Checker:
         # Our own checkers have their own time limits, and a run knows some by their class.
         bounded = checker if is_shipped(checker) else OwnChecker(checker)
-        promise = self._promises.get(checker.name)
-        return CountedPromise(bounded, promise) if promise else bounded
+        if not self._promises or has_cluster_row(checker):
+            return bounded
+
+        # Without a promise, it would pass without evidence.
+        if checker.name not in self._promises:
+            what = f"{self._what} has the checker {checker.name} only in some runs"
+            raise ContractError(what, "return it also without options, because each checker is a promise")
+        return CountedPromise(bounded, self._promises[checker.name])
 
 
 @dataclass(frozen=True)

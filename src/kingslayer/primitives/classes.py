@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import inspect
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from types import ModuleType
 from typing import Any, Final
 
@@ -33,11 +33,10 @@ class ClassPrimitive(Primitive):
         self.workload_class = workload_class
         self.by_checker = {}
 
-        of_cluster = {name for row in cluster.ROWS for name in row.checks}
         with guarded(f"the workload {workload_class.__name__}"):
             self.facets = tuple(workload.facets)
             for checker in workload.checkers():
-                if checker.name in of_cluster and is_shipped(checker):  # such as liveness, which has its row
+                if has_cluster_row(checker):
                     continue
                 name = re.sub(r"[^a-z0-9]+", "_", checker.name.lower())
                 row = own_row(f"{self.name}.{name}", _sentence_of(checker))
@@ -48,6 +47,11 @@ class ClassPrimitive(Primitive):
 def is_shipped(checker: object) -> bool:
     """Return whether a checker is one of kingslayer's."""
     return type(checker).__module__.startswith("kingslayer.")
+
+
+def has_cluster_row(checker: Any) -> bool:
+    """Return whether a checker judges a promise of the whole cluster, such as liveness."""
+    return is_shipped(checker) and any(checker.name in row.checks for row in cluster.ROWS)
 
 
 def _sentence_of(checker: Any) -> str:
@@ -75,4 +79,8 @@ def new_workload(workload_class: type, options: Mapping[str, Any]) -> Any:
         workload = workload_class(options)
     if missing := [name for name in _ATTRIBUTES if not hasattr(workload, name)]:
         raise ContractError(f"{what} lacks {', '.join(missing)}", HINT)
+    if isinstance(workload.facets, str) or not isinstance(workload.facets, Sequence):
+        raise ContractError(f"{what} has facets = {workload.facets!r}", 'give a list, such as ["register"]')
+    if not isinstance(workload.options, Mapping):
+        raise ContractError(f"{what} has options = {workload.options!r}", "give a dict, which may be empty")
     return workload
