@@ -34,14 +34,17 @@ class CountedPromise:
     def check(self, history: History) -> Verdict:
         """Return the checker's verdict, or unknown if it passes without evidence."""
         verdict = self._checker.check(history)
-        if verdict.status != "valid" or verdict.anomalies:
-            return replace(
-                verdict, anomalies=self._named(verdict.anomalies), unreported=self._named(verdict.unreported)
-            )
+        verdict = replace(verdict, anomalies=self._named(verdict.anomalies), unreported=self._named(verdict.unreported))
 
-        if times := next(iter(verdict.situations.values()), 0):
+        # If `without` excuses all anomalies, the other situations are evidence.
+        times = next(iter(verdict.situations.values()), 0)
+        times_kept = times - len(verdict.anomalies) - len(verdict.unreported)
+        if times_kept > 0:
             missed = {name: 0 for name, count in verdict.situations.items() if not count and name != SITUATIONS}
-            return replace(verdict, situations={SITUATIONS: times, **missed})
+            return replace(verdict, situations={SITUATIONS: times_kept, **missed})
+
+        if verdict.status != "valid" or verdict.anomalies:
+            return verdict
         why = f"the promise {self.name} has no evidence: its checker counted nothing in the verdict's `situations`"
         return verdict_of(self.name, (), checks=[checks.not_checked(self.name, why)])
 

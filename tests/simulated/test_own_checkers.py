@@ -15,6 +15,8 @@ from kingslayer.harness.replays.repeating import case_of_run
 from kingslayer.harness.subjects.cluster.configure import configure
 from kingslayer.history.causes import Cause
 from kingslayer.primitives.classes import ClassPrimitive
+from kingslayer.promises.row import own_row
+from kingslayer.promises.standing import own_situations
 from tests.simulated.own_system import Agreeable, Settings
 from tests.wording import gives
 
@@ -36,8 +38,8 @@ def returning(verdict, *others):
 
 @pytest.fixture
 def run(tmp_path, monkeypatch):
-    def run(workload, **options):
-        monkeypatch.setattr(Named, "info", replace(Memory.info, extends=[ClassPrimitive(workload)]))
+    def run(workload, without=(), **options):
+        monkeypatch.setattr(Named, "info", replace(Memory.info, extends=[ClassPrimitive(workload)], without=without))
         values = {"nodes": 1, "seed": 1, "rate": 50.0, "time_limit": 1.0, "workload": "settings", "options": options}
         return kingslayer.run(configure(f"{__name__}:Named", values), tmp_path, has_report=False).summary
 
@@ -80,6 +82,13 @@ def test_a_case_may_name_the_kind_of_a_users_anomaly(run, tmp_path):
     summary = run(returning(Verdict(status="invalid", anomalies=(ANOMALY,))))
     bug = case_of_run(Path(summary.store), "", tmp_path, print).bug
     assert (bug.promises, bug.kinds) == (("settings.fixed",), (ANOMALY.kind,))
+
+
+@pytest.mark.parametrize(("without", "times"), [((), 0), (("settings.fixed",), 4)])
+def test_the_situations_beside_an_excused_anomaly_are_counted(run, without, times):
+    """Otherwise a promise that is withdrawn under the only fault could never be tested."""
+    summary = run(returning(Verdict(status="invalid", anomalies=(ANOMALY,), situations={"reads": 5})), without)
+    assert own_situations(own_row("settings.fixed", ""), summary) == times
 
 
 def test_an_option_adds_no_checker(run):
