@@ -11,6 +11,7 @@ from kingslayer.checkers.evidence import data
 from kingslayer.checkers.evidence.pieces import EvidencePiece, JudgedRun, Pieces, in_columns
 from kingslayer.checkers.evidence.tally import Count, tally
 from kingslayer.checkers.words import show
+from kingslayer.harness.signals.deadline import unlimited
 from kingslayer.history.evidence import ALL, Evidence
 from kingslayer.history.failures import Failure, failure_of
 from kingslayer.history.history import History
@@ -36,7 +37,7 @@ def evidence_of(
 ) -> dict[str, dict[str, Evidence]]:
     """Return the evidence for the promises with these names, by promise and fault family."""
     evidence: dict[str, dict[str, Evidence]] = {}
-    for (promise, fault), count in tally(history, _pieces(JudgedRun(history, checkers, promised))).items():
+    for (promise, fault), count in tally(history, _pieces(JudgedRun(history, unlimited(checkers), promised))).items():
         if promise.name in promised:
             by_fault = evidence.setdefault(promise.name, {})
             by_fault[fault] = Evidence(count.times) if fault == ALL else _with_example(history, count)

@@ -42,7 +42,7 @@ class _Limited:
 
     def __init__(self, checker: Checker, deadline: _Deadline) -> None:
         self.name = checker.name
-        self._checker = checker
+        self.checker = checker
         self._deadline = deadline
         self._is_checking = False
 
@@ -53,7 +53,7 @@ class _Limited:
             try:
                 self._is_checking = True
                 timer.start()
-                return self._checker.check(history)
+                return self.checker.check(history)
             finally:
                 self._is_checking = False
         except _Overrun:
@@ -78,3 +78,8 @@ def limited(checkers: Sequence[Checker], time_limit_s: float | None) -> Sequence
         return checkers
     deadline = _Deadline(time_limit_s)
     return [_Limited(checker, deadline) for checker in checkers]
+
+
+def unlimited(checkers: Sequence[Checker]) -> list[Checker]:
+    """Return the checkers that `limited` has wrapped."""
+    return [checker.checker if isinstance(checker, _Limited) else checker for checker in checkers]
