@@ -36,6 +36,8 @@ from kingslayer.text.printable import one_line, visible
 from kingslayer.text.quoting import command_line
 from kingslayer.workloads import suite
 
+RUN_LINES_MAX: Final = 4
+"""Without `-v`, only a session with at most this many runs lists them."""
 _SAVE_EVERY_S: Final = 10.0
 """The time between saves while tests pass. Each save rewrites the results of all tests."""
 _COLOURS: Final = {"valid": "green", "invalid": "red", PromiseState.HELD: "green", PromiseState.BROKEN: "red"}
@@ -93,13 +95,12 @@ class SessionSummary:
                 self._report_to_github(self._overview)
 
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
-        """With `-v`, print a "consistency" section with the verdict of each run."""
+        """Print a "consistency" section with the verdict of each run."""
         errors = terminalreporter.stats.get("error", ())
         if not self._tally.runs and any(report.when == "collect" for report in errors):
             hint = f"to run only kingslayer's suite, without the tests of this folder, add --pyargs {suite.__name__}"
             terminalreporter.write_line(f"hint: {hint}", yellow=True)
-        details = [*self._details()]
-        if details and not self._is_short:
+        if details := [*self._details()]:
             terminalreporter.section("consistency")
             for line, verdict in details:
                 terminalreporter.write_line(visible(line), **{_COLOURS.get(verdict, "yellow"): True})
@@ -114,9 +115,6 @@ class SessionSummary:
             terminalreporter.section("kingslayer")
             for state, line in formats.promise_lines(self._overview, is_short=self._is_short):
                 terminalreporter.write_line(line, **{_COLOURS.get(state, "yellow"): True})
-            if self._is_short:
-                for line in self._doubts():
-                    terminalreporter.write_line(visible(f"note: {line}"), yellow=True)
             headline, *rest = formats.lines(self._overview, is_short=self._is_short)
             terminalreporter.write_line(headline, **{_COLOURS.get(self._overview.status[1], "yellow"): True})
             for line in (*rest, one_line(self._last_line), *self._next_steps(self._overview)):
@@ -199,13 +197,15 @@ class SessionSummary:
 
     def _details(self) -> Iterator[tuple[str, str]]:
         """Yield the lines of the section "consistency", each with the verdict that gives its colour, or ""."""
-        for runs in self._tally.runs.values():
+        runs = [run for runs in self._tally.runs.values() for run in runs]
+        if len(runs) <= RUN_LINES_MAX or not self._is_short:
             for run in runs:
                 yield run.line(), run.verdict
         for line in self._doubts():
             yield f"NOTE     {line}", ""
-        for line in self._untested_lines():
-            yield line, ""
+        if not self._is_short:
+            for line in self._untested_lines():
+                yield line, ""
 
     def _doubts(self) -> Iterator[str]:
         """Yield why runs could not confirm that their faults had the intended effect."""

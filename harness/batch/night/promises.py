@@ -111,7 +111,7 @@ def _change(standing: Standing) -> str:
     if standing.obstacle:
         return standing.obstacle
     if not standing.tried:
-        return f"run the workload {promise.workloads[0]}" if promise.workloads else "run any workload"
+        return f"run the workload {promise.workloads[0]}" if promise.workloads else "run a built-in workload"
 
     if promise.fault:
         struck = [run for run in standing.tried if promise.fault in run.faults]
@@ -121,7 +121,7 @@ def _change(standing: Standing) -> str:
             return why
     if standing.is_hidden:
         return "fix the failures first, because a failed run is no evidence"
-    if any(run.is_known for run in standing.tried):
+    if any(run.is_known and run.summary.anomalies for run in standing.tried):
         return f'a known bug may prevent its test; fix that, or add "{promise.name}" to the promises of its case'
     if promise.scenario and not promise.fault:
         return f"run the scenario {promise.scenario}"

@@ -157,12 +157,12 @@ def test_deleted_runs_of_further_seeds_count(pytester, monkeypatch):
     """They have no links, and no lines in the terminal."""
     looks = iter([False] * 9)
     monkeypatch.setattr(Pacing, "_is_late", lambda _: next(looks, True))
-    monkeypatch.setattr(summary, "VALID_LINES_MAX", 2)
+    monkeypatch.setattr(summary, "RUN_LINES_MAX", 2)
     result = pytester.runpytest(*MEMORY, *REGISTER, "--cluster-budget=1h")
     count = len(latest().runs)
     assert count > 2
     assert (grid(), len(links())) == ({"pause": [f"{count} valid"]}, 1)
-    assert sum(line.startswith("VALID") for line in result.outlines) == 1
+    assert not any(line.startswith("VALID") for line in result.outlines)
 
 
 def test_a_record_is_not_trusted(pytester):

@@ -50,7 +50,7 @@ def line_of(result, promise):
 
 def test_the_summary_and_the_page_begin_with_the_promises(pytester):
     """A user who selects one test is told what is left, and what the machine or the description cannot test."""
-    result = pytester.runpytest(*MEMORY, *REGISTER)
+    result = pytester.runpytest("-v", *MEMORY, *REGISTER)
     assert result.ret == 0
     assert summary(result)[0] == line_of(result, LINEARIZABLE)
     assert re.fullmatch(r"held .* \d+ times .* pause", summary(result)[0])
@@ -64,7 +64,7 @@ def test_the_summary_and_the_page_begin_with_the_promises(pytester):
 
 def test_a_broken_promise_comes_first_on_the_page_and_links_to_its_proof(pytester):
     """The terminal names the anomaly."""
-    result = pytester.runpytest(*MEMORY, *REGISTER, "--cluster-option=bug=stale-reads")
+    result = pytester.runpytest("-v", *MEMORY, *REGISTER, "--cluster-option=bug=stale-reads")
     assert re.match("broken .*stale read", line_of(result, LINEARIZABLE))
     first = re.search('<a class="pill .*?</a>', PAGE.read_text())[0]
     assert re.search(r'invalid" href="\S+report\.html.*>broken<', first)
@@ -72,7 +72,7 @@ def test_a_broken_promise_comes_first_on_the_page_and_links_to_its_proof(pyteste
 
 def test_a_cell_of_the_grid_has_its_count_and_an_example(pytester):
     """The example names the fault between a write and a read, and links to that part of the report."""
-    pytester.runpytest(*MEMORY, *REGISTER)
+    pytester.runpytest("-v", *MEMORY, *REGISTER)
     (verdict,) = pytester.path.glob("store/memory*/*/verdict.json")
     stored = RunFolder(verdict.parent).summary().evidence[LINEARIZABLE.name]["pause"]
 
@@ -93,7 +93,7 @@ def test_an_example_in_the_grid_stays_text():
 
 def test_the_summary_quotes_errors_without_a_fault(pytester):
     """The run is valid, so nothing else would show them."""
-    result = pytester.runpytest(*MEMORY, *REGISTER, "--cluster-system=tests.unit.checkers.test_failures:Erring")
+    result = pytester.runpytest("-v", *MEMORY, *REGISTER, "--cluster-system=tests.unit.checkers.test_failures:Erring")
     assert result.ret == 0
     assert any("500 RuntimeError" in line for line in summary(result))
 
@@ -123,7 +123,7 @@ def test_a_whole_suite_fails_if_a_situation_never_arises(pytester, is_reached, w
     pytester.makepyfile(registers=REGISTERS)
     if not is_reached:
         pytester.makeconftest(MISSES_THE_FAILOVER)
-    result = pytester.runpytest("--cluster=3", "--cluster-system=registers:Registers", "--cluster-seed=1", *words)
+    result = pytester.runpytest("-v", "--cluster=3", "--cluster-system=registers:Registers", "--cluster-seed=1", *words)
 
     assert "failed" not in result.parseoutcomes()
     assert (result.ret, status()[1]) == (exit_code, "failed" if exit_code else "passed")

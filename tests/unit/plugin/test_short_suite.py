@@ -55,7 +55,8 @@ def test_what_is_left_out_takes_one_line_and_is_on_the_page(pytester):
     whys = [case.why for case in read_record(Path("store/latest-session").resolve()).cases if case.state == "not run"]
     unfit = sum(why.startswith(UNFIT) for why in whys)
     assert unfit > 20
-    assert [line.split()[2] for line in result.outlines if line.startswith("NOT RUN")] == [str(whys.count(LEFT))]
+    assert LEFT in whys
+    assert sum("--cluster-full" in line for line in result.outlines) == 1
     assert not [line for line in result.outlines if line.startswith("SKIPPED") and UNFIT in line]
     assert "--cluster-full" in Path("store/latest-session/results.html").read_text()
 

@@ -21,7 +21,7 @@ from kingslayer.workloads.holds.leadership import NAME as LEADERSHIP
 from kingslayer.workloads.own.classes import ClassWorkload
 from kingslayer.workloads.workload import Workload, must_recover
 
-NOT_WITH_BUILT_IN: Final = "kingslayer's client for this system cannot test it"
+NOT_WITH_BUILT_IN: Final = "kingslayer's adapter for this system does not test it"
 """Stands for a change to a description, which the user of a built-in system cannot make."""
 
 
@@ -68,6 +68,8 @@ def promises_of(
     of_cluster = Promised.among(cluster.ROWS, _facts_of(system, config.nodes, has_lasting_state=has_lasting_state))
     for row in of_cluster.rows:
         prerequisites[row.name] = of_cluster.prerequisite(row) or _prerequisite_of_faults(row, system, impossible)
+    if cluster.FAILOVER in of_cluster and not (is_users(system) or promises_failover(system)):
+        prerequisites[cluster.FAILOVER.name] = NOT_WITH_BUILT_IN
 
     # Stateless replicas over a database have no leader that another node could replace.
     # Nor is there a failover if each client sends its requests to all nodes.
