@@ -118,8 +118,12 @@ class HoldKey(Target):
         if self._is_released and self._play.script.keys == 1:
             return self._times.late_s + 2 * DECIDING_S if self._operations.blocks else self._times.late_s + DECIDING_S
         # A server may begin a medium time to live again, and double it.
-        ttl_s = min(self._latest.timer.ttl_s, self._times.medium_s + 1) if self._latest else 0.0
-        return self._times.patience_s + 2 * max(0.0, ttl_s - self._times.usual_s)
+        return self._times.patience_s + 2 * max(0.0, self._awaited_ttl_s - self._times.usual_s)
+
+    @property
+    def _awaited_ttl_s(self) -> float:
+        """The time to live of the latest hold, as far as a script waits for it."""
+        return min(self._latest.timer.ttl_s, self._times.medium_s + 1) if self._latest else 0.0
 
     @property
     def _is_released(self) -> bool:
@@ -279,5 +283,6 @@ class HoldKey(Target):
         if request.manner is Manner.UNTIL_GRANTED and self._is_released:
             return self.patience_s()
         if request.manner is Manner.UNTIL_GRANTED and not self._is_out_of_reach():
-            return 2 * (times.usual_s if times.expires else times.beat_s)
+            # As with DynamoDB's client, a rival may itself have to watch the holder's whole time to live pass.
+            return times.usual_s + max(times.usual_s, self._awaited_ttl_s) if times.expires else 2 * times.beat_s
         return 0.0
