@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from kingslayer import Cause, History
 from kingslayer.checkers.every_run.log_patterns import Searched
 from kingslayer.harness.check import check, report_text
+from kingslayer.harness.check import check as check_files
 from kingslayer.harness.run.judge import judge
 from kingslayer.harness.subjects.cluster.evidence import antithesis, logs
 from kingslayer.harness.subjects.criteria import criteria_of
@@ -176,3 +177,11 @@ def test_unreadable_lines_of_assertions_are_counted():
     output = b'{"antithesis_sdk":{}}\n' + line + b'"details":{"a":-nan,"b":"\xff"}}}\n' + line + b"\n" + line
     found = [*antithesis._assertions({1: output}, searched := Searched(0))]
     assert ([each.has_failed for _, each in found], searched.unreadable, searched.cut_off) == ([True], 1, 1)
+
+
+@pytest.mark.parametrize("workload", WORKLOADS)
+def test_a_time_limit_keeps_the_evidence_of_a_stored_run(valid_runs, workload):
+    """The limit wraps the checkers from which the evidence is read."""
+    result = valid_runs[workload]
+    summary, _ = check_files(result.folder.path, time_limit_s=60)
+    assert summary.evidence == result.summary.evidence != {}

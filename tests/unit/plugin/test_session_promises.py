@@ -7,6 +7,7 @@ import pytest
 
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.cluster.configure import configure
+from kingslayer.harness.subjects.cluster.judging.promised import NOT_WITH_BUILT_IN
 from kingslayer.harness.trial.run import promised
 from kingslayer.primitives.lock import LOCK_EXCLUSION
 from kingslayer.primitives.register import LINEARIZABLE
@@ -54,7 +55,7 @@ def test_the_summary_and_the_page_begin_with_the_promises(pytester):
     assert result.ret == 0
     assert summary(result)[0] == line_of(result, LINEARIZABLE)
     assert re.fullmatch(r"held .* \d+ times .* pause", summary(result)[0])
-    for promise, word in ((cluster.POWER, "disk"), (cluster.FAILOVER, "available"), (LOCK_EXCLUSION, "lock")):
+    for promise, word in ((cluster.POWER, "disk"), (cluster.FAILOVER, NOT_WITH_BUILT_IN), (LOCK_EXCLUSION, "lock")):
         assert re.match(rf"not tested .*: .*{word}", line_of(result, promise))
 
     page = PAGE.read_text()
