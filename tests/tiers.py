@@ -24,11 +24,13 @@ SLOW_FILES = {
     "real/": "*",
     "released/": "old_names plans surface",
     "simulated/": """
-        a_few_seeds broken_promises failover messages own_primitives scenarios schedules search services
-        unknown_leaders walks
+        a_few_seeds broken_promises failover matrix messages own_primitives scenarios schedules search
+        services unknown_leaders walks
     """,
     "unit/checkers/": """
         counter forward_against_oracle levels limits models_witness public_histories stacks_and_queues weaker_forms
+        claims_oracle elections_oracle function_checkers kinds model_files mutex queue shared_locks unique_register
+        views write_order
     """,
     "unit/clusters/": "fetch simulated simulated_runs simulated_transports sources",
     "unit/clusters/coordinator/": "coordinator_start coordinator_versions",
@@ -37,11 +39,12 @@ SLOW_FILES = {
         *_runs campaign generator handovers hosts hunt interrupt leader_only life_cycles lock_workload maelstrom_parts
         mangled_histories mute_nodes night plain_services pool progress replica_watch runner shared_locks_and_periods
         silent_nodes times_to_live worker_programs workers_evidence wrong_systems wrong_verdicts
+        every_subject exact workers_of_functions
     """,
-    "unit/kernel/formats/": "any_history check_files formats_agree logs_of_incidents rearranged_logs",
+    "unit/kernel/formats/": "*",
     "unit/nemesis/": "scenario_plans",
     "unit/plugin/": "ci_recipes session_page session_promises manners plugin_sessions short_suite suite_by_shape",
-    "unit/team/": "bugs changed_plans mcp task_order tasks",
+    "unit/team/": "*",
 }
 """The files test_NAME.py whose tests are all slow, by folder. `pytest --costs 20` shows what each file costs."""
 QUICK_ON_REAL_NODES = "real/test_etcd_under_faults.py"

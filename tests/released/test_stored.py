@@ -159,6 +159,7 @@ def by_the_clock(monkeypatch):
 @pytest.mark.parametrize(
     "words", [words for words in SEEDS if words.split()[1] == "memory"], ids=lambda words: words.split()[5]
 )
+@pytest.mark.slow
 def test_a_seed_plans_the_same_faults(words, tmp_path, monkeypatch):
     """The baseline may delay them, but all by the same time."""
     monkeypatch.chdir(tmp_path)
@@ -172,6 +173,7 @@ def test_a_seed_plans_the_same_faults(words, tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize("words", SEEDS, ids=lambda words: "-".join(words.split()[1:6:4]))
+@pytest.mark.slow
 def test_a_seed_gives_the_same_run(words, tmp_path, monkeypatch, by_the_clock):
     """A simulated run has the operations and the faults that the release gave it for the same seed."""
     monkeypatch.chdir(tmp_path)
@@ -327,6 +329,7 @@ def test_an_exact_run_opens_for_a_replay():
 
 
 @pytest.mark.parametrize("release", [V0_1, V0_2, V0_3], ids=lambda folder: folder.name)
+@pytest.mark.slow
 def test_an_interrupted_night_resumes(release, tmp_path, monkeypatch):
     """The night does only its last runs, in its own folder, and known.toml covers the finding."""
     monkeypatch.chdir(shutil.copytree(release / "night", tmp_path / "night"))
@@ -437,6 +440,7 @@ def team_of(release, tmp_path, monkeypatch):
 
 
 @every_release
+@pytest.mark.slow
 def test_a_teams_folder_opens(release, tmp_path, monkeypatch):
     """The service has the same tasks with their histories, and an agent does the one that is ready."""
     with team_of(release, tmp_path, monkeypatch) as team:
@@ -446,6 +450,7 @@ def test_a_teams_folder_opens(release, tmp_path, monkeypatch):
         assert states == ["completed", "cancelled", "completed", *["ready"] * (release == V0_2)]
 
 
+@pytest.mark.slow
 def test_a_teams_export_is_imported_whole(tmp_path, monkeypatch):
     """An empty project gets the tasks and the agreed value."""
     with team_of(V0_2, tmp_path, monkeypatch) as team:
