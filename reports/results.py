@@ -100,6 +100,7 @@ class FindingRow(NamedTuple):
     runs: int
     note: str
     source: str = ""
+    source_url: str = ""
 
 
 class CaseRow(NamedTuple):

@@ -172,7 +172,7 @@ def test_commands_of_kingslayer_are_accepted(page: Path, tmp_path: Path, monkeyp
     monkeypatch.setattr(Described, "run", stop)
     monkeypatch.setattr(session, "run", accept)
     monkeypatch.setattr(trial, "try_system", stop)
-    monkeypatch.setattr(night, "run_batch", stop)
+    monkeypatch.setattr("kingslayer.harness.batch.plan.run_batch", stop)
     monkeypatch.setattr(campaign, "check", stop)
     monkeypatch.setattr(maelstrom, "run", stop)
     monkeypatch.setattr(night, "run_night", stop)

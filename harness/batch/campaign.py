@@ -1,4 +1,4 @@
-"""Plans a campaign's combinations of system, workload and faults, and renders the results as a table and as HTML."""
+"""Plans a campaign's combinations of system, workload and faults, and renders the results as a table."""
 
 from __future__ import annotations
 
@@ -6,7 +6,6 @@ import itertools
 import os
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from datetime import UTC, datetime
 from pathlib import Path
 from statistics import median_low
 from typing import Any, Final
@@ -20,14 +19,13 @@ from rich.text import Text
 
 from kingslayer.api.errors import UsageError
 from kingslayer.harness.batch.outcome import Outcome, combination
-from kingslayer.harness.run.store import REPORT, RunFolder
+from kingslayer.harness.run.store import REPORT
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.subjects.cluster.configure import configure
 from kingslayer.harness.subjects.cluster.registry import find_system, split_system, system_of, version_for_batch
 from kingslayer.harness.subjects.kinds import kind_of
 from kingslayer.history.verdict import WORST_FIRST
 from kingslayer.options.config import RunConfig
-from kingslayer.reports.results import CellEntry, ResultsPage, grids
 from kingslayer.text.printable import visible
 
 
@@ -129,26 +127,16 @@ def _counts(names: Sequence[str], key: Callable[[str], Any]) -> dict[str, int]:
     return {name: names.count(name) for name in sorted(set(names), key=key)}
 
 
-def write_grid(outcomes: Sequence[Outcome], store: Path) -> Path:
-    """Write an HTML overview of a campaign, with links to each run's report, and return its path.
-
-    Raises:
-        ClusterError: the page cannot be written.
-    """
-    entries = []
-    for outcome in outcomes:
-        verdict = outcome.summary.verdict
-        link = report_link(store, outcome.summary.store)
-        entries.append(CellEntry(*outcome.combination, verdict, f"{verdict}, seed {outcome.config.seed}", link))
-    name = f"campaign-{datetime.now(UTC):%Y%m%dT%H%M%S.%f}"[:-3]
-    return RunFolder(store).write(f"{name}.html", ResultsPage(grids=grids(entries)).html())
-
-
 def report_link(folder: Path, run: str | None) -> str:
     """Return the link from a page in `folder` to the report in the folder of a run; "" if the report is gone."""
-    if not (run and os.path.isfile(Path(run, REPORT))):
+    return file_link(folder, Path(run, REPORT)) if run else ""
+
+
+def file_link(folder: Path, file: Path) -> str:
+    """Return the link from a page in `folder` to a file; "" if there is no such file."""
+    if not os.path.isfile(file):
         return ""
-    return quote(os.fsencode(Path(os.path.relpath(Path(run).resolve() / REPORT, folder.resolve())).as_posix()))
+    return quote(os.fsencode(Path(os.path.relpath(file.parent.resolve() / file.name, folder.resolve())).as_posix()))
 
 
 def worst(outcomes: Sequence[Outcome]) -> int:

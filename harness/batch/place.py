@@ -41,9 +41,23 @@ class ExecutorConfig(NamedTuple):
         Raises:
             HarnessError: the scheduler cannot be used.
         """
+        return RunPool(self.executor(store, log, slots, reuses=reuses, planned=planned, keeps_valid=keeps_valid))
+
+    def executor(
+        self,
+        store: Path | None,
+        log: Callable[[str], None],
+        slots: Callable[[], int] | None = None,
+        *,
+        reuses: bool = False,
+        planned: Iterable[RunConfig] = (),
+        keeps_valid: bool = True,
+        usual_parts: frozenset[str] | None = None,
+    ) -> DaskExecutor | LocalExecutor:
+        """Return the executor of `pool`. Each reused cluster gets the `usual_parts`."""
         if self.scheduler:
-            return RunPool(DaskExecutor(store, self.scheduler, log, planned=planned, keeps_valid=keeps_valid))
-        return RunPool(LocalExecutor(store, slots or self.jobs, reuses=reuses, keeps_valid=keeps_valid))
+            return DaskExecutor(store, self.scheduler, log, planned=planned, keeps_valid=keeps_valid)
+        return LocalExecutor(store, slots or self.jobs, reuses=reuses, usual_parts=usual_parts, keeps_valid=keeps_valid)
 
     @contextmanager
     def checking(self) -> Iterator[None]:

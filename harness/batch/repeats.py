@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import hashlib
+import itertools
 import math
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
@@ -12,6 +14,9 @@ from typing import Final, Literal, Self
 from msgspec.structs import replace
 
 from kingslayer.checkers.given_scripts import GivenScripts
+from kingslayer.harness.batch.builds import fingerprint
+from kingslayer.harness.batch.driver import is_cut_short
+from kingslayer.harness.batch.night.journal import RunJournal
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.pool import RunPool
 from kingslayer.harness.findings import chances
@@ -35,6 +40,15 @@ RUNS_MIN: Final = 2
 """The episodes of one run share a cluster, so they are not quite independent. One run alone proves no fix."""
 UNJUDGED_LEAD: Final = 3
 """A case is given up once it has this many more runs without a verdict than with one."""
+LUCK_MAX: Final = 0.05
+"""The accepted chance that a bug is still there, although no run has shown it.
+
+Each session tries a case again, so one session may be less sure than `kingslayer replay`.
+"""
+CASE_S: Final = 90.0
+"""The time limits of a case's runs add up to at most this, so that a rare bug does not hold up a pull request."""
+NIGHTLY_FACTOR: Final = 10
+"""With --cluster-full, and in a night or a hunt with a budget, a case gets this many times as long."""
 
 Answer = Literal["back", "gone", "undecided", "not judged"]
 
@@ -64,6 +78,21 @@ class Repetition:
     others: list[BugSighting] = field(default_factory=list)
     unjudged: list[Outcome] = field(default_factory=list)
     running: list[RunConfig] = field(default_factory=list)
+
+    @classmethod
+    def in_batch(cls, case: RegressionCase, config: RunConfig, *, is_nightly: bool) -> Self:
+        """Return the plan of a case's runs in a session, a night or a hunt."""
+        factor = NIGHTLY_FACTOR if is_nightly else 1
+        runs_max = max(RUNS_MIN, math.floor(factor * CASE_S / max(1.0, case.config.time_limit_s)))
+        # Without a measured rate, no number of clean runs shows that the bug is gone, so a few must do.
+        if not case.found.hits:
+            runs_max = min(runs_max, factor * UNJUDGED_LEAD)
+        return cls(case, config, LUCK_MAX, runs_max)
+
+    def key(self) -> str:
+        """Return the case's name in a journal. It changes with the case's file and with the build."""
+        run = f"{self.case.path} {self.config!r} {fingerprint([self.config])}"
+        return hashlib.sha256(run.encode(errors="replace") + self.case.path.read_bytes()).hexdigest()
 
     @property
     def answer(self) -> Answer:
@@ -108,7 +137,8 @@ class Repetition:
         """Return the configuration of the next run. A deterministic run would tell nothing new with the same seed."""
         config = self.config
         if config.exact or is_simulated(config):
-            config = replace(config, seed=config.seed + len(self.outcomes) + len(self.running))
+            used = {run.seed for run in self.running} | {outcome.config.seed for outcome in self.outcomes}
+            config = replace(config, seed=next(seed for seed in itertools.count(config.seed) if seed not in used))
         config = kind_of(config).respelled(config)
         self.running.append(config)
         return config
@@ -234,12 +264,26 @@ class _Wanted:
         return min(wanting, key=lambda repetition: len(repetition.running)).begin_run()
 
 
-def repeat(pool: RunPool, repetitions: Sequence[Repetition], until_s: float = math.inf) -> Iterator[Outcome]:
+def repeat(
+    pool: RunPool, repetitions: Sequence[Repetition], until_s: float = math.inf, journal: RunJournal | None = None
+) -> Iterator[Outcome]:
     """Run some cases side by side, and yield each outcome when its case has counted it.
 
     Args:
         until_s: no run begins after this value of `time.monotonic`.
+        journal: records the runs. Those that it has already are counted first, and not yielded.
     """
+    keys = {}
+    if journal:
+        for repetition in repetitions:
+            keys[id(repetition)] = repetition.key()
+            for outcome in journal.of_cases.get(keys[id(repetition)], ()):
+                repetition.running.append(outcome.config)
+                repetition.add(outcome)
+
     for outcome in pool.as_completed(_Wanted(repetitions), until_s):
-        next(repetition for repetition in repetitions if outcome.config in repetition.running).add(outcome)
+        repetition = next(repetition for repetition in repetitions if outcome.config in repetition.running)
+        repetition.add(outcome)
+        if journal and not is_cut_short(pool, outcome):
+            journal.add(outcome, case=keys[id(repetition)])
         yield outcome

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import gc
 import math
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -181,10 +181,12 @@ def campaign(
 
     from kingslayer.harness.batch import campaign
     from kingslayer.harness.batch.local_executor import usual_jobs
+    from kingslayer.harness.batch.night import formats
     from kingslayer.harness.batch.night.from_flags import batch_of
-    from kingslayer.harness.batch.night.run import run_batch
+    from kingslayer.harness.batch.night.results import Results
     from kingslayer.harness.batch.outcome import Outcome, combination
     from kingslayer.harness.batch.place import ExecutorConfig
+    from kingslayer.harness.batch.plan import run_batch
 
     if any(map(_is_night, systems)):
         return _night(systems, store, as_json, flags)
@@ -198,26 +200,33 @@ def campaign(
             what,
             "`kingslayer systems` shows what each system offers, and `kingslayer workloads` what each workload needs",
         )
-    batch = batch_of(rows, flags["seeds"], flags["seconds"])
+    plan = batch_of(rows, flags["seeds"], flags["seconds"])
     order = [*map(combination, rows)]
     outcomes: list[Outcome] = []
-    try:
-        executor = ExecutorConfig(flags["jobs"] or usual_jobs(rows), flags["scheduler"])
-        results = run_batch(batch, store, executor, lambda line: say(line, err=True), outcomes)
-    finally:  # no error hides the runs that are done
+
+    def report(results: Results, done: Sequence[Outcome]) -> None:
+        outcomes.extend(done)
         outcomes.sort(key=lambda outcome: (order.index(outcome.combination), outcome.config.seed))
         if outcomes and not as_json:
             campaign.show(campaign.rows(outcomes))
         try:
             if outcomes:
-                say(f"grid: {campaign.write_grid(outcomes, store)}", err=True)
+                say(f"grid: {formats.write_campaign_page(store, results, outcomes)}", err=True)
         except HarnessError as error:  # the verdicts stand
             output.warn(f"the page of results was not written: {error}")
+        for line in formats.case_lines(results):
+            say(line, err=True)
+
+    plan.report = report
+    executor = ExecutorConfig(flags["jobs"] or usual_jobs(rows), flags["scheduler"])
+    results = run_batch(plan, store, executor, partial(say, err=True))
     if as_json:
         say(msgspec.json.encode(campaign.rows(outcomes)).decode())
     if not results.is_finished:
         say("Interrupted. The same command resumes the campaign, and repeats runs that were cut short.", err=True)
     worst = campaign.worst(outcomes) if outcomes else 0
+    if results.new:  # a regression case may have shown it
+        worst = results.exit_code
     if results.is_finished and (late := {*order} - {outcome.combination for outcome in outcomes}):
         output.warn(f"the time budget ran out before {len(late)} of {len({*order})} rows had a run")
         return worst or ClusterError.exit_code

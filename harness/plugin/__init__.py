@@ -89,6 +89,7 @@ def _configure_for_cluster(config: pytest.Config) -> None:
     """Register the plugins that collect, schedule and report the tests of a cluster."""
     from kingslayer.harness.plugin.collection import Collection, NeverEmpty
     from kingslayer.harness.plugin.pacing import Pacing
+    from kingslayer.harness.plugin.scheduler import require_scheduler
     from kingslayer.harness.plugin.session import open_session
     from kingslayer.harness.plugin.summary import SessionSummary
 
@@ -108,7 +109,8 @@ def _configure_for_cluster(config: pytest.Config) -> None:
 
     if not options.names_paths(config) and config.getini("cluster_testpaths"):
         config.args[:] = map(str, config.getini("cluster_testpaths"))
-    session.prepare_process(config)  # last, because it looks into the files in `config.args`
+    session.prepare_process(config)  # it looks into the files in `config.args`
+    require_scheduler(config)  # dask starts threads, after which the process could enter no user namespace
 
 
 @pytest.hookimpl(optionalhook=True)
@@ -122,8 +124,13 @@ def pytest_collect_file(file_path: Path, parent: pytest.Collector) -> pytest.Col
     """Collect the files of regression cases."""
     if not file_path.name.endswith(".case.toml") or file_path.name.startswith("."):
         return None
+    from kingslayer.harness.batch.night.journal import RUNS
     from kingslayer.harness.plugin.regressions import CaseFile
 
+    # A case that a batch has left in the store is no test of the project, unless the command names it.
+    is_named = parent.session.isinitpath(file_path) or parent.session.isinitpath(file_path.parent)
+    if (file_path.parent.parent / RUNS).exists() and not is_named:
+        return None
     return CaseFile.from_parent(parent, path=file_path)
 
 

@@ -165,14 +165,14 @@ class LiveProgress:
         if self._is_terminal:
             self._write(_BELOW.format(one_line(status)))
         else:
-            self._print_line(status)
+            self.print_line(status)
 
     def show_cases(self, summary: Summary, undecided: int) -> None:
         """Tell what a run of a regression case has found, and now and then how many cases are left."""
         self._announce_anomalies(summary, summary.store or "")
         if undecided and time.monotonic() >= self._due_s:
             self._due_s = time.monotonic() + PLAIN_EVERY_S
-            self._print_line(f"running regression cases, {undecided} to go")
+            self.print_line(f"running regression cases, {undecided} to go")
 
     def _announce_anomalies(self, summary: Summary | None, store: str) -> None:
         """Print the first anomaly of each kind and its report's path: once in a session, or with `-v` once in a run."""
@@ -188,10 +188,10 @@ class LiveProgress:
 
         self._announced_kinds.update(first_of_kind)
         for kind, sentence in first_of_kind.items():
-            self._print_line(f"found {kind}: {sentence}")
-        self._print_line(f"report: {near(Path(store) / REPORT)}")
+            self.print_line(f"found {kind}: {sentence}")
+        self.print_line(f"report: {near(Path(store) / REPORT)}")
 
-    def _print_line(self, text: str) -> None:
+    def print_line(self, text: str) -> None:
         """Print a line that stays. The text may come from a server, so it is escaped."""
         self._erase()
         if self._is_mid_line:  # pytest has not ended its row of dots

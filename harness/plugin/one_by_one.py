@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 
+from kingslayer.harness.plugin import scheduler
 from kingslayer.harness.plugin.live import LiveProgress
 from kingslayer.harness.plugin.shipped import RunShipped
 from kingslayer.harness.plugin.side_by_side import SideBySide
@@ -21,7 +22,7 @@ class RunInChild(RunShipped):
     parts: frozenset[str] = frozenset()
     live: LiveProgress
 
-    def _on_cluster(self, config: RunConfig) -> Result:
+    def _execute(self, config: RunConfig) -> Result:
         """Execute the run as a background batch of one, and wait for it as for a run that started ahead."""
         child = SideBySide(
             [config],
@@ -32,11 +33,13 @@ class RunInChild(RunShipped):
             # A retry calls this method again, and gets a child of its own.
             second_attempt=lambda _: None,
             watch=self.live.watch,
+            address=scheduler.address_of(self._item.config),
+            journal=self.journal,
         )
         # With `ahead` set, the base class waits for the outcome instead of executing the run itself.
         self.ahead = child
         try:
-            return super()._on_cluster(config)
+            return super()._execute(config)
         finally:
             self.ahead = None
             child.close()

@@ -32,6 +32,7 @@ _HELP: Final = {
     "--cluster-known": ("FILE", "The known bugs, which count as expected failures. Default: known.toml."),
     "--cluster-budget": ("TIME", "The time for the suite, such as 2m or 1h. What is left of it goes to further seeds."),
     "--cluster-jobs": ("N", "How many clusters the suite runs side by side. Default: as many as the machine sustains."),
+    "--cluster-scheduler": ("ADDRESS", "A dask scheduler, whose workers run the suite and the regression cases."),
 }
 _ALIASES: Final = {run.pytest_flag: [f"--cluster-{run.alias}"] for run in _OF_RUNS.values() if run.alias}
 _SWITCHES: Final = {run.pytest_flag for run in _OF_RUNS.values() if run.kind is bool}

@@ -6,7 +6,6 @@ A bug shows by chance, so a Repetition runs its case several times. A case with 
 from __future__ import annotations
 
 import itertools
-import math
 import os
 from collections.abc import Generator, Iterator, Sequence
 from contextlib import ExitStack, chdir
@@ -20,35 +19,27 @@ from msgspec.structs import replace
 from kingslayer.api.errors import AnomalyFound, HarnessError, Inconclusive
 from kingslayer.clusters.backends.choice import SIMULATED, backend_name
 from kingslayer.harness.batch.hunt.headroom import Headroom, can_look, cpus
-from kingslayer.harness.batch.local_executor import LocalExecutor
 from kingslayer.harness.batch.outcome import Outcome
+from kingslayer.harness.batch.place import ExecutorConfig
 from kingslayer.harness.batch.pool import RunPool
-from kingslayer.harness.batch.repeats import RUNS_MIN, UNJUDGED_LEAD, Repetition, repeat
+from kingslayer.harness.batch.repeats import Repetition, repeat
 from kingslayer.harness.batch.sessions.record import Replayed
 from kingslayer.harness.findings import cases
 from kingslayer.harness.findings.cases import RegressionCase
 from kingslayer.harness.findings.checkout import on_build, project_of
 from kingslayer.harness.findings.known import is_same_system
 from kingslayer.harness.findings.sightings import BugSighting
-from kingslayer.harness.plugin import options
+from kingslayer.harness.plugin import options, scheduler
 from kingslayer.harness.plugin.live import LiveProgress
 from kingslayer.harness.plugin.shipped import STOPPED, result_of
 from kingslayer.harness.plugin.side_by_side import JOBS_MAX
+from kingslayer.harness.plugin.suite_journal import BATCH
 from kingslayer.harness.plugin.text import describe, near, verdict_text
 from kingslayer.harness.subjects.kinds import kind_of
 from kingslayer.options.config import CLUSTER, OPTIONS, RunConfig
 from kingslayer.text.printable import visible
 from kingslayer.text.quoting import command_line
 
-LUCK_MAX: Final = 0.05
-"""The accepted chance that a bug is still there, although no run has shown it.
-
-Each session tries a case again, so one session may be less sure than `kingslayer replay`.
-"""
-CASE_S: Final = 90.0
-"""The time limits of a case's runs add up to at most this, so that a rare bug does not hold up a pull request."""
-NIGHTLY_FACTOR: Final = 10
-"""With --cluster-full, a case gets this many times as long."""
 _PLUGIN: Final = "kingslayer-regressions"
 
 
@@ -89,12 +80,8 @@ class CaseTest(pytest.Item):
 
     def repetition(self) -> Repetition:
         """Return the plan of the case's runs in this session."""
-        factor = NIGHTLY_FACTOR if options.is_on(self.config, "--cluster-full") else 1
-        runs_max = max(RUNS_MIN, math.floor(factor * CASE_S / max(1.0, self.case.config.time_limit_s)))
-        # Without a measured rate, no number of clean runs shows that the bug is gone, so a few must do.
-        if not self.case.found.hits:
-            runs_max = min(runs_max, factor * UNJUDGED_LEAD)
-        return Repetition(self.case, self._on_tested_build(), LUCK_MAX, runs_max)
+        is_nightly = options.is_on(self.config, "--cluster-full")
+        return Repetition.in_batch(self.case, self._on_tested_build(), is_nightly=is_nightly)
 
     def _on_tested_build(self) -> RunConfig:
         """Return the case's run. If the session tests the same system, the run takes its build and its backend."""
@@ -152,9 +139,7 @@ class CaseTest(pytest.Item):
                 run = run._replace(verdict="known")
             self.user_properties += run.as_pairs()
 
-        # If the bug seems fixed, the summary tells the user which line of the file marks it as known.
-        line = cases.known_line(self.path) if self.case.known else 0
-        self.replayed = Replayed(self.case.as_known(), repetition.answer, repetition.counts(), line)
+        self.replayed = Replayed.of(repetition)
 
     def _failure_message(self, repetition: Repetition, sighting: BugSighting) -> str:
         """Return the verdict on this one anomaly, and say whether it is the case's bug or another."""
@@ -204,13 +189,18 @@ class Regressions:
             stack.enter_context(chdir(tests[0].project))
             possible = self._validate(planned, config)
 
-            pool = stack.enter_context(RunPool(_executor(config, possible)))
+            stack.enter_context(scheduler.exit_if_lost(scheduler.address_of(config)))
+            pool = stack.enter_context(_pool(config, possible))
+            batch = config.stash.get(BATCH, None)
             live = config.pluginmanager.get_plugin("kingslayer-live")
-            for outcome in repeat(pool, possible):
+            for outcome in repeat(pool, possible, journal=batch.journal if batch else None):
                 if isinstance(live, LiveProgress):
                     undecided = [case for case in possible if case.running or case.wants_run]
                     live.show_cases(outcome.summary, len(undecided))
             self._is_stopped = pool.is_stopped
+        if batch:
+            for repetition in possible:
+                batch.notice_case(repetition)
 
     def _validate(self, planned: dict[CaseTest, Repetition], config: pytest.Config) -> list[Repetition]:
         """Return the cases that can run here. Each other case gets its error as its result, and fails alone."""
@@ -219,7 +209,8 @@ class Regressions:
         for test, repetition in planned.items():
             repetition.known = known
             try:
-                kind_of(repetition.config).check(repetition.config)
+                with ExecutorConfig(1, scheduler.address_of(config)).checking():
+                    kind_of(repetition.config).check(repetition.config)
             except HarnessError as error:
                 self._results[test] = error
             else:
@@ -251,17 +242,21 @@ def _neighbours(test: CaseTest) -> list[CaseTest]:
     return [item for item in following if isinstance(item, CaseTest) and not item.get_closest_marker("skip")]
 
 
-def _executor(config: pytest.Config, repetitions: Sequence[Repetition]) -> LocalExecutor:
-    """Return an executor with as many parallel runs as the user asks for, or else as the machine sustains."""
+def _pool(config: pytest.Config, repetitions: Sequence[Repetition]) -> RunPool:
+    """Return a pool with as many parallel runs as the user asks for, or else as the machine sustains."""
     store = options.store(config)
     jobs = options.value(config, "--cluster-jobs") or ""
+    headroom = None
     # pytest-xdist is parallel already. `can_look` says whether the machine's load can be measured.
     if options.is_xdist_worker(config) or not can_look():
-        return LocalExecutor(store, 1)
-    if jobs.isdecimal() and int(jobs):
-        return LocalExecutor(store, int(jobs))
-    # A simulation keeps one CPU busy. Real clusters mostly wait, so their number follows the load.
-    if not any(_needs_real_cluster(repetition.config) for repetition in repetitions):
-        return LocalExecutor(store, cpus())
-    headroom = Headroom(cpus())
-    return LocalExecutor(store, lambda: min(headroom.slots(), JOBS_MAX))
+        count = 1
+    elif jobs.isdecimal() and int(jobs):
+        count = int(jobs)
+    else:
+        count = cpus()
+        # A simulation keeps one CPU busy. Real clusters mostly wait, so their number follows the load.
+        if any(_needs_real_cluster(repetition.config) for repetition in repetitions):
+            headroom = Headroom(count)
+
+    slots = (lambda: min(headroom.slots(), JOBS_MAX)) if headroom else None
+    return ExecutorConfig(count, scheduler.address_of(config)).pool(store, scheduler.log, slots)

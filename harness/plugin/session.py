@@ -98,7 +98,7 @@ class ClusterSession:
         self.is_up = False
 
         self._repeated: set[str] = set()
-        self._rerun_seeds: dict[str, int] = {}
+        self.rerun_seeds: dict[str, int] = {}
         self._failed_seeds: dict[str, int] = {}
         self._last_failed: dict[str, bool] = {}
 
@@ -252,7 +252,7 @@ class ClusterSession:
 
     def seed_of(self, test: str) -> int:
         """Return a test's base seed: the session's seed, or the one with which the test last failed if it is rerun."""
-        return self._rerun_seeds.get(test, self.config.seed)
+        return self.rerun_seeds.get(test, self.config.seed)
 
     def is_repeated(self, test: str) -> bool:
         """Return whether a test has failed before, and `--lf`, `--ff` or `--stepwise` asks for it."""
@@ -389,12 +389,16 @@ class ClusterSession:
         repeats = any(getattr(config.option, name, False) for name in ("lf", "failedfirst", "stepwise"))
         self._repeated = {*self._failed_seeds, *cache.get("cache/lastfailed", {})} if repeats else set()
         if repeats and self._failed_seeds and options.value(config, "--cluster-seed") is None:
-            self._rerun_seeds = dict(self._failed_seeds)
+            self.rerun_seeds = dict(self._failed_seeds)
             # A test is added at the end when it fails, so this is the seed of the most recent such failure.
             latest = [*self._failed_seeds.values()][-1]
             if config.option.lf:  # with --ff, the other tests still get new faults
-                self.config = replace(self.config, seed=latest)
-                self._requested_config = replace(self._requested_config, seed=latest)
+                self.use_seed(latest)
+
+    def use_seed(self, seed: int) -> None:
+        """Replace the session's seed, before any test is collected."""
+        self.config = replace(self.config, seed=seed)
+        self._requested_config = replace(self._requested_config, seed=seed)
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         """Remember the seed of a failed test for `--lf`, and forget it once the test passes.

@@ -6,6 +6,7 @@ be bad luck, so the run gets a second attempt before its test is skipped.
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
 from typing import Any, Final
@@ -15,27 +16,39 @@ from msgspec.structs import replace
 
 from kingslayer import workloads
 from kingslayer.api.capabilities import ProbesFacets
-from kingslayer.api.errors import ClusterError, ContractError, HarnessError, ImpossibleFault, Inconclusive, UsageError
+from kingslayer.api.errors import (
+    ClusterError,
+    ContractError,
+    HarnessError,
+    ImpossibleFault,
+    Inconclusive,
+    UsageError,
+    problem_of,
+)
 from kingslayer.api.protocols import System
 from kingslayer.api.system_info import info_of
+from kingslayer.harness.batch.least_evidence import FurtherRun
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.plugin import options
 from kingslayer.harness.plugin.log import PytestLog
 from kingslayer.harness.plugin.runs import RunWorkload, TimedOut
 from kingslayer.harness.plugin.side_by_side import SideBySide
+from kingslayer.harness.plugin.suite_journal import SuiteJournal
+from kingslayer.harness.plugin.text import test_command
 from kingslayer.harness.run.observer import Result
 from kingslayer.harness.run.store import RunFolder
-from kingslayer.harness.signals.interrupt import alarms_end
+from kingslayer.harness.signals.interrupt import Interrupted, alarms_end
 from kingslayer.harness.subjects.cluster.configure import FAULT_S_MIN, read_options, with_options
 from kingslayer.harness.subjects.cluster.driving.scenario import suited
 from kingslayer.harness.subjects.cluster.evidence.recovery import is_virtual
 from kingslayer.harness.subjects.cluster.registry import find_system
 from kingslayer.history.causes import Cause
+from kingslayer.history.verdict import Summary
 from kingslayer.nemesis import FAMILIES
 from kingslayer.nemesis.scenarios import scenario_in
-from kingslayer.options.config import RunConfig
+from kingslayer.options.config import RunConfig, pytest_words
 from kingslayer.workloads import suite
-from kingslayer.workloads.scripts.options import CYCLES, Mode
+from kingslayer.workloads.scripts.options import CYCLES, SCRIPT_LENGTH, Mode
 
 LIFE_CYCLES: Final = f"{suite.__name__}::{suite.test_life_cycles.__name__}"
 RACING: Final = f"{suite.__name__}::{suite.test_races.__name__}"
@@ -86,21 +99,29 @@ class RunShipped(RunWorkload):
 
     Attributes:
         test: the id of the case. It differs from the id of the running test when that test tries further seeds.
+        seed_offset: the increase of the seed, for a further run.
+        script_length: the factor on the length of drawn scripts.
         ahead: executes the runs in the background; None if this process executes them.
         tried: the workloads that earlier tests of the suite have run. All tests share this set.
         trial_facets: the facets whose set-up this test checks for the whole suite; see RunConfig.
     """
 
     test = ""
+    seed_offset = 0
+    script_length = 1
+    journal: SuiteJournal
     ahead: SideBySide | None = None
     tried: set[str]
     trial_facets: tuple[str, ...] = ()
     _took_s = 0.0
+    _longer_scripts: tuple[str, ...] = ()
     _knows_published = True
 
     def planned(self, workload: str, nemesis: str) -> RunConfig:
         """Return the run configuration for a workload and its faults, without starting the run."""
-        return suited(self._configure(read_options({"workload": workload, "nemesis": nemesis})))
+        config = suited(self._configure(read_options({"workload": workload, "nemesis": nemesis})))
+        self.journal.expect(config, FurtherRun(self.test, self.seed_offset))
+        return config
 
     def second_attempt(self, config: RunConfig) -> RunConfig | None:
         """Return a longer configuration for retrying a run whose faults did not have their intended effect.
@@ -153,14 +174,44 @@ class RunShipped(RunWorkload):
             # `small` has the system's settings that make such rare work frequent. The user's own settings win.
             config = replace(config, options={**info_of(find_system(config.system)).small, **config.options})
         config = replace(config, trial_facets=self.trial_facets)
+        if self.script_length > 1:
+            option = {SCRIPT_LENGTH: str(self.script_length)}
+            longer = with_options(config, option)
+            self._longer_scripts = tuple(pytest_words({"options": option})) if longer != config else ()
+            config = longer
         cycles = SCRIPTED.get(self._test().partition("[")[0])
         return with_options(config, DENSE | ({CYCLES: cycles} if cycles else {}))
 
+    def _replay(self) -> str:
+        """Return the pytest command that repeats this run, with its seed and the length of its scripts."""
+        return test_command(self._test(), self._pyargs, self._config, [*self._given, *self._longer_scripts])
+
     def _on_cluster(self, config: RunConfig) -> Result:
+        """Return the result of a run. It is executed only if the journal lacks it."""
+        if outcome := self.journal.finished(config):
+            self._took_s = outcome.seconds
+            return result_of(outcome)
+        self.journal.expect(config, FurtherRun(self.test, self.seed_offset))
+        return self._execute(config)
+
+    def _in_this_process(self, config: RunConfig) -> Result:
+        """Execute a run, and record how it ended."""
+        start_s = time.monotonic()
+        try:
+            result = super()._on_cluster(config)
+        except Interrupted:
+            raise
+        except HarnessError as error:
+            self.journal.add(Outcome(config, Summary.of_problem(problem_of(error, with_hint=True), config.seed)))
+            raise
+        self.journal.add(Outcome(config, result.summary, time.monotonic() - start_s))
+        return result
+
+    def _execute(self, config: RunConfig) -> Result:
         """Wait for the run in the background, if it is there. pytest-timeout's alarm cancels only this run."""
         ahead = self.ahead
         if ahead is None:
-            return super()._on_cluster(config)
+            return self._in_this_process(config)
         outcome = None
         try:
             with alarms_end(lambda: ahead.cancel(config)):
@@ -214,6 +265,10 @@ class RunShipped(RunWorkload):
     def _attempt(self, config: RunConfig, execute: Callable[[RunConfig], Result], replay: str) -> Result:
         """Execute a run, and retry it once if its faults did not produce the cluster state that they aim for."""
         __tracebackhide__ = True
+        finished = self.journal.finished(config) if self.seed_offset else None
+        if finished and finished.summary.verdict == "valid":
+            raise AlreadyValid(finished)
+
         # A run adds its result to the test's properties. That is undone below if it never began, or does not fit.
         earlier_properties = len(self._item.user_properties)
         scenario = scenario_in(config.nemesis)
@@ -245,6 +300,10 @@ class RunShipped(RunWorkload):
         raise self._skip_or_failure(config, missed, note)
 
 
+class AlreadyValid(Exception):
+    """Raised with the outcome of a further run that the journal has as valid. Its files may be deleted already."""
+
+
 class _NotRun(Exception):
     """Raised if a suite test's run never started. The message is the reason for skipping the test."""
 
@@ -256,6 +315,8 @@ def result_of(outcome: Outcome) -> Result:
         folder = RunFolder(Path(summary.store))
         if record := folder.record():
             return Result(folder, folder.history(), summary, record)
+        if not summary.problems:
+            raise ClusterError(f"the run was {summary.verdict}, but its folder {summary.store} is gone")
 
     # Only a summary crosses the process boundary, so the exception is rebuilt from its problem.
     for warning in outcome.warnings:

@@ -1,10 +1,10 @@
 """Executes the suite's runs in the background, on several clusters at a time. Each test waits for its own run.
 
 pytest runs one test after the other, but a run mostly waits for timeouts and faults. So the runs start ahead of their
-tests. A background thread hands them to a pool, which executes each in a child process, and appends their outcomes to
-a list. In pytest's thread, a test finds its outcome there by the run's configuration.
+tests. A background thread hands them to a pool, which executes each in a child process or on a dask worker, and
+publishes their outcomes. In pytest's thread, a test finds its outcome by the run's configuration.
 
-The threads share only lists and flags. Each change is a single operation on one of them, so there is no lock.
+The threads share only collections and flags. Each change is a single operation, so there is no lock.
 """
 
 from __future__ import annotations
@@ -12,17 +12,21 @@ from __future__ import annotations
 import signal
 import time
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Final, NamedTuple, Self
 
-from kingslayer.api.errors import HarnessError, UsageError, problem_of
+from kingslayer.api.errors import ClusterError, HarnessError, UsageError, problem_of
+from kingslayer.harness.batch.driver import is_cut_short
 from kingslayer.harness.batch.hunt.headroom import Headroom, cpus
 from kingslayer.harness.batch.local_executor import LocalExecutor
 from kingslayer.harness.batch.outcome import Outcome
-from kingslayer.harness.batch.pool import RunPool
+from kingslayer.harness.batch.place import ExecutorConfig
+from kingslayer.harness.batch.pool import Executor, RunPool
+from kingslayer.harness.plugin import scheduler
+from kingslayer.harness.plugin.suite_journal import SuiteJournal, key_of
 from kingslayer.history.causes import Cause
 from kingslayer.history.verdict import Summary
 from kingslayer.options.config import RunConfig
@@ -51,20 +55,25 @@ class _Queue:
     attempt.
     """
 
-    def __init__(self, configs: Iterable[RunConfig]) -> None:
-        self.waiting = deque(configs)
+    def __init__(self, further: Iterable[RunConfig], is_late: Callable[[], bool]) -> None:
+        self.waiting: deque[RunConfig] = deque()
+        self.planned: set[bytes] = set()
+        self._further = iter(further)
+        self._is_late = is_late
 
     def __iter__(self) -> Self:
         return self
 
     def __next__(self) -> RunConfig:
-        if not self.waiting:
+        if self._is_late():
             raise StopIteration
-        return self.waiting.popleft()
+        config = self.waiting.popleft() if self.waiting else next(self._further)
+        self.planned.add(key_of(config))
+        return config
 
 
-class _Executor(LocalExecutor):
-    """A LocalExecutor that can cancel single runs, and reports a harness error as the run's result.
+class _Executor:
+    """Wraps an executor. It can cancel single runs, and reports a harness error as the run's result.
 
     Attributes:
         has_signal: whether a signal such as SIGINT has stopped the runs. Then pytest must stop, too.
@@ -73,15 +82,29 @@ class _Executor(LocalExecutor):
         cancelled: the runs whose tests have timed out.
     """
 
-    def __init__(self, store: Path, jobs: int | Callable[[], int], parts: frozenset[str]) -> None:
-        super().__init__(store, jobs, reuses=True, usual_parts=parts)
+    def __init__(self, inner: Executor) -> None:
+        self._inner = inner
+        self.is_stopped = False
         self.has_signal = False
         self.started: list[RunConfig] = []
         self.running: list[BackgroundRun] = []
         self.cancelled: list[RunConfig] = []
 
+    def slots(self) -> int:
+        """Return how many runs may execute concurrently."""
+        return self._inner.slots()
+
+    def interrupt(self, config: RunConfig) -> None:
+        """End a local run early. A dask worker finishes its run."""
+        if isinstance(self._inner, LocalExecutor):
+            self._inner.interrupt(config)
+
+    def close(self) -> None:
+        """Remove the clusters, or disconnect from the scheduler."""
+        self._inner.close()
+
     def run(self, config: RunConfig) -> Outcome | None:
-        """Execute a run in a child process. Return None if it was cancelled or stopped before it stored anything."""
+        """Execute a run. Return None if it was cancelled or stopped before it stored anything."""
         if config in self.cancelled:
             return None
 
@@ -89,8 +112,10 @@ class _Executor(LocalExecutor):
         active = BackgroundRun(config, time.monotonic())
         self.running.append(active)
         try:
-            outcome = super().run(config)
+            outcome = self._inner.run(config)
         except HarnessError as error:
+            if isinstance(error, ClusterError) and not isinstance(self._inner, LocalExecutor):
+                raise  # the scheduler is lost
             # The faults cannot be planned. That concerns one test, whereas an exception would end the whole pool.
             return Outcome(config, Summary.of_problem(problem_of(error, with_hint=True), config.seed))
         finally:
@@ -104,11 +129,12 @@ class _Executor(LocalExecutor):
 
     def stop(self, number: int = _NO_SIGNAL) -> None:
         """End all runs early. The pool's signal handler passes a signal's number; an orderly shutdown passes none."""
+        self.is_stopped = True
         if number == _NO_SIGNAL:
-            super().stop(signal.SIGINT)
+            self._inner.stop(signal.SIGINT)
         else:
             self.has_signal = True
-            super().stop(number)
+            self._inner.stop(number)
 
 
 class SideBySide:
@@ -122,6 +148,10 @@ class SideBySide:
         second_attempt: returns the configuration with which to retry a run whose faults did not have their intended
             effect, or None for no retry.
         watch: is called often while a test waits, to show the progress.
+        address: of the dask scheduler whose workers do the runs.
+        journal: records the runs. Those that it has already are not done again.
+        further: more runs. The background thread takes one whenever a cluster is free.
+        is_late: no run begins while it returns true.
     """
 
     def __init__(
@@ -133,52 +163,89 @@ class SideBySide:
         until_s: float,
         second_attempt: Callable[[RunConfig], RunConfig | None],
         watch: Callable[[SideBySide], None] = lambda runs: None,
+        *,
+        address: str = "",
+        journal: SuiteJournal | None = None,
+        further: Iterable[RunConfig] = (),
+        is_late: Callable[[], bool] = lambda: False,
     ) -> None:
         self.outcomes: list[Outcome] = []
-        self._planned = list(configs)
+        self._by_key: dict[bytes, Outcome] = {}
+        self._address = address
+        self._journal = journal or SuiteJournal()
         self._second_attempt = second_attempt
         self._watch = watch
 
-        self._headroom = Headroom(cpus()) if jobs == ADAPTIVE_JOBS else None
-        self.executor = _Executor(store, self._sustainable_jobs if self._headroom else jobs, parts)
+        self._queue = _Queue(further, is_late)
+        for config in configs:
+            self._plan(config, self._queue.waiting.append)
+
+        self._headroom = Headroom(cpus()) if jobs == ADAPTIVE_JOBS and not address else None
+        slots = self._sustainable_jobs if self._headroom else None
+        with scheduler.exit_if_lost(address):
+            inner = ExecutorConfig(jobs, address).executor(store, scheduler.log, slots, reuses=True, usual_parts=parts)
+        self.executor = _Executor(inner)
 
         # The pool is entered here, because only the main thread can install its signal handlers.
         self._cleanup = ExitStack()
         pool = self._cleanup.enter_context(RunPool(self.executor))
         thread = self._cleanup.enter_context(ThreadPoolExecutor(max_workers=1))
-        self._background = thread.submit(self._run_all, pool, _Queue(self._planned), until_s)
+        self._background = thread.submit(self._run_all, pool, until_s)
 
     def _sustainable_jobs(self) -> int:
         """Return how many clusters the machine can run at its present load."""
         assert self._headroom is not None
         return min(self._headroom.slots(), JOBS_MAX)
 
-    def _run_all(self, pool: RunPool, queue: _Queue, until_s: float) -> None:
+    def _run_all(self, pool: RunPool, until_s: float) -> None:
         """Execute the queue, and publish each outcome. This is the background thread."""
-        for outcome in pool.as_completed(queue, until_s):
+        for outcome in pool.as_completed(self._queue, until_s):
             if self._headroom and outcome.had_stall():
                 self._headroom.stalled()  # a run got no CPU time, so there are too many clusters
-            if outcome.summary.cause is Cause.FAULT_MISSED:
-                self._plan_second_attempt(outcome.config, queue)
+            if not is_cut_short(pool, outcome):
+                self._journal.add(outcome)
+            self._publish(outcome)
 
-            # This comes last: a test that sees a missed fault asks for its second attempt at once.
-            self.outcomes.append(outcome)
+    def _plan(self, config: RunConfig, enqueue: Callable[[RunConfig], None]) -> None:
+        """Queue a run, or publish its outcome if the journal has it."""
+        self._queue.planned.add(key_of(config))
+        if earlier := self._journal.finished(config):
+            self._publish(earlier)
+        else:
+            enqueue(config)
 
-    def _plan_second_attempt(self, config: RunConfig, queue: _Queue) -> None:
-        """Queue the retry of a run, if it gets one. It goes to the front, because its test holds up all later tests."""
-        if retry := self._second_attempt(config):
-            self._planned.append(retry)
-            queue.waiting.appendleft(retry)
+    def _publish(self, outcome: Outcome) -> None:
+        """Hand an outcome to its test, and plan the second attempt if it gets one."""
+        if outcome.summary.cause is Cause.FAULT_MISSED and (retry := self._second_attempt(outcome.config)):
+            self._plan(retry, self._queue.waiting.appendleft)  # its test holds up all later tests
+
+        # This comes last: a test that sees a missed fault asks for its second attempt at once.
+        self._by_key[key_of(outcome.config)] = outcome
+        self.outcomes.append(outcome)
+
+    def _raise_failure(self) -> None:
+        """Raise the exception that ended the background thread, if any."""
+        with scheduler.exit_if_lost(self._address):
+            self._background.result()
+
+    def as_completed(self) -> Iterator[Outcome]:
+        """Take each outcome out of `outcomes` when it is there, and yield it."""
+        while not self._background.done() or self.outcomes:
+            self._watch(self)
+            for _ in range(len(self.outcomes)):
+                yield self.outcomes.pop(0)
+            wait([self._background], POLL_S)
+        self._raise_failure()
 
     def outcome(self, config: RunConfig) -> Outcome | None:
         """Wait for a run. Return None if a signal, `cancel` or the time budget has kept it from starting."""
-        if config not in self._planned:
+        if key_of(config) not in self._queue.planned:
             raise UsageError("a fixture or plugin has changed this run after it was planned", "give --cluster-jobs=1")
 
         while True:
             # Read this before the outcomes. Otherwise the last run could end in between, and seem never to have run.
             have_all_ended = self._background.done()
-            outcome = next((outcome for outcome in self.outcomes if outcome.config == config), None)
+            outcome = self._by_key.get(key_of(config))
             self._watch(self)
             if outcome is not None:
                 return outcome
@@ -187,7 +254,7 @@ class SideBySide:
             if config in self.executor.cancelled and config not in self.executor.started:
                 return None
             if have_all_ended:
-                self._background.result()  # raises the exception that ended the thread, if any
+                self._raise_failure()
                 return None
             wait([self._background], POLL_S)
 

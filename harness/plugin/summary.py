@@ -25,6 +25,7 @@ from kingslayer.harness.plugin.scope import scope_of
 from kingslayer.harness.plugin.selection import LEFT
 from kingslayer.harness.plugin.session import ClusterSession
 from kingslayer.harness.plugin.shipped import OVER_BUDGET, STOPPED, UNFIT
+from kingslayer.harness.plugin.suite_journal import BATCH
 from kingslayer.harness.plugin.tally import Tally
 from kingslayer.harness.plugin.text import near
 from kingslayer.harness.run.store import RunFolder
@@ -142,6 +143,9 @@ class SessionSummary:
         """Write the initial HTML results page, so that a killed session does not leave an older page as the latest."""
         if self._record or not reports_results(self._config):
             return
+        if batch := self._config.stash.get(BATCH, None):
+            self._folder = batch.journal.folder
+            self._start_s = batch.journal.start_s
         cluster = self._cluster
         self._record = SessionRecord(
             system=cluster.name or cluster.config.system_and_version(),
@@ -176,6 +180,8 @@ class SessionSummary:
         """Add the tests' outcomes so far to the record, write it to session.json, and return it."""
         self._saved_s = time.monotonic()
         record = replace(record, seconds=self._saved_s - self._start_s, cases=tuple(self._tally.cases.values()))
+        if batch := self._config.stash.get(BATCH, None):
+            record = replace(record, tried=tuple(batch.tried))
         with self._writing():
             RunFolder(self._folder).write_json(RECORD, record)
         return record

@@ -18,7 +18,7 @@ from kingslayer.harness.batch.sessions.record import RecordedRun, RecordedTest, 
 from kingslayer.harness.plugin import github
 from kingslayer.harness.plugin.collection import needs_cluster
 from kingslayer.harness.plugin.selection import WHY
-from kingslayer.harness.plugin.text import RunProperties, runs_of
+from kingslayer.harness.plugin.text import RunProperties, describe, runs_of, with_verdict
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.cluster.driving.scenario import SITUATION
 from kingslayer.history.checks import gap
@@ -35,6 +35,16 @@ _WHY_CHARS_MAX: Final = 4000
 """The longest message that is kept for a test, so that a huge traceback does not swamp the results page."""
 _UNRUN: Final = "kingslayer_unrun"
 """The key under which a worker of pytest-xdist tells its controller why tests may not have run."""
+_DELETED: Final[pytest.StashKey[dict[str, str]]] = pytest.StashKey()
+"""The key under which a test has the outcomes of its deleted runs as JSON, by the `repr` of their properties."""
+
+
+def add_without_files(item: pytest.Item, test: str, outcome: Outcome) -> None:
+    """Delete the folder of a run of `test`, and report the run with all its evidence under `item`."""
+    outcome = outcome.without_files()
+    run = with_verdict(describe(test, outcome.config, outcome.seconds, None), outcome.summary)
+    item.user_properties += run.as_pairs()
+    item.stash.setdefault(_DELETED, {})[repr(run)] = msgspec.json.encode(outcome).decode()
 
 
 class Tally:
@@ -87,6 +97,8 @@ class Tally:
     def pytest_runtest_makereport(self, item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
         """Flag the report of a cluster test, and escape GitHub workflow commands in its skip reason."""
         report = yield
+        if report.when == "call" and _DELETED in item.stash:
+            vars(report)["deleted_runs"] = item.stash[_DELETED]
         if needs_cluster(item):
             vars(report)["needs_cluster"] = True
             if isinstance(report.longrepr, tuple):
@@ -97,7 +109,7 @@ class Tally:
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         """Record a test's outcome and runs. An anomaly stays a failure even if a rerun plugin retries the test."""
         test = report.nodeid
-        self._add_runs(test, report.user_properties)
+        self._add_runs(test, report.user_properties, getattr(report, "deleted_runs", {}))
         # The test of a regression case adds whether its bug has come back.
         if replayed := getattr(report, "replayed", None):
             self.cases[test] = replace(self._case(test), replayed=msgspec.json.decode(replayed, type=Replayed))
@@ -113,7 +125,7 @@ class Tally:
     def pytest_sessionfinish(self, session: pytest.Session) -> None:
         """Add the runs of a test that was interrupted before its report."""
         for item in session.items:
-            self._add_runs(item.nodeid, item.user_properties)
+            self._add_runs(item.nodeid, item.user_properties, item.stash.get(_DELETED, {}))
 
     def _record_failure(self, report: pytest.TestReport) -> None:
         """Record a test's failure. For a user's test, also keep the line at which GitHub shows the annotation."""
@@ -150,19 +162,22 @@ class Tally:
             why = re.sub(r"^(Skipped|kingslayer\.api\.errors\.\w+): ", "", why)
             self.cases[test] = replace(case, state=state, why=visible(cut(why, _WHY_CHARS_MAX)))
 
-    def _add_runs(self, test: str, properties: Iterable[tuple[str, object]]) -> None:
+    def _add_runs(self, test: str, properties: Iterable[tuple[str, object]], deleted: Mapping[str, str]) -> None:
         """Add a test's new runs. Its reports for setup, call and teardown repeat the earlier runs."""
         seen = set(self.runs.get(test, ()))
         if new := [run for run in runs_of(properties) if run not in seen]:
-            added = [_run_for_page(run, self._display_names) for run in new]
+            added = [_run_for_page(run, self._display_names, deleted) for run in new]
             self.runs.setdefault(test, []).extend(new)
             case = self._case(test)
             self.cases[test] = replace(case, runs=(*case.runs, *added))
 
 
-def _run_for_page(run: RunProperties, names: Mapping[str, str]) -> RecordedRun:
+def _run_for_page(run: RunProperties, names: Mapping[str, str], deleted: Mapping[str, str]) -> RecordedRun:
     """Return a run as the results page needs it. `names` maps a system to the name that its description gives it."""
-    outcome = _stored_outcome(run) or _outcome_from_properties(run)
+    if repr(run) in deleted:
+        outcome = msgspec.json.decode(deleted[repr(run)], type=Outcome)
+    else:
+        outcome = stored_outcome(run) or _outcome_from_properties(run)
     is_scenario = False
     # A scenario's file may be wrong or gone, which must not break the page.
     with suppress(UsageError):
@@ -170,7 +185,7 @@ def _run_for_page(run: RunProperties, names: Mapping[str, str]) -> RecordedRun:
     return RecordedRun(replace(outcome, name=names.get(outcome.config.system, "")), is_scenario, run.verdict == "known")
 
 
-def _stored_outcome(run: RunProperties) -> Outcome | None:
+def stored_outcome(run: RunProperties) -> Outcome | None:
     """Read a run's outcome from its folder; None if the folder is deleted, incomplete or damaged."""
     if not run.store:
         return None

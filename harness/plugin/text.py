@@ -11,6 +11,7 @@ from kingslayer.harness.run.observer import Result
 from kingslayer.harness.run.store import REPORT
 from kingslayer.harness.subjects.cluster.driving.scenario import SITUATION
 from kingslayer.history.causes import Cause
+from kingslayer.history.verdict import Summary
 from kingslayer.options.config import RunConfig
 from kingslayer.reports.text import explain, name_of
 from kingslayer.text.printable import visible
@@ -84,16 +85,20 @@ def describe(
     if result is None:
         message = visible(str(error or "")).partition("\n")[0].removeprefix("ERROR: ")
         return without_verdict._replace(cause=str(getattr(error, "cause", None) or ""), error=message)
-    faults = result.summary.faults
-    return without_verdict._replace(
-        verdict=result.summary.verdict,
-        ok_ops=str(result.summary.ops.ok),
+    return with_verdict(without_verdict, result.summary)._replace(store=str(result.folder.path))
+
+
+def with_verdict(run: RunProperties, summary: Summary) -> RunProperties:
+    """Return the properties of a run with what its summary says, but without its folder."""
+    faults = summary.faults
+    return run._replace(
+        verdict=summary.verdict,
+        ok_ops=str(summary.ops.ok),
         faults_verified=f"{sum(fault.verified for fault in faults)}/{len(faults)}",
-        store=str(result.folder.path),
         injected=",".join(sorted({fault.kind for fault in faults})),
-        doubt=next((check.why for check in result.summary.checks if check.name == SITUATION), ""),
+        doubt=next((check.why for check in summary.checks if check.name == SITUATION), ""),
         verified=",".join(fault.kind for fault in faults if fault.verified),
-        cause=str(result.summary.cause or ""),
+        cause=str(summary.cause or ""),
     )
 
 

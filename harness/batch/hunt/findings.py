@@ -1,14 +1,18 @@
-"""Chooses the bugs of a hunt that still need a regression case. Pure functions."""
+"""Chooses the bugs of a batch that still need a regression case. Pure functions."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import Final
 
 import msgspec
 from msgspec.structs import replace
 
 from kingslayer.harness.findings.bug import Bug
 from kingslayer.harness.findings.sightings import BugSighting, SightedBug, grouped
+
+CASES: Final = "cases"
+"""The folder for new cases, within that of a batch."""
 
 
 class Tried(msgspec.Struct, frozen=True, kw_only=True):

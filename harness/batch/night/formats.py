@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Mapping, Sequence
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
 from xml.etree.ElementTree import Element, SubElement, indent, tostring
@@ -47,6 +49,12 @@ def write(folder: Path, results: Results, outcomes: Sequence[Outcome]) -> None:
     files.write(HTML, page_of(folder, results, outcomes).html())
 
 
+def write_campaign_page(store: Path, results: Results, outcomes: Sequence[Outcome]) -> Path:
+    """Write a campaign's page once more at the top of the store, where scripts look for it. Return its path."""
+    name = f"campaign-{datetime.now(UTC):%Y%m%dT%H%M%S.%f}"[:-3]
+    return RunFolder(store).write(f"{name}.html", page_of(store, results, outcomes).html())
+
+
 def headline(results: Results) -> str:
     """Return one line with a campaign's counts of new bugs, known bugs and verdicts."""
     new = amount(len(results.new), "new bug") if results.new else "No new bug"
@@ -70,10 +78,23 @@ def _lines(results: Results, items_max: int | None) -> list[str]:
         "not judged": results.unjudged,
         _TOO_FEW: results.untested,
         "excused": [results.excused] if results.excused else [],
-        "known, but absent": [f"{finding.title}, in {amount(finding.runs, 'run')}" for finding in results.absent],
+        "known, but absent": [
+            f"{finding.title}, in {amount(finding.runs, 'run')}" for finding in results.merely_absent
+        ],
         "known": [finding.line() for finding in results.known],
     }
-    return [headline(results), *listed(sorts, items_max)]
+    return [headline(results), *listed(sorts, items_max), *case_lines(results)[:items_max]]
+
+
+def case_lines(results: Results) -> list[str]:
+    """Return a line for each new case, and for each older one that needs attention."""
+    lines = [f"shrunk: {finding.case}" for finding in results.new if finding.case]
+    for replayed in results.replayed:
+        if replayed.answer in ("back", "not judged"):
+            lines.append(f"{replayed.answer}: {replayed.entry.bug}: {replayed.entry.source}")
+        elif advice := replayed.advice():
+            lines.append(advice)
+    return lines
 
 
 def listed(sorts: Mapping[str, Sequence[str]], items_max: int | None) -> list[str]:
@@ -176,7 +197,8 @@ def finding_row(folder: Path, finding: FoundBug, colour: str) -> FindingRow:
         hits=finding.hits,
         runs=finding.runs,
         note=finding.note or finding.resemblance or finding.example,
-        source=finding.source,
+        source=os.path.basename(finding.case) or finding.source,
+        source_url=campaign.file_link(folder, Path(finding.case)),
     )
 
 
@@ -185,7 +207,8 @@ def page_of_findings(folder: Path, results: Results, outcomes: Sequence[Outcome]
     return ResultsPage(
         next_command=results.new[0].next_command() if results.new else "",
         new=[finding_row(folder, finding, "invalid") for finding in results.new],
-        absent=[finding_row(folder, finding, "unknown") for finding in results.absent],
+        absent=[finding_row(folder, finding, "unknown") for finding in results.merely_absent],
+        fixed=[finding_row(folder, finding, "valid") for finding in results.fixed],
         known=[finding_row(folder, finding, "known") for finding in results.known],
         excuses=[
             (name, link_to(folder, outcome, outcome.config.workload, outcome.summary.verdict), check.why)

@@ -10,8 +10,7 @@ from pathlib import Path
 import msgspec
 
 from kingslayer.harness.batch.night.plan import SeedSeries
-from kingslayer.harness.batch.night.run import Batch
-from kingslayer.harness.batch.outcome import Outcome
+from kingslayer.harness.batch.night.run import ListedRuns
 from kingslayer.options.config import RunConfig
 
 
@@ -28,8 +27,8 @@ class _Campaign(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     changed_ns: tuple[int, ...]
 
 
-def batch_of(rows: Sequence[RunConfig], seeds: int | None, seconds: float | None) -> Batch:
-    """Return a Batch that runs each configuration with `seeds` different seeds.
+def batch_of(rows: Sequence[RunConfig], seeds: int | None, seconds: float | None) -> ListedRuns:
+    """Return a plan that runs each configuration with `seeds` different seeds.
 
     Without `seeds`, each configuration repeats until `seconds` have passed, or runs once if there is no time budget.
     """
@@ -39,4 +38,11 @@ def batch_of(rows: Sequence[RunConfig], seeds: int | None, seconds: float | None
     changed_ns = tuple(os.stat(name).st_mtime_ns for name in files if os.path.isfile(name))
     series = [SeedSeries(config, seeds, 1.0) for config in distinct.values()]
     identity = _Campaign(tuple(distinct), seeds, changed_ns)
-    return Batch(identity, series, rows[0].seed, seconds or math.inf, Path("known.toml"), Outcome.require_possible)
+    return ListedRuns(
+        identity=identity,
+        series=series,
+        seed=rows[0].seed,
+        seconds=seconds or math.inf,
+        known_file=Path("known.toml"),
+        ends_if_refused=True,
+    )

@@ -1,4 +1,4 @@
-"""A campaign's journal, in store/night-<time>/. It records each finished run, so that the campaign can resume."""
+"""The journal of a batch, in its folder in the store. It records each finished run, so that the batch can resume."""
 
 from __future__ import annotations
 
@@ -22,6 +22,7 @@ from kingslayer.history.verdict import Summary
 from kingslayer.options.config import OPTIONS
 from kingslayer.platforms.files import lock
 
+NIGHT: Final = "night-"
 LATEST: Final = "latest-night"
 UNFINISHED: Final = "unfinished.json"
 """The marker file of a campaign that can be resumed. It is deleted when the campaign finishes."""
@@ -34,9 +35,11 @@ class _Start(msgspec.Struct):
     build: str | None = None  # before 0.4.0, a journal did not say which build it tests
 
 
-class _Line(msgspec.Struct):
+class _Line(msgspec.Struct, omit_defaults=True):
     elapsed_s: float
     outcome: Outcome
+    case: str = ""
+    label: str = ""
 
 
 class RunJournal:
@@ -44,7 +47,9 @@ class RunJournal:
 
     Attributes:
         seed: the seed of the first run.
-        outcomes: the finished runs, in order of completion.
+        outcomes: the finished runs, in order of completion, except those of regression cases.
+        of_cases: the finished runs of each regression case.
+        labels: the names under which runs were added.
         elapsed_s: the campaign's running time when the last run finished.
         start_s: the campaign's start by `time.monotonic`, shifted forward to exclude interruptions.
     """
@@ -53,12 +58,17 @@ class RunJournal:
         self.folder = folder
         self.seed = seed
         self._file = file
+        self.outcomes: list[Outcome] = []
+        self.of_cases: dict[str, list[Outcome]] = {}
+        self.labels: list[str] = []
+
         file.seek(0)
         data = file.read()
         whole = data[: data.rfind(b"\n") + 1]  # a kill may have cut the last line off
         try:
             lines = [decoded(line, _Line, folder / RUNS) for line in whole.splitlines() if line.strip()]
-            self.outcomes = [in_store(line.outcome, folder.parent) for line in lines]
+            for line in lines:
+                self._keep(replace(line, outcome=in_store(line.outcome, folder.parent)))
         except (msgspec.DecodeError, stored_paths.UnsafePath) as error:
             raise HistoryError(
                 f"the batch of runs cannot be resumed, because {folder / RUNS} is damaged: {error}",
@@ -70,7 +80,7 @@ class RunJournal:
 
     def greeting(self) -> str:
         """Return a log line that says whether the campaign is starting or resuming."""
-        if not self.outcomes:
+        if not (self.outcomes or self.of_cases):
             return f"beginning {self.folder}"
         return f"resuming {self.folder} after run {len(self.outcomes)}; remove its {UNFINISHED} to start over"
 
@@ -78,11 +88,20 @@ class RunJournal:
         """Return the campaign's running time in seconds, excluding interruptions."""
         return time.monotonic() - self.start_s
 
-    def add(self, outcome: Outcome) -> None:
+    def _keep(self, line: _Line) -> None:
+        if line.case:
+            self.of_cases.setdefault(line.case, []).append(line.outcome)
+        else:
+            self.outcomes.append(line.outcome)
+        if line.label:
+            self.labels.append(line.label)
+
+    def add(self, outcome: Outcome, *, case: str = "", label: str = "") -> None:
         """Add a run, and flush it to the disk."""
-        self.outcomes.append(outcome)
         self.elapsed_s = self.now_s()
-        self._file.write(stamped(_Line(self.elapsed_s, outcome)) + b"\n")
+        line = _Line(self.elapsed_s, outcome, case, label)
+        self._keep(line)
+        self._file.write(stamped(line) + b"\n")
         self._file.flush()
         os.fsync(self._file)
 
@@ -92,18 +111,19 @@ class RunJournal:
 
 
 @contextmanager
-def open_journal(store: Path, night: msgspec.Struct, seed: int, build: str = "") -> Iterator[RunJournal]:
-    """Open the journal of an unfinished campaign or hunt with the same settings and build, or start a new one.
+def open_journal(
+    store: Path, night: msgspec.Struct, seed: int, build: str = "", prefix: str = NIGHT
+) -> Iterator[RunJournal]:
+    """Open the journal of an unfinished batch with the same settings and build, or start a new one.
 
     Raises:
         UsageError: another command is running this campaign.
         HistoryError: its journal is damaged, or a later release has an unfinished campaign in the store.
         ClusterError: the store cannot be written.
     """
-    folder, seed = _unfinished(store, night, build) or (
-        store / f"night-{datetime.now(UTC):%Y%m%dT%H%M%S.%f}"[:-3],
-        seed,
-    )
+    name = f"{prefix}{datetime.now(UTC):%Y%m%dT%H%M%S.%f}"
+    new_folder = store / (name[:-3] if prefix == NIGHT else name)
+    folder, seed = _unfinished(store, night, build, prefix) or (new_folder, seed)
     if not (folder / UNFINISHED).exists():  # it may have members of a later release
         RunFolder(folder).write_json(UNFINISHED, _Start(night, seed, build))
     try:
@@ -114,9 +134,10 @@ def open_journal(store: Path, night: msgspec.Struct, seed: int, build: str = "")
                 raise UsageError(
                     f"another kingslayer command is using {folder}", "wait until it ends, or choose another --store"
                 ) from None
-            (link := folder / LATEST).unlink(missing_ok=True)
-            link.symlink_to(folder.name)
-            link.replace(store / LATEST)  # in one step, because other campaigns may use the store
+            if prefix == NIGHT:
+                (link := folder / LATEST).unlink(missing_ok=True)
+                link.symlink_to(folder.name)
+                link.replace(store / LATEST)  # in one step, because other campaigns may use the store
             yield RunJournal(folder, seed, file)
     except OSError as error:
         raise ClusterError(
@@ -134,14 +155,18 @@ def in_store(outcome: Outcome, store: Path) -> Outcome:
     return replace(outcome, summary=moved(outcome.summary), others=tuple(map(moved, outcome.others)))
 
 
-def _unfinished(store: Path, night: msgspec.Struct, build: str) -> tuple[Path, int] | None:
-    for path in sorted(store.glob(f"night-*/{UNFINISHED}"), reverse=True):
+def _unfinished(store: Path, night: msgspec.Struct, build: str, prefix: str) -> tuple[Path, int] | None:
+    for path in sorted(store.glob(f"{prefix}*/{UNFINISHED}"), reverse=True):
         with suppress(OSError, msgspec.DecodeError):
             start = decoded(stored_paths.file_inside(path.parent, UNFINISHED).read_bytes(), _Start, path)
             if _without_unset(msgspec.convert(start.night, type(night))) == _without_unset(night) and start.build in (
                 build,
                 None,
             ):
+                if prefix != NIGHT:
+                    # Equal sessions may share a store. If this one still runs, its lock raises, and it is passed over.
+                    with stored_paths.file_inside(path.parent, RUNS).open("a+b") as file:
+                        lock(file, wait=False)
                 return path.parent, start.seed
     return None
 

@@ -11,7 +11,9 @@ import msgspec
 from msgspec.structs import asdict, replace
 
 from kingslayer.harness.batch import campaign
+from kingslayer.harness.batch.hunt.findings import Tried
 from kingslayer.harness.batch.outcome import Outcome
+from kingslayer.harness.batch.sessions.record import Replayed
 from kingslayer.harness.findings.chances import could_show
 from kingslayer.harness.findings.known import Known
 from kingslayer.harness.findings.published import resemblance
@@ -38,6 +40,7 @@ class FoundBug(Known, frozen=True, kw_only=True):
         anomaly: the position of the first occurrence among the anomalies in its run's report, from 1.
         name: what a description calls the system, if not by the name of its file.
         excused: the number of reported anomalies that its mark has excused.
+        case: the file of the case to which the batch has shrunk it.
     """
 
     hits: int = 0
@@ -48,6 +51,7 @@ class FoundBug(Known, frozen=True, kw_only=True):
     anomaly: int = 1
     name: str = ""
     excused: int = 0
+    case: str = ""
 
     @property
     def title(self) -> str:
@@ -66,8 +70,8 @@ class FoundBug(Known, frozen=True, kw_only=True):
 
     def next_command(self) -> str:
         """Return what to type about a new bug: replay its case, or else shrink its run."""
-        if self.source:
-            return command_line(["kingslayer", "replay", self.source])
+        if self.source or self.case:
+            return command_line(["kingslayer", "replay", self.source or os.path.relpath(self.case)])
         words = ["kingslayer", "shrink", os.path.relpath(self.store or ".")]
         return command_line([*words, "--anomaly", str(self.anomaly)])
 
@@ -84,6 +88,8 @@ class Results(msgspec.Struct, frozen=True, kw_only=True):
         untested: the combinations that never ran, had a checker crash, or had mostly runs that could not be judged.
         unjudged: for each cause that kept runs from being judged, their number and the reason of the first one.
         excused: the checks whose symptoms a fault excused, with their counts.
+        replayed: the results of the regression cases, except the open ones whose bugs appeared.
+        tried: the results of shrinking the new bugs.
     """
 
     is_finished: bool
@@ -97,6 +103,35 @@ class Results(msgspec.Struct, frozen=True, kw_only=True):
     unjudged: list[str] = []
     excused: str = ""
     rows: list[campaign.Row]
+    replayed: list[Replayed] = []
+    tried: list[Tried] = []
+
+    def with_cases(self, replayed: Sequence[Replayed], tried: Sequence[Tried]) -> Results:
+        """Add what the regression cases have shown, and give each new bug its shrunk case."""
+        # A case that stayed clean is not fixed if another run has seen its bug.
+        appeared = {finding.source for finding in self.known}
+        return replace(
+            self,
+            new=[replace(finding, case=_shrunk_case(finding, tried)) for finding in self.new],
+            replayed=[result for result in replayed if result.entry.source not in appeared],
+            tried=list(tried),
+        )
+
+    @property
+    def fixed(self) -> list[FoundBug]:
+        """The absent bugs whose open cases have stayed clean for enough tries."""
+        counts = {result.entry.source: result.counts for result in self.replayed if result.seems_fixed}
+        return [
+            replace(finding, note=f"{counts[finding.source]}. Remove the line `known = …` of this case:")
+            for finding in self.absent
+            if finding.source in counts
+        ]
+
+    @property
+    def merely_absent(self) -> list[FoundBug]:
+        """The absent bugs that do not seem fixed."""
+        fixed = {finding.source for finding in self.fixed}
+        return [finding for finding in self.absent if finding.source not in fixed]
 
     @property
     def exit_code(self) -> int:
@@ -106,6 +141,16 @@ class Results(msgspec.Struct, frozen=True, kw_only=True):
         if not self.is_finished:
             return 130
         return 4 if self.untested else 0
+
+
+def _shrunk_case(finding: FoundBug, tried: Sequence[Tried]) -> str:
+    """Return the file of the case that was shrunk from one of a bug's runs; an empty string if there is none."""
+    for result in tried:
+        if not (result.test and result.bug and finding.bug and result.store in finding.stores):
+            continue
+        if result.bug.place == finding.bug.place and {*result.bug.promises} & {*finding.bug.promises}:
+            return result.test
+    return ""
 
 
 def counted(counts: Mapping[str, int]) -> str:

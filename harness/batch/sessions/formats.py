@@ -79,7 +79,6 @@ def page_of(folder: Path, overview: Overview) -> ResultsPage:
         banner=banner,
         promises=promise_grids(folder, overview.standings),
         failures={cause: [_row(folder, case) for case in cases] for cause, cases in overview.failures.items()},
-        fixed=[night.finding_row(folder, finding, "valid") for finding in overview.fixed],
         legend=_LEGEND,
         row_title="injected",
         grids=grids(_entries(folder, overview)),
@@ -107,14 +106,14 @@ def lines(overview: Overview, *, is_short: bool = False) -> list[str]:
         "found": [finding.line() for finding in results.new],
         "failed": [f"{amount(len(cases), 'test')}: {cause}" for cause, cases in overview.failures.items()],
         "known": [finding.line() for finding in results.known],
-        "known, but absent": [finding.line() for finding in results.absent],
+        "known, but absent": [finding.line() for finding in results.merely_absent],
         "note": [*(finding.resemblance for finding in results.new if finding.resemblance), *overview.remarks()],
         "tested": [overview.evidence()] if overview.judged else [],
         "changes of leader": [overview.leaders()] if overview.leaders() and not is_short else [],
         "excused": [results.excused] if results.excused else [],
     }
     found = [f"{overview.status[0].capitalize()}. {overview.headline()}", *night.listed(sorts, night.CHAT_ITEMS_MAX)]
-    advice = [*(replayed.advice() for replayed in overview.replayed), overview.by_design]
+    advice = [*(replayed.advice() for replayed in overview.results.replayed), overview.by_design]
     return [*(one_line(cut(line, _LINE_CHARS_MAX)) for line in found), *map(one_line, filter(None, advice))]
 
 

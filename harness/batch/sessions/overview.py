@@ -43,8 +43,6 @@ class Overview:
         cases: the tests. A test that one shard left to another appears once.
         runs: each run with its test.
         results: the findings, grouped by cause, as in a campaign's results.
-        replayed: the results of the regression cases, except the open ones whose bugs appeared.
-        fixed: the open bugs that seem fixed.
         by_design: a sentence with the `without` that would cover the new bugs of a user's system.
         failures: the failed tests that no finding explains, by cause.
         gaps: the tests, faults and checks that were left out.
@@ -67,30 +65,21 @@ class Overview:
         self._marked = {name for entry in entries if entry.bug for name in entry.bug.promises}
         declarable = [seen for seen in sightings if not seen.known and seen.summary.withdrawn is not UNSET]
         self.by_design = advice((seen.traits.promise, seen.anomaly) for seen in declarable) if declarable else ""
-        # A case that stayed clean is not fixed if the suite has seen its bug.
-        appeared = {finding.source for finding in known}
-        self.replayed = [
-            case.replayed for case in self.cases if case.replayed and case.replayed.entry.source not in appeared
-        ]
-        counts = {replayed.entry.source: replayed for replayed in self.replayed if replayed.seems_fixed}
-        self.fixed = [
-            replace(finding, note=f"{counts[finding.source].counts}. Remove the line `known = …` of this case:")
-            for finding in absent
-            if finding.source in counts
-        ]
-        self.results = Results(
+        results = Results(
             is_finished=not any(record.stopped or record.exit_code in (None, _INTERRUPTED) for record in records),
             minutes=round(max(record.seconds for record in records) / 60, 1),
             verdicts=dict(Counter(state_of(*pair) for pair in self.runs).most_common()),
             known_file="",
             new=sorted(map(self._with_case, new), key=lambda finding: -finding.hits),
             known=known,
-            absent=[finding for finding in absent if finding.source not in counts],
+            absent=absent,
             untested=[],
             unjudged=why_unjudged(self.outcomes),
             excused=excused(self.outcomes),
             rows=[],
         )
+        replayed = [case.replayed for case in self.cases if case.replayed]
+        self.results = results.with_cases(replayed, [tried for record in records for tried in record.tried])
         self.failures: dict[str, list[RecordedTest]] = {}
         for case in self.cases:
             if case.state == "failed" and not _is_explained(case):

@@ -11,10 +11,13 @@ from msgspec.structs import replace
 
 from kingslayer.api.errors import HistoryError, UsageError
 from kingslayer.compat.format_version import decoded
+from kingslayer.harness.batch.hunt.findings import CASES, Tried
 from kingslayer.harness.batch.night.journal import in_store
 from kingslayer.harness.batch.outcome import Outcome
-from kingslayer.harness.batch.repeats import Answer
+from kingslayer.harness.batch.repeats import Answer, Repetition
+from kingslayer.harness.findings.cases import known_line
 from kingslayer.harness.findings.known import Known
+from kingslayer.harness.run import stored_paths
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.primitives.built_in import Addition
 from kingslayer.text.quoting import command_line
@@ -47,6 +50,12 @@ class Replayed(msgspec.Struct, frozen=True):
     answer: Answer
     counts: str
     known_line: int = 0
+
+    @classmethod
+    def of(cls, repetition: Repetition) -> Replayed:
+        """Return the result of a case's runs."""
+        case = repetition.case
+        return cls(case.as_known(), repetition.answer, repetition.counts(), known_line(case.path) if case.known else 0)
 
     @property
     def seems_fixed(self) -> bool:
@@ -95,6 +104,7 @@ class SessionRecord(msgspec.Struct, frozen=True, kw_only=True):
         own_promises: the sentence of each of those that a user has added.
         is_whole: the short suite or more ran to its end, with its usual load.
         known: the open cases, and the entries of known.toml.
+        tried: the results of shrinking the new bugs.
     """
 
     system: str
@@ -108,6 +118,7 @@ class SessionRecord(msgspec.Struct, frozen=True, kw_only=True):
     own_promises: dict[str, str] = {}
     is_whole: bool = False
     known: tuple[Known, ...] = ()
+    tried: tuple[Tried, ...] = ()
 
 
 def sessions_in(path: Path) -> list[Path]:
@@ -139,10 +150,14 @@ def read_record(folder: Path) -> SessionRecord:
         runs = (replace(run, outcome=in_store(run.outcome, folder.parent)) for run in case.runs)
         return replace(case, runs=tuple(runs))
 
+    def moved_case(tried: Tried) -> Tried:
+        test = tried.test and str(folder / CASES / Path(tried.test).name)
+        return replace(tried, test=test, store=tried.store and str(stored_paths.run_in(folder.parent, tried.store)))
+
     try:
         with RunFolder(folder).open(RECORD) as file:
             record = decoded(file.read(), SessionRecord, folder / RECORD)
-        return replace(record, cases=tuple(map(moved, record.cases)))
+        return replace(record, cases=tuple(map(moved, record.cases)), tried=tuple(map(moved_case, record.tried)))
     except (OSError, ValueError, RecursionError, msgspec.DecodeError) as error:
         hint = "download the artifact again, or repeat the session"
         raise HistoryError(f"cannot read {folder / RECORD}: {error}", hint) from None

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from kingslayer import workloads
 from kingslayer.api.errors import ClusterError, ContractError, UsageError
+from kingslayer.harness.batch import batch
 from kingslayer.harness.batch.hunt import run
 from kingslayer.harness.batch.hunt.chooser import Chooser, Hunt
 from kingslayer.harness.batch.hunt.findings import Tried, groups
@@ -42,7 +43,7 @@ def folder(tmp_path, monkeypatch):
     """An empty working folder, and a clock by which each run takes one second."""
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(RunJournal, "now_s", lambda journal: len(journal.outcomes))
-    monkeypatch.setattr(run, "median", lambda seconds: 0)  # of the real lengths of runs
+    monkeypatch.setattr(batch, "median", lambda seconds: 0)  # of the real lengths of runs
 
 
 def chosen(hunt, count):
@@ -230,7 +231,7 @@ def test_findings_are_grouped_and_each_group_is_tried_once(monkeypatch):
         kinds.append(kind.kinds[0])
         return Shrunk(["often"], Path(f"{kind.kinds[0]}.py"), is_stopped=len(kinds) == 2)
 
-    monkeypatch.setattr(run, "shrink", shrink)
+    monkeypatch.setattr(batch, "shrink", shrink)
     assert not hunt(10, "register").is_finished
     results = hunt(10, "register")
     assert (len(configs), kinds) == (5, ["stale read", "stuck", "stuck"])
@@ -244,7 +245,7 @@ def test_findings_are_grouped_and_each_group_is_tried_once(monkeypatch):
 def test_a_known_panic_hides_no_other(monkeypatch):
     """Each place is a finding with a test of its own. `triage` writes entries that are as precise."""
     answer(monkeypatch, "panic@defrag", "panic@defrag,panic@compact", "panic@apply,stuck", "valid")
-    monkeypatch.setattr(run, "shrink", lambda *_, **__: Shrunk(["often"], Path("test.py")))
+    monkeypatch.setattr(batch, "shrink", lambda *_, **__: Shrunk(["often"], Path("test.py")))
     Path("known.toml").write_text('[[finding]]\nsystem = "memory"\nversion = "1"\nkind = "panic"\nplace = "defrag"')
     results = hunt(8)
     assert [(each.place, each.hits) for each in results.known] == [("defrag", 2)]
@@ -282,7 +283,7 @@ def test_shrinking_gets_only_the_time_that_is_left(monkeypatch):
         spent_s.append(60 * minutes)
         return Shrunk(["often"], Path("test.py"))
 
-    monkeypatch.setattr(run, "shrink", shrink)
+    monkeypatch.setattr(batch, "shrink", shrink)
     monkeypatch.setattr(RunJournal, "now_s", lambda journal: len(journal.outcomes) + sum(spent_s))
     results = hunt(24, "register")
     assert (sum(results.verdicts.values()), spent_s) == (12, [6, 6])

@@ -10,7 +10,7 @@ import pytest
 
 from kingslayer import RunConfig
 from kingslayer.harness.plugin.cases import BEST_FIRST, CORE_FAMILIES
-from kingslayer.harness.plugin.pacing import Pacing, further_rounds, long_runs_early
+from kingslayer.harness.plugin.pacing import Pacing, long_runs_early
 from kingslayer.harness.plugin.text import runs_of
 from kingslayer.nemesis import scenarios
 from kingslayer.workloads import WORKLOADS
@@ -320,14 +320,6 @@ def test_ctrl_c_loses_no_failure_of_a_maelstrom_program(pytester, monkeypatch):
             process.kill()
     (case,) = ElementTree.parse(pytester.path / "junit.xml").iter("testcase")
     assert "INVALID" in case.find("failure").text
-
-
-def test_most_further_runs_are_walks():
-    """No test gets a seed twice, and none is left out."""
-    rounds = further_rounds(["walk", "a", "b"], ["walk"])
-    assert next(rounds) == [("walk", 1), ("walk", 2), ("a", 1), ("walk", 3), ("walk", 4), ("b", 1)]
-    assert next(rounds)[:3] == [("walk", 5), ("walk", 6), ("a", 2)]
-    assert [next(further_rounds(["a"], walks)) for walks in ([], ["a"])] == [[("a", 1)]] * 2
 
 
 def test_a_long_run_starts_early():

@@ -1,0 +1,198 @@
+"""A running batch: its journal, its bugs, and how it shares its time between new runs and shrinking.
+
+A pytest session with a budget, a night, a campaign and a hunt each have one.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from statistics import median
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from kingslayer.api.errors import HarnessError
+from kingslayer.harness.batch.hunt.findings import CASES, Tried, groups
+from kingslayer.harness.batch.night.journal import RunJournal
+from kingslayer.harness.batch.outcome import Outcome
+from kingslayer.harness.batch.place import ExecutorConfig
+from kingslayer.harness.batch.repeats import Repetition
+from kingslayer.harness.batch.shrink.run import shrink
+from kingslayer.harness.findings.known import Known
+from kingslayer.harness.findings.sightings import BugSighting, SightedBug
+from kingslayer.harness.run.store import RunFolder
+from kingslayer.options.settings_files import read_json
+from kingslayer.text.quoting import command_line
+
+SHRINK_SHARE: Final = 0.25
+SHRINK_SHARE_MAX: Final = 0.5
+SHRINK_S_MAX: Final = 600.0
+"""The maximum time for shrinking one group of findings.
+
+Below this cap, a batch reserves SHRINK_SHARE of its time for each group, and at most SHRINK_SHARE_MAX for all.
+"""
+FIRST_S_MIN: Final = 5.0
+"""The least time in which shrinking the first bug is worth a try."""
+LATER_S_MIN: Final = 1.0
+TRIED: Final = "tried.json"
+
+
+class _File(msgspec.Struct):
+    tried: list[Tried]
+    elapsed_s: float = 0.0
+
+
+class Batch:
+    """The state of a batch, including what its journal has from before an interruption.
+
+    Args:
+        seconds: the time budget; infinite if there is none.
+        knows_published: whether the bugs in docs/findings.md count as known.
+        owes_case: whether the first bug gets FIRST_S_MIN for shrinking even past the budget.
+
+    Attributes:
+        repetitions: the regression cases that have run.
+        cases_s: the time that is reserved for regression cases after the search.
+        tried: the results of shrinking.
+    """
+
+    def __init__(
+        self,
+        journal: RunJournal,
+        seconds: float,
+        known: Sequence[Known],
+        executor: ExecutorConfig,
+        log: Callable[[str], None],
+        *,
+        knows_published: bool,
+        owes_case: bool,
+    ) -> None:
+        self.journal = journal
+        self.seconds = seconds
+        self.known = known
+        self.executor = executor
+        self.log = log
+        self.share_s = min(SHRINK_S_MAX, SHRINK_SHARE * seconds)
+        self.cases_s = 0.0
+        self.repetitions: list[Repetition] = []
+        self._knows_published = knows_published
+        self._owes_case = owes_case
+
+        self.tried: list[Tried] = []
+        if (journal.folder / TRIED).exists():
+            stored = read_json(journal.folder / TRIED, _File)
+            self.tried = stored.tried
+            journal.start_s -= max(0.0, stored.elapsed_s - journal.elapsed_s)
+
+        self.sightings: list[BugSighting] = []
+        self._bug_count = 0
+        self._counted_sightings = 0
+        for outcome in journal.outcomes:
+            self.notice(outcome)
+
+    def notice(self, outcome: Outcome) -> list[BugSighting]:
+        """Add the anomalies of a run, and return them."""
+        seen = outcome.sightings(self.known, with_published=self._knows_published)
+        self.sightings += seen
+        return seen
+
+    def notice_case(self, repetition: Repetition) -> None:
+        """Add the anomalies of a regression case. Only its own mark excuses its own bug."""
+        mark = repetition.case.as_known() if repetition.case.known else None
+        self.repetitions.append(repetition)
+        self.sightings += [hit._replace(known=mark) for hit in repetition.hits] + repetition.others
+
+    def _unshrunk(self) -> list[SightedBug]:
+        """Return the new bugs that no shrunk case reproduces, the most frequent first."""
+        sightings = self.sightings
+        for repetition in self.repetitions:
+            case = repetition.case
+            if repetition.hits and (case.found.shrunk or case.script):
+                entry = case.as_known()
+                sightings = [seen for seen in sightings if not (entry.is_about(seen.config) and seen.shows(case.bug))]
+
+        # Two systems that break the same promise have two bugs.
+        bugs = []
+        for system in dict.fromkeys(seen.config.system for seen in sightings):
+            own = [seen for seen in sightings if seen.config.system == system]
+            foreign_runs = {seen.summary.store for seen in sightings} - {seen.summary.store for seen in own}
+            bugs += groups(own, [result for result in self.tried if result.store not in foreign_runs])
+        return bugs
+
+    def left_s(self) -> float:
+        """Return what is left of the budget."""
+        return self.seconds - self.journal.now_s()
+
+    def run_s(self) -> float:
+        """Return how long a run usually takes."""
+        return median([outcome.seconds for outcome in self.journal.outcomes[-20:]] or [0])
+
+    def _shrink_s_min(self) -> float:
+        """Return the time below which no shrinking begins. It takes one run to reproduce a bug, and one to vary it."""
+        return LATER_S_MIN if self._owes_case else max(FIRST_S_MIN, 2 * self.run_s())
+
+    def shrinking_s(self) -> float:
+        """Return the time that is reserved for shrinking the bugs so far."""
+        if not self._owes_case and self.share_s < self._shrink_s_min():
+            return 0.0
+        if self._counted_sightings != len(self.sightings):
+            self._counted_sightings = len(self.sightings)
+            self._bug_count = len(self._unshrunk())
+        return min(SHRINK_SHARE_MAX * self.seconds, self.share_s * self._bug_count)
+
+    def is_search_over(self, run_s: float = 0.0) -> bool:
+        """Return whether another run of this length would cut into the reserved time."""
+        if self.seconds == math.inf:
+            return False
+        return bool(self.tried) or self.left_s() <= self.shrinking_s() + self.cases_s + run_s
+
+    def shrink(self, to: Path | None = None) -> bool:
+        """Shrink each new bug to a case while time remains. Return False if interrupted.
+
+        Args:
+            to: the folder for the cases, if not the one in the batch's own folder.
+        """
+        while bugs := self._unshrunk():
+            left_s = self.left_s()
+            if self._owes_case and not self.tried:
+                least_s = FIRST_S_MIN
+            elif left_s >= self._shrink_s_min():
+                least_s = 0.0
+            else:
+                self.tried += map(_left_for_later, bugs)
+                break
+
+            seconds = min(SHRINK_S_MAX, max(left_s / len(bugs), min(left_s, self.share_s), least_s))
+            result = _shrink_group(bugs[0], seconds, to or self.journal.folder / CASES, self.executor, self.log)
+            if result is None:
+                return False
+            self.tried.append(result)
+            RunFolder(self.journal.folder).write_json(TRIED, _File(self.tried, self.journal.now_s()))
+        return True
+
+
+def _left_for_later(group: SightedBug) -> Tried:
+    """Return the result for a bug that there was no time to shrink."""
+    example = group.example
+    command = command_line(["kingslayer", "shrink", example.summary.store or "", "--anomaly", str(example.number)])
+    return Tried.of(group, [f"The time was over. To get a test: {command}"])
+
+
+def _shrink_group(
+    group: SightedBug, seconds: float, to: Path, executor: ExecutorConfig, log: Callable[[str], None]
+) -> Tried | None:
+    """Shrink the smallest run of a group of findings, and write a regression test. Return None if interrupted."""
+    try:
+        found = shrink(
+            Path(group.example.summary.store or ""), to, log, kind=group.bug, minutes=seconds / 60, **executor._asdict()
+        )
+    except HarnessError as error:  # the finding stands, and the other groups need their tests
+        return Tried.of(group, [f"It could not be repeated: {error.message}"])
+    if found.is_stopped:
+        log(f"the test for the smallest run so far: {found.test}")
+        return None
+    tried = Tried.of(group, found.rates, str(found.test or ""), [*dict.fromkeys(found.faults)])
+    return replace(tried, bug=found.bug or group.bug)

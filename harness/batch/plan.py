@@ -1,0 +1,191 @@
+"""Takes a night, a campaign or a hunt through its steps: search, regression cases, shrinking, and results."""
+
+from __future__ import annotations
+
+import math
+import os
+import time
+from abc import ABC, abstractmethod
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack
+from dataclasses import dataclass
+from pathlib import Path
+
+import msgspec
+from msgspec.structs import replace
+
+from kingslayer.api.errors import HarnessError
+from kingslayer.harness.batch import campaign
+from kingslayer.harness.batch.batch import SHRINK_SHARE, Batch
+from kingslayer.harness.batch.builds import fingerprint
+from kingslayer.harness.batch.night import formats
+from kingslayer.harness.batch.night.journal import open_journal
+from kingslayer.harness.batch.night.omissions import excused
+from kingslayer.harness.batch.night.results import Results, sort_findings, why_unjudged
+from kingslayer.harness.batch.outcome import Outcome
+from kingslayer.harness.batch.place import ExecutorConfig
+from kingslayer.harness.batch.pool import RunPool
+from kingslayer.harness.batch.repeats import CASE_S, Repetition, repeat
+from kingslayer.harness.batch.sessions.record import Replayed
+from kingslayer.harness.findings import cases
+from kingslayer.harness.findings.checkout import on_build
+from kingslayer.harness.subjects.kinds import is_simulated, kind_of
+from kingslayer.options.config import CLUSTER, OPTIONS, RunConfig
+
+
+@dataclass(kw_only=True)
+class Plan(ABC):
+    """The settings of a batch. A subclass chooses its runs.
+
+    Attributes:
+        identity: the settings that an interrupted batch must match in order to be resumed.
+        seed: the first seed.
+        seconds: the time budget, including the time used before an interruption.
+        to: the user's folder for new cases. With it, the first bug is shrunk even past the budget.
+        knows_published: whether the bugs in docs/findings.md count as known.
+        report: gets the results and the runs at the end, also after an error.
+    """
+
+    identity: msgspec.Struct
+    seed: int
+    seconds: float
+    known_file: Path
+    to: Path | None = None
+    knows_published: bool = False
+    report: Callable[[Results, Sequence[Outcome]], None] | None = None
+
+    @abstractmethod
+    def configs(self) -> list[RunConfig]:
+        """Return a run for each build and workload that the batch tests."""
+
+    @abstractmethod
+    def pool(self, executor: ExecutorConfig, store: Path, log: Callable[[str], None]) -> RunPool:
+        """Return the pool for the search. Raise HarnessError if the runs are not possible."""
+
+    @abstractmethod
+    def search(self, batch: Batch, pool: RunPool) -> None:
+        """Execute the runs that the batch's journal lacks, until the search is over."""
+
+    @abstractmethod
+    def untested(self, outcomes: Sequence[Outcome], *, is_finished: bool) -> set[str]:
+        """Return the names of the parts of the plan that have too few judged runs."""
+
+
+def run_batch(plan: Plan, store: Path, executor: ExecutorConfig, log: Callable[[str], None]) -> Results:
+    """Run or resume a batch. Its results are stored even if it fails or is interrupted.
+
+    Raises:
+        UsageError: a file is wrong, or a run is not possible.
+        ClusterError: no backend works, the scheduler has gone away, or the store cannot be written.
+    """
+    folders = [cases.FOLDER, plan.known_file.parent / cases.FOLDER, *filter(None, [plan.to])]
+    known = cases.known_bugs(plan.known_file, log, *folders)
+    with ExitStack() as searching:
+        pool = searching.enter_context(plan.pool(executor, store, log))
+        with open_journal(store, plan.identity, plan.seed, fingerprint(plan.configs())) as journal:
+            log(journal.greeting())
+            batch = Batch(
+                journal,
+                plan.seconds,
+                known,
+                executor,
+                log,
+                knows_published=plan.knows_published,
+                owes_case=bool(plan.to),
+            )
+            repetitions = [*_repetitions(plan, batch, folders)]
+            batch.cases_s = min(batch.share_s, CASE_S * len(repetitions))
+
+            is_finished = False
+            try:
+                plan.search(batch, pool)
+                if not pool.is_stopped:
+                    searching.close()
+                    is_finished = _follow_up(plan, batch, repetitions, store)
+            finally:
+                results = _results(plan, batch, is_finished=is_finished)
+                if plan.report:
+                    plan.report(results, journal.outcomes)
+                formats.write(journal.folder, results, journal.outcomes)
+            if is_finished:
+                journal.finish()
+    return results
+
+
+def _follow_up(plan: Plan, batch: Batch, repetitions: Sequence[Repetition], store: Path) -> bool:
+    """Run the regression cases, and shrink the new bugs. Return False if interrupted."""
+    journal = batch.journal
+    has_ended_early = not batch.is_search_over(batch.run_s())
+    if repetitions:
+        until_s = -math.inf if batch.tried else time.monotonic() + batch.left_s() - batch.shrinking_s()
+        with batch.executor.pool(store, batch.log) as pool:
+            try:
+                for outcome in repeat(pool, repetitions, until_s, journal):
+                    batch.log(f"case  {outcome.line()}")
+            finally:
+                for repetition in repetitions:
+                    batch.notice_case(repetition)
+            if pool.is_stopped:
+                return False
+
+    if has_ended_early:  # who asks for a few runs does not expect to wait much longer than they take
+        batch.seconds = min(batch.seconds, (1 + SHRINK_SHARE) * journal.elapsed_s)
+    return batch.shrink(plan.to)
+
+
+def _repetitions(plan: Plan, batch: Batch, folders: Sequence[Path]) -> Iterator[Repetition]:
+    """Yield each regression case of a cluster on each build whose system and workload the plan tests."""
+    for case in map(cases.read_case, cases.case_files(folders)):
+        if case.config.subject != CLUSTER:
+            continue
+        about = filter(case.as_known().is_about, plan.configs())
+        runs = [_on_build_of(case.config, config) for config in about if config.workload == case.config.workload]
+        for run in {repr(run): run for run in runs}.values():
+            try:
+                with batch.executor.checking():
+                    kind_of(run).check(run)
+            except HarnessError as error:
+                batch.log(f"the case {case.path} cannot run here: {error.message}")
+                continue
+            repetition = Repetition.in_batch(case, run, is_nightly=plan.seconds < math.inf)
+            repetition.known = batch.known
+            yield repetition
+
+
+def _on_build_of(case: RunConfig, tested: RunConfig) -> RunConfig:
+    """Return a case's run on the build and the machines of another run. It keeps its size and its options."""
+    case = replace(case, system=tested.system, version=tested.version)
+    if is_simulated(case):
+        return case
+    fields = [option.field for key, option in OPTIONS.items() if option.of_cluster and key != "nodes"]
+    build = {field: getattr(tested, field) for field in fields if getattr(tested, field)}
+    case = on_build(case, build | {"version": tested.version, "backend": tested.backend})
+    return replace(case, options=tested.options | case.options)
+
+
+def _results(plan: Plan, batch: Batch, *, is_finished: bool) -> Results:
+    """Return the results so far."""
+    journal = batch.journal
+    outcomes = journal.outcomes
+    with_cases = outcomes + [outcome for repetition in batch.repetitions for outcome in repetition.outcomes]
+    new, seen, absent = sort_findings(with_cases, batch.sightings, batch.known)
+    crashed = {
+        " ".join(run.combination)
+        for run in with_cases
+        if any(summary.has_crashed for summary in (run.summary, *run.others))
+    }
+    results = Results(
+        is_finished=is_finished,
+        minutes=round(journal.elapsed_s / 60, 1),
+        verdicts=dict(Counter(outcome.summary.verdict for outcome in outcomes).most_common()),
+        known_file=os.path.relpath(plan.known_file.resolve(), journal.folder.resolve()),
+        new=new,
+        known=seen,
+        absent=absent,
+        untested=sorted(plan.untested(outcomes, is_finished=is_finished) | crashed),
+        unjudged=why_unjudged(outcomes),
+        excused=excused(outcomes),
+        rows=campaign.rows(sorted(outcomes, key=lambda outcome: outcome.combination)),
+    )
+    return results.with_cases([*map(Replayed.of, batch.repetitions)], batch.tried)

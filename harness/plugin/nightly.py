@@ -1,0 +1,161 @@
+"""Makes a session with `--cluster-budget` a batch: it resumes after an interruption, and shrinks its new bugs."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import shutil
+from collections.abc import Generator
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from typing import Final
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from kingslayer.api.errors import HarnessError
+from kingslayer.clusters.packages.binaries import sha256
+from kingslayer.harness.batch.batch import Batch
+from kingslayer.harness.batch.builds import fingerprint
+from kingslayer.harness.batch.hunt.headroom import cpus
+from kingslayer.harness.batch.night.journal import open_journal
+from kingslayer.harness.batch.place import ExecutorConfig
+from kingslayer.harness.batch.remote.fingerprints import of_kingslayer
+from kingslayer.harness.batch.sessions.record import PREFIX, RECORD
+from kingslayer.harness.plugin import options, scheduler
+from kingslayer.harness.plugin.collection import needs_cluster
+from kingslayer.harness.plugin.regressions import CaseTest
+from kingslayer.harness.plugin.session import ClusterSession
+from kingslayer.harness.plugin.shipped import is_shipped
+from kingslayer.harness.plugin.side_by_side import JOBS_MAX
+from kingslayer.harness.plugin.suite_journal import BATCH, key_of
+from kingslayer.harness.plugin.tally import stored_outcome
+from kingslayer.harness.plugin.text import runs_of
+from kingslayer.harness.run.store import RunFolder
+from kingslayer.options.settings_files import read_json
+from kingslayer.text.printable import visible
+
+_FAILED: Final = "failed.json"
+_OF_THE_PLACE: Final = (f"{scheduler.FLAG}=", "--cluster-jobs=")
+"""These options change no run, so a session resumes with other values."""
+
+
+class _Identity(msgspec.Struct):
+    """A hash of all that chooses a session's runs. The command line itself may hold a project's secrets."""
+
+    session: str
+
+
+class _OwnFailures(msgspec.Struct):
+    """The messages of the user's own failed tests. These tests run again on resuming, and may then pass by luck."""
+
+    by_test: dict[str, str] = {}
+
+
+class Nightly:
+    """The pytest plugin that opens the batch of a session, and ends it."""
+
+    def __init__(self, cluster: ClusterSession, config: pytest.Config, budget_s: float) -> None:
+        self._cluster = cluster
+        self._config = config
+        self._budget_s = budget_s
+        self._cleanup = ExitStack()
+        config.add_cleanup(self._cleanup.close)
+        self._is_interrupted = False
+        self._failures = _OwnFailures()
+        self._earlier_failures: set[str] = set()
+
+    def pytest_sessionstart(self) -> None:
+        """Open the journal of the same interrupted session and take its seed, or begin a new journal."""
+        config = self._config
+        run = self._cluster.config
+        jobs = int(options.value(config, "--cluster-jobs") or min(cpus(), JOBS_MAX))
+        executor = ExecutorConfig(jobs, scheduler.address_of(config))
+        try:
+            build = f"{fingerprint([run])} {of_kingslayer()}"
+            journal = self._cleanup.enter_context(
+                open_journal(options.store(config), self._identity(), run.seed, build, PREFIX)
+            )
+            config.stash[BATCH] = Batch(
+                journal,
+                self._budget_s,
+                options.known(config),
+                executor,
+                self._cluster.live.print_line,
+                knows_published=True,
+                owes_case=True,
+            )
+            if (journal.folder / _FAILED).exists():
+                self._failures = read_json(journal.folder / _FAILED, _OwnFailures)
+                self._earlier_failures = set(self._failures.by_test)
+        except HarnessError as error:
+            raise pytest.UsageError(str(error)) from None
+
+        self._cluster.use_seed(journal.seed)
+        if journal.elapsed_s:
+            self._cluster.live.print_line(journal.greeting())
+
+    def _identity(self) -> _Identity:
+        config = self._config
+        words = [word for word in map(str, config.invocation_params.args) if not word.startswith(_OF_THE_PLACE)]
+        modules = {str(getattr(plugin, "__file__", "")) for plugin in config.pluginmanager.get_plugins()}
+        files = [config.inipath, *(Path(name) for name in sorted(modules) if name.endswith("conftest.py"))]
+        settings = (
+            words,
+            config.args,
+            os.environ.get("PYTEST_ADDOPTS"),
+            [file.read_bytes() for file in files if file and file.is_file()],
+            key_of(replace(self._cluster.config, seed=0)),
+            self._cluster.rerun_seeds,
+        )
+        return _Identity(hashlib.sha256(ascii(settings).encode()).hexdigest())
+
+    @pytest.hookimpl(wrapper=True, tryfirst=True)
+    def pytest_runtest_makereport(self, item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+        """Add the bugs that the user's own tests find to the batch, and keep these tests failed when it resumes."""
+        report = yield
+        is_own = needs_cluster(item) and not (is_shipped(item) or isinstance(item, CaseTest))
+        if not is_own or report.when != "call":
+            return report
+
+        batch = self._config.stash[BATCH]
+        test = f"{item.nodeid} {sha256(item.path)}"
+        if report.failed:
+            self._failures.by_test[test] = visible(report.longreprtext)
+            with suppress(HarnessError):  # a full disk must not hide pytest's own report
+                RunFolder(batch.journal.folder).write_json(_FAILED, self._failures)
+            for outcome in filter(None, map(stored_outcome, runs_of(item.user_properties))):
+                batch.notice(outcome)
+        elif test in self._earlier_failures:
+            report.outcome = "failed"
+            report.longrepr = f"This test failed before the session was interrupted.\n{self._failures.by_test[test]}"
+            vars(report).pop("wasxfail", None)
+        return report
+
+    @pytest.hookimpl(wrapper=True)
+    def pytest_runtestloop(self, session: pytest.Session) -> Generator[None, object, object]:
+        """Shrink the new bugs after the last test, unless the session ends early."""
+        result = yield
+        try:
+            if session.testsfailed and not self._config.stash[BATCH].shrink():
+                raise session.Interrupted("stopped by a signal")
+        except HarnessError as error:  # the failures stand
+            self._cluster.live.print_line(f"the bugs were not shrunk: {error.message}")
+        return result
+
+    def pytest_keyboard_interrupt(self) -> None:
+        """Leave the journal open for the same command. `--stepwise` also interrupts, but to try its test again."""
+        self._is_interrupted = not getattr(self._config.option, "stepwise", False)
+
+    def pytest_unconfigure(self) -> None:
+        """Close the journal, after the results have been written."""
+        self._cleanup.close()
+        batch = self._config.stash.get(BATCH, None)
+        if batch is None:
+            return
+        journal = batch.journal
+        if not (journal.elapsed_s or (journal.folder / RECORD).exists()):  # no test has used the cluster
+            shutil.rmtree(journal.folder, ignore_errors=True)
+        elif not self._is_interrupted:
+            journal.finish()

@@ -1,0 +1,52 @@
+"""Connects a session to the dask scheduler of `--cluster-scheduler`."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Final
+
+import pytest
+
+from kingslayer.api.errors import ClusterError, HarnessError
+from kingslayer.harness.batch.place import ExecutorConfig
+from kingslayer.harness.batch.pool import MANY_RUNS
+from kingslayer.harness.plugin import options
+from kingslayer.platforms.needs import require_posix
+
+FLAG: Final = "--cluster-scheduler"
+
+
+def address_of(config: pytest.Config) -> str:
+    """Return the scheduler's address; an empty string if the runs stay on this machine."""
+    return options.value(config, FLAG) or ""
+
+
+def log(line: str) -> None:
+    """Tell the user about the workers. A session prints each of these lines once."""
+    logging.getLogger(options.__name__).warning("%s", line)
+
+
+def require_scheduler(config: pytest.Config) -> None:
+    """End the session before its first test if it names a scheduler that it cannot use."""
+    if not address_of(config) or config.option.collectonly:
+        return
+    if getattr(config.option, "tx", None):
+        raise pytest.UsageError(f"{FLAG} cannot be used with pytest-xdist\n  hint: add -n 0; dask shares the runs out")
+    try:
+        require_posix(MANY_RUNS)
+        ExecutorConfig(1, address_of(config)).executor(None, log).close()
+    except HarnessError as error:
+        raise pytest.UsageError(str(error).replace("--scheduler", FLAG)) from None
+
+
+@contextmanager
+def exit_if_lost(address: str) -> Iterator[None]:
+    """End the session if the scheduler or its workers are gone. No test is to blame, and the session can resume."""
+    try:
+        yield
+    except ClusterError as error:
+        if not address:
+            raise
+        pytest.exit(str(error), returncode=error.exit_code)

@@ -1,0 +1,61 @@
+"""Keeps the suite's runs in the journal of a batch, and gives them back to their tests when the session resumes."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from kingslayer.harness.batch.batch import Batch
+from kingslayer.harness.batch.least_evidence import FurtherRun
+from kingslayer.harness.batch.outcome import Outcome
+from kingslayer.options.config import RunConfig
+
+BATCH: Final[pytest.StashKey[Batch]] = pytest.StashKey()
+"""The key of the batch of a session with a budget. Under pytest-xdist there is none."""
+
+
+def key_of(config: RunConfig) -> bytes:
+    """Return a key that is equal for equal runs, whichever of them checks the description."""
+    return msgspec.json.encode(replace(config, trial_facets=()), order="sorted")
+
+
+class SuiteJournal:
+    """The finished runs of the suite. Without a batch, it keeps nothing.
+
+    Attributes:
+        earlier: the runs that had ended before the session resumed. A test's own run has the offset 0.
+    """
+
+    def __init__(self, batch: Batch | None = None) -> None:
+        self._batch = batch
+        self._labels: dict[bytes, str] = {}
+        self._outcomes: dict[bytes, Outcome] = {}
+        self.earlier: list[FurtherRun] = []
+        if batch:
+            self._outcomes = {key_of(outcome.config): outcome for outcome in batch.journal.outcomes}
+            for label in dict.fromkeys(batch.journal.labels):
+                seed_offset, _, test = label.partition(" ")
+                self.earlier.append(FurtherRun(test, int(seed_offset)))
+
+    def expect(self, config: RunConfig, run: FurtherRun) -> None:
+        """Note for which test and seed a run will be done."""
+        self._labels[key_of(config)] = f"{run.seed_offset} {run.test}"
+
+    def add(self, outcome: Outcome) -> None:
+        """Record a run, unless it was stopped before it found anything."""
+        if self._batch is None or (outcome.summary.interrupted and not outcome.summary.anomalies):
+            return
+        key = key_of(outcome.config)
+        # The signal must not stop the session again after it has resumed.
+        stored = replace(outcome, summary=replace(outcome.summary, interrupted=False))
+        self._batch.journal.add(stored, label=self._labels.get(key, ""))
+        self._batch.notice(stored)
+        self._outcomes[key] = outcome
+
+    def finished(self, config: RunConfig) -> Outcome | None:
+        """Return the outcome of a run; None if it has not ended."""
+        outcome = self._outcomes.get(key_of(config))
+        return replace(outcome, config=config) if outcome else None
