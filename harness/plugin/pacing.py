@@ -5,6 +5,7 @@ A *further* run repeats a case with a higher seed: the session's seed plus an of
 
 from __future__ import annotations
 
+from kingslayer.workloads.scripts.options import SCRIPT_LENGTH
 import itertools
 import math
 import statistics
@@ -167,7 +168,7 @@ class Pacing:
                 pytest.skip(OVER_BUDGET)
             upcoming = itertools.takewhile(is_case, items[items.index(item) :])
             self._start_runs(request, [*upcoming])
-        if item.nodeid not in self._cluster.rerun_seeds:
+        if item.nodeid not in self._cluster.rerun_seeds and SCRIPT_LENGTH not in self._cluster.config.options:
             self._forget_length(item)
         return self._runner(item, item, 0)
 

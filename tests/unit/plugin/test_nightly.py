@@ -1,0 +1,191 @@
+"""A session with a budget is a batch like a night: both resume, run their cases, and shrink their new bugs."""
+
+import json
+import shlex
+import shutil
+import signal
+import socket
+import sys
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from kingslayer.harness.batch import batch, dask_executor
+from kingslayer.harness.batch.night.journal import RunJournal
+from kingslayer.harness.batch.night.run import run_night
+from kingslayer.harness.batch.sessions.overview import Overview
+from kingslayer.harness.batch.sessions.record import read_record
+from kingslayer.harness.findings.bug import Bug
+from kingslayer.harness.findings.cases import read_case
+from kingslayer.options.config import RunConfig
+from kingslayer.promises.standing import times_tested
+from tests.regression_cases import written
+
+pytest_plugins = ["pytester"]
+pytestmark = pytest.mark.slow
+
+LATEST = Path("store/latest-session")
+SYSTEM = "service:Memory"
+SERVICE = "from kingslayer.clusters.systems.memory.system import Memory\n"
+SESSION = ("--cluster=3", f"--cluster-system={SYSTEM}", "--cluster-time-limit=1", "--cluster-rate=100")
+JOB = (*SESSION, "--cluster-nemesis=none", "--cluster-budget=40s", "-k", "[register] or case or own")
+BUG = ("--cluster-option=bug=stale-reads", "--cluster-seed=7")
+RUN = RunConfig(system=SYSTEM, backend="simulated", nodes=3, time_limit_s=1.0, rate=200.0, seed=1)
+STALE = Bug(promises=("register.linearizable",), kinds=("stale read",))
+NOW_S = RunJournal.now_s
+KILLER = """
+import os
+from kingslayer.harness.batch.night.journal import RunJournal
+
+def add(journal, *args, add=RunJournal.add, **keywords):
+    add(journal, *args, **keywords)
+    if len(journal.outcomes) == 2:
+        os.kill(os.getpid(), 9)
+
+RunJournal.add = add
+"""
+
+
+@pytest.fixture(autouse=True)
+def project(pytester, monkeypatch):
+    """A project with a system of its own, and a clock by which each run takes ten seconds."""
+    pytester.makepyfile(service=SERVICE, killer=KILLER)
+    pytester.syspathinsert()
+    monkeypatch.setattr(RunJournal, "now_s", lambda journal: 10.0 * len(journal.outcomes))
+
+
+def journal():
+    return (LATEST / "runs.jsonl").read_text().splitlines()
+
+
+def overview(folder=LATEST):
+    return Overview([read_record(folder.resolve())])
+
+
+def killed(pytester, *words):
+    """Run a session that gets SIGKILL after two runs of the suite, and return its journal."""
+    result = pytester.run(sys.executable, "-c", "import killer, pytest; pytest.console_main()", *words)
+    assert result.ret == -signal.SIGKILL
+    return journal()
+
+
+def test_a_killed_session_resumes_only_if_nothing_has_changed(pytester):
+    """The same command keeps the seed, repeats no run of a test or a case, and counts the evidence of deleted runs."""
+    written(RUN, bug=STALE, known="T-1")
+    before = killed(pytester, *JOB)
+    folder = LATEST.resolve()
+    shutil.move("regressions", ".aside")
+    for change in ("--cluster-rate=101", "--cluster-system=memory", "-k=[register]"):
+        pytester.inline_run(*JOB, change)
+        assert LATEST.resolve() != folder
+    pytester.makepyfile(service=f"{SERVICE}REBUILT = True")
+    pytester.inline_run(*JOB)
+    assert LATEST.resolve() != folder
+
+    pytester.makepyfile(service=SERVICE)
+    shutil.move(".aside", "regressions")
+    assert pytester.inline_run(*JOB).ret == 0
+    assert journal()[:-2] == before
+    outcomes = overview().outcomes
+    assert len({outcome.config.seed for outcome in outcomes}) == len(journal())
+    deleted = [outcome.summary for outcome in outcomes if not outcome.summary.store]
+    assert [times_tested(summary, "register.linearizable") > 0 for summary in deleted] == [True] * 3
+    assert len(overview().results.fixed) == 1
+
+    pytester.inline_run(*JOB)
+    assert LATEST.resolve() != folder
+
+
+def test_earlier_failures_fail_even_if_no_time_is_left(pytester, monkeypatch):
+    """A user's test stays failed although it passes the second time, and the suite begins no run."""
+    pytester.makepyfile(test_own="import sys\ndef test_own(run_workload): assert 'killer' not in sys.modules")
+    words = (*JOB, *BUG, "test_own.py", "--pyargs", "kingslayer.workloads.suite")
+    first, second = killed(pytester, *words)
+    late = json.dumps(json.loads(second) | {"elapsed_s": 40.0})
+    (LATEST / "runs.jsonl").write_text(f"{first}\n{late}\n")
+
+    monkeypatch.setattr(RunJournal, "now_s", NOW_S)
+    monkeypatch.setattr(batch.Batch, "shrink", lambda _: True)
+    pytester.inline_run(*words).assertoutcome(failed=3)
+    assert journal() == [first, late]
+
+
+def test_a_new_bug_is_shrunk_into_the_artifact(pytester):
+    """The last quarter of the budget gives a case, which the page links, the ending names, and no session collects."""
+    result = pytester.runpytest(*JOB, *BUG)
+    (case,) = pytester.path.glob("store/session-*/cases/*.case.toml")
+    assert len(journal()) == 3
+    assert read_case(case).found.shrunk
+    assert f'href="cases/{case.name}"' in (LATEST / "results.html").read_text()
+    result.stdout.fnmatch_lines([f"next: kingslayer replay {case.relative_to(pytester.path)}"])
+    pytester.runpytest("--collect-only").stdout.no_fnmatch_line("*.case.toml*")
+
+    shutil.move("store", "downloaded")
+    assert Path(overview(Path("downloaded/latest-session")).results.new[0].case).is_file()
+
+
+def test_longer_scripts_are_replayed(pytester):
+    """The printed command and --lf both repeat a further run with its seed and its length of scripts."""
+    pytester.makepyfile(service=f"""{SERVICE}
+class Memory(Memory):
+    def __init__(self, version, options):
+        super().__init__(version, options | ({{"bug": "lock-token-reused"}} if "script_length" in options else {{}}))
+""")
+    words = (*SESSION, "--cluster-nemesis=none", "--cluster-time-limit=4")
+    result = pytester.runpytest(*words, "--cluster-seed=7", "--cluster-budget=1h", "-x", "-k", "[lock]")
+    _, failed = overview().outcomes
+    assert failed.config.options["script_length"] == "2"
+
+    command = next(line for line in result.outlines if "pytest --pyargs" in line).partition("pytest ")[2]
+    for again in ([*words, "--lf"], shlex.split(command), [*words, "--lf"]):
+        pytester.runpytest(*again).assert_outcomes(failed=1)
+        assert overview().outcomes[0].config == failed.config
+
+
+def test_a_scheduler_that_cannot_be_used_is_a_usage_error(pytester, monkeypatch):
+    """No test runs if the scheduler does not answer, if xdist is on, or if dask is missing."""
+
+    def error(*words):
+        result = pytester.runpytest(*JOB, *words)
+        assert result.ret == pytest.ExitCode.USAGE_ERROR
+        return result.stderr.str()
+
+    monkeypatch.setattr(dask_executor, "CONNECT_S", 0.2)
+    with socket.socket() as deaf:
+        deaf.bind(("127.0.0.1", 0))
+        pytester.makeini(f"[pytest]\ncluster_scheduler = tcp://127.0.0.1:{deaf.getsockname()[1]}")
+        assert "no dask scheduler answers" in error()
+        assert "-n 0" in error("-n", "2")
+        monkeypatch.setitem(sys.modules, "distributed", None)
+        assert "--cluster-scheduler needs" in error()
+
+
+def night(top="", row=""):
+    runs = f'systems = ["{SYSTEM}"]\nworkloads = ["register"]\nfaults = ["none"]\ntime_limit = 1\nrate = 100'
+    Path("night.toml").write_text(f"seed = 1\n{top}\n[[runs]]\n{runs}\n{row}")
+    return run_night(Path("night.toml"), Path("store"), print)
+
+
+def test_a_night_runs_its_cases():
+    """An open case that stays clean seems fixed, and a closed one whose bug is back fails the night."""
+    written(RUN, bug=STALE, known="T-1")
+    results = night()
+    assert (results.exit_code, len(results.fixed)) == (0, 1)
+    assert "seems fixed" in Path("store/latest-night/summary.txt").read_text()
+
+    written(replace(RUN, options={"bug": "stale-reads"}), bug=STALE)
+    results = night()
+    assert (results.exit_code, results.verdicts, results.tried) == (1, {"valid": 1}, [])
+
+
+def test_a_night_shrinks_only_within_its_time(monkeypatch):
+    """A budget's last quarter goes to the bug, but a short night without a budget is not prolonged."""
+    monkeypatch.setattr(batch, "median", lambda _: 0)
+    bug = 'options = { bug = "stale-reads" }'
+    assert night(row=bug).new[0].next_command().startswith("kingslayer shrink")
+
+    results = night('for = "40s"', bug)
+    assert results.verdicts == {"invalid": 3}
+    assert read_case(Path(results.new[0].case)).found.shrunk
+    assert not Path("regressions").exists()
