@@ -66,7 +66,7 @@ def open_case(bug: str) -> str:
     Path("service.py").write_text(SERVICE.format(bug=bug, loss_rate=0))
     options = ("--workload=lock", "--nemesis=none", "--time-limit=4", "--rate=100", "--seed=1")
     assert kingslayer("run", SYSTEM, *options) == 1
-    assert kingslayer("shrink", "store/latest", "--for=2s", "--jobs=1", f"--to=regressions/{bug}") == 0
+    assert kingslayer("shrink", "store/latest", "--for=6s", "--jobs=1", f"--to=regressions/{bug}") == 0
     (case,) = Path("regressions", bug).glob("*.case.toml")
     mark_known(case, bug)
     return str(case)

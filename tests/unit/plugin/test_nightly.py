@@ -8,6 +8,7 @@ import socket
 import sys
 from pathlib import Path
 
+import distributed  # noqa: F401 (it replaces a finder in sys.meta_path, which an inner session would half undo)
 import pytest
 from msgspec.structs import replace
 
