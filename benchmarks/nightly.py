@@ -20,7 +20,7 @@ from kingslayer.harness.findings.cases import mark_known, read_case
 from tests.real.dask_fleet import loopback
 
 LONG = True
-TINY = {"workers": 2, "budget_s": 80, "runs_min": 20, "loss_rate": 0.02}
+TINY = {"workers": 2, "budget_s": 90, "runs_min": 20, "loss_rate": 0.005}
 
 SESSION = Path("store/latest-session")
 SYSTEM = "service:Service"
@@ -33,7 +33,8 @@ from kingslayer.coordinator.machine.outcome import DONE, outcome
 
 class Machine(BUGS[{bug!r}]):
     def _set(self, key, text, lease, expected):
-        if not lease and expected is None and self.sometimes({loss_rate}):
+        is_plain_write = not lease and expected is None and "canary" not in key
+        if is_plain_write and self.sometimes({loss_rate}):
             return outcome(DONE, revision=self.keys.revision)
         return super()._set(key, text, lease, expected)
 
@@ -41,7 +42,7 @@ class Machine(BUGS[{bug!r}]):
 class Service(Memory):
     def __init__(self, version, options):
         super().__init__(version, options)
-        self.facets = {{name: self.facets[name] for name in ("register", "lock")}}
+        self.facets = {{name: self.facets[name] for name in ("register", "lock", "membership")}}
 
     def _class(self, correct):
         return Machine if correct is MemoryMachine else correct
@@ -49,10 +50,10 @@ class Service(Memory):
 INI = f"""[pytest]
 cluster_system = {SYSTEM}
 cluster_time_limit = 4
-cluster_rate = 40
+cluster_rate = 25
 cluster_seed = 1
 """
-KNOWN = "lock-token-reused"
+KNOWN = "member-invented"
 FIXED = "lock-double-grant"
 
 
@@ -61,10 +62,10 @@ def kingslayer(*words: str) -> int:
     return subprocess.run([Path(sys.executable).with_name("kingslayer"), *words], capture_output=True, check=False).returncode  # noqa: S603
 
 
-def open_case(bug: str) -> str:
+def open_case(bug: str, workload: str) -> str:
     """Find a bug in an earlier build, shrink it, and mark it as known. Return the file of its case."""
     Path("service.py").write_text(SERVICE.format(bug=bug, loss_rate=0))
-    options = ("--workload=lock", "--nemesis=none", "--time-limit=4", "--rate=100", "--seed=1")
+    options = (f"--workload={workload}", "--nemesis=none", "--time-limit=4", "--rate=100", "--seed=1")
     assert kingslayer("run", SYSTEM, *options) == 1
     assert kingslayer("shrink", "store/latest", "--for=6s", "--jobs=1", f"--to=regressions/{bug}") == 0
     (case,) = Path("regressions", bug).glob("*.case.toml")
@@ -112,7 +113,7 @@ def check_results(ending: str, known_case: str, fixed_case: str, runs_min: int) 
     assert kingslayer("replay", new.case) == 1
 
 
-def main(workers: int = 4, budget_s: float = 300, runs_min: int = 500, loss_rate: float = 0.002) -> None:
+def main(workers: int = 4, budget_s: float = 300, runs_min: int = 500, loss_rate: float = 0.001) -> None:
     """Print the figures. The rare bug loses the share `loss_rate` of the writes."""
     with tempfile.TemporaryDirectory() as folder, loopback(Path(folder, "dask")) as fleet:
         names = [f"worker-{number}" for number in range(workers)]
@@ -122,8 +123,8 @@ def main(workers: int = 4, budget_s: float = 300, runs_min: int = 500, loss_rate
         project.mkdir()
 
         with chdir(project):
-            fixed_case = open_case(FIXED)
-            known_case = open_case(KNOWN)
+            fixed_case = open_case(FIXED, "lock")
+            known_case = open_case(KNOWN, "membership")
             Path("service.py").write_text(SERVICE.format(bug=KNOWN, loss_rate=loss_rate))
             Path("pytest.ini").write_text(INI)
             for name in names:

@@ -117,6 +117,10 @@ def _follow_up(plan: Plan, batch: Batch, repetitions: Sequence[Repetition], stor
     """Run the regression cases, and shrink the new bugs. Return False if interrupted."""
     journal = batch.journal
     has_ended_early = not batch.is_search_over(batch.run_s())
+
+    # An open case can add nothing if the search has seen its bug.
+    appeared = {seen.known.source for seen in batch.sightings if seen.known}
+    repetitions = [repetition for repetition in repetitions if repetition.case.as_known().source not in appeared]
     if repetitions:
         until_s = -math.inf if batch.tried else time.monotonic() + batch.left_s() - batch.shrinking_s()
         with batch.executor.pool(store, batch.log) as pool:
