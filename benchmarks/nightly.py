@@ -33,7 +33,7 @@ from kingslayer.coordinator.machine.outcome import DONE, outcome
 
 class Machine(BUGS[{bug!r}]):
     def _set(self, key, text, lease, expected):
-        is_plain_write = not lease and expected is None and "canary" not in key
+        is_plain_write = not lease and expected is None and "canary" not in key and "last" not in key
         if is_plain_write and self.sometimes({loss_rate}):
             return outcome(DONE, revision=self.keys.revision)
         return super()._set(key, text, lease, expected)
@@ -59,7 +59,8 @@ FIXED = "lock-double-grant"
 
 def kingslayer(*words: str) -> int:
     """Run a command, and return its exit code."""
-    return subprocess.run([Path(sys.executable).with_name("kingslayer"), *words], capture_output=True, check=False).returncode  # noqa: S603
+    command = [str(Path(sys.executable).with_name("kingslayer")), *words]
+    return subprocess.run(command, capture_output=True, check=False).returncode  # noqa: S603
 
 
 def open_case(bug: str, workload: str) -> str:

@@ -5,7 +5,6 @@ A *further* run repeats a case with a higher seed: the session's seed plus an of
 
 from __future__ import annotations
 
-from kingslayer.workloads.scripts.options import SCRIPT_LENGTH
 import itertools
 import math
 import statistics
@@ -34,6 +33,7 @@ from kingslayer.harness.subjects.cluster.evidence.recovery import is_virtual
 from kingslayer.history.verdict import Summary
 from kingslayer.options.config import RunConfig
 from kingslayer.options.option import duration_s
+from kingslayer.workloads.scripts.options import SCRIPT_LENGTH
 
 RUN_S: Final = 20.0
 """The typical duration of a run on real servers. No run starts with less than this left of `--cluster-budget`."""

@@ -128,11 +128,13 @@ def test_a_new_bug_is_shrunk_into_the_artifact(pytester):
 
 def test_longer_scripts_are_replayed(pytester):
     """The printed command and --lf both repeat a further run with its seed and its length of scripts."""
-    pytester.makepyfile(service=f"""{SERVICE}
+    pytester.makepyfile(
+        service=f"""{SERVICE}
 class Memory(Memory):
     def __init__(self, version, options):
         super().__init__(version, options | ({{"bug": "lock-token-reused"}} if "script_length" in options else {{}}))
-""")
+"""
+    )
     words = (*SESSION, "--cluster-nemesis=none", "--cluster-time-limit=4")
     result = pytester.runpytest(*words, "--cluster-seed=7", "--cluster-budget=1h", "-x", "-k", "[lock]")
     _, failed = overview().outcomes
