@@ -18,7 +18,7 @@ The number is a judgement. A higher one blames more bugs of servers on the clien
 """
 
 
-class Answer(NamedTuple):
+class JudgedAnswer(NamedTuple):
     """An answer of a facet that could have broken a rule.
 
     Attributes:
@@ -54,7 +54,7 @@ class FacetRule:
 
     name = "facet rule"
 
-    def __init__(self, rule: str, answers: Callable[[History], Iterable[Answer]]) -> None:
+    def __init__(self, rule: str, answers: Callable[[History], Iterable[JudgedAnswer]]) -> None:
         self._rule = rule
         self._answers = answers
 
@@ -64,7 +64,7 @@ class FacetRule:
         Raises:
             ContractError: a method broke the rule and is not known to be correct.
         """
-        by_method: dict[str, list[Answer]] = defaultdict(list)
+        by_method: dict[str, list[JudgedAnswer]] = defaultdict(list)
         for answer in self._answers(history):
             by_method[answer.method].append(answer)
         for method, answers in by_method.items():

@@ -8,13 +8,13 @@ from operator import attrgetter
 from kingslayer.checkers.findings import Finding
 from kingslayer.primitives.primitive import Primitive
 from kingslayer.promises.row import Promise, Promised
-from kingslayer.promises.rule import BuiltInRule, Scope
+from kingslayer.promises.rule import BuiltInRule, RuleScope
 
 
 class PromiseRules:
     """The rules of one scope to which a service is held. A rule that several promises share is applied once."""
 
-    def __init__(self, primitive: Primitive, promised: Promised, scope: Scope = Scope.KEY) -> None:
+    def __init__(self, primitive: Primitive, promised: Promised, scope: RuleScope = RuleScope.KEY) -> None:
         blamed: dict[BuiltInRule, Promise | None] = {}
         for promise in primitive.promises:
             for rule in promise.rules:

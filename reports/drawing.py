@@ -16,7 +16,7 @@ from kingslayer.history.history import FaultWindow
 from kingslayer.history.verdict import Held
 from kingslayer.reports import words
 from kingslayer.reports.faults import fault_text
-from kingslayer.reports.witness import Moment, WitnessSpan, active_faults
+from kingslayer.reports.witness import Instant, WitnessSpan, active_faults
 from kingslayer.text.time_format import TimeUnit
 
 SPANS_MAX: Final = 40
@@ -136,12 +136,12 @@ _IDLE_SHARE: Final = 0.8  # idle time is cut if it is longer than this share of 
 class Axis:
     """A piecewise linear map from time to pixels: `moments` fall on `xs`."""
 
-    moments: tuple[Moment, ...]
+    moments: tuple[Instant, ...]
     xs: tuple[float, ...]
     right: float
     cuts: tuple[Cut, ...]
 
-    def x(self, moment: Moment) -> float:
+    def x(self, moment: Instant) -> float:
         """Return the position of a moment; those outside of the axis are at its edges."""
         at = bisect_left(self.moments, moment)
         if at == len(self.moments):
@@ -206,7 +206,7 @@ def draw(
     )
 
 
-def _period(held: Held, moments: Sequence[Moment]) -> tuple[Moment, Moment]:
+def _period(held: Held, moments: Sequence[Instant]) -> tuple[Instant, Instant]:
     """Return the ends of a hold: after all events at the time of its beginning, before all at the time of its end."""
     begin = max((moment for moment in moments if moment[0] == held.begin_ns), default=(held.begin_ns, 0))
     return begin, min((moment for moment in moments if moment[0] == held.end_ns), default=(held.end_ns, 0))

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from kingslayer.history.verdict import Anomaly
 from kingslayer.reports import words
-from kingslayer.reports.witness import Moment, WitnessSpan
+from kingslayer.reports.witness import Instant, WitnessSpan
 from kingslayer.text.time_format import TimeUnit
 
 
@@ -77,7 +77,7 @@ def circle(anomaly: Anomaly, spans: Sequence[WitnessSpan]) -> tuple[str, ...]:
     )
 
 
-def _order(span: WitnessSpan) -> Moment:
+def _order(span: WitnessSpan) -> Instant:
     """Return when an operation told its client something. One of unknown outcome counts from its start."""
     return span.begins if span.outcome == "info" else span.ends
 

@@ -15,7 +15,7 @@ from kingslayer.reports import phrases, words
 from kingslayer.reports.vocabulary import vocabulary
 from kingslayer.text.long_values import Excerpts
 
-Moment = tuple[int, float]
+Instant = tuple[int, float]
 """The time of an event in ns, and its place in the history. The place orders events that have the same time."""
 
 _LABEL_CHARS: Final = 34
@@ -45,8 +45,8 @@ class WitnessSpan:
     complete_index: int | None
     start_ns: int
     end_ns: int | None
-    begins: Moment
-    ends: Moment
+    begins: Instant
+    ends: Instant
     start: str
     end: str
     process: str

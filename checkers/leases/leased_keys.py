@@ -27,7 +27,7 @@ from kingslayer.history.op import freeze
 from kingslayer.history.verdict import Verdict
 from kingslayer.primitives.leases import LEASE_FINAL_EXPIRY, LEASES
 from kingslayer.primitives.registry import resolve
-from kingslayer.promises.rule import Scope
+from kingslayer.promises.rule import RuleScope
 from kingslayer.units import SECOND_NS
 
 ENGINE: Final = "lifetimes of leases"
@@ -101,7 +101,7 @@ class LeasedKeys:
         quiet = QuietPeriods(history)
         # Without this promise, a service may let a client renew a lease that has expired.
         is_final = LEASE_FINAL_EXPIRY in self._promised
-        yield from PromiseRules(LEASES, self._promised, Scope.LEASE).findings(
+        yield from PromiseRules(LEASES, self._promised, RuleScope.LEASE).findings(
             LeaseReading(lease.hold, quiet, self._late_ns, is_final, lease.invented) for lease in _leases(history)
         )
 

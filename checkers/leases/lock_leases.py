@@ -23,7 +23,7 @@ from kingslayer.history.history import History
 from kingslayer.history.verdict import Verdict
 from kingslayer.primitives.lock import LOCK, LOCK_EXPIRY
 from kingslayer.primitives.registry import resolve
-from kingslayer.promises.rule import Scope
+from kingslayer.promises.rule import RuleScope
 
 ENGINE: Final = "lifetimes of leases"
 _LATE_BY_DESIGN: Final = (
@@ -99,8 +99,8 @@ class LockLeases:
         quiet = QuietPeriods(history)
         # Without this promise, a holder may renew an expired lock that nobody else has taken.
         is_final = "final_expiry" in self._promised.facts
-        of_lease = PromiseRules(LOCK, self._promised, Scope.LEASE)
-        of_lock = PromiseRules(LOCK, self._promised, Scope.LEASES_OF_KEY)
+        of_lease = PromiseRules(LOCK, self._promised, RuleScope.LEASE)
+        of_lock = PromiseRules(LOCK, self._promised, RuleScope.LEASES_OF_KEY)
         for held in locks:
             yield from of_lease.findings(LeaseReading(hold, quiet, self._late_ns, is_final) for hold in held)
             yield from of_lock.findings([held])

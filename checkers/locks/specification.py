@@ -22,7 +22,7 @@ CHECK: Final = "check"
 RELEASE: Final = "release"
 
 
-class Standing(StrEnum):
+class GrantState(StrEnum):
     """How a request finds its key, from the point of view of the grant that it names."""
 
     VALID = "valid"
@@ -41,7 +41,7 @@ class HoldEffect(StrEnum):
     WITHHOLD = "nothing, but only for a limited time"
 
 
-VALID, EXPIRED, TAKEN, FREE = Standing
+VALID, EXPIRED, TAKEN, FREE = GrantState
 
 RULES: Final = (
     Rule(TAKE, (FREE,), YES, HoldEffect.GRANT),
@@ -80,7 +80,7 @@ class KeyState(NamedTuple):
     granted_after_ns: int = 0
     refusals: int = 0
 
-    def standing(self, step: AnsweredRequest) -> Standing:
+    def standing(self, step: AnsweredRequest) -> GrantState:
         """Return how a request finds the key."""
         if step.request != TAKE and step.grant == self.owner:
             return VALID if self.is_valid else EXPIRED

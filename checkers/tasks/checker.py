@@ -29,7 +29,7 @@ from kingslayer.history.verdict import Verdict
 from kingslayer.primitives import tasks as promises
 from kingslayer.primitives.registry import resolve
 from kingslayer.promises.row import Promised
-from kingslayer.promises.rule import Scope
+from kingslayer.promises.rule import RuleScope
 
 ENGINE: Final = "certain holds"
 SHORTEST_S: Final = 0.25
@@ -177,7 +177,7 @@ class Claims:
             anomalies += rules.findings([TaskReading(log, effective, holds, promised, tasks.unknown_open_claims)])
 
         anomalies.sort(key=lambda finding: finding.kind not in _CAUSES)
-        anomalies += PromiseRules(promises.TASKS, promised, Scope.QUEUE).findings([QueueReading(tasks, promised)])
+        anomalies += PromiseRules(promises.TASKS, promised, RuleScope.QUEUE).findings([QueueReading(tasks, promised)])
         return anomalies, [symptom for reader in readers.values() for symptom in reader.symptoms]
 
     def _timeout_of(self, log: TaskLog, default_s: float) -> float:

@@ -37,7 +37,7 @@ UNNAMED: Final = "#"
 """Begins the name of a task that only the server's id identifies, because its submit had no answer."""
 
 
-class Request(msgspec.Struct, frozen=True, gc=False):
+class TaskArguments(msgspec.Struct, frozen=True, gc=False):
     """The value with which any operation but `submit` and `status` is invoked.
 
     Attributes:
@@ -85,7 +85,7 @@ class TaskOp(msgspec.Struct, frozen=True, gc=False):
     succeeded: bool
     possible: bool
     found_none: bool = False
-    request: Request | None = None
+    request: TaskArguments | None = None
     task: Task | None = None
     claim: Claim | None = None
     status: TaskStatus | None = None
@@ -304,7 +304,7 @@ def _read(history: History, operation: Operation) -> TaskOp:
     if f == "submit":
         task = history.value(invocation, Task)
     elif f != "status":
-        request = history.value(invocation, Request)
+        request = history.value(invocation, TaskArguments)
     if completion is not None and outcome == "ok":
         if f in roles.TASK_TAKES:
             claim = history.value(completion, Claim)

@@ -22,7 +22,7 @@ DISPATCH_S: Final = 10.0
 """How long a queue may take to hand out a task that is due. Some move tasks in batches, every few seconds."""
 
 
-class Standing(StrEnum):
+class ClaimState(StrEnum):
     """How a request finds the task, from the point of view of the claim that it names."""
 
     VALID = "valid"
@@ -45,7 +45,7 @@ class TaskEffect(StrEnum):
     WITHHOLD = "nothing, but only for a limited time"
 
 
-VALID, EXPIRED, FAILED, TAKEN, WAITING, COMPLETED, DEAD = Standing
+VALID, EXPIRED, FAILED, TAKEN, WAITING, COMPLETED, DEAD = ClaimState
 
 EFFECTS: Final = {"complete": TaskEffect.COMPLETE, "fail": TaskEffect.GIVE_BACK, "heartbeat": TaskEffect.RENEW}
 """What each report of the rightful worker does."""
@@ -109,14 +109,14 @@ class SpecifiedTask(NamedTuple):
     changed_ns: int
     due_after_ns: float
     owner: int | None = None
-    phase: Standing = WAITING
+    phase: ClaimState = WAITING
     valid_until_ns: int = 0
     is_retry: bool = False
     may_die: bool = False
     is_renewable: bool = True
     refusals: int = 0
 
-    def standing(self, step: AnsweredRequest) -> Standing:
+    def standing(self, step: AnsweredRequest) -> ClaimState:
         """Return how a request finds the task.
 
         A status can tell an expired claim from a failed one. To any other worker, the task simply waits in both cases.

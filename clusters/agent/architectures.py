@@ -7,7 +7,7 @@ import struct
 from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
-from kingslayer.clusters.agent.processes import Refused
+from kingslayer.clusters.agent.processes import AgentRefusal
 
 
 class Architecture(NamedTuple):
@@ -120,11 +120,11 @@ def own() -> Architecture:
     """Return the architecture of this machine.
 
     Raises:
-        Refused: it is neither x86_64 nor aarch64, or this Python is a 32-bit program.
+        AgentRefusal: it is neither x86_64 nor aarch64, or this Python is a 32-bit program.
     """
     found = {"x86_64": X86_64, "aarch64": AARCH64}.get(platform.machine())
     if found is None or struct.calcsize("P") != 8:
-        raise Refused(
+        raise AgentRefusal(
             f"this fault needs 64-bit programs on x86_64 or aarch64, but this node's CPU is {platform.machine()}"
         )
     return found

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 
 from kingslayer.clusters.agent import architectures
 from kingslayer.clusters.agent.condition import lines
-from kingslayer.clusters.agent.processes import Refused
+from kingslayer.clusters.agent.processes import AgentRefusal
 from kingslayer.clusters.agent.ptrace import (
     CONT,
     DETACH,
@@ -63,7 +63,7 @@ class Breakpoints:
         """Trace every thread, and put the breakpoints in.
 
         Raises:
-            Refused: the process cannot be traced.
+            AgentRefusal: the process cannot be traced.
         """
         self.attached = True
         known: set[int] = set()
@@ -72,7 +72,7 @@ class Breakpoints:
             for tid in new:
                 try:
                     seize(self.pid, tid, FOLLOW_THREADS_AND_EXEC)
-                except Refused:
+                except AgentRefusal:
                     if not self._is_ours(tid):  # else a traced thread has started it
                         raise
         wanted = self.wanted
@@ -92,14 +92,14 @@ class Breakpoints:
             reap: reports the stops of threads to `stopped`.
 
         Raises:
-            Refused: a thread does not stop.
+            AgentRefusal: a thread does not stop.
         """
         self.attached = False
         self._write(self.wanted, self.originals.__getitem__)
         deadline = time.monotonic() + TIMEOUT_S
         while ours := list(filter(self._is_ours, self._threads())):
             if time.monotonic() > deadline:
-                raise Refused(
+                raise AgentRefusal(
                     f"a server thread did not stop for ptrace within {TIMEOUT_S:g} s: "
                     "it hangs in the kernel, or is frozen"
                 )

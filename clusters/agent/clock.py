@@ -9,7 +9,7 @@ from typing import Any
 
 from kingslayer.clusters.agent import ptrace
 from kingslayer.clusters.agent.machine import Machine, Part
-from kingslayer.clusters.agent.processes import Refused
+from kingslayer.clusters.agent.processes import AgentRefusal
 from kingslayer.clusters.agent.vdso import CLOCKS, Skew, SkewedProcess, VdsoImage
 
 LOOK_S = 0.05  # how often we look for new processes of the server, which still see the right time
@@ -32,9 +32,11 @@ class Clock(Part):
 
     def do_skew(self, steps: Sequence[Sequence[float]], clocks: list[str]) -> None:
         if not steps or not clocks or not set(clocks) <= set(CLOCKS):
-            raise Refused(f"a clock skew needs at least one step, and its clocks must be among {', '.join(CLOCKS)}")
+            raise AgentRefusal(
+                f"a clock skew needs at least one step, and its clocks must be among {', '.join(CLOCKS)}"
+            )
         if any(seconds < STEP_S_MIN or not -0.99 <= rate <= 100 for seconds, _, rate in steps):
-            raise Refused(
+            raise AgentRefusal(
                 f"each step of a clock skew must last at least {STEP_S_MIN:g} s, with a drift from -0.99 to 100"
             )
         self.image = self.image or VdsoImage.own()
@@ -47,7 +49,7 @@ class Clock(Part):
     def do_restore(self) -> None:
         # A container keeps one offset. So an error hits only a new program, such as one that `docker pause` has frozen.
         if (trouble := self.restore()) and not self.machine.foreign:
-            raise Refused(f"the clock skew was not in effect for the whole fault: {trouble}")
+            raise AgentRefusal(f"the clock skew was not in effect for the whole fault: {trouble}")
 
     def do_read(self) -> list[dict[str, Any]]:
         image = self.image or VdsoImage.own()
@@ -106,7 +108,7 @@ class Clock(Part):
         if self.steps:
             try:
                 self.apply()
-            except (Refused, OSError) as error:
+            except (AgentRefusal, OSError) as error:
                 self.trouble = self.trouble or str(error)
                 self.next_look_s = time.monotonic() + LOOK_S
 

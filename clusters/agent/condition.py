@@ -7,7 +7,7 @@ import os
 from collections.abc import Collection, Sequence
 
 from kingslayer.clusters.agent.data_files import files_below
-from kingslayer.clusters.agent.processes import Refused, thread_states, tool
+from kingslayer.clusters.agent.processes import AgentRefusal, thread_states, tool
 from kingslayer.clusters.agent.rights import as_server
 
 QUEUES = "/proc/net/netfilter/nfnetlink_queue"
@@ -16,7 +16,7 @@ QUEUES = "/proc/net/netfilter/nfnetlink_queue"
 def network() -> dict[str, list[str]]:
     """Return the firewall's rules, and the numbers of the packet queues."""
     rules: list[str] = []
-    with contextlib.suppress(Refused):  # without iptables there are no rules of ours
+    with contextlib.suppress(AgentRefusal):  # without iptables there are no rules of ours
         rules = tool(["iptables", "-S"]).splitlines()
     return {"rules": rules, "queues": [f"queue {line.split()[0]}" for line in lines(QUEUES)]}
 

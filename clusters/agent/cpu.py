@@ -8,7 +8,7 @@ import signal
 import time
 
 from kingslayer.clusters.agent.machine import Machine, Part
-from kingslayer.clusters.agent.processes import Refused, judge, thread_states
+from kingslayer.clusters.agent.processes import AgentRefusal, judge, thread_states
 
 PERIOD_S_MIN = 0.01
 SHARE_MAX = 0.99
@@ -27,7 +27,7 @@ class Cpu(Part):
 
     def do_throttle(self, period_s: float, share: float) -> None:
         if share and (period_s < PERIOD_S_MIN or not 0 < share <= SHARE_MAX):
-            raise Refused(
+            raise AgentRefusal(
                 f"CPU throttling needs a period of at least {PERIOD_S_MIN:g} s, "
                 f"and can stop the server for a share of at most {SHARE_MAX:g} of each period"
             )

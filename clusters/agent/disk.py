@@ -13,7 +13,7 @@ from typing import Any
 
 from kingslayer.clusters.agent.folder import flush_names
 from kingslayer.clusters.agent.machine import Machine, Part
-from kingslayer.clusters.agent.processes import Refused
+from kingslayer.clusters.agent.processes import AgentRefusal
 from kingslayer.clusters.agent.rights import as_server, become_server, make_folder, owner_of, server_user
 from kingslayer.clusters.agent.volume import Volume
 
@@ -48,7 +48,7 @@ class Disk(Part):
     """See kingslayer.api.parts.Disk. The server's logs are kept beside the disk, so that they survive its faults.
 
     Raises:
-        Refused: this node cannot have a disk of its own.
+        AgentRefusal: this node cannot have a disk of its own.
     """
 
     def __init__(self, machine: Machine) -> None:
@@ -57,8 +57,8 @@ class Disk(Part):
         make_folder(machine.logs)
         try:
             self.volume = Volume(machine.folder, machine.release_image)
-        except (OSError, Refused) as error:
-            raise Refused(f"the node cannot get its own disk, which needs loop devices: {error}") from None
+        except (OSError, AgentRefusal) as error:
+            raise AgentRefusal(f"the node cannot get its own disk, which needs loop devices: {error}") from None
         self.canary = os.path.join(machine.folder, CANARY)
         self.fault = ""  # the one that is active
         self.next_look_s = 0.0
@@ -132,9 +132,9 @@ class Disk(Part):
         self.volume.close()
 
     def require_healthy(self) -> None:
-        """Raise Refused if a fault is active."""
+        """Raise AgentRefusal if a fault is active."""
         if self.fault:
-            raise Refused(f"another fault is active on the node's disk: {self.fault}")
+            raise AgentRefusal(f"another fault is active on the node's disk: {self.fault}")
 
     def lay_canary(self) -> None:
         """Write a test block, and fsync both the file and its folder.

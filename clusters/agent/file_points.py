@@ -60,7 +60,7 @@ class FilePoints(Points):
     """See kingslayer.api.parts.Points. Every child of the agent that is started after this part is covered.
 
     Raises:
-        Refused: this kernel cannot do it.
+        AgentRefusal: this kernel cannot do it.
     """
 
     def __init__(self, machine: Machine) -> None:

@@ -7,7 +7,7 @@ from typing import Any
 
 from kingslayer.clusters.agent.folder import Folder
 from kingslayer.clusters.agent.machine import Machine, Part
-from kingslayer.clusters.agent.processes import Refused
+from kingslayer.clusters.agent.processes import AgentRefusal
 from kingslayer.clusters.agent.rights import as_server
 
 
@@ -24,7 +24,7 @@ class Files(Part):
 
     def do_damage(self, how: str, patterns: list[str], share: float) -> dict[str, Any]:
         if self.machine.family():
-            raise Refused("the server is running, but its files can be damaged only while it is down")
+            raise AgentRefusal("the server is running, but its files can be damaged only while it is down")
         with self._as_owner(patterns):
             return self.folder.damage(how, patterns, share)
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 import socket
 from collections.abc import Collection, Mapping, Sequence
 
-from kingslayer.clusters.agent.processes import Refused, tool
+from kingslayer.clusters.agent.processes import AgentRefusal, tool
 
 CUT = "KINGSLAYER-CUT"
 """Drops packets from other nodes, for partitions."""
@@ -109,9 +109,9 @@ def address(text: str) -> str:
     """Return an IPv4 address in its usual form. Nothing else may become part of a rule.
 
     Raises:
-        Refused: it is not an IPv4 address.
+        AgentRefusal: it is not an IPv4 address.
     """
     try:
         return socket.inet_ntop(socket.AF_INET, socket.inet_pton(socket.AF_INET, text))
     except (OSError, TypeError, ValueError):
-        raise Refused(f"cannot make a firewall rule for {text!r}, which is not an IPv4 address") from None
+        raise AgentRefusal(f"cannot make a firewall rule for {text!r}, which is not an IPv4 address") from None

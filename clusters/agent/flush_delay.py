@@ -13,7 +13,7 @@ import time
 from typing import TYPE_CHECKING
 
 from kingslayer.clusters.agent.machine import Machine, Part
-from kingslayer.clusters.agent.processes import Refused
+from kingslayer.clusters.agent.processes import AgentRefusal
 
 if TYPE_CHECKING:
     from kingslayer.clusters.agent.seccomp import SystemCall
@@ -26,7 +26,7 @@ class FlushDelay(Part):
     """See kingslayer.api.parts.FlushDelay. Every child of the agent that is started after this part is covered.
 
     Raises:
-        Refused: this kernel cannot do it.
+        AgentRefusal: this kernel cannot do it.
     """
 
     def __init__(self, machine: Machine) -> None:
@@ -40,7 +40,7 @@ class FlushDelay(Part):
 
     def do_set(self, delay_ms: float) -> None:
         if not 0 <= delay_ms <= DELAY_MS_MAX:
-            raise Refused(f"the delay of an fsync must be from 0 to {DELAY_MS_MAX} ms")
+            raise AgentRefusal(f"the delay of an fsync must be from 0 to {DELAY_MS_MAX} ms")
         self.delay_s = delay_ms / 1000
         if delay_ms:
             self.delayed = 0

@@ -9,7 +9,7 @@ import os
 from collections.abc import Callable
 from typing import Any
 
-from kingslayer.clusters.agent.processes import Refused
+from kingslayer.clusters.agent.processes import AgentRefusal
 
 CHUNK_BYTES = 512
 """A sector: the least that a disk misplaces or loses."""
@@ -34,7 +34,7 @@ class Folder:
         """See kingslayer.api.parts.Files."""
         paths = self.matching(patterns)
         if not paths:
-            raise Refused(f"there is no file to damage: nothing matches {' or '.join(patterns)}")
+            raise AgentRefusal(f"there is no file to damage: nothing matches {' or '.join(patterns)}")
         path = max(paths, key=os.path.getmtime)
         before = content(path)
         if how == "old":
@@ -45,7 +45,7 @@ class Folder:
             at = replace_chunk(path, before, self.wrong_content(how, path, before), share)
         after = content(path) if os.path.exists(path) else b""
         if after == before:
-            raise Refused(f"the attempt to damage {os.path.basename(path)} did not change its content")
+            raise AgentRefusal(f"the attempt to damage {os.path.basename(path)} did not change its content")
         return {
             "file": os.path.relpath(path, self.path()),
             "at": at,
@@ -62,13 +62,13 @@ class Folder:
         copies = self.copies
         self.copies = {}
         if not copies:
-            raise Refused("there is no earlier copy of the files to roll back to")
+            raise AgentRefusal("there is no earlier copy of the files to roll back to")
         return copies.get(path, (b"", 0))[0]
 
     def put_copies_back(self, paths: list[str]) -> int:
         """Replace files by their old copies; return the position of the change, which is the start."""
         if not self.copies:
-            raise Refused("there is no earlier copy of the files to roll back to")
+            raise AgentRefusal("there is no earlier copy of the files to roll back to")
         for path in paths:
             os.unlink(path)
         for path, (data, size) in self.copies.items():
@@ -91,7 +91,7 @@ def damage(path: str, before: bytes, how: str, share: float) -> int:
     """
     used = len(before.rstrip(b"\0"))
     if not used:
-        raise Refused(f"there is no data to damage in {os.path.basename(path)}")
+        raise AgentRefusal(f"there is no data to damage in {os.path.basename(path)}")
     at = min(int(used * share), used - 1)
     flipped = before[:at] + bytes([before[at] ^ 1 << at % 8]) + before[at + 1 :]
     write(path, flipped if how == "flip" else before[:at])
@@ -110,7 +110,7 @@ def replace_chunk(path: str, before: bytes, wrong: bytes, share: float) -> int:
     starts = range(0, len(before.rstrip(b"\0")), CHUNK_BYTES)
     changing = [at for at in starts if before[at : at + CHUNK_BYTES] != wrong[at : at + CHUNK_BYTES]]
     if not changing:
-        raise Refused(f"cannot damage {os.path.basename(path)} in this way: no chunk of the file would change")
+        raise AgentRefusal(f"cannot damage {os.path.basename(path)} in this way: no chunk of the file would change")
     at = changing[min(int(len(changing) * share), len(changing) - 1)]
     write(path, before[:at] + wrong[at : at + CHUNK_BYTES] + before[at + CHUNK_BYTES :])
     return at

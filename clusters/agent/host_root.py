@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from kingslayer.clusters.agent.host_files import BIND_ALL, bind, name_user, show
 from kingslayer.clusters.agent.image_root import NEW_MOUNTS, OF_THE_NODE, PRIVATE_ALL
 from kingslayer.clusters.agent.layers import make_read_only
-from kingslayer.clusters.agent.processes import Refused
+from kingslayer.clusters.agent.processes import AgentRefusal
 from kingslayer.clusters.agent.volume import DETACH, call
 
 if TYPE_CHECKING:
@@ -28,7 +28,7 @@ def prepare(inodes: dict[str, int]) -> None:
     """Check that the mounted folders are the user's, by their inodes, and let nothing write to them."""
     for path, inode in inodes.items():
         if os.stat(HOST + path).st_ino != inode:
-            raise Refused(f"the Docker engine has another {path} than this process, so it would run another build")
+            raise AgentRefusal(f"the Docker engine has another {path} than this process, so it would run another build")
 
     # Before version 25, Docker leaves the mounts below a read-only one writable.
     with open("/proc/self/mountinfo", "rb") as file:

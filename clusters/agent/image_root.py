@@ -24,7 +24,7 @@ from kingslayer.clusters.agent.layers import (
     written_in,
 )
 from kingslayer.clusters.agent.prepared_files import restore
-from kingslayer.clusters.agent.processes import Refused
+from kingslayer.clusters.agent.processes import AgentRefusal
 from kingslayer.clusters.agent.rights import USER, server_user
 from kingslayer.clusters.agent.volume import call
 
@@ -57,7 +57,7 @@ def spawn_in(
         options: for `machine.spawn`.
 
     Raises:
-        Refused: the image cannot be entered.
+        AgentRefusal: the image cannot be entered.
     """
     ours, theirs = socket.socketpair()
 
@@ -75,7 +75,7 @@ def spawn_in(
         try:
             process = machine.spawn(argv, machine.folder, first=first, **options)
         except subprocess.SubprocessError:
-            raise Refused(
+            raise AgentRefusal(
                 f"cannot start the server inside its image's file system: {ours.recv(1000).decode(errors='replace')}"
             ) from None
         machine.image = socket.recv_fds(ours, 2, 2)[1]

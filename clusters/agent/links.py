@@ -6,7 +6,7 @@ import contextlib
 
 from kingslayer.clusters.agent.firewall import CUT, address
 from kingslayer.clusters.agent.machine import Machine, Part
-from kingslayer.clusters.agent.processes import Refused, tool
+from kingslayer.clusters.agent.processes import AgentRefusal, tool
 
 
 class Links(Part):
@@ -25,7 +25,7 @@ class Links(Part):
     def do_reset_connections(self) -> None:
         """Destroy the sockets to other nodes. If the node lacks the tool for it, TCP reconnects later by itself."""
         if self.machine.peers:
-            with contextlib.suppress(Refused):
+            with contextlib.suppress(AgentRefusal):
                 tool(["ss", "-K", "-t", "-H", " or ".join(f"dst {peer}" for peer in self.machine.peers)])
 
     def heal(self) -> None:

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from kingslayer.clusters.agent.firewall import Firewall
 from kingslayer.clusters.agent.jobs import Jobs
-from kingslayer.clusters.agent.processes import OUTPUT_BYTES, Refused, descendants, is_runtime, parents
+from kingslayer.clusters.agent.processes import OUTPUT_BYTES, AgentRefusal, descendants, is_runtime, parents
 from kingslayer.clusters.agent.rights import as_server, spawn
 
 if TYPE_CHECKING:
@@ -79,7 +79,7 @@ class Machine:
 
     @functools.cached_property
     def seccomp(self) -> Seccomp:
-        """The filter of system calls, which all later children get. Raises Refused if this kernel has none."""
+        """The filter of system calls, which all later children get. Raises AgentRefusal if this kernel has none."""
         from kingslayer.clusters.agent.seccomp import Seccomp  # late: the harness imports this file on Windows, too
 
         seccomp = Seccomp(self.selector)
@@ -148,7 +148,7 @@ class Machine:
                 with contextlib.suppress(ProcessLookupError):
                     os.kill(pid, signal.SIGKILL)
             if time.monotonic() > deadline:
-                raise Refused(f"the processes {sorted(found)} are still running after SIGKILL")
+                raise AgentRefusal(f"the processes {sorted(found)} are still running after SIGKILL")
             time.sleep(0.001)
             self.reap()
 

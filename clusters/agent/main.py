@@ -37,7 +37,7 @@ from kingslayer.clusters.agent.machine import Machine, Part
 from kingslayer.clusters.agent.output import LineArrivals, Output
 from kingslayer.clusters.agent.prepared_files import collect
 from kingslayer.clusters.agent.processes import (
-    Refused,
+    AgentRefusal,
     adopt_orphans,
     judge,
     thread_states,
@@ -143,7 +143,7 @@ class NodeAgent:
             self.machine.jobs.request = number
             result = self.command(request["cmd"])(**request.get("args", {}))
         except Exception as error:  # any error is sent to the harness, and the agent goes on
-            text = str(error) if isinstance(error, (Refused, OSError)) else f"{type(error).__name__}: {error}"
+            text = str(error) if isinstance(error, (AgentRefusal, OSError)) else f"{type(error).__name__}: {error}"
             self.reply({"id": number, "error": text, "errno": getattr(error, "errno", None)})
         else:
             if result is not LATER:
@@ -153,10 +153,10 @@ class NodeAgent:
         """Return the method for a command, such as "start" or "clock.skew"."""
         part, _, command = name.rpartition(".")
         if part and part not in self.parts:
-            raise Refused(f"this node was set up without support for {part!r} faults")
+            raise AgentRefusal(f"this node was set up without support for {part!r} faults")
         method: Callable[..., object] | None = getattr(self.parts[part] if part else self, f"do_{command}", None)
         if method is None:
-            raise Refused(f"the node's agent received the unknown command {name!r}")
+            raise AgentRefusal(f"the node's agent received the unknown command {name!r}")
         return method
 
     def reply(self, message: dict[str, Any]) -> None:
@@ -262,7 +262,7 @@ class NodeAgent:
         machine = self.machine
         machine.reap()
         if machine.server is not None:
-            raise Refused(f"the server is running already, as process {machine.server.pid}")
+            raise AgentRefusal(f"the server is running already, as process {machine.server.pid}")
         machine.kill(machine.strays)  # they may still use the ports of this server
         machine.sent.clear()
         if self.has_host_files:
@@ -334,7 +334,7 @@ class NodeAgent:
         """Run a command in the image of the server; the reply is its exit code and output."""
         image = self.machine.image
         if not image or not self.machine.family():
-            raise Refused("no server runs in an image")
+            raise AgentRefusal("no server runs in an image")
 
         def enter() -> None:
             os.fchdir(image[0])

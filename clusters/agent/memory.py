@@ -10,7 +10,7 @@ import contextlib
 import resource
 
 from kingslayer.clusters.agent.machine import Machine, Part
-from kingslayer.clusters.agent.processes import Refused
+from kingslayer.clusters.agent.processes import AgentRefusal
 from kingslayer.clusters.agent.ptrace import in_child
 from kingslayer.clusters.agent.rights import become_server
 
@@ -27,7 +27,7 @@ class Memory(Part):
     def do_limit(self) -> None:
         with contextlib.suppress(OSError), open(IGNORE_LIMIT) as file:
             if file.read().strip() == "Y":
-                raise Refused(
+                raise AgentRefusal(
                     "cannot limit the server's memory: "
                     f"this kernel does not enforce RLIMIT_DATA, because {IGNORE_LIMIT} is on"
                 )

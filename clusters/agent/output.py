@@ -12,7 +12,7 @@ import os
 import selectors
 import time
 
-from kingslayer.clusters.agent.processes import LIBC, Refused
+from kingslayer.clusters.agent.processes import LIBC, AgentRefusal
 from kingslayer.clusters.agent.rights import as_server
 
 PIPE_BYTES = 256 << 10
@@ -78,16 +78,16 @@ class Output:
         """Write all whole lines that the server has printed so far.
 
         Raises:
-            Refused: a part of the output is lost, so the log is no evidence.
+            AgentRefusal: a part of the output is lost, so the log is no evidence.
         """
         for pipe in self._half_lines:
             self._copy(pipe)
         if self._error:
-            raise Refused(f"the server's output could not be written to {self.path}: {self._error}")
+            raise AgentRefusal(f"the server's output could not be written to {self.path}: {self._error}")
 
     def flush(self) -> None:
         """Write everything that the server has printed, also a last line that it did not end."""
-        with contextlib.suppress(Refused):
+        with contextlib.suppress(AgentRefusal):
             self.sync()
         self._write(b" ".join(filter(None, self._half_lines.values())))
         self._half_lines = dict.fromkeys(self._half_lines, b"")

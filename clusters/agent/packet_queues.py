@@ -19,7 +19,7 @@ import struct
 import time
 from collections.abc import Collection, Iterator, Mapping
 
-from kingslayer.clusters.agent.processes import Refused
+from kingslayer.clusters.agent.processes import AgentRefusal
 
 NETLINK_NETFILTER = 12
 # Messages of the kernel's subsystem "queue".
@@ -66,7 +66,7 @@ class ShapedLink:
 
     def __init__(self, queue: int, effects: Mapping[str, float], *, loses: bool = False) -> None:
         if not set(effects) <= set(EFFECTS):
-            raise Refused(f"unknown packet fault: the effects that a link supports are {', '.join(EFFECTS)}")
+            raise AgentRefusal(f"unknown packet fault: the effects that a link supports are {', '.join(EFFECTS)}")
         self.queue = queue
         self.loses = loses
         self.effects = {name: float(effects.get(name, 0)) for name in EFFECTS}
@@ -145,7 +145,7 @@ class PacketQueues:
     def close(self) -> None:
         """Send on every packet that is held, and close the queues."""
         if self.socket is not None:
-            with contextlib.suppress(OSError, Refused):
+            with contextlib.suppress(OSError, AgentRefusal):
                 self.take()
             while self.heap:
                 self._release(heapq.heappop(self.heap))
@@ -211,7 +211,7 @@ class PacketQueues:
         except OSError as error:
             self.close()
             reason = os.strerror(error.errno or 0)
-            raise Refused(
+            raise AgentRefusal(
                 f"this kernel does not provide NFQUEUE or raw sockets, which packet faults need: {reason}"
             ) from None
 
@@ -224,7 +224,7 @@ class PacketQueues:
                 if code:
                     raise OSError(code, os.strerror(code))
                 return
-        raise Refused("the kernel did not answer a request to configure a packet queue (NFQUEUE)")
+        raise AgentRefusal("the kernel did not answer a request to configure a packet queue (NFQUEUE)")
 
     def _messages(self, data: bytes) -> list[int]:
         """Handle every packet in `data`; return the error codes of the answers in it."""

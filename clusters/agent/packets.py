@@ -11,7 +11,7 @@ from typing import Any
 from kingslayer.clusters.agent.firewall import FROM_CLIENTS, SHAPE, TO_CLIENTS, address
 from kingslayer.clusters.agent.machine import Machine, Part
 from kingslayer.clusters.agent.packet_queues import MARK, PacketQueues, ShapedLink
-from kingslayer.clusters.agent.processes import Refused
+from kingslayer.clusters.agent.processes import AgentRefusal
 
 FROM = "from-clients"
 TO = "to-clients"
@@ -40,7 +40,7 @@ class Packets(Part):
 
     def do_shape_clients(self, clients: str, links: dict[str, dict[str, float]]) -> None:
         if not set(links) <= {FROM, TO}:
-            raise Refused(f"the direction of a packet fault between clients and a node must be {FROM!r} or {TO!r}")
+            raise AgentRefusal(f"the direction of a packet fault between clients and a node must be {FROM!r} or {TO!r}")
         self.clients_address = address(clients)
         places = {FROM: (FROM_CLIENTS, coming_from(clients)), TO: (TO_CLIENTS, going_to(clients))}
         self._apply(self.clients, links, places)

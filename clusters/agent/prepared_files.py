@@ -14,7 +14,7 @@ import stat
 from collections.abc import Mapping
 
 from kingslayer.clusters.agent.image_users import Users
-from kingslayer.clusters.agent.processes import Refused
+from kingslayer.clusters.agent.processes import AgentRefusal
 
 BYTES_MAX = 4 << 20
 """The files travel in one reply of the agent, like a piece of a log."""
@@ -26,7 +26,7 @@ def collect(image: int, users: Users, top: str, since_ns: int) -> dict[str, tupl
     A child reads them inside the image and as its user. So no link leads out, and owners have the image's numbers.
 
     Raises:
-        Refused: they are too large, or cannot be read.
+        AgentRefusal: they are too large, or cannot be read.
     """
     ours, theirs = os.pipe()
     child = os.fork()
@@ -49,7 +49,7 @@ def collect(image: int, users: Users, top: str, since_ns: int) -> dict[str, tupl
     os.waitpid(child, 0)
     if isinstance(found, dict):
         return found
-    raise Refused(f"the files in {top} cannot be passed on: {found}")
+    raise AgentRefusal(f"the files in {top} cannot be passed on: {found}")
 
 
 def _read_all(top: str, since_ns: int) -> dict[str, tuple[str, int, int, int]]:

@@ -25,7 +25,7 @@ OWNERS = ".kingslayer-owners"
 LIBC = ctypes.CDLL(None if os.name == "posix" else "msvcrt", use_errno=True)  # the simulator imports this on Windows
 
 
-class Refused(Exception):
+class AgentRefusal(Exception):
     """The agent cannot do what was asked. The message is sent to the harness."""
 
 
@@ -160,14 +160,14 @@ def tool(argv: list[str], text: str = "") -> str:
     """Run a quick tool of the operating system and return its output.
 
     Raises:
-        Refused: it is missing, or it failed.
+        AgentRefusal: it is missing, or it failed.
     """
     import subprocess  # a supervisor must start quickly, and runs no tool
 
     try:
         done = subprocess.run(argv, input=text.encode(), capture_output=True, timeout=TOOL_TIMEOUT_S)  # noqa: S603
     except FileNotFoundError:
-        raise Refused(f"{argv[0]} is not installed on the node") from None
+        raise AgentRefusal(f"{argv[0]} is not installed on the node") from None
     if done.returncode:
-        raise Refused(f"`{' '.join(argv)}` failed: {done.stderr.decode(errors='replace').strip()}")
+        raise AgentRefusal(f"`{' '.join(argv)}` failed: {done.stderr.decode(errors='replace').strip()}")
     return done.stdout.decode(errors="replace")

@@ -25,7 +25,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from kingslayer.clusters.agent.architectures import X86_64, Architecture
-from kingslayer.clusters.agent.processes import LIBC, Refused, die_with
+from kingslayer.clusters.agent.processes import LIBC, AgentRefusal, die_with
 
 TIMEOUT_S = 5.0
 """A thread that has not stopped by then hangs in the kernel. Nothing is changed in that case."""
@@ -79,14 +79,14 @@ def seize(pid: int, tid: int, options: int) -> bool:
     """Begin to trace a thread, without stopping it; return False if it has ended.
 
     Raises:
-        Refused: that is not allowed.
+        AgentRefusal: that is not allowed.
     """
     try:
         ptrace(SEIZE, tid, 0, options)
     except OSError as error:
         if error.errno == errno.ESRCH or _ended(pid, tid):
             return False
-        raise Refused(
+        raise AgentRefusal(
             f"process {pid} cannot be traced: {error.strerror}; ptrace needs CAP_SYS_PTRACE or root, "
             "and no other program may be tracing the process"
         ) from None
@@ -291,12 +291,12 @@ class StoppedThreads:
             ptrace(how, tid)
             _, status = os.waitpid(tid, WAIT_ALL)
             if not os.WIFSTOPPED(status):
-                raise Refused(f"thread {tid} ended while it was traced")
+                raise AgentRefusal(f"thread {tid} ended while it was traced")
             if os.WSTOPSIG(status) == wanted and status >> 16 != EVENT_STOP:
                 return
             if status >> 16 != EVENT_STOP:  # a paused process reports this stop once more
                 self.signals.add((tid, os.WSTOPSIG(status)))
-        raise Refused(
+        raise AgentRefusal(
             f"thread {tid} cannot be resumed under ptrace: it keeps stopping, last with wait status {status:#x}"
         )
 
@@ -339,7 +339,7 @@ def in_child(function: Callable[[], Any]) -> Any:
         function: returns JSON data.
 
     Raises:
-        Refused: the function raised it, or took longer than TIMEOUT_S, or the child was killed.
+        AgentRefusal: the function raised it, or took longer than TIMEOUT_S, or the child was killed.
         OSError: the function raised it.
     """
     ours, theirs = os.pipe()
@@ -356,7 +356,7 @@ def in_child(function: Callable[[], Any]) -> Any:
         except OSError as error:
             os.write(theirs, json.dumps({"error": error.strerror or str(error), "errno": error.errno}).encode())
         except BaseException as error:
-            text = str(error) if isinstance(error, Refused) else f"{type(error).__name__}: {error}"
+            text = str(error) if isinstance(error, AgentRefusal) else f"{type(error).__name__}: {error}"
             os.write(theirs, json.dumps({"error": text}).encode())
         finally:
             os._exit(0)
@@ -369,21 +369,21 @@ def in_child(function: Callable[[], Any]) -> Any:
         said = pipe.read()
     os.waitpid(child, 0)
     if not said:
-        raise Refused("the helper process that attaches to the server with ptrace was killed, or hung")
+        raise AgentRefusal("the helper process that attaches to the server with ptrace was killed, or hung")
     answer = json.loads(said)
     if "ok" in answer:
         return answer["ok"]
     if answer.get("errno"):
         raise OSError(answer["errno"], answer["error"])
-    raise Refused(answer["error"])
+    raise AgentRefusal(answer["error"])
 
 
 @contextlib.contextmanager
 def limit() -> Iterator[None]:
-    """Raise Refused in the `with` block after TIMEOUT_S."""
+    """Raise AgentRefusal in the `with` block after TIMEOUT_S."""
 
     def late(*_: object) -> None:
-        raise Refused(
+        raise AgentRefusal(
             f"a server thread did not stop for ptrace within {TIMEOUT_S:g} s: it hangs in the kernel, or is frozen"
         )
 

@@ -20,7 +20,7 @@ from kingslayer.clusters.agent.condition import lines
 from kingslayer.clusters.agent.firewall import ANSWERS, QUERIES, RELAYED, address
 from kingslayer.clusters.agent.machine import Machine, Part
 from kingslayer.clusters.agent.packet_queues import ACCEPT, PACKET_HEADER, PAYLOAD, PacketQueues, ShapedLink
-from kingslayer.clusters.agent.processes import Refused, signal_all
+from kingslayer.clusters.agent.processes import AgentRefusal, signal_all
 
 if TYPE_CHECKING:
     import selectors
@@ -170,7 +170,7 @@ class Queries(Part):
         redirect = f"-d {ip}/32 -p tcp -j DNAT --to-destination {ip}:{relay.port}"
         try:
             self.machine.firewall.set({RELAYED: [f"-s {address(source)}/32 {redirect}" for source in sources]})
-        except Refused:  # the kernel has no NAT
+        except AgentRefusal:  # the kernel has no NAT
             relay.close()
         else:
             self.relay = relay

@@ -23,7 +23,7 @@ import time
 from typing import TYPE_CHECKING, Any
 
 from kingslayer.clusters.agent.connections import ServerSockets
-from kingslayer.clusters.agent.processes import LIBC, Refused, linux_version
+from kingslayer.clusters.agent.processes import LIBC, AgentRefusal, linux_version
 from kingslayer.clusters.agent.rights import PR_SET_NO_NEW_PRIVS, spawn
 
 if TYPE_CHECKING:
@@ -116,12 +116,12 @@ class Seccomp:
         selector: the agent's.
 
     Raises:
-        Refused: see `obstacle`.
+        AgentRefusal: see `obstacle`.
     """
 
     def __init__(self, selector: selectors.BaseSelector) -> None:
         if reason := obstacle():
-            raise Refused(reason)
+            raise AgentRefusal(reason)
         self.selector = selector
         self.listeners: dict[tuple[int, int], Listener] = {}  # by what poll says when it has a call
         self.names: dict[int, str] = {}

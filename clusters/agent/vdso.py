@@ -21,7 +21,7 @@ from typing import NamedTuple
 
 from kingslayer.clusters.agent import architectures
 from kingslayer.clusters.agent.architectures import Architecture
-from kingslayer.clusters.agent.processes import Refused
+from kingslayer.clusters.agent.processes import AgentRefusal
 from kingslayer.clusters.agent.ptrace import GETPID, StoppedThreads, peek, poke
 
 CLOCKS = {"realtime": time.CLOCK_REALTIME, "monotonic": time.CLOCK_MONOTONIC}
@@ -68,7 +68,7 @@ class VdsoImage:
         original: the bytes of the whole mapping.
 
     Raises:
-        Refused: there is no room for our code.
+        AgentRefusal: there is no room for our code.
     """
 
     def __init__(self, architecture: Architecture, original: bytes) -> None:
@@ -83,7 +83,7 @@ class VdsoImage:
         ends = len(original.rstrip(b"\0")), loaded_bytes(original)
         places = [place for place in (end + 63 & ~63 for end in ends) if place + room <= len(original)]
         if not places:
-            raise Refused("this kernel's vDSO has no room for the code that skews clocks")
+            raise AgentRefusal("this kernel's vDSO has no room for the code that skews clocks")
         self.payload = places[0]
         self.count = self.payload + len(architecture.code)
         self.banks = self.count + COUNT_BYTES
@@ -94,7 +94,7 @@ class VdsoImage:
         """Return the vDSO of this process. Every process has the same one.
 
         Raises:
-            Refused: clocks cannot be skewed on this machine, or see Image.
+            AgentRefusal: clocks cannot be skewed on this machine, or see Image.
         """
         architecture = architectures.own()
         with open("/proc/self/mem", "rb") as memory:
@@ -241,7 +241,7 @@ class SkewedProcess:
         """Insert our patch, without a skew. Must be called in `ptrace.in_child`.
 
         Raises:
-            Refused: its vDSO is not the kernel's, or a thread never leaves its clock functions.
+            AgentRefusal: its vDSO is not the kernel's, or a thread never leaves its clock functions.
         """
         image = self.image.skewed()
         code = (self.image.payload, self.image.probe)
@@ -253,7 +253,7 @@ class SkewedProcess:
             left == content[self.image.payload : self.image.count] for content in (image, self.image.original)
         )
         if not self._replace(image, [code, *jumps], jumps if is_harmless else [code, *jumps]):
-            raise Refused(
+            raise AgentRefusal(
                 f"cannot patch the vDSO to skew clocks: a thread of process {self.pid} never leaves its clock functions"
             )
 
@@ -264,7 +264,7 @@ class SkewedProcess:
         thread may return to it. It lies in unused bytes, and nothing enters it any more.
 
         Raises:
-            Refused: its vDSO is not the kernel's.
+            AgentRefusal: its vDSO is not the kernel's.
         """
         code = (self.image.payload, self.size)
         self._replace(self.image.original, self.image.jumps(), [])
@@ -296,7 +296,7 @@ class SkewedProcess:
 
     def _require_known(self, image: bytes) -> None:
         if not self.image.known(image):
-            raise Refused(
+            raise AgentRefusal(
                 f"process {self.pid} does not have this kernel's own 64-bit vDSO: it is a 32-bit program, "
                 "or another tool has changed it"
             )
@@ -308,7 +308,7 @@ class SkewedProcess:
         failed, timespec = stopped.visit(code, self.start + self.image.probe, GETPID)
         after = time.clock_gettime_ns(number)
         if failed:
-            raise Refused(f"clock_gettime failed in process {self.pid}")
+            raise AgentRefusal(f"clock_gettime failed in process {self.pid}")
         seconds, rest = struct.unpack("<qq", timespec)
         return seconds * 10**9 + rest, before, after
 

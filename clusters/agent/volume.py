@@ -16,7 +16,7 @@ import stat
 import struct
 from collections.abc import Callable
 
-from kingslayer.clusters.agent.processes import LIBC, Refused, tool
+from kingslayer.clusters.agent.processes import LIBC, AgentRefusal, tool
 from kingslayer.clusters.agent.rights import as_server, make_folder, server_user
 
 BYTES = 1 << 30  # sparse: what is never written takes no space
@@ -48,7 +48,7 @@ class Volume:
         release: called before each unmount, to end what still uses the file system.
 
     Raises:
-        Refused: this node may not mount a loop device, or its kernel cannot.
+        AgentRefusal: this node may not mount a loop device, or its kernel cannot.
     """
 
     def __init__(self, folder: str, release: Callable[[], None]) -> None:
@@ -162,7 +162,7 @@ def attach(image: str) -> tuple[str, int]:
                     raise
             else:
                 return path, device
-        raise Refused(
+        raise AgentRefusal(
             f"no loop device is available: another program took the free device first in each of {TRIES} attempts"
         )
     finally:

@@ -20,7 +20,7 @@ class UnreadableError(UsageError):
     """This release cannot read a record. Nothing was changed."""
 
 
-class NewerError(UnreadableError):
+class NewerRecordError(UnreadableError):
     """A later release wrote a record, in a format that this one does not know."""
 
 
@@ -28,7 +28,7 @@ def decode(name: str, value: Any, kind: type[T]) -> T:
     """Return the record in a JSON value.
 
     Raises:
-        NewerError: a later release wrote it.
+        NewerRecordError: a later release wrote it.
         UnreadableError: it is malformed.
     """
     for part in (value, *value.values()) if isinstance(value, dict) and not _is_struct(kind) else (value,):
@@ -37,7 +37,7 @@ def decode(name: str, value: Any, kind: type[T]) -> T:
             what = (
                 f"{name} is newer than this kingslayer: it has format {version}, and this release reads format {FORMAT}"
             )
-            raise NewerError(what, "upgrade kingslayer on this machine")
+            raise NewerRecordError(what, "upgrade kingslayer on this machine")
     try:
         return msgspec.convert(value, kind)
     except msgspec.ValidationError as error:

@@ -12,7 +12,7 @@ from kingslayer.api.errors import HarnessError
 from kingslayer.api.facets import Entry
 from kingslayer.team.leases.keeping import LeasedKey
 from kingslayer.team.storage.store import KeyRange, below
-from kingslayer.team.storage.versions import NewerError, UnreadableError
+from kingslayer.team.storage.versions import NewerRecordError, UnreadableError
 from kingslayer.team.tasks.board import AGENTS_MAX
 from kingslayer.team.tasks.card_index import CardHolders, CardIndex, NoTaskError, Ticket, time_key
 from kingslayer.team.tasks.cards import Card, CardClaim, has_lapsed
@@ -181,7 +181,7 @@ class Claimer:
         """Take a task that cannot be read out of the way. Agents of a later release still need its entries."""
         if isinstance(error, UnreadableError):
             self._cards.skip(error)
-        if not isinstance(error, NewerError):
+        if not isinstance(error, NewerRecordError):
             await self._store.remove(entry)
 
     async def _heads(self, page: list[Entry]) -> list[tuple[Ticket, Entry]]:

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from kingslayer.clusters.agent.architectures import X86_64
-from kingslayer.clusters.agent.processes import Refused
+from kingslayer.clusters.agent.processes import AgentRefusal
 from kingslayer.clusters.agent.vdso import VdsoImage
 from tests.real.clock_servers import HOUR_NS, Server, clock_of, kernels_bytes, near, reads_offset
 from tests.wording import gives
@@ -140,7 +140,7 @@ def test_without_zeros_the_section_headers_give_room(busy: Server) -> None:
     assert clock.restore() == ""
     assert kernels_bytes(busy.pid)
     assert near(busy.offset_ns(), 0)
-    with pytest.raises(Refused) as caught:
+    with pytest.raises(AgentRefusal) as caught:
         VdsoImage(X86_64._replace(code=bytes(1 << 20)), own.original)
     assert gives(caught.value, "vDSO", "room")
 
@@ -149,13 +149,13 @@ def test_what_cannot_be_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     """Other processors, empty lists of steps, unknown clocks and impossible drifts are refused with a clear message."""
     clock = clock_of()
     for programme, clocks in (([], ["realtime"]), ([(1, 1, 0)], []), ([(1, 1, 0)], ["tai"])):
-        with pytest.raises(Refused) as caught:
+        with pytest.raises(AgentRefusal) as caught:
             clock.do_skew(programme, clocks)
         assert gives(caught.value, "realtime", "monotonic")
-    with pytest.raises(Refused) as caught:
+    with pytest.raises(AgentRefusal) as caught:
         clock.do_skew([(1, 0, -1)], ["realtime"])
     assert gives(caught.value, "drift")
     monkeypatch.setattr(platform, "machine", lambda: "riscv64")
-    with pytest.raises(Refused) as caught:
+    with pytest.raises(AgentRefusal) as caught:
         clock.do_skew([(1, 1, 0)], ["realtime"])
     assert gives(caught.value, "x86_64", "riscv64")

@@ -17,7 +17,7 @@ import pytest
 
 from kingslayer.clusters.agent import ptrace
 from kingslayer.clusters.agent.architectures import X86_64
-from kingslayer.clusters.agent.processes import Refused, thread_states
+from kingslayer.clusters.agent.processes import AgentRefusal, thread_states
 from kingslayer.clusters.agent.vdso import Skew, SkewedProcess, VdsoImage
 from tests.real.clock_servers import HOUR_NS, PYTHON, Server, clock_of, kernels_bytes, near, reads_offset
 from tests.real.waiting import until_now
@@ -148,7 +148,7 @@ def test_a_vdso_that_is_not_the_kernels_is_refused(start: Start) -> None:
     with open(f"/proc/{server.pid}/mem", "r+b", buffering=0) as memory:
         memory.seek(target.start + 0x30)
         memory.write(b"\x01")
-    with pytest.raises(Refused) as caught:
+    with pytest.raises(AgentRefusal) as caught:
         clock_of(server).do_skew([(1000, HOUR_NS, 0)], ["realtime"])
     assert gives(caught.value, "vDSO", "64-bit")
     assert near(server.offset_ns(), 0)
@@ -184,7 +184,7 @@ def test_a_sleeper_that_may_return_into_a_jump_is_left_alone(start: Start) -> No
     """The skew is refused, nothing is changed, and the process lives."""
     server = start([sys.executable, "-c", SLEEPER, str(VdsoImage.own().jumps()[0][0] + 1)])
     until_now(lambda: thread_states(server.pid) == ["S"], "sleeps")
-    with pytest.raises(Refused) as caught:
+    with pytest.raises(AgentRefusal) as caught:
         clock_of(server).do_skew([(1000, HOUR_NS, 0)], ["realtime"])
     assert gives(caught.value, "leaves")
     assert kernels_bytes(server.pid)
@@ -199,7 +199,7 @@ def test_a_thread_that_cannot_stop_is_left_alone(start: Start, monkeypatch: pyte
     server = start([sys.executable, "-c", VFORK])  # its child sleeps in its memory, and it waits, deaf, for the end
     until_now(lambda: thread_states(server.pid) == ["D"], "hangs")
     monkeypatch.setattr(ptrace, "TIMEOUT_S", 0.3)
-    with pytest.raises(Refused) as caught:
+    with pytest.raises(AgentRefusal) as caught:
         clock_of(server).do_skew([(1000, HOUR_NS, 0)], ["realtime"])
     assert gives(caught.value, "0.3 s", "stop")
     assert kernels_bytes(server.pid)

@@ -28,7 +28,7 @@ from kingslayer.api.errors import ContractError, Definite, OpError, UsageError
 from kingslayer.api.facets import FROM_NOW, Change, Watch
 from kingslayer.api.protocols import Checker, Client
 from kingslayer.checkers.every_run.liveness import Liveness
-from kingslayer.checkers.facet_rule import Answer, FacetRule
+from kingslayer.checkers.facet_rule import FacetRule, JudgedAnswer
 from kingslayer.checkers.watches.checker import WatchChecker
 from kingslayer.generator import Generator, calls, mix, on_keys, until_ok
 from kingslayer.history.history import History
@@ -87,7 +87,7 @@ class _Put(msgspec.Struct):
     revision: int
 
 
-def _revisions(history: History) -> Iterator[Answer]:
+def _revisions(history: History) -> Iterator[JudgedAnswer]:
     """Yield whether each put's revision exceeds those of all puts that completed before it began."""
     newest = 0
     returned: list[tuple[int, int]] = []  # a heap of the end of each put with its revision
@@ -99,7 +99,7 @@ def _revisions(history: History) -> Iterator[Answer]:
         revision = history.value(operation.answer, _Put).revision
         # The first puts have nothing to be compared with.
         if newest:
-            yield Answer("watch.put", revision > newest, revision)
+            yield JudgedAnswer("watch.put", revision > newest, revision)
         heappush(returned, (operation.end_ns, revision))
 
 

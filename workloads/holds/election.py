@@ -18,7 +18,7 @@ from kingslayer.api.facets import Election
 from kingslayer.api.protocols import Checker, Client
 from kingslayer.checkers.elections.checker import Candidate, Elections
 from kingslayer.checkers.every_run.liveness import Liveness
-from kingslayer.checkers.facet_rule import Answer, FacetRule
+from kingslayer.checkers.facet_rule import FacetRule, JudgedAnswer
 from kingslayer.checkers.leases.holds import ELECTIONS
 from kingslayer.generator import Generator, Script, calls, limit, on_keys, repeat, retry, sleep, then, until_ok
 from kingslayer.history.history import History
@@ -49,13 +49,13 @@ EXPIRY_PAUSE_TTLS: Final = 1.5
 """The pause after a failed final campaign. It may have won unnoticed, and that leadership must expire first."""
 
 
-def _named_leaders(history: History) -> Iterator[Answer]:
+def _named_leaders(history: History) -> Iterator[JudgedAnswer]:
     """Yield each response that names a leader, and whether that leader was ever a candidate."""
     candidates = {history.value(operation.invocation, Candidate).id for operation in history.operations((CAMPAIGN,))}
     for observation in of_clients(history):
         # A winner's own answer is already checked in `ElectionClient._campaign`.
         if not observation.itself:
-            yield Answer(f"election.{observation.how}", observation.leader in candidates, observation.leader)
+            yield JudgedAnswer(f"election.{observation.how}", observation.leader in candidates, observation.leader)
 
 
 LEADERS: Final = FacetRule("the id of a leader is the candidate that was given to `campaign`", _named_leaders)

@@ -14,7 +14,7 @@ from kingslayer.history.op import AGAIN, FORMER, Call
 from kingslayer.workloads.holds.operations import HoldOperations
 from kingslayer.workloads.scripts.clients import PATIENT_S, Answer, ScriptClient
 from kingslayer.workloads.scripts.play import Play, Target
-from kingslayer.workloads.scripts.script import ANY, Manner, Moment, Request, Ttl, Wait
+from kingslayer.workloads.scripts.script import ANY, Manner, Milestone, ScriptRequest, ScriptWait, Ttl
 from kingslayer.workloads.scripts.times import DECIDING_S, INSTANT_S, LONG_MAX_S, Timer, now_s
 
 
@@ -60,7 +60,7 @@ class HoldKey(Target):
         """The time to live of the latest hold, unless it was released."""
         return self._latest.timer if self._latest and not self._latest.is_ended else None
 
-    async def send(self, request: Request) -> bool:
+    async def send(self, request: ScriptRequest) -> bool:
         """Send a request once. Return whether there is no point in repeating it."""
         operations = self._operations
         is_take = request.f in (operations.take, operations.wait)
@@ -86,19 +86,19 @@ class HoldKey(Target):
             await self._play.stage.pool.await_slot()
         return is_settled
 
-    async def due_s(self, wait: Wait) -> float:
+    async def due_s(self, wait: ScriptWait) -> float:
         """Return the time of a moment in the life of the latest hold."""
         times = self._times
         if self._first is None or self._latest is None:
             return now_s()
-        if wait.moment is not Moment.SETTLED:
+        if wait.moment is not Milestone.SETTLED:
             self._is_swept = wait.offset_ttls < 0
             return await times.due_s(wait, self._latest.timer)
 
         # A timer of the first hold may wrongly end a later one, which must be renewed to live so long.
         due_s = now_s() + 0.6 * times.beat_s
         if times.expires and self._operations.renew and self._latest is not self._first:
-            return max(due_s, await times.due_s(Wait(Moment.RETURNED), self._first.timer) + 0.3 * times.beat_s)
+            return max(due_s, await times.due_s(ScriptWait(Milestone.RETURNED), self._first.timer) + 0.3 * times.beat_s)
         return due_s
 
     async def give_back(self) -> None:
@@ -106,7 +106,7 @@ class HoldKey(Target):
         for actor, grant in [*self._grants.items()]:
             is_open = not grant.is_ended and grant.timer.is_running
             if self._operations.end and is_open and actor in self._play.actors:
-                await self.send(Request(actor, self._operations.end))
+                await self.send(ScriptRequest(actor, self._operations.end))
 
     def give_up(self) -> None:
         """Leave an abandoned key to the final phase, which decides whether it is stuck."""
@@ -129,7 +129,7 @@ class HoldKey(Target):
     def _is_released(self) -> bool:
         return self._latest is not None and not self._held_until_s
 
-    async def _take(self, client: ScriptClient, request: Request) -> bool:
+    async def _take(self, client: ScriptClient, request: ScriptRequest) -> bool:
         """Ask for the key. Return whether it was granted, or will not be within a script's patience."""
         times = self._times
         own = self._grants.get(request.actor)
@@ -160,10 +160,10 @@ class HoldKey(Target):
             self._grants[request.actor] = grant
         elif self._operations.end:
             await asyncio.sleep(INSTANT_S)
-            await self._ask(client, Request(ANY, self._operations.end), grant, None)
+            await self._ask(client, ScriptRequest(ANY, self._operations.end), grant, None)
         return True
 
-    def _is_alone(self, request: Request) -> bool:
+    def _is_alone(self, request: ScriptRequest) -> bool:
         """Return whether no other request begins together with this one."""
         return any(step.requests == (request,) for step in self._play.script.steps)
 
@@ -196,7 +196,7 @@ class HoldKey(Target):
         self._held_until_s = self._expiry_s(granted_s)
         return grant
 
-    async def _ask_about_grant(self, client: ScriptClient, request: Request) -> bool:
+    async def _ask_about_grant(self, client: ScriptClient, request: ScriptRequest) -> bool:
         """Renew, check or release a grant. Return whether the request could be sent."""
         operations = self._operations
         grant = self._grants.get(request.grant if request.is_of_twin else request.actor)
@@ -228,7 +228,9 @@ class HoldKey(Target):
         await self._ask(client, request, grant, mark)
         return True
 
-    async def _ask(self, client: ScriptClient, request: Request, grant: _Grant, mark: dict[str, Any] | None) -> None:
+    async def _ask(
+        self, client: ScriptClient, request: ScriptRequest, grant: _Grant, mark: dict[str, Any] | None
+    ) -> None:
         """Send a request about a grant, and note what its answer says."""
         operations = self._operations
         must_succeed = mark is None and self._is_rightful(grant) and not self._play.is_in_fault
@@ -271,7 +273,7 @@ class HoldKey(Target):
     async def _deliver(self, client: ScriptClient, call: Call) -> Answer:
         return await client.deliver(call, self._play.stage.pool.nodes)
 
-    def _timeout_s(self, request: Request) -> float:
+    def _timeout_s(self, request: ScriptRequest) -> float:
         """Return the least timeout of a request. One that may only time out gets the run's own."""
         times = self._times
         if self._play.is_in_fault:

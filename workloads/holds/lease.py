@@ -21,7 +21,7 @@ from kingslayer.api.facets import Lease, Leases
 from kingslayer.api.plain_values import identifier
 from kingslayer.api.protocols import Checker, Client
 from kingslayer.checkers.every_run.liveness import Liveness
-from kingslayer.checkers.facet_rule import Answer, FacetRule
+from kingslayer.checkers.facet_rule import FacetRule, JudgedAnswer
 from kingslayer.checkers.leases.leased_keys import LeasedKeys, lease_holds
 from kingslayer.checkers.life_cycles import Cycle, State, cycles_of
 from kingslayer.checkers.locks.answers import HoldAnswers
@@ -64,7 +64,7 @@ RENEW_CHANCE: Final = 0.3
 """The probability of a renewal otherwise. Most other turns are reads, which show when a key disappears."""
 
 
-def _new_leases(history: History) -> Iterator[Answer]:
+def _new_leases(history: History) -> Iterator[JudgedAnswer]:
     """Yield whether each granted lease has a unique id, to detect services that reuse one lease per client.
 
     A client's first grant cannot show such reuse, so it is skipped unless its id is a duplicate. Kept holds
@@ -78,7 +78,7 @@ def _new_leases(history: History) -> Iterator[Answer]:
         client = operation.invocation.process
         lease = freeze(history.value(operation.answer, Lease).id)
         if client in clients or lease in ids:
-            yield Answer("leases.grant", lease not in ids, operation.answer.value)
+            yield JudgedAnswer("leases.grant", lease not in ids, operation.answer.value)
         ids.add(lease)
         clients.add(client)
 

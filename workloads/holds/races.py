@@ -5,7 +5,7 @@ from __future__ import annotations
 import itertools
 from typing import Final
 
-from kingslayer.checkers.locks.specification import Standing
+from kingslayer.checkers.locks.specification import GrantState
 from kingslayer.checkers.races import CROWD, HEALTHY_CROWD, RACE, REUSE
 from kingslayer.workloads.holds.operations import HoldOperations, line
 from kingslayer.workloads.scripts.script import Script, script, together
@@ -17,7 +17,7 @@ WAITERS: Final = 5
 
 def of_valid_holds(operations: HoldOperations) -> list[Script]:
     """Return the races with a rightful holder, and the race for a key that the service has never seen."""
-    scripts = [_probed(operations, lines) for lines in _races(operations, Standing.VALID)]
+    scripts = [_probed(operations, lines) for lines in _races(operations, GrantState.VALID)]
     if operations.is_contended:
         scripts.append(_probed(operations, [together(*map(operations.rival, "abc"))]))
     return scripts
@@ -25,18 +25,18 @@ def of_valid_holds(operations: HoldOperations) -> list[Script]:
 
 def of_released_holds(operations: HoldOperations) -> list[Script]:
     """Return the races after a release."""
-    return [_probed(operations, lines) for lines in _races(operations, Standing.FREE)] if operations.end else []
+    return [_probed(operations, lines) for lines in _races(operations, GrantState.FREE)] if operations.end else []
 
 
 def that_wait(operations: HoldOperations, *, expires: bool) -> list[Script]:
     """Return the races after an expiry, and those after which a rival waits to see that the key becomes free."""
     if not expires:
         return []
-    late = [*_races(operations, Standing.TAKEN), *_races(operations, Standing.EXPIRED)]
+    late = [*_races(operations, GrantState.TAKEN), *_races(operations, GrantState.EXPIRED)]
     scripts = [_probed(operations, lines) for lines in late]
     if operations.is_contended:
         # A renewal that has revived a released hold blocks the key for longer than a correct service may.
-        frees = [lines for lines in _races(operations, Standing.VALID) if line("a", operations.end) in lines[-1]]
+        frees = [lines for lines in _races(operations, GrantState.VALID) if line("a", operations.end) in lines[-1]]
         scripts += [script(*lines, operations.rival("c", "until granted"), prefix=RACE) for lines in frees]
     return scripts
 
@@ -91,24 +91,24 @@ def _probed(operations: HoldOperations, lines: list[str]) -> Script:
     return script(*lines, rival, line("any", operations.look), *renewals, prefix=RACE)
 
 
-def _races(operations: HoldOperations, standing: Standing) -> list[list[str]]:
+def _races(operations: HoldOperations, standing: GrantState) -> list[list[str]]:
     """Return the way into a standing, followed by each race in it."""
-    if standing is Standing.TAKEN and not operations.is_contended:
+    if standing is GrantState.TAKEN and not operations.is_contended:
         return []
     way = {
-        Standing.VALID: [],
-        Standing.FREE: [line("a", operations.end)],
-        Standing.EXPIRED: ["wait until returned +0.05"],
-        Standing.TAKEN: ["wait until expiring", operations.rival("b", "until granted")],
+        GrantState.VALID: [],
+        GrantState.FREE: [line("a", operations.end)],
+        GrantState.EXPIRED: ["wait until returned +0.05"],
+        GrantState.TAKEN: ["wait until expiring", operations.rival("b", "until granted")],
     }[standing]
     return [[line("a", operations.take), *way, race] for race in _racing_steps(operations, standing)]
 
 
-def _racing_steps(operations: HoldOperations, standing: Standing) -> list[str]:
+def _racing_steps(operations: HoldOperations, standing: GrantState) -> list[str]:
     """Return what the first holder, a second client and a rival send at once."""
-    fs = operations.of_holder if standing is not Standing.FREE or operations.is_named else []
+    fs = operations.of_holder if standing is not GrantState.FREE or operations.is_named else []
     # The second client needs a grant: its own as the successor, or else that of the holder, as a twin.
-    is_successor = standing is Standing.TAKEN
+    is_successor = standing is GrantState.TAKEN
     pairs = [(f, "") for f in fs]
     if is_successor or operations.is_portable:
         changes = {operations.renew, operations.end}  # mere questions need no race with each other
@@ -117,11 +117,11 @@ def _racing_steps(operations: HoldOperations, standing: Standing) -> list[str]:
     steps = []
     for first_f, second_f in pairs:
         owners_f = second_f if is_successor else first_f
-        stays_held = standing in (Standing.VALID, Standing.TAKEN) and owners_f != operations.end
+        stays_held = standing in (GrantState.VALID, GrantState.TAKEN) and owners_f != operations.end
         rival = operations.rival("c", "meanwhile")
         if operations.blocks:  # a request for a key that stays held would only time out
             rival = "" if stays_held else operations.rival("c")
         steps.append(together(line("a", first_f), line("b", second_f, "" if is_successor else "grant=a"), rival))
-    if operations.is_contended and standing in (Standing.FREE, Standing.EXPIRED):
+    if operations.is_contended and standing in (GrantState.FREE, GrantState.EXPIRED):
         steps.append(together(*map(operations.rival, "bc")))
     return steps

@@ -14,7 +14,7 @@ from kingslayer.workloads.holds import across_faults, drawn, life_cycles, races
 from kingslayer.workloads.holds.key import HoldKey
 from kingslayer.workloads.holds.operations import HoldOperations, line
 from kingslayer.workloads.scripts.play import Play, Target
-from kingslayer.workloads.scripts.script import ANY, Moment, Request, Script, Ttl, script
+from kingslayer.workloads.scripts.script import ANY, Milestone, Script, ScriptRequest, Ttl, script
 from kingslayer.workloads.scripts.source import DRAWN, OPTIONAL_S, RACING_S, FaultPlan, Round, ScriptSource
 from kingslayer.workloads.scripts.times import Times
 
@@ -63,11 +63,11 @@ class HoldScripts(ScriptSource):
                 may_hang = is_in_fault or (request.f == self.by_role.wait and meets_holder)
                 # A service may limit the holds of one client, and a crowd would use them all up.
                 roles[request.actor] = roles.get(request.actor, script.keys > 1) or may_hang
-            if step.awaits(Moment.FAULT_BEGINS, Moment.FAULT_ENDS):
-                is_in_fault = step.awaits(Moment.FAULT_BEGINS)
+            if step.awaits(Milestone.FAULT_BEGINS, Milestone.FAULT_ENDS):
+                is_in_fault = step.awaits(Milestone.FAULT_BEGINS)
         roles.pop(ANY, None)
         # The requests of a quick race must not wait for those of another script.
-        is_quick_race = script.prefix == RACE and not script.awaits(*Moment)
+        is_quick_race = script.prefix == RACE and not script.awaits(*Milestone)
         return dict.fromkeys(roles, True) if is_quick_race else roles
 
     def trial(self, ttl: Ttl) -> Script:
@@ -83,7 +83,7 @@ class HoldScripts(ScriptSource):
         """Return whether any client can use a grant."""
         return self.by_role.is_portable
 
-    def check_request(self, request: Request, earlier: Sequence[Request]) -> None:
+    def check_request(self, request: ScriptRequest, earlier: Sequence[ScriptRequest]) -> None:
         """Refuse an observer with a name, a former grant that no request can name, and a second lease."""
         operations = self.by_role
         if request.actor != ANY and request.f not in (*self.takes, *operations.of_holder):

@@ -17,7 +17,7 @@ from kingslayer.workloads.own.load import OwnLoad
 from kingslayer.workloads.own.scripts import ScriptWriter
 from kingslayer.workloads.own.target import TRIAL, ConnectionProbes, OwnKey
 from kingslayer.workloads.scripts.play import Play, Target
-from kingslayer.workloads.scripts.script import Request, Script, Ttl, script
+from kingslayer.workloads.scripts.script import Script, ScriptRequest, Ttl, script
 from kingslayer.workloads.scripts.source import DRAWN, RACING_S, FaultPlan, Round, ScriptSource, UsualLoad
 from kingslayer.workloads.scripts.times import LONG_MAX_S, Times
 from kingslayer.workloads.workload import features_in
@@ -101,7 +101,7 @@ class OwnScripts(ScriptSource):
         """Return False: an actor can send two requests at once itself."""
         return False
 
-    def check_request(self, request: Request, earlier: Sequence[Request]) -> None:
+    def check_request(self, request: ScriptRequest, earlier: Sequence[ScriptRequest]) -> None:
         """Refuse a value that is not among an argument's choices, and a queue's script without exactly one task."""
         keys = self._keys
         for name, word in request.choices:

@@ -11,7 +11,7 @@ from kingslayer.primitives.signatures import KEYS
 from kingslayer.workloads.own.keys import Granted, OwnKeys
 from kingslayer.workloads.scripts.clients import PATIENT_S, Answer, ScriptClient, least_busy
 from kingslayer.workloads.scripts.play import Outage, Play, Target
-from kingslayer.workloads.scripts.script import Moment, Request, Wait
+from kingslayer.workloads.scripts.script import Milestone, ScriptRequest, ScriptWait
 from kingslayer.workloads.scripts.times import Timer, now_s
 
 CLAIMS_MAX: Final = 50
@@ -61,7 +61,7 @@ class OwnKey(Target):
         """The time to live that a request has started last."""
         return self._timer
 
-    async def send(self, request: Request) -> bool:
+    async def send(self, request: ScriptRequest) -> bool:
         """Send a request, and return whether it has got a grant."""
         keys = self._keys
         grant = None
@@ -87,13 +87,13 @@ class OwnKey(Target):
             keys.note_success(call, self._key, request.actor, answer.value, answer.process)
         return answer.is_ok and request.f in keys.takes
 
-    async def due_s(self, wait: Wait) -> float:
+    async def due_s(self, wait: ScriptWait) -> float:
         """Return the time of a moment. Without a time to live, the usual one counts from the last change."""
         timer = self._timer or self._last_change
         if timer is None:
             return now_s()
         return await self._play.stage.times.due_s(
-            Wait(Moment.OVERDUE) if wait.moment is Moment.SETTLED else wait, timer
+            ScriptWait(Milestone.OVERDUE) if wait.moment is Milestone.SETTLED else wait, timer
         )
 
     async def give_back(self) -> None:
@@ -107,13 +107,13 @@ class OwnKey(Target):
         """Return for how long to ask for a grant."""
         return self._play.stage.times.patience_s
 
-    def _client_for(self, request: Request, grant: Granted | None) -> ScriptClient | None:
+    def _client_for(self, request: ScriptRequest, grant: Granted | None) -> ScriptClient | None:
         clients = self._play.stage.pool.clients
         if grant and not self._keys.is_portable:
             return next((client for client in clients if client.process == grant.process), None)
         return self._play.actors.get(request.actor) or least_busy(clients)
 
-    def _call(self, request: Request, grant: Granted | None = None) -> Call:
+    def _call(self, request: ScriptRequest, grant: Granted | None = None) -> Call:
         choices = self._keys.signatures[request.f].operation.choices
         chosen: dict[str, Any] = {}
         for name, word in request.choices:
@@ -122,7 +122,7 @@ class OwnKey(Target):
             chosen["ttl_s"] = self._play.stage.times.seconds(request.ttl)
         return replace(self._keys.call(request.f, self._key, request.actor, grant, chosen), lasts_s=PATIENT_S)
 
-    async def _ask(self, request: Request, call: Call, client: ScriptClient) -> Answer:
+    async def _ask(self, request: ScriptRequest, call: Call, client: ScriptClient) -> Answer:
         keys = self._keys
         keys.used[self.name] = self._key
         is_bound_to_client = request.f in keys.of_holders and not keys.is_portable
@@ -138,7 +138,7 @@ class OwnKey(Target):
             self.has_missed = True
         return answer
 
-    async def _claim(self, request: Request, client: ScriptClient) -> bool:
+    async def _claim(self, request: ScriptRequest, client: ScriptClient) -> bool:
         """Claim until the queue is empty, or some client has this script's task. Return whether one has."""
         keys = self._keys
         key = self._key

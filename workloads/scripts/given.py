@@ -8,7 +8,16 @@ from kingslayer.api.errors import UsageError
 from kingslayer.checkers.life_cycles import PREFIX
 from kingslayer.checkers.races import RACE, REUSE
 from kingslayer.history.scripts import Lines, ScriptMistake
-from kingslayer.workloads.scripts.script import ANY, GIVEN_MOMENTS, Manner, Moment, Request, Script, Step, script
+from kingslayer.workloads.scripts.script import (
+    ANY,
+    GIVEN_MOMENTS,
+    Manner,
+    Milestone,
+    Script,
+    ScriptRequest,
+    ScriptStep,
+    script,
+)
 from kingslayer.workloads.scripts.source import ScriptSource
 
 
@@ -40,24 +49,26 @@ def check_operation(f: str, operations: Collection[str]) -> None:
         raise UsageError(f"the service has no operation {f!r}", f"choose one of {', '.join(operations)}")
 
 
-def _check_wait(step: Step, earlier: Script, source: ScriptSource) -> None:
+def _check_wait(step: ScriptStep, earlier: Script, source: ScriptSource) -> None:
     if step.wait is None or step.is_fault:
         return
     moment = step.wait.moment
     if moment not in GIVEN_MOMENTS:
         raise UsageError(f"a case cannot wait until {moment}", f"choose one of {', '.join(GIVEN_MOMENTS)}")
 
-    if moment is Moment.FAULT_ENDS:
-        of_faults = [other for other in earlier.steps if other.awaits(Moment.FAULT_BEGINS, Moment.FAULT_ENDS)]
+    if moment is Milestone.FAULT_ENDS:
+        of_faults = [other for other in earlier.steps if other.awaits(Milestone.FAULT_BEGINS, Milestone.FAULT_ENDS)]
         if not (of_faults and of_faults[-1].is_fault):
             raise UsageError("no fault has begun", "put a line such as `partition leader` before it")
     elif not earlier.requests:
         raise UsageError("there is no hold to wait for", f"put `a: {source.changes[0]}` before it")
-    elif moment not in (Moment.AGED, Moment.SETTLED) and not source.times.expires:
+    elif moment not in (Milestone.AGED, Milestone.SETTLED) and not source.times.expires:
         raise UsageError("the holds of this service do not expire within a run", "wait until aged or settled")
 
 
-def _check_request(request: Request, step: Step, earlier: Sequence[Request], source: ScriptSource) -> None:
+def _check_request(
+    request: ScriptRequest, step: ScriptStep, earlier: Sequence[ScriptRequest], source: ScriptSource
+) -> None:
     check_operation(request.f, source.operations)
     allowed = source.operations[request.f]
     for name in request.arguments:

@@ -11,7 +11,16 @@ from typing import Final, Protocol
 
 from kingslayer.history.scripts import Played
 from kingslayer.workloads.scripts.clients import Answer, Pool, ScriptClient, least_busy
-from kingslayer.workloads.scripts.script import ANY, LASTING, Manner, Moment, Request, Script, Step, Wait
+from kingslayer.workloads.scripts.script import (
+    ANY,
+    LASTING,
+    Manner,
+    Milestone,
+    Script,
+    ScriptRequest,
+    ScriptStep,
+    ScriptWait,
+)
 from kingslayer.workloads.scripts.times import INSTANT_S, Timer, Times, now_s
 
 RACE_REPEATS_MAX: Final = 8
@@ -81,11 +90,11 @@ class Target(ABC):
         """The time to live of its latest hold; None if there is none, or its holder has ended it."""
 
     @abstractmethod
-    async def send(self, request: Request) -> bool:
+    async def send(self, request: ScriptRequest) -> bool:
         """Send a request once. Return whether there is no point in repeating it, as after a grant."""
 
     @abstractmethod
-    async def due_s(self, wait: Wait) -> float:
+    async def due_s(self, wait: ScriptWait) -> float:
         """Return the time of a moment in the life of its hold."""
 
     @abstractmethod
@@ -148,12 +157,12 @@ class Play:
     def cued_steps(self) -> range:
         """The positions of the steps that are played just before the fault: the last, or all if the hold is short."""
         steps = self.script.steps
-        fault = next((position for position, step in enumerate(steps) if step.awaits(Moment.FAULT_BEGINS)), 0)
+        fault = next((position for position, step in enumerate(steps) if step.awaits(Milestone.FAULT_BEGINS)), 0)
         is_lasting = self.script.requests[0].ttl in LASTING
         return range(max(0, fault - 1) if is_lasting else 0, fault)
 
     @property
-    def cued_requests(self) -> list[Request]:
+    def cued_requests(self) -> list[ScriptRequest]:
         """The requests of those steps."""
         return [request for position in self.cued_steps for request in self.script.steps[position].requests]
 
@@ -205,12 +214,12 @@ class Play:
         if self._bounds and not self._gap:
             self._gap = f"at `{self.script.lines[len(self._bounds) - 1]}`, {why}"
 
-    def note_unsent(self, request: Request) -> None:
+    def note_unsent(self, request: ScriptRequest) -> None:
         """Note that an actor could not send a request about its grant."""
         if request.manner is not Manner.MEANWHILE:
             self.note_gap(f"{request.actor} had lost its grant with its connection, or needs `named_grants` to name it")
 
-    def note_answer(self, request: Request, answer: Answer) -> None:
+    def note_answer(self, request: ScriptRequest, answer: Answer) -> None:
         """Note a gap if the service has not answered a request that is sent only once, outside a fault."""
         self.answer = answer
         is_repeated = request.manner in (Manner.MEANWHILE, Manner.UNTIL_GRANTED)
@@ -257,14 +266,14 @@ class Play:
 
             if self._must_leave_valid_hold(position) and self._has_expired():
                 self.note_gap("the hold had already expired; it may need a longer `ttl`")
-            if self.script.awaits(Moment.FAULT_ENDS):
+            if self.script.awaits(Milestone.FAULT_ENDS):
                 self._dismiss_finished_actors(position)
 
     def _must_leave_valid_hold(self, position: int) -> bool:
         """Return whether a step is only of use if the hold is still valid after it."""
         step = self.script.steps[position]
-        if not step.awaits(Moment.FAULT_ENDS):
-            return step.awaits(Moment.AGED, Moment.EXPIRING) and not step.requests
+        if not step.awaits(Milestone.FAULT_ENDS):
+            return step.awaits(Milestone.AGED, Milestone.EXPIRING) and not step.requests
         earlier = Script(self.script.steps[:position])
         if earlier.last_ttl:
             return earlier.last_ttl in LASTING
@@ -292,7 +301,7 @@ class Play:
         needed = {request.actor for step in self.script.steps[position + 1 :] for request in step.requests}
         self.dismiss(*(actor for actor, client in self.actors.items() if client.is_exclusive and actor not in needed))
 
-    async def _play(self, step: Step, *, is_first: bool) -> bool:
+    async def _play(self, step: ScriptStep, *, is_first: bool) -> bool:
         """Play a step. Return False if it has asked for a grant in vain."""
         if is_first and self.script.keys > 1:
             await self._grow_crowd(step.requests[0])
@@ -312,7 +321,7 @@ class Play:
             is_over.set()
         return all(results)
 
-    async def _grow_crowd(self, request: Request) -> None:
+    async def _grow_crowd(self, request: ScriptRequest) -> None:
         """Send the first request on as many keys as the service accepts in a short time, and drop the others."""
         end_s = now_s() + CROWD_STEP_S
         failures = 0
@@ -324,7 +333,7 @@ class Play:
             if target.has_missed:
                 failures += 1
 
-    async def _send(self, request: Request) -> bool:
+    async def _send(self, request: ScriptRequest) -> bool:
         if request.manner is Manner.UNTIL_GRANTED:
             return await self._ask_until_granted(request)
         if request.manner is Manner.LATER:
@@ -333,7 +342,7 @@ class Play:
             await self._send_once(target, request)
         return True
 
-    async def _send_once(self, target: Target, request: Request) -> bool:
+    async def _send_once(self, target: Target, request: ScriptRequest) -> bool:
         if not self.is_in_fault:
             await self._await_calm()
         return await target.send(request)
@@ -343,7 +352,7 @@ class Play:
         if self.stage.outage.is_on:
             await self.stage.outage.ended.wait()
 
-    async def _ask_until_granted(self, request: Request) -> bool:
+    async def _ask_until_granted(self, request: ScriptRequest) -> bool:
         """Ask for each key in turn, for as long as the service makes progress. Return whether all were granted."""
         times = self.stage.times
         pending = self._live
@@ -370,32 +379,32 @@ class Play:
             # Ask often, because this measures the lag. Slow down, so that a long lock delay causes no flood.
             await asyncio.sleep(times.beat_s / 25 + waited_s / 50)
 
-    async def _repeat(self, request: Request, is_over: asyncio.Event) -> None:
+    async def _repeat(self, request: ScriptRequest, is_over: asyncio.Event) -> None:
         """Repeat a request so often that a holder that renews stays well within its time to live."""
         pause_s = 0.3 * self.stage.times.beat_s
         while not is_over.is_set() and not await self._send_once(self.targets[0], request):
             await within(pause_s, is_over.wait())
 
-    async def _repeat_in_race(self, request: Request, is_over: asyncio.Event) -> None:
+    async def _repeat_in_race(self, request: ScriptRequest, is_over: asyncio.Event) -> None:
         """Repeat a request at once. A wrong release does harm only if a rival comes between check and change."""
         for _ in range(RACE_REPEATS_MAX):
             if await self._send_once(self.targets[0], request) or is_over.is_set():
                 return
 
-    async def _wait(self, wait: Wait) -> None:
+    async def _wait(self, wait: ScriptWait) -> None:
         match wait.moment:
-            case Moment.FAULT_BEGINS:
+            case Milestone.FAULT_BEGINS:
                 if self._outage.began.is_set():
                     self.note_gap("the fault came before the earlier steps were done")
                 await self._await(self._outage.began)
                 self.is_in_fault = True
-            case Moment.FAULT_ENDS:
+            case Milestone.FAULT_ENDS:
                 await self._await(self._outage.ended)
                 self.is_in_fault = False
                 self._outage = self.stage.outage
-            case Moment.OTHERS_END:
+            case Milestone.OTHERS_END:
                 await self._await(self.others_end)
-            case Moment.RUN_ENDS:
+            case Milestone.RUN_ENDS:
                 await self._await(self.stage.run_ends)
             case _:
                 due_s = max([await target.due_s(wait) for target in self._live], default=0.0)

@@ -16,7 +16,7 @@ from kingslayer.workloads.scripts.clients import PATIENT_S, Pool, ScriptClient, 
 from kingslayer.workloads.scripts.given import given_script
 from kingslayer.workloads.scripts.options import ACROSS_FAULTS, Mode
 from kingslayer.workloads.scripts.play import Journal, Play, Stage, within
-from kingslayer.workloads.scripts.script import Moment, Script, Ttl
+from kingslayer.workloads.scripts.script import Milestone, Script, Ttl
 from kingslayer.workloads.scripts.source import RACING_S, Round, ScriptSource, UsualLoad
 from kingslayer.workloads.scripts.times import LONG_MAX_S, SLOW_S, TICK_S, now_s, until
 
@@ -121,7 +121,7 @@ class Player:
             if self._rounds:
                 self._rounds.cancel()
             self.stage.run_ends.set()
-            await self._stop(play for play in self.plays if not play.script.awaits(Moment.RUN_ENDS))
+            await self._stop(play for play in self.plays if not play.script.awaits(Milestone.RUN_ENDS))
             await until(lambda: not self.plays, 2 * PATIENT_S)
             await self._stop(self.plays)
         self._has_ended.set()
@@ -155,7 +155,7 @@ class Player:
     async def given_round(self) -> Round:
         """Return the copies of the given scripts, after measuring the lag if their waits depend on it."""
         source = self.source
-        needs_lag = any(script.awaits(Moment.RETURNED, Moment.SETTLED) for script in self.given)
+        needs_lag = any(script.awaits(Milestone.RETURNED, Milestone.SETTLED) for script in self.given)
         if needs_lag and source.times.expires and source.times.lag_s == math.inf:
             await self._play_round(Round([source.takeover()]))
 
@@ -233,10 +233,10 @@ class Player:
             await asyncio.wait(active, timeout=TICK_S, return_when=asyncio.FIRST_COMPLETED)
         await self.stage.pool.await_slot(calls=1 if at_once < math.inf else 3)
         if play := await self.begin(script, min(within_s, 2 * self.source.times.patience_s)):
-            is_by_chance = script.prefix == RACE or script.keys > 1 or script.awaits(Moment.RUN_ENDS)
+            is_by_chance = script.prefix == RACE or script.keys > 1 or script.awaits(Milestone.RUN_ENDS)
             is_sure = within_s == math.inf or script.is_given
             play.is_required = is_sure and not is_by_chance
-        if script.awaits(Moment.OTHERS_END):  # the others play beside its holds
+        if script.awaits(Milestone.OTHERS_END):  # the others play beside its holds
             await self.await_parked()
 
     def _is_stuck(self) -> bool:

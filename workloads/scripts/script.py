@@ -50,7 +50,7 @@ class Manner(StrEnum):
     PATIENTLY = "patiently"  # once, with a timeout that allows for an expiry
 
 
-class Moment(StrEnum):
+class Milestone(StrEnum):
     """What a script can wait for. Times of a hold count from its last grant or renewal."""
 
     AGED = "aged"  # a renewal now moves the expiry noticeably
@@ -65,8 +65,8 @@ class Moment(StrEnum):
     RUN_ENDS = "the run ends"
 
 
-OF_EXPIRY: Final = (Moment.EXPIRING, Moment.EXPIRED, Moment.RETURNED, Moment.OVERDUE)
-GIVEN_MOMENTS: Final = (Moment.AGED, *OF_EXPIRY, Moment.SETTLED, Moment.FAULT_ENDS)
+OF_EXPIRY: Final = (Milestone.EXPIRING, Milestone.EXPIRED, Milestone.RETURNED, Milestone.OVERDUE)
+GIVEN_MOMENTS: Final = (Milestone.AGED, *OF_EXPIRY, Milestone.SETTLED, Milestone.FAULT_ENDS)
 """The moments that a given script can wait for."""
 _ARGUMENTS: Final[dict[str, Sequence[str]]] = {
     "ttl": tuple(Ttl),
@@ -79,7 +79,7 @@ _ARGUMENTS: Final[dict[str, Sequence[str]]] = {
 """The values of each argument. Those of `grant` depend on the script."""
 
 
-class Request(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class ScriptRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A request of one actor.
 
     Attributes:
@@ -112,14 +112,14 @@ class Request(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         return self.grant not in ("", "former")
 
 
-class Wait(NamedTuple):
+class ScriptWait(NamedTuple):
     """A wait until a moment, which is shifted by some times to live."""
 
-    moment: Moment
+    moment: Milestone
     offset_ttls: float = 0.0
 
 
-class Step(NamedTuple):
+class ScriptStep(NamedTuple):
     """Requests that begin at the same moment, and a wait beside them.
 
     Attributes:
@@ -127,8 +127,8 @@ class Step(NamedTuple):
         is_fault: that line names a fault, and this step waits for its beginning.
     """
 
-    requests: tuple[Request, ...] = ()
-    wait: Wait | None = None
+    requests: tuple[ScriptRequest, ...] = ()
+    wait: ScriptWait | None = None
     line: int = 0
     is_fault: bool = False
 
@@ -137,7 +137,7 @@ class Step(NamedTuple):
         """Whether it waits for nothing, so that its requests race."""
         return self.wait is None and all(request.manner in (Manner.ONCE, Manner.MEANWHILE) for request in self.requests)
 
-    def awaits(self, *moments: Moment) -> bool:
+    def awaits(self, *moments: Milestone) -> bool:
         """Return whether the step waits for one of these moments."""
         return self.wait is not None and self.wait.moment in moments
 
@@ -152,7 +152,7 @@ class Script(NamedTuple):
         is_given: it comes from a case, and not from the workload.
     """
 
-    steps: tuple[Step, ...]
+    steps: tuple[ScriptStep, ...]
     cycles: tuple[Cycle, ...] = ()
     prefix: str = PREFIX
     keys: int = 1
@@ -160,14 +160,14 @@ class Script(NamedTuple):
     is_given: bool = False
 
     @property
-    def requests(self) -> list[Request]:
+    def requests(self) -> list[ScriptRequest]:
         """The requests of all steps."""
         return [request for step in self.steps for request in step.requests]
 
     @property
     def begins_in_fault(self) -> bool:
         """Whether its first steps are meant for a fault that has already begun."""
-        return self.awaits(Moment.FAULT_ENDS) and not self.awaits(Moment.FAULT_BEGINS)
+        return self.awaits(Milestone.FAULT_ENDS) and not self.awaits(Milestone.FAULT_BEGINS)
 
     @property
     def last_ttl(self) -> Ttl | None:
@@ -176,7 +176,7 @@ class Script(NamedTuple):
         asking = [request for request in self.requests if request.f in with_ttl and request.actor != ANY]
         return asking[-1].ttl if asking else None
 
-    def awaits(self, *moments: Moment) -> bool:
+    def awaits(self, *moments: Milestone) -> bool:
         """Return whether any step waits for one of these moments."""
         return any(step.awaits(*moments) for step in self.steps)
 
@@ -193,7 +193,7 @@ def script(*lines: str, cycles: tuple[Cycle, ...] = (), prefix: str = PREFIX, ke
         ScriptMistake: a line is malformed.
     """
     lines = tuple(filter(None, lines))
-    steps: list[Step] = []
+    steps: list[ScriptStep] = []
     for position in range(len(lines)):
         try:
             steps += _steps_of(lines, position)
@@ -212,13 +212,13 @@ def parts_of(line: str) -> list[str]:
     return [part.strip() for part in line.split("|")]
 
 
-def _steps_of(lines: Lines, position: int) -> Iterator[Step]:
+def _steps_of(lines: Lines, position: int) -> Iterator[ScriptStep]:
     """Yield the step of a line. A fault has a second one for its end, unless a later line waits for that."""
     if is_fault(lines[position]):
-        yield Step(wait=Wait(Moment.FAULT_BEGINS), line=position, is_fault=True)
+        yield ScriptStep(wait=ScriptWait(Milestone.FAULT_BEGINS), line=position, is_fault=True)
         following = itertools.takewhile(lambda line: not is_fault(line) and line != FAULT_BEGINS, lines[position + 1 :])
         if not any(FAULT_ENDS in line for line in following):
-            yield Step(wait=Wait(Moment.FAULT_ENDS), line=position)
+            yield ScriptStep(wait=ScriptWait(Milestone.FAULT_ENDS), line=position)
         return
 
     requests = []
@@ -230,25 +230,25 @@ def _steps_of(lines: Lines, position: int) -> Iterator[Step]:
             wait = _wait_of(part)
         else:
             raise UsageError(f"{part!r} is not a request", "give each wait and each fault a line of its own")
-    yield Step(tuple(requests), wait, position)
+    yield ScriptStep(tuple(requests), wait, position)
 
 
-def _wait_of(text: str) -> Wait:
+def _wait_of(text: str) -> ScriptWait:
     match = _WAIT.fullmatch(text)
     moments = ", ".join(GIVEN_MOMENTS)
     if not match:
         hint = f"write `ACTOR: OPERATION`, or `wait until` and one of {moments}"
         raise UsageError(f"{text!r} is neither a request nor a wait", hint)
-    if match["moment"] not in tuple(Moment):
+    if match["moment"] not in tuple(Milestone):
         raise UsageError(f"unknown moment {match['moment']!r}", f"choose one of {moments}")
 
-    wait = Wait(Moment(match["moment"]), float(match["offset"] or 0))
-    if wait.offset_ttls and wait.moment not in (Moment.RETURNED, Moment.OVERDUE):
+    wait = ScriptWait(Milestone(match["moment"]), float(match["offset"] or 0))
+    if wait.offset_ttls and wait.moment not in (Milestone.RETURNED, Milestone.OVERDUE):
         raise UsageError(f"the moment {wait.moment} cannot be shifted", "shift returned or overdue")
     return wait
 
 
-def _request_of(actor: str, f: str, words: Sequence[str]) -> Request:
+def _request_of(actor: str, f: str, words: Sequence[str]) -> ScriptRequest:
     arguments = dict(word.split("=", 1) for word in words if "=" in word)
     for name, value in arguments.items():
         if name not in _ARGUMENTS:
@@ -265,5 +265,5 @@ def _request_of(actor: str, f: str, words: Sequence[str]) -> Request:
         f = match["f"]
         choices = [pair.split("=") for pair in match["pairs"].split(",")]
     return msgspec.convert(
-        {"actor": actor, "f": f, "manner": manner, "choices": choices, **arguments}, Request, strict=False
+        {"actor": actor, "f": f, "manner": manner, "choices": choices, **arguments}, ScriptRequest, strict=False
     )

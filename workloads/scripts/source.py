@@ -18,7 +18,7 @@ from kingslayer.history.history import History
 from kingslayer.history.scripts import given_in
 from kingslayer.workloads.scripts.options import ACROSS_FAULTS, ONLY_CYCLE, Mode, length_in, mode_in
 from kingslayer.workloads.scripts.play import Play, Stage, Target
-from kingslayer.workloads.scripts.script import Request, Script, Ttl
+from kingslayer.workloads.scripts.script import Script, ScriptRequest, Ttl
 from kingslayer.workloads.scripts.times import Times
 
 CROWD_SIZE: Final = 300
@@ -146,7 +146,7 @@ class ScriptSource(ABC):
         """Return whether an actor of a given script may send this request about another one's grant."""
 
     @abstractmethod
-    def check_request(self, request: Request, earlier: Sequence[Request]) -> None:
+    def check_request(self, request: ScriptRequest, earlier: Sequence[ScriptRequest]) -> None:
         """Raise UsageError if a given script cannot send a request after these earlier ones."""
 
     def adapted(self, given: Script) -> Script:

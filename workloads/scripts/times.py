@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 
 from kingslayer.api.features import Features
 from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE
-from kingslayer.workloads.scripts.script import Moment, Ttl, Wait
+from kingslayer.workloads.scripts.script import Milestone, ScriptWait, Ttl
 
 TICK_S: Final = 0.05
 """How often a wait checks its condition."""
@@ -111,7 +111,7 @@ class Times:
         """Note that an abandoned hold has just come back. The shortest lag counts, since slow polls add to it."""
         self.lag_s = min(self.lag_s, max(0.0, now_s() - abandoned.asked_s - abandoned.ttl_s))
 
-    async def due_s(self, wait: Wait, timer: Timer) -> float:
+    async def due_s(self, wait: ScriptWait, timer: Timer) -> float:
         """Return the time of a moment in the life of a hold.
 
         The request's time counts for a call that must be in time, and the answer's for one that must be too late.
@@ -119,16 +119,16 @@ class Times:
         ttl_s = timer.ttl_s
         expiry_s = timer.answered_s + ttl_s
         match wait.moment:
-            case Moment.AGED:
+            case Milestone.AGED:
                 return timer.asked_s + min(AGED_S, ttl_s / 2)
-            case Moment.EXPIRING:
+            case Milestone.EXPIRING:
                 return timer.asked_s + ttl_s - min(IN_TIME_S, ttl_s / 5)
-            case Moment.EXPIRED:
+            case Milestone.EXPIRED:
                 return expiry_s + ttl_s * CLOCKS_AGREE + self.beat_s / 10
-            case Moment.OVERDUE:
+            case Milestone.OVERDUE:
                 return expiry_s + ttl_s * (CLOCKS_AGREE + wait.offset_ttls) + self.late_s + TICK_S
 
-        assert wait.moment is Moment.RETURNED
+        assert wait.moment is Milestone.RETURNED
         if not await until(lambda: self.lag_s < math.inf, self.patience_s):  # another script measures it
             return now_s()
         return expiry_s + self.lag_s + wait.offset_ttls * ttl_s

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator
 
 from kingslayer.api.features import REUSABLE_DEAD_IDS
 from kingslayer.checkers.races import CROWD, HEALTHY_CROWD, RACE, REUSE
-from kingslayer.checkers.tasks.specification import Standing
+from kingslayer.checkers.tasks.specification import ClaimState
 from kingslayer.primitives import tasks as promises
 from kingslayer.workloads.scripts.script import Script, script, together
 from kingslayer.workloads.scripts.source import CROWD_SIZE, HEALTHY_CROWD_SIZE
@@ -20,23 +20,23 @@ def for_new_task(operations: TaskOperations) -> Script:
     return script(together(*submits, "c: claim"), together("a: claim", "b: claim"), prefix=RACE)
 
 
-def in_standing(operations: TaskOperations, standing: Standing, twins: Collection[str]) -> list[Script]:
+def in_standing(operations: TaskOperations, standing: ClaimState, twins: Collection[str]) -> list[Script]:
     """Return each race in a standing. `twins` are the reports that another client may send about the first claim."""
     way = {
-        Standing.VALID: "",
-        Standing.COMPLETED: "a: complete",
-        Standing.FAILED: "a: fail",
-        Standing.EXPIRED: "wait until expired",
-        Standing.TAKEN: claim("b"),
+        ClaimState.VALID: "",
+        ClaimState.COMPLETED: "a: complete",
+        ClaimState.FAILED: "a: fail",
+        ClaimState.EXPIRED: "wait until expired",
+        ClaimState.TAKEN: claim("b"),
     }[standing]
     scripts = []
     for first, second in _pairs(operations, standing, twins):
-        rival = "c: claim meanwhile" if standing is Standing.VALID and first else "c: claim"
+        rival = "c: claim meanwhile" if standing is ClaimState.VALID and first else "c: claim"
         # Among many expired tasks, each further claim would take one that another race needs.
-        if standing is Standing.TAKEN and first:
+        if standing is ClaimState.TAKEN and first:
             rival = ""
         # If the race has put the task back twice, a further worker gets it while the rival has it.
-        probe = "d: claim" if standing is Standing.VALID else ""
+        probe = "d: claim" if standing is ClaimState.VALID else ""
         scripts.append(script(claim("a"), way, together(first, second, rival), probe, prefix=RACE))
     return scripts
 
@@ -74,14 +74,14 @@ def crowd(*, can_abandon: bool) -> Script:
     return script("any: submit ttl=medium", *abandoned, COMES_BACK, prefix=CROWD, keys=CROWD_SIZE)
 
 
-def _pairs(operations: TaskOperations, standing: Standing, twins: Collection[str]) -> list[tuple[str, str]]:
+def _pairs(operations: TaskOperations, standing: ClaimState, twins: Collection[str]) -> list[tuple[str, str]]:
     """Return what the first worker and another client send at once. An empty line leaves the race to the rival."""
     promised = operations.promised
-    has_ended = standing in (Standing.FAILED, Standing.COMPLETED)
+    has_ended = standing in (ClaimState.FAILED, ClaimState.COMPLETED)
     fs = operations.reports if operations.can_repeat or not has_ended else []
     reports = [f"a: {f}" for f in fs]
     pairs = [("", "d: claim")]
-    if standing is Standing.TAKEN:
+    if standing is ClaimState.TAKEN:
         pairs += itertools.product(reports, [f"b: {f}" for f in fs])
     elif twins and not has_ended:
         pairs += [(f"a: {f}", f"any: {other} grant=a") for f in fs for other in fs if other in twins or other == f]
@@ -93,6 +93,6 @@ def _pairs(operations: TaskOperations, standing: Standing, twins: Collection[str
     # With `unique_ids` alone, an id may become free when its task is completed.
     if promises.LASTING_IDS in promised:
         pairs += [(report, "any: submit") for report in ("", *reports)]
-    elif promises.UNIQUE_IDS in promised and standing is not Standing.COMPLETED:
+    elif promises.UNIQUE_IDS in promised and standing is not ClaimState.COMPLETED:
         pairs += [(report, "any: submit") for report in ("", *reports) if report != "a: complete"]
     return pairs

@@ -15,14 +15,14 @@ from kingslayer.api.features import PORTABLE_GRANTS, Features
 from kingslayer.checkers.life_cycles import cycles_of
 from kingslayer.checkers.races import RACE
 from kingslayer.checkers.tasks.operations import REPORTS
-from kingslayer.checkers.tasks.specification import DISPATCH_S, Standing
+from kingslayer.checkers.tasks.specification import DISPATCH_S, ClaimState
 from kingslayer.history.op import DISCONNECT
 from kingslayer.primitives import tasks as promises
 from kingslayer.promises.facts import RETURN_S
 from kingslayer.promises.row import Promised
 from kingslayer.workloads.scripts.options import Mode
 from kingslayer.workloads.scripts.play import Play, Stage, Target
-from kingslayer.workloads.scripts.script import ANY, Manner, Moment, Request, Script, Ttl, Wait, script
+from kingslayer.workloads.scripts.script import ANY, Manner, Milestone, Script, ScriptRequest, ScriptWait, Ttl, script
 from kingslayer.workloads.scripts.source import DRAWN, RACING_S, FaultPlan, Round, ScriptSource, UsualLoad
 from kingslayer.workloads.scripts.times import SLOW_S, Times
 from kingslayer.workloads.tasks import across_faults, drawn, life_cycles, races
@@ -100,7 +100,7 @@ class TaskScripts(ScriptSource):
         """Return whether a twin's report can be judged without knowing how the queue answers after a failure."""
         return self._dispatcher.has_twins and f not in ("fail", DISCONNECT)
 
-    def check_request(self, request: Request, earlier: Sequence[Request]) -> None:
+    def check_request(self, request: ScriptRequest, earlier: Sequence[ScriptRequest]) -> None:
         """Refuse a request about a task that does not exist yet, and one whose effect the queue leaves open."""
         if earlier and request.f == "submit" and not request.id:
             may_be_completed = any(other.f == "complete" for other in earlier)
@@ -130,7 +130,7 @@ class TaskScripts(ScriptSource):
                 steps[position] = step._replace(requests=(replace(request, manner=Manner.UNTIL_GRANTED),))
             else:
                 asking = replace(request, manner=Manner.MEANWHILE)
-                steps[position] = step._replace(requests=(asking,), wait=Wait(Moment.SETTLED))
+                steps[position] = step._replace(requests=(asking,), wait=ScriptWait(Milestone.SETTLED))
         return given._replace(steps=tuple(steps))
 
     def whole_run(self) -> Script:
@@ -161,22 +161,22 @@ class TaskScripts(ScriptSource):
     def races(self, random: Random) -> Iterator[Round]:
         """Yield the quick races one at a time, since a claim may get any task; then those that wait, and the crowds."""
         operations = self._operations
-        ended = races.in_standing(operations, Standing.COMPLETED, ())
+        ended = races.in_standing(operations, ClaimState.COMPLETED, ())
         if "fail" in operations.reports:
             ended.append(script(claim("a"), "a: fail", *operations.each_report("a"), prefix=RACE))
-            ended += races.in_standing(operations, Standing.FAILED, ())
+            ended += races.in_standing(operations, ClaimState.FAILED, ())
         yield Round(ended, at_once=1)
 
         twins = self._reports_of_twins()
-        valid = [races.for_new_task(operations), *races.in_standing(operations, Standing.VALID, twins)]
+        valid = [races.for_new_task(operations), *races.in_standing(operations, ClaimState.VALID, twins)]
         repeats = [race for _ in range(RACE_REPEATS) for race in random.sample(valid, len(valid))]
         yield Round(valid, repeats, RACING_S, at_once=1)
 
         if self.holds_many:
-            yield Round(races.in_standing(operations, Standing.EXPIRED, twins))
+            yield Round(races.in_standing(operations, ClaimState.EXPIRED, twins))
             can_last = self.times.seconds(Ttl.LONG) > self.times.usual_s
             beside = [races.healthy_crowd()] if can_last else []
-            yield Round([*beside, *races.in_standing(operations, Standing.TAKEN, twins)])
+            yield Round([*beside, *races.in_standing(operations, ClaimState.TAKEN, twins)])
         yield Round([*races.reuse(operations)], at_once=self.at_once())
         yield Round([races.crowd(can_abandon=self.holds_many)])
 

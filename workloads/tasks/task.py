@@ -22,7 +22,7 @@ from kingslayer.history.op import AGAIN, DISCONNECT, FORMER, Call
 from kingslayer.primitives import tasks as promises
 from kingslayer.workloads.scripts.clients import PATIENT_S, Answer, ScriptClient, least_busy
 from kingslayer.workloads.scripts.play import Play, Target, within
-from kingslayer.workloads.scripts.script import ANY, Manner, Moment, Request, Step, Wait
+from kingslayer.workloads.scripts.script import ANY, Manner, Milestone, ScriptRequest, ScriptStep, ScriptWait
 from kingslayer.workloads.scripts.times import INSTANT_S, Timer, now_s, until
 from kingslayer.workloads.tasks.client import plain_task, report
 from kingslayer.workloads.tasks.dispatcher import Dispatcher, Wish
@@ -60,7 +60,7 @@ class ScriptTask(Target):
         self._claims: list[_Claimed] = []
         self._position = 0
         self._entered_s = 0.0
-        self._served: set[tuple[int, Request]] = set()
+        self._served: set[tuple[int, ScriptRequest]] = set()
         self._has_claim = asyncio.Event()
         self._stays_from_s = math.inf
         self._open_submits = 0
@@ -100,16 +100,16 @@ class ScriptTask(Target):
         step = self._step
         following = self._play.script.steps[position + 1 : position + 2]
         needs_task = bool(following and following[0].requests and not _polled_claim(following[0]))
-        if _polled_claim(step) or step.awaits(Moment.FAULT_BEGINS):
+        if _polled_claim(step) or step.awaits(Milestone.FAULT_BEGINS):
             self._stays_from_s = math.inf
-        elif needs_task and step.awaits(Moment.EXPIRED, Moment.RETURNED):
-            self._stays_from_s = await self.due_s(Wait(Moment.EXPIRING))
+        elif needs_task and step.awaits(Milestone.EXPIRED, Milestone.RETURNED):
+            self._stays_from_s = await self.due_s(ScriptWait(Milestone.EXPIRING))
         elif needs_task and any(request.f in ("fail", "submit") for request in step.requests):
             self._stays_from_s = now_s()
             async with self._dispatcher.sweep:
                 pass  # its open claims have returned
 
-    async def send(self, request: Request) -> bool:
+    async def send(self, request: ScriptRequest) -> bool:
         """Send a request once. Return whether there is no point in repeating it."""
         if request.f == "claim":
             return await self._claim(request)
@@ -132,9 +132,9 @@ class ScriptTask(Target):
         sent = [await self._report(request) for request in reports if request.manner is Manner.MEANWHILE and self.wish]
         return any(sent)
 
-    async def due_s(self, wait: Wait) -> float:
+    async def due_s(self, wait: ScriptWait) -> float:
         """Return the time of a moment in the life of the latest claim."""
-        if self._claims and wait.moment is not Moment.SETTLED:
+        if self._claims and wait.moment is not Milestone.SETTLED:
             return await self._times.due_s(wait, self._claims[-1].timer)
         # If a request has wrongly freed the task, another worker gets it while the rightful claim is still valid.
         has_failed = self._claims and self._claims[-1].ended_by == "fail"
@@ -176,7 +176,7 @@ class ScriptTask(Target):
         for claimed in [*self._claims]:
             has_task = claimed.timer.is_running or (claimed is self._claims[-1] and not is_awaited)
             if has_task and not claimed.ended_by:
-                await self._report(Request(claimed.actor, "complete"))
+                await self._report(ScriptRequest(claimed.actor, "complete"))
         latest = self._claims[-1] if self._claims else None
         if latest and latest.process != latest.client.process and self._dispatcher.has_twins:
             is_long = latest.timer.is_running and latest.timer.ttl_s > self._times.usual_s
@@ -197,7 +197,7 @@ class ScriptTask(Target):
         return self._times.patience_s
 
     @property
-    def _step(self) -> Step:
+    def _step(self) -> ScriptStep:
         return self._play.script.steps[self._position]
 
     def _claims_of(self, actor: str) -> list[_Claimed]:
@@ -211,7 +211,7 @@ class ScriptTask(Target):
         assert self._task is not None
         return self._board.ledger.fate(self._task, now_s())
 
-    def _wanted_claims(self) -> list[tuple[int, Request]]:
+    def _wanted_claims(self) -> list[tuple[int, ScriptRequest]]:
         """Return the claims of this step and the next that are still to come. Those of named actors are first."""
         if self.has_missed:
             return []
@@ -226,9 +226,9 @@ class ScriptTask(Target):
 
     def _must_meet_own_claim(self) -> bool:
         """Return whether the script is waiting to report on an expired claim, before anybody else has the task."""
-        return self._step.awaits(Moment.EXPIRED, Moment.RETURNED)
+        return self._step.awaits(Milestone.EXPIRED, Milestone.RETURNED)
 
-    def _suits(self, request: Request, client: ScriptClient, timer: Timer) -> bool:
+    def _suits(self, request: ScriptRequest, client: ScriptClient, timer: Timer) -> bool:
         """Return whether a claim has the timeout that an actor asks for, and a client that can play the actor."""
         if request.actor == ANY or request.manner is not Manner.UNTIL_GRANTED:
             return True
@@ -237,7 +237,7 @@ class ScriptTask(Target):
         is_right_client = own[-1].process == client.process if own else is_new_client
         return is_right_client and timer.ttl_s == self._times.seconds(request.ttl)
 
-    async def _claim(self, request: Request) -> bool:
+    async def _claim(self, request: ScriptRequest) -> bool:
         """Claim once in a race, or else wait a moment for the dispatcher. Return whether the wait is over."""
         if self._task is None:
             await self._submit(request)
@@ -262,7 +262,7 @@ class ScriptTask(Target):
             self.has_missed = not self._claims
         return is_settled()
 
-    async def _claim_in_fault(self, request: Request) -> None:
+    async def _claim_in_fault(self, request: ScriptRequest) -> None:
         """Claim until the task comes. The dispatcher pauses, but the actor's submit has shown that its node serves."""
         client = self._play.actors[request.actor]
         while not self.has_missed and not self._board.claims[self.name]:
@@ -271,7 +271,7 @@ class ScriptTask(Target):
         if not self._claims:
             self.has_missed = True
 
-    def _may_come(self, request: Request) -> bool:
+    def _may_come(self, request: ScriptRequest) -> bool:
         """Return whether it is worth waiting longer for a claim of the task."""
         times = self._times
         latest = self._claims[-1] if self._claims else None
@@ -288,7 +288,7 @@ class ScriptTask(Target):
             return self.asking_clock_s() < self._entered_s + 2 * return_s + back_off_s
         return fate is Fate.OWED
 
-    async def _submit(self, request: Request) -> None:
+    async def _submit(self, request: ScriptRequest) -> None:
         """Submit the task. A second submit is sent only if the queue promises what becomes of it."""
         dispatcher = self._dispatcher
         is_new = self._task is None or request.id == "reused"
@@ -322,7 +322,7 @@ class ScriptTask(Target):
         may_be_completed = is_finishing or has_strangers or self._board.ledger.entries[self.name].may_be_completed
         return promises.UNIQUE_IDS in self._promised and not may_be_completed
 
-    def _new_task(self, request: Request) -> Task:
+    def _new_task(self, request: ScriptRequest) -> Task:
         """Return a task with the fields that the request gives, as far as the queue has them."""
         features = self._dispatcher.features
         task = plain_task(self.name, self._times.seconds(request.ttl))
@@ -337,7 +337,7 @@ class ScriptTask(Target):
             task = replace(task, deadline_s=FAR_DEADLINE_S if request.deadline == "far" else NEAR_DEADLINE_S)
         return task
 
-    async def _report(self, request: Request) -> bool:
+    async def _report(self, request: ScriptRequest) -> bool:
         """Let an actor report on its claim. Return whether the request could be sent."""
         own = self._claims_of(request.actor)
         if request.grant == "former":
@@ -361,7 +361,7 @@ class ScriptTask(Target):
             await self._send_report(claimed, request.f, mark)
         return True
 
-    def _mark_of(self, claimed: _Claimed, request: Request) -> dict[str, Any] | None:
+    def _mark_of(self, claimed: _Claimed, request: ScriptRequest) -> dict[str, Any] | None:
         """Return how the history marks a report; None if the queue need not tell its claim from another one."""
         is_named = promises.NAMED_GRANTS in self._promised and not self._dispatcher.features.is_at_most_once
         later = self._claims[self._claims.index(claimed) + 1 :]
@@ -422,7 +422,7 @@ class ScriptTask(Target):
             return await client.deliver(call, self._play.stage.pool.nodes)
 
 
-def _polled_claim(step: Step) -> Request | None:
+def _polled_claim(step: ScriptStep) -> ScriptRequest | None:
     """Return the claim of a step that the dispatcher makes. The claims of a race are sent by the script itself."""
     for request in step.requests:
         is_polled = request.manner is Manner.UNTIL_GRANTED or (request.manner is Manner.MEANWHILE and step.wait)

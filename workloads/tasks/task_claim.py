@@ -24,12 +24,12 @@ from kingslayer.api.facets import Claim, Task, Tasks
 from kingslayer.api.features import FULL, Features
 from kingslayer.api.protocols import Checker, Client
 from kingslayer.checkers.every_run.liveness import Liveness
-from kingslayer.checkers.facet_rule import Answer, FacetRule
+from kingslayer.checkers.facet_rule import FacetRule, JudgedAnswer
 from kingslayer.checkers.life_cycles import is_of_cycle
 from kingslayer.checkers.locks.evidence import Holders
 from kingslayer.checkers.tasks.answers import TaskAnswers
 from kingslayer.checkers.tasks.checker import Claims
-from kingslayer.checkers.tasks.operations import REPORTS, Request
+from kingslayer.checkers.tasks.operations import REPORTS, TaskArguments
 from kingslayer.checkers.tasks.redelivery import EMPTY_IN_A_ROW, Redelivery
 from kingslayer.checkers.tasks.specification import DISPATCH_S
 from kingslayer.generator import Context, Generator, Source, Wait, on_keys, phases, retry
@@ -102,13 +102,13 @@ class _Planned(NamedTuple):
     due_ns: int
 
 
-def _new_claims(history: History) -> Iterator[Answer]:
+def _new_claims(history: History) -> Iterator[JudgedAnswer]:
     """Yield each granted claim, and whether it names the intended worker."""
     for operation in history.operations(roles.TASK_TAKES):
         if operation.answer is not None:
-            asked = history.value(operation.invocation, Request)
+            asked = history.value(operation.invocation, TaskArguments)
             claim = history.value(operation.answer, Claim)
-            yield Answer(
+            yield JudgedAnswer(
                 f"tasks.{operation.invocation.f}", claim.worker == (asked.to or asked.worker), operation.answer.value
             )
 

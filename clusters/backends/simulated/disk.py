@@ -14,7 +14,7 @@ import msgspec
 from kingslayer.api.errors import ClusterError
 from kingslayer.api.parts import Damaged, PowerCut, WriteTest
 from kingslayer.clusters.agent.folder import Folder
-from kingslayer.clusters.agent.processes import Refused
+from kingslayer.clusters.agent.processes import AgentRefusal
 from kingslayer.clusters.backends.simulated.process import SimulatedProcess
 from kingslayer.clusters.backends.simulated.storage import Storage
 
@@ -88,7 +88,7 @@ class Files:
         self._storage.flush_all()
         try:
             return msgspec.convert(self._folder.damage(how, [*patterns], share), Damaged)
-        except Refused as error:
+        except AgentRefusal as error:
             raise ClusterError(
                 str(error), "choose other files to damage, or inject the fault at another time"
             ) from None

@@ -13,7 +13,7 @@ from kingslayer.clusters.systems.described.description import MEMBER_ID, OF_A_ME
 from kingslayer.clusters.systems.described.exchanges import excerpt
 from kingslayer.clusters.systems.described.members import DescribedMembers, MembershipHost
 from kingslayer.clusters.systems.described.status import StatusFetcher
-from kingslayer.clusters.systems.described.steps import Step, step_of
+from kingslayer.clusters.systems.described.steps import SendStep, step_of
 from kingslayer.clusters.systems.described.tables import require_keys
 
 MOVE_LEADER: Final = "move-leader"
@@ -55,14 +55,14 @@ def actions_of(
     return actions
 
 
-async def _run_action(step: Step, system: MembershipHost, node: Node) -> dict[str, Any]:
+async def _run_action(step: SendStep, system: MembershipHost, node: Node) -> dict[str, Any]:
     """Run an action's request or command for a node, and return a summary of the answer for the history."""
     reply = await step(system.values(node))
     return {"answer": excerpt(reply.body), "bytes": len(reply.body)}
 
 
 async def _move_leader(
-    step: Step,
+    step: SendStep,
     description: Description,
     status: StatusFetcher,
     members: DescribedMembers | None,

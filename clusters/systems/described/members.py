@@ -16,7 +16,7 @@ from kingslayer.api.nodes import Node, assertions_file
 from kingslayer.clusters.systems.described.description import MEMBER_ID, OF_A_MEMBER, Description
 from kingslayer.clusters.systems.described.exchanges import excerpt
 from kingslayer.clusters.systems.described.status import StatusFetcher
-from kingslayer.clusters.systems.described.steps import Question, Step, step_of
+from kingslayer.clusters.systems.described.steps import Question, SendStep, step_of
 from kingslayer.clusters.systems.described.tables import table
 from kingslayer.clusters.systems.described.templates import Values
 from kingslayer.clusters.systems.shared.members import ANSWER_TIMEOUT_S, CHANGE_TIMEOUT_S, POLL_S, erase
@@ -183,7 +183,7 @@ class DescribedMembers:
         await self._retry_on_nodes(self._others(node), read_members, f"no node said whether {node.name} is a member")
         return node.name in listed
 
-    async def _run_step(self, step: Step, node: Node, asked: Node) -> None:
+    async def _run_step(self, step: SendStep, node: Node, asked: Node) -> None:
         """Send the node `asked` a request or command of [members] about `node`, with the current member ids."""
         await step(self._step_values(node, asked, await self.ids(asked)))
 
@@ -254,7 +254,7 @@ async def _erase_data(node: Node) -> None:
     await erase(node, ["find", *top_level, *except_kept, "-exec", "rm", "-rf", "{}", "+"])
 
 
-def _steps(raw: Any, description: Description, where: str, more: Sequence[str]) -> list[Step]:
+def _steps(raw: Any, description: Description, where: str, more: Sequence[str]) -> list[SendStep]:
     """Parse an optional TOML value that holds one request or command, or a list of them, into callables."""
     if raw is None:
         return []

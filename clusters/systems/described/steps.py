@@ -30,15 +30,15 @@ MACHINE_PID: Final = "pid of the machine"
 _LINK_FOLDER: Final = 'mount -t tmpfs none "${1%/*}" && ln -s "$2" "$1" && shift 2 && exec "$@"'
 """Runs a command with a link in the place of a node's folder. Only that command sees the link."""
 
-Step = Callable[[Values], Awaitable[Reply]]
+SendStep = Callable[[Values], Awaitable[Reply]]
 """Runs a step with a node's placeholder values, and returns the response. For a command, the body is its stdout.
 
 It raises OSError, with the reason, if the step did not succeed.
 """
 
 
-def step_of(raw: Any, description: Description, where: str, more: Collection[str] = ()) -> Step:
-    """Parse a TOML value into a Step: a port to connect to, an HTTP request, or a command.
+def step_of(raw: Any, description: Description, where: str, more: Collection[str] = ()) -> SendStep:
+    """Parse a TOML value into a SendStep: a port to connect to, an HTTP request, or a command.
 
     Args:
         raw: the value of the key.
@@ -92,8 +92,8 @@ class Question:
         self.step = step_of(settings if isinstance(raw, dict) else raw, description, where)
 
 
-def _command(raw: Any, description: Description, known: Collection[str], where: str) -> Step:
-    """Validate a command, given as a string or a list of words, and return the Step that runs it."""
+def _command(raw: Any, description: Description, known: Collection[str], where: str) -> SendStep:
+    """Validate a command, given as a string or a list of words, and return the SendStep that runs it."""
     if not (isinstance(raw, str) or (isinstance(raw, list) and all(isinstance(word, str) for word in raw))):
         raise UsageError(f"{where} is not a port, a request or a command", 'write it like "GET :7000/health"')
     words = templates.words_of(raw, where)

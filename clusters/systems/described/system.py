@@ -47,7 +47,7 @@ from kingslayer.clusters.systems.described.services import ComposeService, Servi
 from kingslayer.clusters.systems.described.shared_state import facet_to_probe, knows_of, why_unrelated
 from kingslayer.clusters.systems.described.starter import Starter
 from kingslayer.clusters.systems.described.status import StatusFetcher
-from kingslayer.clusters.systems.described.steps import MACHINE_PID, Step, step_of
+from kingslayer.clusters.systems.described.steps import MACHINE_PID, SendStep, step_of
 from kingslayer.clusters.systems.described.templates import Values
 from kingslayer.clusters.systems.described.upgrades import Upgrades
 from kingslayer.clusters.systems.shared.answers import answers
@@ -621,7 +621,7 @@ class DescribedSystem:
             await write_files(node, {name: templates.fill(text, self.values(node)) for name, text in config.items()})
         await self.start(node)
 
-    async def _retry_step(self, node: Node, step: Step, key: str, limit_s: float) -> None:
+    async def _retry_step(self, node: Node, step: SendStep, key: str, limit_s: float) -> None:
         """Retry a start-up check or command, such as `ready`, until it succeeds. `limit_s` limits each attempt.
 
         Raises:

@@ -10,7 +10,7 @@ from typing import Final
 from kingslayer.api.errors import UsageError
 from kingslayer.history.scripts import Lines, ScriptMistake, faults_in, is_fault
 from kingslayer.workloads.scripts.given import given_script
-from kingslayer.workloads.scripts.script import LASTING, OF_EXPIRY, Moment, Script, Ttl, parts_of, script, together
+from kingslayer.workloads.scripts.script import LASTING, OF_EXPIRY, Milestone, Script, Ttl, parts_of, script, together
 from kingslayer.workloads.scripts.source import ScriptSource
 
 ALL_SUBSETS_MAX: Final = 10
@@ -98,11 +98,11 @@ def _relies_on_outage(candidate: Script, whole: Script) -> bool:
 
     It might reproduce the bug today, and would pass on a server that only starts faster or more slowly.
     """
-    if not candidate.awaits(Moment.FAULT_BEGINS):
+    if not candidate.awaits(Milestone.FAULT_BEGINS):
         return False
     has_lost_ttl = _has_lasting_hold(whole) and not _has_lasting_hold(candidate)
     has_lost_wait = whole.awaits(*OF_EXPIRY) and not candidate.awaits(*OF_EXPIRY)
-    return has_lost_ttl or (has_lost_wait and candidate.awaits(Moment.AGED))
+    return has_lost_ttl or (has_lost_wait and candidate.awaits(Milestone.AGED))
 
 
 def _has_lasting_hold(played: Script) -> bool:

@@ -43,7 +43,7 @@ from kingslayer.harness.subjects.cluster.driving.scenario import (
     unmixed,
     with_patience,
 )
-from kingslayer.harness.subjects.cluster.driving.scripts import RunJournal, player_of
+from kingslayer.harness.subjects.cluster.driving.scripts import HistoryJournal, player_of
 from kingslayer.harness.subjects.cluster.evidence import (
     aftermath,
     answers,
@@ -57,7 +57,7 @@ from kingslayer.harness.subjects.cluster.evidence import (
 )
 from kingslayer.harness.subjects.cluster.evidence.canaries import Canaries
 from kingslayer.harness.subjects.cluster.evidence.certainty import LONG_S
-from kingslayer.harness.subjects.cluster.evidence.probes import Probe
+from kingslayer.harness.subjects.cluster.evidence.probes import RecoveryProbe
 from kingslayer.harness.subjects.cluster.evidence.reigns import Reigns
 from kingslayer.harness.subjects.cluster.evidence.replicas.watch import ReplicaWatch
 from kingslayer.harness.subjects.cluster.judging.alarms import Alarms
@@ -484,7 +484,7 @@ class ClusterSubject(Subject):
             faults_s = self.config.interval_s
         else:
             faults_s = max((step.stop_s for step in self.schedule.steps if step.episode <= 1), default=0)
-        return KeptPlays(kept, drive, self._cluster.names, RunJournal(run), faults_s)
+        return KeptPlays(kept, drive, self._cluster.names, HistoryJournal(run), faults_s)
 
     def _is_disturbed(self) -> bool:
         return self._faults is not None and bool(self._faults.active())
@@ -584,7 +584,7 @@ class ClusterSubject(Subject):
     async def _inspect_recovered_nodes(self, run: Run, drive: Drive, patience_s: float) -> None:
         """Look for nodes that say that they are ready, but leak resources, keep crashing, or answer no client."""
         await unless(run.stop, aftermath.watch(self._cluster, run.recorder))
-        probe = Probe(self._cluster, self.config, drive.routes, self.client, self._workload)
+        probe = RecoveryProbe(self._cluster, self.config, drive.routes, self.client, self._workload)
         asking = answers.require(self._cluster, run.recorder, drive.routes, probe, patience_s, run.observer.phase)
         await unless(run.stop, self._pace.certainty.unless_proved(asking))
 

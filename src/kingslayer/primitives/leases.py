@@ -11,15 +11,15 @@ from kingslayer.primitives.primitive import Trait
 from kingslayer.promises.code import Code
 from kingslayer.promises.holds import EXPIRES_SOON, HOLD_SPECIFICATION
 from kingslayer.promises.row import Promise
-from kingslayer.promises.rule import BuiltInRule, Scope
+from kingslayer.promises.rule import BuiltInRule, RuleScope
 
 LEASE_LASTS: Final = Promise(
     name="lease.lasts",
     sentence="A lease lasts for its time to live after each renewal",
     situation="a request about a valid lease",
     rules=(
-        BuiltInRule("kingslayer.checkers.leases.lifetimes:early_end", scope=Scope.LEASE, rank=1),
-        BuiltInRule("kingslayer.checkers.leases.leased_keys:invented_values", scope=Scope.LEASE, rank=4),
+        BuiltInRule("kingslayer.checkers.leases.lifetimes:early_end", scope=RuleScope.LEASE, rank=1),
+        BuiltInRule("kingslayer.checkers.leases.leased_keys:invented_values", scope=RuleScope.LEASE, rank=4),
     ),
     evidence=Code("kingslayer.checkers.evidence.holds:confirmations"),
     broken_by=("lost early", "denied", "value never attached"),
@@ -28,7 +28,7 @@ LEASE_STAYS_ENDED: Final = Promise(
     name="lease.stays_ended",
     sentence="A lease that has ended stays ended",
     situation="a request about a lease that was revoked",
-    rules=(BuiltInRule("kingslayer.checkers.leases.lifetimes:revival", scope=Scope.LEASE, rank=2),),
+    rules=(BuiltInRule("kingslayer.checkers.leases.lifetimes:revival", scope=RuleScope.LEASE, rank=2),),
     evidence=Code("kingslayer.checkers.evidence.holds:denials_after_end"),
     broken_by=("revived",),
     is_discovered=True,
@@ -39,7 +39,7 @@ LEASE_FINAL_EXPIRY: Final = Promise(
     needs=("final_expiry",),
     testable_with=(EXPIRES_SOON,),
     situation="a request long after the expiry",
-    rules=(BuiltInRule("kingslayer.checkers.leases.lifetimes:late_expiry", scope=Scope.LEASE, rank=3),),
+    rules=(BuiltInRule("kingslayer.checkers.leases.lifetimes:late_expiry", scope=RuleScope.LEASE, rank=3),),
     evidence=Code("kingslayer.checkers.evidence.holds:denials_after_expiry"),
     broken_by=("late expiry",),
 )

@@ -17,7 +17,7 @@ from kingslayer.promises.facts import (
 )
 from kingslayer.promises.holds import EXPIRES_SOON, FREED_AT_ONCE, HOLD_SPECIFICATION, OF_GRANTS
 from kingslayer.promises.row import Condition, Promise
-from kingslayer.promises.rule import ALWAYS, LIVENESS, BuiltInRule, JudgedBy, Scope
+from kingslayer.promises.rule import ALWAYS, LIVENESS, BuiltInRule, JudgedBy, RuleScope
 
 LOCK_EXCLUSION: Final = Promise(
     name="lock.exclusion",
@@ -25,8 +25,8 @@ LOCK_EXCLUSION: Final = Promise(
     situation="a request while another client holds the lock",
     rules=(
         BuiltInRule("kingslayer.checkers.locks.checker:double_grants"),
-        BuiltInRule("kingslayer.checkers.leases.lock_leases:expired_grants", scope=Scope.LEASES_OF_KEY),
-        BuiltInRule("kingslayer.checkers.leases.lock_leases:early_grants", scope=Scope.LEASES_OF_KEY),
+        BuiltInRule("kingslayer.checkers.leases.lock_leases:expired_grants", scope=RuleScope.LEASES_OF_KEY),
+        BuiltInRule("kingslayer.checkers.leases.lock_leases:early_grants", scope=RuleScope.LEASES_OF_KEY),
     ),
     evidence=Code("kingslayer.checkers.evidence.holds:rivals_kept_out"),
     broken_by=("double grant", "early grant"),
@@ -35,7 +35,7 @@ LOCK_LASTS: Final = Promise(
     name="lock.lasts",
     sentence="A holder keeps its lock for as long as it was promised",
     situation="a request of the rightful holder",
-    rules=(BuiltInRule("kingslayer.checkers.leases.lifetimes:early_end", scope=Scope.LEASE, rank=1),),
+    rules=(BuiltInRule("kingslayer.checkers.leases.lifetimes:early_end", scope=RuleScope.LEASE, rank=1),),
     evidence=Code("kingslayer.checkers.evidence.holds:confirmations"),
     broken_by=("lost early", "denied"),
 )
@@ -72,7 +72,7 @@ LOCK_STAYS_ENDED: Final = Promise(
     needs=(QUESTION, TTL),
     testable_with=(EXPIRES_SOON,),
     situation="an extension or a check of a lock that has ended",
-    rules=(BuiltInRule("kingslayer.checkers.leases.lifetimes:revival", scope=Scope.LEASE, needs=ALWAYS, rank=2),),
+    rules=(BuiltInRule("kingslayer.checkers.leases.lifetimes:revival", scope=RuleScope.LEASE, needs=ALWAYS, rank=2),),
     evidence=Code("kingslayer.checkers.evidence.holds:denials_after_end"),
     broken_by=("revived",),
 )
@@ -84,7 +84,7 @@ LOCK_FINAL_EXPIRY: Final = Promise(
     situation="an extension or a check long after the expiry, while nobody else wants the lock",
     rules=(
         BuiltInRule(
-            "kingslayer.checkers.leases.lifetimes:late_expiry", scope=Scope.LEASE, needs=("final_expiry",), rank=3
+            "kingslayer.checkers.leases.lifetimes:late_expiry", scope=RuleScope.LEASE, needs=("final_expiry",), rank=3
         ),
     ),
     evidence=Code("kingslayer.checkers.evidence.holds:denials_after_expiry"),

@@ -12,7 +12,7 @@ from kingslayer.primitives.rules import HistoryFunction, HistoryRule, ModelRule,
 from kingslayer.promises.code import Code
 from kingslayer.promises.row import Promise, own_row
 
-Step = TypeVar("Step", bound=Callable[[Any, Request], Any])
+StepFunction = TypeVar("StepFunction", bound=Callable[[Any, Request], Any])
 
 
 class Trait(StrEnum):
@@ -78,7 +78,7 @@ class Primitive:
 
     def step(
         self, sentence: str, *, initial: Hashable, expires_within_s: float | None = None
-    ) -> Callable[[Step], Step]:
+    ) -> Callable[[StepFunction], StepFunction]:
         """Add a promise with the name of the decorated function, which gets the state of a key and one request.
 
         The function returns the next state, or None if the request's answer is wrong in that state.
@@ -90,7 +90,7 @@ class Primitive:
         if initial is None or not isinstance(initial, Hashable):
             raise TypeError("`initial` must be hashable and not None, such as 0, () or frozenset()")
 
-        def add(function: Step) -> Step:
+        def add(function: StepFunction) -> StepFunction:
             self._add(function.__name__, sentence, StepRule(function, initial, expires_within_s))
             return function
 

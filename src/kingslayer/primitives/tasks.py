@@ -19,12 +19,12 @@ from kingslayer.promises.facts import (
 )
 from kingslayer.promises.holds import EXPIRES_SOON, OF_GRANTS
 from kingslayer.promises.row import Condition, Promise
-from kingslayer.promises.rule import ALWAYS, BuiltInRule, JudgedBy, Scope
+from kingslayer.promises.rule import ALWAYS, BuiltInRule, JudgedBy, RuleScope
 
 _SPECIFICATION: Final = JudgedBy("kingslayer.checkers.tasks.specification:TaskSpecification")
 _REDELIVERY_CHECKER: Final = JudgedBy("kingslayer.checkers.tasks.redelivery:Redelivery")
 _AS_OVERLAP: Final = JudgedBy("kingslayer.checkers.tasks.hold_rules:overlapping_claims")
-_CHOICE: Final = BuiltInRule("kingslayer.checkers.tasks.choice:forbidden_choices", scope=Scope.QUEUE)
+_CHOICE: Final = BuiltInRule("kingslayer.checkers.tasks.choice:forbidden_choices", scope=RuleScope.QUEUE)
 _DECLARED_BACK_OFF: Final = Condition(
     KNOWN_BACK_OFF, "give the longest back-off after a failure, as in redelivery_s = 1"
 )

@@ -13,7 +13,7 @@ ALWAYS: Final = ()
 """The `needs` of a rule that only reads answers which are wrong in any service."""
 
 
-class Scope(Enum):
+class RuleScope(Enum):
     """The part of a history that a rule gets in one call."""
 
     KEY = auto()  # one lock, election or task
@@ -33,7 +33,7 @@ class BuiltInRule(Code):
     """
 
     _: KW_ONLY
-    scope: Scope = Scope.KEY
+    scope: RuleScope = RuleScope.KEY
     needs: tuple[str, ...] | None = None
     rank: float = math.inf
     names_promise: bool = False

@@ -5,13 +5,13 @@ from __future__ import annotations
 import pytest
 
 from kingslayer.api.errors import ContractError
-from kingslayer.checkers.facet_rule import TRUSTED, Answer, FacetRule
+from kingslayer.checkers.facet_rule import TRUSTED, FacetRule, JudgedAnswer
 from kingslayer.history.history import History
 
 
 def rule(kept: int, broken: int) -> FacetRule:
     """Return a rule that a method kept and broke so often."""
-    answers = [Answer("watch.put", at < kept, at) for at in range(kept + broken)]
+    answers = [JudgedAnswer("watch.put", at < kept, at) for at in range(kept + broken)]
     return FacetRule("revisions grow", lambda _: answers)
 
 

@@ -90,7 +90,7 @@ def test_only_an_address_becomes_part_of_a_rule(text: str) -> None:
     """Only an IPv4 address in its usual form is accepted."""
     try:
         assert firewall.address(text) == text
-    except processes.Refused:
+    except processes.AgentRefusal:
         return
     assert all(0 <= int(number) <= 255 for number in text.split("."))
 

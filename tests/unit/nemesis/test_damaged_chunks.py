@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 from kingslayer.clusters.agent.folder import CHUNK_BYTES, Folder
-from kingslayer.clusters.agent.processes import Refused
+from kingslayer.clusters.agent.processes import AgentRefusal
 from kingslayer.nemesis.families.damage import DamageParams, choose
 
 
@@ -41,10 +41,10 @@ def test_damage_without_effect_is_refused(tmp_path, wording):
     """A stale chunk needs a copy, and a write since then."""
     folder = Folder(lambda: str(tmp_path))
     (tmp_path / "log").write_bytes(chunks("AB"))
-    with wording.raises(Refused):
+    with wording.raises(AgentRefusal):
         folder.damage("stale", ["log"], 0.5)
     folder.copy(["log"])
-    with wording.raises(Refused, "log"):
+    with wording.raises(AgentRefusal, "log"):
         folder.damage("stale", ["log"], 0.5)
     with pytest.raises(ValueError, match="age_s"):
         DamageParams("one", ("n1",), how="stale", files="log")

@@ -13,7 +13,7 @@ import pytest
 from kingslayer.api.errors import UsageError
 from kingslayer.api.parts import Arrivals
 from kingslayer.clusters.agent.packet_queues import PacketQueues, ShapedLink, attribute, attributes, flipped
-from kingslayer.clusters.agent.processes import Refused
+from kingslayer.clusters.agent.processes import AgentRefusal
 from kingslayer.nemesis import family
 from kingslayer.nemesis.families.packets import PacketsParams
 from kingslayer.nemesis.grudge import SHAPES
@@ -64,7 +64,7 @@ def test_packets_stay_in_order_unless_they_are_reordered(wording) -> None:
     link = ShapedLink(1, {"rate_kbit": 800})
     assert [link.due(0, 1000) for _ in range(3)] == [10_000_000, 20_000_000, 30_000_000]
     assert [link.due(0, 1_000_000), link.due(0, 100)][1] is None
-    with wording.raises(Refused):
+    with wording.raises(AgentRefusal):
         ShapedLink(1, {"colour": 1})
 
 

@@ -12,7 +12,7 @@ from kingslayer.api.parts import Site
 from kingslayer.clusters.agent import seccomp
 from kingslayer.clusters.agent.file_points import site_of
 from kingslayer.clusters.agent.points import Trap
-from kingslayer.clusters.agent.processes import Refused
+from kingslayer.clusters.agent.processes import AgentRefusal
 from kingslayer.clusters.agent.rhythms import Rhythms
 from kingslayer.history.history import FaultWindow
 from kingslayer.nemesis import family, parts_for
@@ -126,7 +126,7 @@ def test_the_option_points_is_the_pattern_of_faults_at_points(wording):
 def test_a_kernel_without_user_notification_is_refused(monkeypatch):
     """The node says so when it is set up."""
     monkeypatch.setattr(seccomp, "seccomp", lambda *_: -1)
-    with pytest.raises(Refused, match="seccomp"):
+    with pytest.raises(AgentRefusal, match="seccomp"):
         seccomp.Seccomp(selectors.PollSelector())
 
 

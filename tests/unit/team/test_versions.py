@@ -10,7 +10,7 @@ from kingslayer.api.errors import Definite, UsageError
 from kingslayer.api.facets import Task
 from kingslayer.team.service.engines import facets_at
 from kingslayer.team.storage.calls import FacetClients
-from kingslayer.team.storage.versions import NewerError, UnreadableError
+from kingslayer.team.storage.versions import NewerRecordError, UnreadableError
 from kingslayer.team.tasks.sure_tasks import VerifiedTasks
 from tests.unit.team.in_memory import agent, play
 
@@ -33,7 +33,7 @@ def test_unknown_members_survive_a_change():
 
 @pytest.mark.parametrize(
     ("record", "kind", "facts"),
-    [({"version": 2, "name": 7}, NewerError, ["newer"]), ({"name": 7}, UnreadableError, ["malformed"])],
+    [({"version": 2, "name": 7}, NewerRecordError, ["newer"]), ({"name": 7}, UnreadableError, ["malformed"])],
 )
 def test_a_record_that_cannot_be_read_stays_as_it_is(record, kind, facts, wording):
     """A later format is called newer, and only a wrong one is called malformed."""

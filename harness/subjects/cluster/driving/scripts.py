@@ -22,7 +22,7 @@ from kingslayer.workloads.workload import Workload
 
 
 @dataclass(frozen=True)
-class RunJournal:
+class HistoryJournal:
     """The history of a run, as scripts see it."""
 
     run: Run
@@ -45,7 +45,7 @@ def player_of(workload: Workload, config: RunConfig, system: System, run: Run) -
     if not is_users(system):
         source.holds_many = True
     workers = script_workers(source, config.concurrency, config.nodes)
-    return Player(source, workers, config.seed, RunJournal(run)) if workers else None
+    return Player(source, workers, config.seed, HistoryJournal(run)) if workers else None
 
 
 def strike_of(steps: Sequence[Step], *, is_last: bool) -> Strike:

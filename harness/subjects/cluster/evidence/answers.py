@@ -16,7 +16,7 @@ from kingslayer.harness.run.recorder import Recorder
 from kingslayer.harness.run.routes import Routes
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.evidence import recovery
-from kingslayer.harness.subjects.cluster.evidence.probes import Attempt, Probe
+from kingslayer.harness.subjects.cluster.evidence.probes import ProbeAttempt, RecoveryProbe
 from kingslayer.history.op import READY
 
 
@@ -29,11 +29,11 @@ class _Duties:
     """
 
     routes: Routes
-    probe: Probe
-    first: Mapping[str, Attempt]
+    probe: RecoveryProbe
+    first: Mapping[str, ProbeAttempt]
     quorum: int
 
-    def is_mute(self, node: str, attempt: Attempt) -> bool:
+    def is_mute(self, node: str, attempt: ProbeAttempt) -> bool:
         """Return whether a node has answered nothing since the last heal, although it had to."""
         if attempt.done or node in self.routes.answering:
             return False
@@ -42,7 +42,7 @@ class _Duties:
         before = sum(any(map(counts.get, self.probe.like)) for counts in willing)
         return now > 0 and max(now, before) >= self.quorum
 
-    def has_lost_operation(self, node: str, attempt: Attempt) -> bool:
+    def has_lost_operation(self, node: str, attempt: ProbeAttempt) -> bool:
         """Return whether a node has failed an operation that it used to do, or one about its own grant.
 
         Only successes count here. A follower may refuse a taken lock from its own copy, and yet fail to grant one.
@@ -61,7 +61,7 @@ class _Duties:
         before = sum(f in done for done in early.values())
         return now > 0 and max(now, before) >= self.quorum
 
-    def is_at_fault(self, node: str, attempt: Attempt) -> bool:
+    def is_at_fault(self, node: str, attempt: ProbeAttempt) -> bool:
         """Return whether a probe has failed that had to succeed."""
         if not attempt.why_failed or self._declines(node, attempt.last):
             return False
@@ -74,7 +74,12 @@ class _Duties:
 
 
 async def require(
-    cluster: Cluster, recorder: Recorder, routes: Routes, probe: Probe, patience_s: float, tell: Callable[[str], None]
+    cluster: Cluster,
+    recorder: Recorder,
+    routes: Routes,
+    probe: RecoveryProbe,
+    patience_s: float,
+    tell: Callable[[str], None],
 ) -> None:
     """Probe each node that should serve, and record those that keep failing."""
     quorum = max(2, len(cluster.names) // 2 + 1)
@@ -107,6 +112,6 @@ async def require(
         recovery.record(cluster, recorder, node, diagnosis)
 
 
-async def _probe_all(probe: Probe, nodes: Collection[str]) -> dict[str, Attempt]:
+async def _probe_all(probe: RecoveryProbe, nodes: Collection[str]) -> dict[str, ProbeAttempt]:
     names = sorted(nodes)
     return dict(zip(names, await asyncio.gather(*map(probe.send, names)), strict=True))

@@ -32,7 +32,7 @@ AGAIN_S: Final = 0.2
 
 
 @dataclass
-class Attempt:
+class ProbeAttempt:
     """One probe of one node.
 
     Attributes:
@@ -65,7 +65,7 @@ class _LifeCycles:
     facet: Facet
     key: str
     worked: Mapping[str, Call]
-    attempt: Attempt
+    attempt: ProbeAttempt
 
     async def lock(self, first: Call) -> None:
         ttl_s = first.value["ttl_s"]
@@ -111,7 +111,7 @@ _LIFE_CYCLES: Final = (
 """The workload, the first operation, and the life cycle that begins with it."""
 
 
-class Probe:
+class RecoveryProbe:
     """Repeats a read that has worked, if there is one, and then plays the workload's life cycle.
 
     If it has neither, it stores a canary or takes a hold, or else makes the workload's final change once more.
@@ -135,9 +135,9 @@ class Probe:
         self.has_life_cycle = bool(self._life_cycles)
         self.like = [routes.read.f] if routes.read else traits_of(workload).stores
 
-    async def send(self, node: str) -> Attempt:
+    async def send(self, node: str) -> ProbeAttempt:
         """Probe a node with a new client and a fresh key, so that no request is sent twice."""
-        attempt = Attempt()
+        attempt = ProbeAttempt()
         try:
             await self._play(node, attempt)
         except Exception as error:  # a client may raise anything
@@ -152,7 +152,7 @@ class Probe:
             await asyncio.sleep(AGAIN_S)
         return attempt
 
-    async def _play(self, node: str, attempt: Attempt) -> None:
+    async def _play(self, node: str, attempt: ProbeAttempt) -> None:
         read = self._routes.read
         if read:
             await self._invoke(node, read, attempt)
@@ -165,7 +165,7 @@ class Probe:
         elif not read:
             await self._change(node, attempt)
 
-    async def _change(self, node: str, attempt: Attempt) -> None:
+    async def _change(self, node: str, attempt: ProbeAttempt) -> None:
         if canary := traits_of(self._workload).canary:
             attempt.last = "store"
             async with _opened(self._facet(canary.facet, node)) as facet:
@@ -173,7 +173,7 @@ class Probe:
         elif change := spare_hold(self._workload, next(self._keys)) or one_change(self._workload):
             await self._invoke(node, change, attempt)
 
-    async def _invoke(self, node: str, call: Call, attempt: Attempt) -> None:
+    async def _invoke(self, node: str, call: Call, attempt: ProbeAttempt) -> None:
         attempt.last = call.f
         async with _opened(self._client(node)) as client:
             await attempt.do(call.f, client.invoke, call)

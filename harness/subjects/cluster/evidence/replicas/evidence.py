@@ -11,7 +11,7 @@ from kingslayer.harness.run.recorder import Recorder
 from kingslayer.history.op import APPLIED, COMPARED, DIGEST, RUN
 
 
-class Evidence:
+class ReplicaRecorder:
     """Records observations of the replicas in a run's history.
 
     Attributes:

@@ -11,7 +11,7 @@ from kingslayer.api.errors import ContractError
 from kingslayer.checkers.every_run.divergence import LOGGED
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.evidence.logged_leaders import LoggedLeaders
-from kingslayer.harness.subjects.cluster.evidence.replicas.evidence import Evidence, index_in
+from kingslayer.harness.subjects.cluster.evidence.replicas.evidence import ReplicaRecorder, index_in
 from kingslayer.history.op import ELECTED, INSTALLED
 from kingslayer.history.snapshot_lines import installs_in
 
@@ -26,7 +26,7 @@ class LoggedDigests:
     Of several lines in a row with one index, only the first is compared.
     """
 
-    def __init__(self, evidence: Evidence) -> None:
+    def __init__(self, evidence: ReplicaRecorder) -> None:
         self._evidence = evidence
         self._first_by_index: OrderedDict[int, tuple[str, str]] = OrderedDict()
         self._lowest_mismatch: dict[tuple[str, str], int] = {}
@@ -59,7 +59,7 @@ class ReplicaLogs:
         ContractError: a pattern is wrong.
     """
 
-    def __init__(self, cluster: Cluster, evidence: Evidence) -> None:
+    def __init__(self, cluster: Cluster, evidence: ReplicaRecorder) -> None:
         self._cluster = cluster
         self._evidence = evidence
         self._logs = LoggedLeaders(cluster.nodes, cluster.system.logs, cluster.info.leader_lines, cluster.log_ends)

@@ -15,7 +15,7 @@ from typing import Any, Final
 from kingslayer.api.capabilities import NodeDigest
 from kingslayer.checkers.every_run.divergence import ASKED
 from kingslayer.harness.subjects.cluster.cluster import Cluster
-from kingslayer.harness.subjects.cluster.evidence.replicas.evidence import Evidence
+from kingslayer.harness.subjects.cluster.evidence.replicas.evidence import ReplicaRecorder
 from kingslayer.history.op import DIGEST, freeze
 
 PERIOD_S: Final = 1.0
@@ -41,7 +41,7 @@ Digests = dict[str, NodeDigest]
 class DigestPoller:
     """Compares the nodes' data checksums about once a second. `slowdown` extends its waits on a busy machine."""
 
-    def __init__(self, cluster: Cluster, evidence: Evidence, slowdown: Callable[[], float]) -> None:
+    def __init__(self, cluster: Cluster, evidence: ReplicaRecorder, slowdown: Callable[[], float]) -> None:
         self._cluster = cluster
         self._evidence = evidence
         self._slowdown = slowdown

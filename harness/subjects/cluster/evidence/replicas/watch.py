@@ -15,7 +15,7 @@ from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.evidence import recovery
 from kingslayer.harness.subjects.cluster.evidence.canaries import opened
 from kingslayer.harness.subjects.cluster.evidence.replicas.catch_up import NUDGE_S, POLL_S, CatchUpWait
-from kingslayer.harness.subjects.cluster.evidence.replicas.evidence import Evidence, index_in
+from kingslayer.harness.subjects.cluster.evidence.replicas.evidence import ReplicaRecorder, index_in
 from kingslayer.harness.subjects.cluster.evidence.replicas.logs import ReplicaLogs
 from kingslayer.harness.subjects.cluster.evidence.replicas.polling import DigestPoller
 from kingslayer.harness.subjects.cluster.evidence.spare_state import CALL_S
@@ -68,7 +68,7 @@ class ReplicaWatch:
         canary = traits_of(workload).canary
         may_write_register = config.workload in _ALLOW_SPARE_REGISTER and VALUE.facet in cluster.system.facets
         self._canary = VALUE if canary is None and may_write_register else canary
-        self._evidence = Evidence(run.recorder)
+        self._evidence = ReplicaRecorder(run.recorder)
         self._poller = DigestPoller(cluster, self._evidence, self._slowdown)
         self._logs = ReplicaLogs(cluster, self._evidence)
         self._waiting = asyncio.Lock()
