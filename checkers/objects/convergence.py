@@ -175,18 +175,27 @@ def _where(read: Operation) -> str:
 
 def _final_phase(history: History) -> _Final | None:
     """Return the final phase; None for a file without one. A pass needs a final read on each node that has clients."""
-    of_run = [op for op in history.non_client_events if op.process == RUN]
-    if marked := [*history.operations([FINAL_READ])]:
-        begin_ns = marked[0].begin_ns
-        reads = [op for op in marked if op.answer]
-    elif of_run:
-        begin_ns = next((op.time for op in of_run if op.f == FINAL), NEVER_COMPLETES)
+    final_reads = list(history.operations([FINAL_READ]))
+    run_events = [op for op in history.non_client_events if op.process == RUN]
+    if final_reads:  # the reads themselves are marked as final
+        begin_ns = final_reads[0].begin_ns
+        reads = [op for op in final_reads if op.answer]
+    elif run_events:  # a run records when its final phase begins, if it gets that far
+        begin_ns = next((op.time for op in run_events if op.f == FINAL), NEVER_COMPLETES)
         reads = [op for op in history.operations(["read"]) if op.answer and op.begin_ns >= begin_ns]
     else:
         return None
-    unread = {op.invocation.node for op in history.operations()} - {read.invocation.node for read in reads}
-    nodes = ", ".join(sorted(filter(None, unread)))
-    return _Final(begin_ns, reads, [f"no final read succeeded{nodes and f' on {nodes}'}"] if unread else [])
+
+    nodes_with_clients = {op.invocation.node for op in history.operations()}
+    unread_nodes = nodes_with_clients - {read.invocation.node for read in reads}
+    if not unread_nodes:
+        return _Final(begin_ns, reads, lacks=[])
+
+    reason = "no final read succeeded"
+    names = sorted(node for node in unread_nodes if node)  # an imported history may name no nodes
+    if names:
+        reason += f" on {', '.join(names)}"
+    return _Final(begin_ns, reads, lacks=[reason])
 
 
 def _last_read(history: History) -> _Final:

@@ -192,14 +192,24 @@ class _Log:
                 yield Finding("offsets went back", f"{first}, but it asked for {start} and later", first.op.events)
 
     def _skipped(self, by_offset: dict[int, _Entry]) -> Iterator[Finding]:
+        """Yield, for each poll, the first message that it passed over."""
         offsets = sorted(by_offset)
         for start, entries in self._polls:
             poll = entries[0].op
             shown = {entry.offset for entry in entries}
-            for offset in offsets[bisect_left(offsets, start) : bisect_left(offsets, max(shown))]:
-                if offset not in shown and (start or offset > min(shown) or offset not in self.polled):
-                    entry = by_offset[offset]
-                    why = f"But offset {offset} is missing."
-                    summary = f"{entry}, but {poll.who} polled from offset {start} to {max(shown)} and did not get it"
-                    yield Finding("message skipped", summary, events_of(entry.op, poll), wrong=poll, why=why)
-                    break
+            first_shown = min(shown)
+            last_shown = max(shown)
+            expected = offsets[bisect_left(offsets, start) : bisect_left(offsets, last_shown)]
+            for offset in expected:
+                if offset in shown:
+                    continue
+                # Maelstrom lets a poll from 0 begin later, if other polls show the earlier messages.
+                is_before_late_start = not start and offset < first_shown
+                if is_before_late_start and offset in self.polled:
+                    continue
+
+                entry = by_offset[offset]
+                why = f"But offset {offset} is missing."
+                summary = f"{entry}, but {poll.who} polled from offset {start} to {last_shown} and did not get it"
+                yield Finding("message skipped", summary, events_of(entry.op, poll), wrong=poll, why=why)
+                break

@@ -34,7 +34,7 @@ UNCHECKED: Final = "broken comparison"
 _MISSING: Final = object()
 _COMPOSITE: Final = (list, dict)
 """For Python, [true] equals [1]."""
-_LOOKS_MAX: Final = 1 << 20
+_LOOKUPS_MAX: Final = 1 << 20
 """This many lookups of absent keys are compared at once."""
 
 
@@ -198,7 +198,7 @@ def _revisions(history: History, told: Committals, puts: _Puts) -> Iterator[Find
         yield Finding(WENT_BACK if writes[at] else STALE, summary, events_of(first, step))
 
 
-class _Looks(NamedTuple):
+class _KeyReads(NamedTuple):
     """Which revision of a key some parts saw: int64 each. A key that does not exist has revision 0."""
 
     part: Numbers
@@ -209,7 +209,7 @@ class _Looks(NamedTuple):
 class _Replay:
     """Compares what each transaction saw with what the earlier ones had left.
 
-    Every change and every look at a key has a time: its place among all parts, in the order of the revisions. Of each
+    Every change and every read of a key has a time: its place among all parts, in the order of the revisions. Of each
     revision, the transaction that changed keys is the first.
 
     Args:
@@ -251,17 +251,17 @@ class _Replay:
         changes = KeyChanges(key, when, left, len(moment) + 1)
 
         compares = np.flatnonzero(told.kind == IF)
-        looks = _Looks(
+        reads = _KeyReads(
             np.append(entries.part, compares),
             np.append(self._entry_key, self._compare_key),
             np.append(entries.revision, self._compared),
         )
-        last = changes.before(looks.key, time[looks.part])
-        is_right = looks.revision == changes.left[last]
+        last = changes.before(reads.key, time[reads.part])
+        is_right = reads.revision == changes.left[last]
         missing = self._missing(changes, time, is_right[: len(entries.part)])
         last = np.append(last, changes.before(missing.key, time[missing.part]))
-        looks = _Looks(*map(np.append, looks, missing))
-        yield from self._explained(looks, changes.left[last], last, np.append(row, -1), time)
+        reads = _KeyReads(*map(np.append, reads, missing))
+        yield from self._explained(reads, changes.left[last], last, np.append(row, -1), time)
         yield from self._misplaced()
 
     @cached_property
@@ -272,8 +272,8 @@ class _Replay:
         first, end = (self._places([column[at] for at in readers.tolist()]) for column in (told.keys, told.others))
         return readers, first, np.maximum(first, end)
 
-    def _missing(self, changes: KeyChanges, time: Numbers, is_right: NDArray[np.bool_]) -> _Looks:
-        """Return looks at the keys that were in a range, but not in the answer.
+    def _missing(self, changes: KeyChanges, time: Numbers, is_right: NDArray[np.bool_]) -> _KeyReads:
+        """Return a read of revision 0 for each key that existed in a requested range, but was not in the answer.
 
         Args:
             time: the time of each part.
@@ -281,23 +281,32 @@ class _Replay:
         """
         entries = self._told.entries
         readers, first, end = self._ranges
-        count = changes.count(time[readers], first, end, len(self._names))
-        seen = np.bincount(np.searchsorted(readers, entries.part[is_right]), minlength=len(readers))
-        short = np.flatnonzero(count != seen)
-        answered = np.sort(entries.part * len(self._names) + self._entry_key)
-        found = [_Looks(*(np.empty(0, np.int64),) * 3)]
-        for some in np.split(short, np.flatnonzero(np.diff(np.cumsum((end - first)[short]) // _LOOKS_MAX)) + 1):
-            which, key = spans(first[some], (end - first)[some])
-            part = readers[some][which]
+        # Counting is cheap, so only the ranges with a wrong count are searched key by key.
+        expected_count = changes.count(time[readers], first, end, len(self._names))
+        seen_count = np.bincount(np.searchsorted(readers, entries.part[is_right]), minlength=len(readers))
+        incomplete = np.flatnonzero(expected_count != seen_count)
+
+        widths = end - first
+        batch_numbers = np.cumsum(widths[incomplete]) // _LOOKUPS_MAX
+        batches = np.split(incomplete, np.flatnonzero(np.diff(batch_numbers)) + 1)
+
+        answered = np.sort(entries.part * len(self._names) + self._entry_key)  # one number for each (part, key)
+        missing_parts = [np.empty(0, np.int64)]
+        missing_keys = [np.empty(0, np.int64)]
+        for batch in batches:
+            which, key = spans(first[batch], widths[batch])
+            part = readers[batch][which]
             existed = changes.left[changes.before(key, time[part])] > 0
             part = part[existed]
             key = key[existed]
+
             asked = part * len(self._names) + key
             is_answered = np.append(answered, -1)[np.searchsorted(answered, asked)] == asked
-            found.append(
-                _Looks(part[~is_answered], key[~is_answered], np.zeros(np.count_nonzero(~is_answered), np.int64))
-            )
-        return _Looks(*map(np.concatenate, zip(*found, strict=True)))
+            missing_parts.append(part[~is_answered])
+            missing_keys.append(key[~is_answered])
+
+        parts = np.concatenate(missing_parts)
+        return _KeyReads(parts, np.concatenate(missing_keys), revision=np.zeros(len(parts), np.int64))
 
     def _misplaced(self) -> Iterator[Finding]:
         """Yield keys that were seen outside of the range, or twice in it."""
@@ -320,36 +329,36 @@ class _Replay:
         return np.array([bisect_left(self._names, name) for name in names], np.int64)[codes]
 
     def _explained(
-        self, looks: _Looks, expected: Numbers, last: Numbers, changed_by: Numbers, time: Numbers
+        self, reads: _KeyReads, expected: Numbers, last: Numbers, changed_by: Numbers, time: Numbers
     ) -> Iterator[Finding]:
-        """Yield the looks that saw something unexpected, and that nothing of unknown outcome explains.
+        """Yield the reads that saw something unexpected, and that nothing of unknown outcome explains.
 
         Args:
-            looks: all of them.
-            expected: int64[looks], the revision that each should have seen.
-            last: int64[looks], the change of the key before each look; -1 for none.
+            reads: all of them.
+            expected: int64[reads], the revision that each should have seen.
+            last: int64[reads], the change of the key before each read; -1 for none.
             changed_by: the row of who made each change.
             time: the time of each part.
         """
-        when = time[looks.part]
-        wrong = np.flatnonzero(looks.revision != expected)
+        when = time[reads.part]
+        wrong = np.flatnonzero(reads.revision != expected)
         gone: dict[int, int] = {}  # by the change whose key is gone, when somebody noticed that
         told: set[tuple[int, int]] = set()
         for at in wrong[np.argsort(when[wrong])].tolist():
-            name = self._names[looks.key[at]]
-            seen = int(looks.revision[at])
-            part = int(looks.part[at])
+            name = self._names[reads.key[at]]
+            seen = int(reads.revision[at])
+            part = int(reads.part[at])
             change = int(last[at])
             if seen == 0 and self._may_be_gone(name, part):
                 gone.setdefault(change, int(when[at]))
-            elif not (seen > expected[at] and self._may_be_put(name, seen, part)) and (looks.key[at], seen) not in told:
-                told.add((looks.key[at], seen))  # once is enough
+            elif not (seen > expected[at] and self._may_be_put(name, seen, part)) and (reads.key[at], seen) not in told:
+                told.add((reads.key[at], seen))  # once is enough
                 yield self._finding(part, name, seen, int(expected[at]), int(changed_by[change]))
-        back = np.flatnonzero((looks.revision == expected) & np.isin(last, [*gone])) if gone else wrong[:0]
+        back = np.flatnonzero((reads.revision == expected) & np.isin(last, [*gone])) if gone else wrong[:0]
         for at in back.tolist():
             if when[at] > gone.get(int(last[at]), len(time)):
                 del gone[int(last[at])]
-                yield self._finding(int(looks.part[at]), self._names[looks.key[at]], int(expected[at]), 0, -1)
+                yield self._finding(int(reads.part[at]), self._names[reads.key[at]], int(expected[at]), 0, -1)
 
     def _reader(self, part: int) -> Operation:
         return self._history.operation(int(self._told.transactions.row[self._told.of[part]]))

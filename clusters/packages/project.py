@@ -62,17 +62,25 @@ class Project:
 
 
 def project_of(system: System) -> Project | None:
-    """Return the project of a description, or of a class that prefers the programs of this machine; else None."""
+    """Return the user's project, whose files and programs the nodes need; None if the system has none.
+
+    A description names its project. For a user's System class that prefers netns to Docker, the project is the folder
+    of the class's source file.
+    """
     project = getattr(system, "project", None)
     if isinstance(project, Project):
         return project
 
     module = type(system).__module__
-    file = getattr(sys.modules.get(module), "__file__", None)
-    real_backends = [name for name in system.backends if name in ("netns", "docker")]
-    if file is None or module.startswith("kingslayer.") or real_backends[:1] != ["netns"]:
+    source_file = getattr(sys.modules.get(module), "__file__", None)
+    is_built_in = module.startswith("kingslayer.")
+    if source_file is None or is_built_in:
         return None
-    return Project(Path(file).resolve().parent, programs=["python3"])
+
+    preferred_backend = next((name for name in system.backends if name in ("netns", "docker")), None)
+    if preferred_backend != "netns":
+        return None
+    return Project(Path(source_file).resolve().parent, programs=["python3"])
 
 
 @functools.cache

@@ -37,14 +37,14 @@ class OwnTrial:
         """Send each operation on a key of its own. Raise Stopped if a call gets no answer."""
         keys = self._keys
         client = OwnClient(await self._calls.open(connect), keys.signatures)
-        for f in dict.fromkeys((keys.opening, *self._primitive.operations)):
+        for f in dict.fromkeys((keys.first_f, *self._primitive.operations)):
             key = keys.new(f"{TRIAL_PREFIX}{self._primitive.name}-")
-            await self._send(client, keys.opening, key, although="it is the first change of a new key")
+            await self._send(client, keys.first_f, key, although="it is the first change of a new key")
             if f in keys.of_holders:
                 await self._take(client, key)
             if f in keys.of_holders and not key.grants["a"]:
-                self._calls.skipped.append(f"{f}: not called, because {keys.takes[0]} was refused")
-            elif f != keys.opening:
+                self._calls.skipped.append(f"{f}: not called, because {keys.granting_fs[0]} was refused")
+            elif f != keys.first_f:
                 await self._send(client, f, key)
 
         self._calls.skipped.append("could not check that requests are sent only once: the primitive is your own")
@@ -55,7 +55,7 @@ class OwnTrial:
         """Get a grant of a key. A queue first hands out the tasks of earlier calls."""
         for _ in range(CLAIMS_MAX):
             if not key.grants["a"]:
-                await self._send(client, self._keys.takes[0], key)
+                await self._send(client, self._keys.granting_fs[0], key)
 
     async def _send(self, client: OwnClient, f: str, key: Key, although: str = "") -> None:
         """Make a call. A refusal is a mistake only if `although` says why."""

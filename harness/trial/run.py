@@ -111,7 +111,7 @@ async def _try(
                 return None
             watchdog.only_interrupt(BLOCK_S)
             node, answers = await _serving_node(cluster, config)
-            clients = {name: partial(_client, name, cluster, config, node) for name in _varieties(cluster)}
+            clients = {name: partial(_client, name, cluster, config, node) for name in _facets_to_try(cluster)}
             tried = {name: TrialCalls(name, cluster.names, cluster.info) for name in clients}
             order = [node, *(other for other in cluster.names if other != node)]
             for name, calls in tried.items():
@@ -149,7 +149,7 @@ async def _serving_node(cluster: Cluster, config: RunConfig) -> tuple[str, dict[
         name: await ask_all(
             kind, partial(_client, name, cluster, config), cluster.names, cluster.info.features_of(name)
         )
-        for name in _varieties(cluster)
+        for name in _facets_to_try(cluster)
         if (kind := name.partition("=")[0]) in BUILT_IN and len(cluster.names) > 1
     }
     leader = await cluster.leader()
@@ -159,10 +159,16 @@ async def _serving_node(cluster: Cluster, config: RunConfig) -> tuple[str, dict[
     return best, answers
 
 
-def _varieties(cluster: Cluster) -> list[str]:
-    """Return the names of the facets, without those that only stand for one of several varieties."""
-    names = [name for name in cluster.system.facets if name != LEADERSHIP]  # that only asks for the status
-    return [name for name in names if not any(other.startswith(f"{name}=") for other in names)]
+def _facets_to_try(cluster: Cluster) -> list[str]:
+    """Return the facets that have calls to try. If there is a variety such as `lock=native`, `lock` is left out."""
+    names = cluster.system.facets
+    to_try = []
+    for name in names:
+        only_reads_status = name == LEADERSHIP
+        has_varieties = any(other.startswith(f"{name}=") for other in names)
+        if not only_reads_status and not has_varieties:
+            to_try.append(name)
+    return to_try
 
 
 def _client(name: str, cluster: Cluster, config: RunConfig, node: str, ip: str = "") -> Facet:

@@ -125,23 +125,23 @@ class SentOnceProof:
             raise Unprovable("other clients do not see the write that the call made")
         if count > REQUESTS_MAX:
             raise Unprovable(f"one call sends {count} requests, and the check can follow at most {REQUESTS_MAX}")
-        enough = await _all(self._is_enough(number) for number in range(1, count + 1))
-        if True not in enough:
+        took_effect = await _all(self._takes_effect_without_reply(number) for number in range(1, count + 1))
+        if not any(took_effect):
             raise Unprovable(
                 "its change is made by a request that does not show the text that kingslayer gave the client as a "
                 "marker. Does the client use a transaction?"
             )
-        return MarkedRequests(enough.index(True) + 1, count)
+        return MarkedRequests(took_effect.index(True) + 1, count)
 
-    async def _is_enough(self, number: int) -> bool:
-        """Lose the reply to this request and all later ones. Return whether the change is made all the same."""
-        async with self._subject() as (subject, text):
+    async def _takes_effect_without_reply(self, request_number: int) -> bool:
+        """Make one call, and drop the replies from this request on. Return whether other clients see its write."""
+        async with self._subject() as (subject, marker):
             subject.patience_s = APPLY_S
             try:
-                await reply_lost(subject, self._marked(subject, number), text)
+                await reply_lost(subject, self._marked(subject, request_number), marker)
             except TimeoutError:
                 return False
-            return await _is_made(subject, text)
+            return await _is_made(subject, marker)
 
     async def _check(self, check: Check, first: int, requests: int) -> int:
         """Do one check. Return whether the change was made.

@@ -155,31 +155,34 @@ class LeaseWorkload:
         self.kept = None if features.needs_connection else KeptScript(self._scripts({}), KeptHolds(lease_holds))
 
     def _scripts(self, options: Mapping[str, Any]) -> HoldScripts:
-        """Return the scripts that try each operation in each state of a lease, or that let operations race.
+        """Return the scripts that try each operation in each state of a lease, or that let operations race."""
+        operations = self._operations()
+        can_await_expiry = self._ttl_s <= AWAITED_S
+        cycles = cycles_of(
+            operations.of_holder, expires=can_await_expiry, has_successors=False, is_named=operations.is_named
+        )
+        if self._promised.can_test(LEASE_FINAL_EXPIRY):
+            cycles += [Cycle(State.LONG_EXPIRED, f) for f in operations.of_holder if f != operations.end]
 
-        Unlike a lock, a lease cannot be taken over, so no script has a rival or a successor. Any client can use a
-        lease's id, also after a revoke. Scripts wait for an expiry only if the TTL is at most AWAITED_S.
-        """
-        end = "revoke" if "revoke" in self._features else ""
-        read = "read" if self._has_keys else ""
-        operations = HoldOperations(
+        # The server may round the time to live up, and scripts then wait longer for an expiry.
+        times = Times(self._features, self._ttl_s, LATE_S, delay_s=AWAITED_S, expires=can_await_expiry)
+        return HoldScripts(options, cycles, times, operations)
+
+    def _operations(self) -> HoldOperations:
+        """Return the service's operations on a lease. Any client can use a lease's id, but none can take it over."""
+        can_revoke = "revoke" in self._features
+        read_attached_key = "read" if self._has_keys else ""
+        return HoldOperations(
             take="grant",
             renew="keep_alive",
-            check=read,
-            look=read,
-            end=end,
+            check=read_attached_key,
+            look=read_attached_key,
+            end="revoke" if can_revoke else "",
             calls=self._calls_to_create,
             is_contended=False,
-            is_named=bool(end),
+            is_named=can_revoke,
             is_portable=True,
         )
-        expires = self._ttl_s <= AWAITED_S
-        cycles = cycles_of(operations.of_holder, expires=expires, has_successors=False, is_named=bool(end))
-        if self._promised.can_test(LEASE_FINAL_EXPIRY):
-            cycles += [Cycle(State.LONG_EXPIRED, f) for f in operations.of_holder if f != end]
-        # The server may round the time to live up, and scripts then wait longer for an expiry.
-        times = Times(self._features, self._ttl_s, LATE_S, delay_s=AWAITED_S, expires=expires)
-        return HoldScripts(options, cycles, times, operations)
 
     def _calls_to_create(self, f: str, name: str, ttl_s: float) -> list[Call]:
         """Return the calls that grant a lease and, if the service has keys, attach its key."""

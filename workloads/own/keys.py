@@ -37,7 +37,7 @@ class Key:
 
     Attributes:
         grants: those of each actor, the latest last.
-        stray: a claim of this task by a client that was looking for another one.
+        claim_by_other: a claim of this task by a client that was looking for another one.
         is_played: a script is using it.
     """
 
@@ -45,7 +45,7 @@ class Key:
     grants: dict[str, list[Granted]] = field(default_factory=lambda: defaultdict(list))
     server_id: Any = None
     last_value: int | None = None
-    stray: Granted | None = None
+    claim_by_other: Granted | None = None
     is_played: bool = False
 
 
@@ -53,7 +53,7 @@ class OwnKeys:
     """Makes the calls of one run, and remembers what later calls need of their answers.
 
     Attributes:
-        opening: the operation with which each key begins.
+        first_f: the operation with which each key begins.
         repeatable: the operations that may follow. A task is submitted only once.
         is_queue: a claim may get the task of any key.
         is_portable: any client can send a request about a grant.
@@ -64,15 +64,15 @@ class OwnKeys:
         self.signatures = signatures_of(primitive, features)
         if primitive.extends == "register" and not has_cas:
             del self.signatures["cas"]
-        self.takes = self._with_role(Role.TAKE)
+        self.granting_fs = self._with_role(Role.TAKE)
         self.reads = self._with_role(Role.READ)
         self.ends = self._with_role(Role.END)
         self.changes = [f for f in self.signatures if f not in self.reads]
         self.of_holders = [f for f, signature in self.signatures.items() if signature.needs_grant]
-        self.opening = next(f for f in self.changes if f not in self.of_holders)
+        self.first_f = next(f for f in self.changes if f not in self.of_holders)
 
         self.is_queue = primitive.extends == "tasks"
-        self.repeatable = [f for f in self.signatures if not (self.is_queue and f == self.opening)]
+        self.repeatable = [f for f in self.signatures if not (self.is_queue and f == self.first_f)]
         self.is_portable = primitive.extends in ("", "register") or PORTABLE_GRANTS in features.promises
         self.ttl_s = features.allowed_ttl_s(ttl_s)
         self.used: dict[str, Key] = {}
@@ -122,18 +122,18 @@ class OwnKeys:
         return Call(f, key.name, values or None)
 
     def note_success(self, call: Call, key: Key, actor: str, result: Any, process: int | str) -> Key:
-        """Remember the result of a call, and return the key that it is about."""
-        if call.f == self.opening and self._has_server_ids:
+        """Remember the id or the grant that a call returned, and return the key that it belongs to."""
+        if call.f == self.first_f and self._has_server_ids:
             key.server_id = result
             self._by_task[str(result)] = key
-        if call.f not in self.takes:
+        if call.f not in self.granting_fs:
             return key
 
         grant = Granted(result, call.value[NUMBER], call.value.get("ttl_s"), process)
         if self.is_queue:
             claimed = self._by_task.get(result["task"]) or Key(result["task"])
-            if claimed is not key:
-                claimed.stray = grant
+            if claimed is not key:  # a queue hands out any waiting task
+                claimed.claim_by_other = grant
                 return claimed
         key.grants[actor].append(grant)
         return key

@@ -54,7 +54,7 @@ class OwnLoad(Generator, Source):
         self._active = [key for key in self._active if not self._is_used_up(key)]
         if len(self._active) < KEYS_AT_ONCE or self.allowed is UsualLoad.ADDS:
             key = keys.new("k")
-            return self._call(keys.opening, key, str(process)), key
+            return self._call(keys.first_f, key, str(process)), key
 
         key = random.choice(self._active[-KEYS_AT_ONCE:])
         holders = [actor for actor in key.grants if keys.is_portable or actor == str(process)]
@@ -78,13 +78,13 @@ class OwnLoad(Generator, Source):
             keys.used[key.name] = key
         if outcome != "ok":
             return
-        if self._calls[key.name] == 1 and call.f == keys.opening:
+        if self._calls[key.name] == 1 and call.f == keys.first_f:
             self._active.append(key)
 
         # A grant that only its own client can use would hardly ever be drawn. Nor would the claim of an old task.
         actor = str(process)
         about = keys.note_success(call, key, actor, context.result, process)
-        must_go_on = call.f in keys.takes and (about is not key or not keys.is_portable)
+        must_go_on = call.f in keys.granting_fs and (about is not key or not keys.is_portable)
         if must_go_on and keys.of_holders and not about.is_played:
-            grant = key.grants[actor][-1] if about is key else about.stray
+            grant = key.grants[actor][-1] if about is key else about.claim_by_other
             self._next_calls[process] = self._call(self._random.choice(keys.of_holders), about, actor, grant), about

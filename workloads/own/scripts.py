@@ -45,7 +45,7 @@ class ScriptWriter:
             for f in self._possible(self._keys.of_holders, depth):
                 state = self._state(depth, Ttl.SHORT)
                 line = self._line("a", f, Ttl.SHORT)
-                rival = self._line("w", self._keys.takes[0])
+                rival = self._line("w", self._keys.granting_fs[0])
                 yield script(*state, "wait until aged", line, "wait until expiring", *self._probes(depth))
                 yield script(*state, "wait until expired", rival, line, *self._probes(depth))
 
@@ -59,21 +59,21 @@ class ScriptWriter:
                 ]
                 yield script(*self._state(depth), together(*lines), *self._probes(depth), prefix=RACE)
         if not keys.is_queue:
-            crowd = together(*(self._line(actor, keys.opening) for actor in ACTORS[:4]))
+            crowd = together(*(self._line(actor, keys.first_f) for actor in ACTORS[:4]))
             yield script(crowd, *self._probes(0), prefix=RACE)
 
     def drawn(self, length: int = 1, *, has_fault: bool = False) -> Script:
         """Return a few random requests of three actors, some of them at the same moment."""
         keys = self._keys
         random = self._random
-        lines = [self._line("a", keys.opening)]
-        holders = ["a"] if keys.opening in keys.takes else []
+        lines = [self._line("a", keys.first_f)]
+        holders = ["a"] if keys.first_f in keys.granting_fs else []
         fewest, most = DRAWN_STEPS
         for _ in range(random.randint(fewest, length * most)):
             fs = random.choices(self._possible(keys.repeatable, len(holders)), k=random.choice((1, 1, 2)))
             requests = [(random.choice(holders if f in keys.of_holders else ACTORS[:3]), f) for f in fs]
             lines.append(together(*(self._line(actor, f) for actor, f in requests)))
-            holders += [actor for actor, f in requests if f in keys.takes]
+            holders += [actor for actor, f in requests if f in keys.granting_fs]
         if has_fault:
             lines.insert(random.randint(1, len(lines)), ANY_FAULT)
         return script(*lines, *self._probes(0))
@@ -84,17 +84,17 @@ class ScriptWriter:
     def _state(self, depth: int, ttl: Ttl = Ttl.LONG) -> list[str]:
         """Return the lines that fill a key. A short grant comes last, because waits count from the latest one."""
         keys = self._keys
-        f = keys.takes[0] if keys.takes else keys.opening
+        f = keys.granting_fs[0] if keys.granting_fs else keys.first_f
         actors = ACTORS[:depth] if ttl is Ttl.LONG else ACTORS[:depth][::-1]
         lines = [self._line(actor, f, ttl if actor == "a" else Ttl.LONG) for actor in actors]
-        return lines if f == keys.opening else [self._line("a", keys.opening), *lines]
+        return lines if f == keys.first_f else [self._line("a", keys.first_f), *lines]
 
     def _probes(self, depth: int) -> list[str]:
         """Return the lines that show a key's state: each read, each change of an outsider, and a holder's request."""
         keys = self._keys
         reads = [self._line("a", f) for f in self._possible(keys.reads, depth)]
         changes = [self._line("x", f) for f in self._possible(self._changes, 0)]
-        second_take = [self._line("y", f) for f in keys.takes[:1]]
+        second_take = [self._line("y", f) for f in keys.granting_fs[:1]]
         end = [self._line("a", f) for f in self._possible(keys.ends[:1], depth)]
         return [*reads, *changes, *second_take, *end]
 

@@ -46,9 +46,9 @@ class OwnScripts(ScriptSource):
         # A built-in lock may know its holder by the client, and grant it the same key again.
         self._has_client_per_actor = primitive.extends in ("lock", "election")
         self.operations = {f: self._arguments_of(f) for f in keys.signatures}
-        self.takes = keys.takes
+        self.takes = keys.granting_fs
         self.of_outsiders = [f for f in keys.signatures if f not in keys.of_holders]
-        self.changes = [*dict.fromkeys((keys.opening, *keys.changes))]
+        self.changes = [*dict.fromkeys((keys.first_f, *keys.changes))]
         self.holds_many = keys.is_portable
         self.shares_state = keys.is_queue
 
@@ -62,7 +62,7 @@ class OwnScripts(ScriptSource):
 
     def trial(self, ttl: Ttl) -> Script:
         """Return a script that ends with the first operation that has a time to live."""
-        fs = dict.fromkeys((self._keys.opening, *self._timed[:1]))
+        fs = dict.fromkeys((self._keys.first_f, *self._timed[:1]))
         return script(*(f"a: {f} ttl={ttl}" if f in self._timed else f"a: {f}" for f in fs), prefix=TRIAL)
 
     def takeover(self) -> Script:
@@ -108,10 +108,10 @@ class OwnScripts(ScriptSource):
             valid = [str(value) for value in keys.signatures[request.f].operation.choices[name]]
             if word not in valid:
                 raise UsageError(f"{name}={word} is not valid", f"choose one of {', '.join(valid)}")
-        if keys.is_queue and (request.f == keys.opening) == bool(earlier):
-            raise UsageError("a script has exactly one task", f"send {keys.opening} first, and only once")
-        if not earlier and request.f != keys.opening:
-            raise UsageError(f"each key begins with {keys.opening}", f"put `a: {keys.opening}` before it")
+        if keys.is_queue and (request.f == keys.first_f) == bool(earlier):
+            raise UsageError("a script has exactly one task", f"send {keys.first_f} first, and only once")
+        if not earlier and request.f != keys.first_f:
+            raise UsageError(f"each key begins with {keys.first_f}", f"put `a: {keys.first_f}` before it")
 
     def allow_usual_load(self, allowed: UsualLoad) -> None:
         """Keep the usual load from claiming the tasks of scripts."""

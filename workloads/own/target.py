@@ -32,7 +32,7 @@ class ConnectionProbes:
         self._first_outage: Outage | None = None
         self._tested_before: dict[ScriptClient, Outage] = {}
         # A spare call must not change the state of a script, and a new connection must not cost it a grant.
-        has_key = not KEYS.isdisjoint(keys.signatures[keys.opening].arguments)
+        has_key = not KEYS.isdisjoint(keys.signatures[keys.first_f].arguments)
         self._is_harmless = has_key and keys.is_portable and not keys.is_queue
 
     async def test(self, client: ScriptClient, next_outage: Outage) -> None:
@@ -40,7 +40,7 @@ class ConnectionProbes:
         self._first_outage = self._first_outage or next_outage
         if self._is_harmless and self._tested_before.get(client, self._first_outage) is not next_outage:
             self._tested_before[client] = next_outage
-            await client.send(self._keys.call(self._keys.opening, self._keys.new("spare"), "a"))
+            await client.send(self._keys.call(self._keys.first_f, self._keys.new("spare"), "a"))
 
 
 class OwnKey(Target):
@@ -79,13 +79,13 @@ class OwnKey(Target):
         async with client.turn():
             if not self._play.is_in_fault:
                 await self._connections.test(client, self._play.stage.outage)
-            if keys.is_queue and request.f in keys.takes:
+            if keys.is_queue and request.f in keys.granting_fs:
                 return await self._claim(request, client)
             call = self._call(request, grant)
             answer = await self._ask(request, call, client)
         if answer.is_ok:
             keys.note_success(call, self._key, request.actor, answer.value, answer.process)
-        return answer.is_ok and request.f in keys.takes
+        return answer.is_ok and request.f in keys.granting_fs
 
     async def due_s(self, wait: ScriptWait) -> float:
         """Return the time of a moment. Without a time to live, the usual one counts from the last change."""
@@ -149,13 +149,13 @@ class OwnKey(Target):
                 break
             claimed = keys.note_success(call, key, request.actor, answer.value, answer.process)
             if claimed is key:
-                key.stray = None
+                key.claim_by_other = None
                 return True
             if not claimed.is_played:
-                await client.send(keys.call("complete", claimed, request.actor, claimed.stray))
+                await client.send(keys.call("complete", claimed, request.actor, claimed.claim_by_other))
 
-        if key.stray is None:
+        if key.claim_by_other is None:
             return False
-        key.grants[request.actor].append(key.stray)
-        key.stray = None
+        key.grants[request.actor].append(key.claim_by_other)
+        key.claim_by_other = None
         return True

@@ -61,7 +61,7 @@ class OwnWorkload:
     def change(self) -> Generator:
         """Return the first change of a fresh key."""
         key = self.keys.new(LAST)
-        return until_changed(key.name, lambda _: self.keys.call(self.keys.opening, key, "a"))
+        return until_changed(key.name, lambda _: self.keys.call(self.keys.first_f, key, "a"))
 
     def final(self) -> Generator:
         """Read each key once more, and empty a queue. The clients share these calls."""
@@ -73,7 +73,7 @@ class OwnWorkload:
         primitive = self._primitive
         needs_evidence = not self._has_given_scripts
         of_promises = [OwnPromise(primitive, row, needs_evidence=needs_evidence) for row in primitive.promises]
-        return [*of_promises, Liveness([self.keys.opening], STUCK_S, exclusive=[self.keys.opening])]
+        return [*of_promises, Liveness([self.keys.first_f], STUCK_S, exclusive=[self.keys.first_f])]
 
     def _final_reads(self) -> Iterator[Call]:
         keys = self.keys

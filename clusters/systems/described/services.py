@@ -79,7 +79,7 @@ class Service(ABC):
         Raises:
             ClusterError: the service exits, is not ready in time, or fails its migration.
         """
-        await self._first_start(node, values, machines)
+        await self._start_on_empty_machine(node, values, machines)
         limit_s = self._table.timeout_s
         await until_ready(node, partial(self.why_not_ready, node, values), self._where, limit_s, self._timed_check())
         if self._migrate is not None:
@@ -110,7 +110,7 @@ class Service(ABC):
         """Return the health check whose times the boot keeps, if there is one."""
         return None
 
-    async def _first_start(self, node: Node, values: Values, machines: Sequence[Node]) -> None:
+    async def _start_on_empty_machine(self, node: Node, values: Values, machines: Sequence[Node]) -> None:
         """Start the service on an empty machine. Subclasses also create its files here."""
         await self.start(node, values, machines)
 
@@ -161,7 +161,7 @@ class CommandService(Service):
         launch = self._with_env(self._servers["start"].launch(values, machines), values)
         await _start(self._starter, node, launch, self._where)
 
-    async def _first_start(self, node: Node, values: Values, machines: Sequence[Node]) -> None:
+    async def _start_on_empty_machine(self, node: Node, values: Values, machines: Sequence[Node]) -> None:
         """Write the configuration files, run `init` to its end, and start the service."""
         if config := self._table.config:
             await write_files(node, {name: templates.fill(text, values) for name, text in config.items()})
@@ -205,8 +205,10 @@ class BuiltInService(Service):
     async def start(self, node: Node, values: Values, machines: Sequence[Node]) -> None:
         await self._system.start(node)
 
-    async def _first_start(self, node: Node, values: Values, machines: Sequence[Node]) -> None:
-        await cast("System", self._system).boot([node])
+    async def _start_on_empty_machine(self, node: Node, values: Values, machines: Sequence[Node]) -> None:
+        """Boot the built-in system as a cluster of one node. It writes its own configuration."""
+        system = cast("System", self._system)  # only the subclasses of ServerSystem define `boot`
+        await system.boot([node])
 
     async def _require_health(self, node: Node) -> None:
         if not await self._system.ready(node):

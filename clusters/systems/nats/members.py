@@ -62,17 +62,22 @@ class MemberChanges(ServerSystem):
         server = self.servers[node.name][-1]
 
         async def is_removed(other: Node) -> bool:
-            with suppress(OSError):
-                if server not in await self._servers(other):
-                    return True
+            try:
+                return server not in await self._servers(other)
+            except OSError:
+                return False
+
+        async def confirm_or_request_removal(other: Node) -> bool:
+            if await is_removed(other):
+                return True
             removal = {"peer": server, "peer_id": peer_id(server)}
             await self._call(f"{OPERATOR}:{OPERATOR}@{self.address(other)}", "SERVER.REMOVE", removal)
-            return False
+            return False  # a later attempt confirms it
 
         self._leaving.add(node.name)
         if await node.state() != "dead":
             await node.signal(SIGKILL)
-        await self._ask_others(node, is_removed, f"{node.name} could not be removed")
+        await self._ask_others(node, confirm_or_request_removal, f"{node.name} could not be removed")
         await erase(node)
 
     async def add(self, node: Node) -> None:
@@ -141,8 +146,8 @@ class MemberChanges(ServerSystem):
         finally:
             await connection.close()
 
-    async def _ask_others(self, node: Node, is_done: Callable[[Node], Awaitable[bool]], what: str) -> None:
-        """Try the other nodes in turn until it is done. No name is used again, so a late request does no harm.
+    async def _ask_others(self, node: Node, attempt: Callable[[Node], Awaitable[bool]], what: str) -> None:
+        """Try the other nodes in turn until one confirms. No name is used again, so a late request does no harm.
 
         Raises:
             ClusterError: it is not done within CHANGE_TIMEOUT_S.
@@ -154,7 +159,7 @@ class MemberChanges(ServerSystem):
                 while others:
                     for other in others:
                         try:
-                            if await is_done(other):
+                            if await attempt(other):
                                 return
                             reason = f"{other.name} has not confirmed the change"
                         except (OpError, OSError) as error:  # a TimeoutError is an OSError

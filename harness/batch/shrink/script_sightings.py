@@ -85,11 +85,17 @@ def _on_script(sighting: BugSighting, played: Played, record: RunRecord, history
 
 
 def _lines_in_proof(played: Played, anomaly: Anomaly) -> int:
-    """Count the lines up to the end of a proof. If the usual load got the wrong answer, count all that were played."""
-    last_event = max(anomaly.witness, default=played.bounds[-1])
-    count = sum(begin <= last_event for begin in played.bounds[:-1])
-    has_request = count > 0 and script(played.lines[count - 1]).requests
-    return count if has_request else len(played.bounds) - 1
+    """Return how many of a script's first lines are needed to reach the last event of an anomaly's witness."""
+    *line_starts, script_end = played.bounds
+    witness_end = max(anomaly.witness, default=script_end)
+    lines_begun = sum(start <= witness_end for start in line_starts)
+    if lines_begun > 0:
+        last_line = played.lines[lines_begun - 1]
+        if script(last_line).requests:
+            return lines_begun
+
+    # The script sent nothing then, so the usual load got the wrong answer. Any line that was played may be needed.
+    return len(line_starts)
 
 
 def _with_faults(played: Played, count: int, record: RunRecord, history: History) -> Lines:

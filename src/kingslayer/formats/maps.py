@@ -310,13 +310,16 @@ class Maps:
         self._operations.append((start, start if end is None else end, outcome, found))
 
     def _meaning_of_false(self, found: _Map) -> str:
-        """Return the type of an operation that returned false. For one that only tries, see answers.py."""
-        if (outcome := self._renames.type("false")) in TYPE_NAMES:
-            return outcome
-        if self._f(found) in (*MAY_REFUSE, "") or is_operation(
-            self._f(found)
-        ):  # an operation without a name gets an error of its own
-            return "ok"
+        """Return the event type of an operation that is recorded as ok, but returned false."""
+        chosen_by_user = self._renames.type("false")
+        if chosen_by_user in TYPE_NAMES:
+            return chosen_by_user
+
+        f = self._f(found)
+        if f == "":
+            return "ok"  # the missing name is reported later, with a better message
+        if f in MAY_REFUSE or is_operation(f):
+            return "ok"  # false is a normal answer of a cas or an acquire, and answers.py interprets it later
         hint = "if false means that the operation failed, add --rename false=fail; otherwise add --rename false=ok"
         raise found.place.error(
             "the operation is recorded as ok but returned false, so it is unclear whether it took effect", hint
