@@ -69,7 +69,13 @@ def _value_matcher(reader: Operation) -> Callable[[Any], bool]:
         answer = reader.invocation.value[0] if observed is UNSET else observed
     parts = {freeze(answer), *map(freeze, answer if isinstance(answer, list | tuple) else ())}
     text = answer if reader.invocation.f == "get" and isinstance(answer, str) else ""
-    return lambda value: freeze(value) in parts or (isinstance(value, str) and value != "" and value in text)
+
+    def is_shown(value: Any) -> bool:
+        if freeze(value) in parts:
+            return True
+        return isinstance(value, str) and value != "" and value in text
+
+    return is_shown
 
 
 def either_is_wrong(write: Operation) -> str:

@@ -143,8 +143,10 @@ def _suspects(
             continue
         operation = hit.operation
         is_in_proof = operation is not None and operation.invocation.index in anomaly.witness
-        has_key = operation is not None and _key_of(operation) is not None
-        if operation and (is_in_proof or (has_key and _key_of(operation) == key and since_ns <= hit.effect_ns)):
+        hit_key = None if operation is None else _key_of(operation)
+        has_key = hit_key is not None
+        is_on_key_since_grant = has_key and hit_key == key and since_ns <= hit.effect_ns
+        if operation and (is_in_proof or is_on_key_since_grant):
             # A replica that reports the error has done nothing wrong yet.
             hides_error = operation.outcome != "info" and hit.struck.action != "delay"
             is_late = hit.struck.time_ns < since_ns or hit.struck.held_ns >= NEAR_NS

@@ -125,7 +125,8 @@ def _exact() -> Iterator[Ability]:
     with contextlib.suppress(ClusterError):  # the line about the cache tells it
         count, size = images.usage()
         qemu = f"QEMU {tools.QEMU.version} and Linux {tools.KERNEL.version} from Debian"
-        found = (count or find_mirror() or isinstance(engine.look(), str)) and f"{qemu}; {size // 10**6:,} MB of images"
+        is_obtainable = count or find_mirror() or isinstance(engine.look(), str)
+        found = is_obtainable and f"{qemu}; {size // 10**6:,} MB of images"
         yield _either("--exact", found, f"it needs {qemu}, and there is no apt for that", install_command("docker"))
 
 

@@ -112,6 +112,12 @@ def groups(anomalies: Sequence[AnomalyView], of_workers: bool = False) -> tuple[
 
 
 def _title(kind: str, same: Sequence[AnomalyView]) -> str:
-    on_each_key = len({anomaly.key for anomaly in same}) == len(same)
-    title = kind if len(same) == 1 else f"{kind}, {len(same)} {'keys' if on_each_key else 'times'}"
-    return title + LOST if any(anomaly.is_lost for anomaly in same) else title
+    """Return the heading for the anomalies of one kind, such as "stale read, 3 keys"."""
+    title = kind
+    if len(same) != 1:
+        have_distinct_keys = len({anomaly.key for anomaly in same}) == len(same)
+        unit = "keys" if have_distinct_keys else "times"
+        title += f", {len(same)} {unit}"
+    if any(anomaly.is_lost for anomaly in same):
+        title += LOST
+    return title

@@ -71,7 +71,8 @@ def _ends(action: str, fault: str) -> bool:
     """Say whether an action ends a fault: `stop-partition` ends `start-partition`, and so does `stop`."""
     about = action.partition("-")[2]
     subject = fault.partition("-")[2]
-    return _first_word(action) in _ENDED_BY[_first_word(fault)] and (not about or not subject or about == subject)
+    names_other_fault = about and subject and about != subject
+    return _first_word(action) in _ENDED_BY[_first_word(fault)] and not names_other_fault
 
 
 def _plain(value: Any) -> str:

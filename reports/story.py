@@ -105,9 +105,14 @@ def _calls_on(key: Any, end: int, history: History) -> list[Operation]:
 
 
 def _task_of(call: Operation) -> Any:
-    is_submit = call.invocation.f == "submit"
-    value = call.invocation.value if is_submit else call.events[-1].value
-    return value.get("id" if is_submit else "task") if isinstance(value, dict) else None
+    """Return the id of the task that a call submits or names; None if there is none."""
+    if call.invocation.f == "submit":
+        value = call.invocation.value
+        field = "id"
+    else:
+        value = call.events[-1].value
+        field = "task"
+    return value.get(field) if isinstance(value, dict) else None
 
 
 def _may_change(call: Operation) -> bool:

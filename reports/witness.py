@@ -114,17 +114,23 @@ class Events:
         return (op, other) if op.type == "invoke" else (other or structs.replace(op, value=None), op)
 
     def _partner(self, row: int) -> Op | None:
+        """Return the completion of an invocation, or the invocation of a completion; None if there is none."""
         op = self._events[row]
+        is_invocation = op.type == "invoke"
         if type(op.process) is int and (columns := self._history.paired) is not None:  # its operations may overlap
-            own, others = (columns.invoke, columns.complete)[:: 1 if op.type == "invoke" else -1]
-            if len(found := others[own == row]):
+            own = columns.invoke if is_invocation else columns.complete
+            others = columns.complete if is_invocation else columns.invoke
+            found = others[own == row]
+            if len(found):
                 return None if found[0] == NEVER else self._events[int(found[0])]
-        step = 1 if op.type == "invoke" else -1
+
+        step = 1 if is_invocation else -1
         at = row + step
         while 0 <= at < len(self._events):
             other = self._events[at]
-            if other.process == op.process and (op.process != NEMESIS or (other.key, other.f) == (op.key, op.f)):
-                return other if (other.type == "invoke") != (op.type == "invoke") else None
+            is_other_fault = op.process == NEMESIS and (other.key, other.f) != (op.key, op.f)
+            if other.process == op.process and not is_other_fault:
+                return other if (other.type == "invoke") != is_invocation else None
             at += step
         return None
 

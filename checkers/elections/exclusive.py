@@ -167,8 +167,10 @@ def _reigns(answers: Sequence[Status], are_joined: Callable[[Status, Status], bo
     for status in answers:
         reign = current[status.node]
         leads = status.role == "leader"
-        if reign and not (leads and status.term == reign[-1].term and are_joined(reign[-1], status)):
-            yield current.pop(status.node)
+        if reign:
+            goes_on = leads and status.term == reign[-1].term and are_joined(reign[-1], status)
+            if not goes_on:
+                yield current.pop(status.node)
         if leads:
             current[status.node].append(status)
     yield from filter(None, current.values())

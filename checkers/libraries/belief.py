@@ -89,15 +89,18 @@ class OneBeliever:
 
 
 def _reigns(history: History) -> list[_Reign]:
+    """Group each worker's successful `lead` calls. Any other call, a new term or a long gap ends a reign."""
     reigns: list[_Reign] = []
     present: dict[str, _Reign] = {}
     for operation in history.operations():
         reign = present.pop(operation.who, None)
-        if operation.invocation.f != "lead" or not (answer := operation.answer):
+        answer = operation.answer
+        if operation.invocation.f != "lead" or not answer:
             continue
         is_same_term = reign and reign.last.answer and reign.last.answer.value == answer.value
         if reign is None or not is_same_term or operation.end_ns - reign.last.begin_ns > GAP_NS:
-            reigns.append(reign := _Reign(operation, operation))
+            reign = _Reign(operation, operation)
+            reigns.append(reign)
         reign.last = operation
         present[operation.who] = reign
     return reigns

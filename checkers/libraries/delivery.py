@@ -245,13 +245,19 @@ def _releases(hold: Hold) -> list[Operation]:
 def is_given_back(history: History, hold: Hold) -> bool:
     """Return whether the library has answered that a worker no longer has its lock."""
     ending = hold.ending
-    return bool((ending and ending.answer and ending.invocation.f != "die") or _answered_retry(history, hold))
+    is_released = ending and ending.answer and ending.invocation.f != "die"
+    return bool(is_released or _answered_retry(history, hold))
 
 
 def _answered_retry(history: History, hold: Hold) -> Operation | None:
     """Return the release that was tried again last, if the library answered it, and no fault was in its way."""
-    if not hold.retries or (end := (retry := hold.retries[-1]).completion) is None:
+    if not hold.retries:
         return None
+    retry = hold.retries[-1]
+    end = retry.completion
+    if end is None:
+        return None
+
     is_disturbed = any(
         fault.kind != CANCEL  # it hits only its own call
         and fault.inject_ns <= end.time

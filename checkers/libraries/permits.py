@@ -109,7 +109,8 @@ def _lone_refusals(operations: Sequence[Operation], since_ns: int) -> Iterator[l
     busy_ns = since_ns
     for call, following in zip_longest(operations, operations[1:]):
         end_ns = call.completion.time if call.completion else NEVER_COMPLETES
-        if is_refusal(call) and busy_ns < call.begin_ns and (following is None or end_ns < following.begin_ns):
+        is_alone = busy_ns < call.begin_ns and (following is None or end_ns < following.begin_ns)
+        if is_refusal(call) and is_alone:
             group.append(call)
         if group and (following is None or not is_refusal(following)):
             yield group

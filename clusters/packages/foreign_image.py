@@ -180,12 +180,15 @@ def _export(created: str, folder: Path) -> None:
 def _lost_in(stream: IO[bytes]) -> list[tuple[str, int, int, int]]:
     """Return the files of an archive that do not belong to root, or whose mode is not that of a copy in the cache."""
     with tarfile.open(fileobj=stream, mode="r|") as archive:
-        return [
-            (member.name, member.uid, member.gid, member.mode)
-            for member in archive
-            if not member.name.startswith(("dev/", OWNERS))
-            and (member.uid or member.gid or not (member.issym() or member.mode in _kept_modes(member)))
-        ]
+        lost = []
+        for member in archive:
+            if member.name.startswith(("dev/", OWNERS)):
+                continue
+            belongs_to_root = member.uid == 0 and member.gid == 0
+            keeps_mode = member.issym() or member.mode in _kept_modes(member)
+            if not (belongs_to_root and keeps_mode):
+                lost.append((member.name, member.uid, member.gid, member.mode))
+        return lost
 
 
 def _kept_modes(member: tarfile.TarInfo) -> tuple[int, ...]:

@@ -77,7 +77,11 @@ def _row_of(bug: Bug, config: RunConfig, summary: Summary) -> Promise | None:
 
 
 def _is_counted_by_fault(row: Promise, summary: Summary) -> bool:
-    return summary.evidence is not UNSET and not (row.count or row.fault or own_situations(row, summary))
+    """Return whether a run counted its evidence for a promise under each fault family."""
+    if summary.evidence is UNSET:
+        return False
+    has_own_count = row.count or row.fault or own_situations(row, summary)
+    return not has_own_count
 
 
 def _families_met(row: Promise, summary: Summary) -> set[str]:

@@ -28,8 +28,12 @@ class Published(Signature, frozen=True, kw_only=True):
 
     def is_in(self, config: RunConfig) -> bool:
         """Return whether the tested build is known to have it. A user's own build may have fixed a release's bug."""
+        if self.system != config.system:
+            return False
+        if not self.versions:
+            return True
         is_release = not (config.binary or config.image)
-        return self.system == config.system and (not self.versions or (is_release and config.version in self.versions))
+        return is_release and config.version in self.versions
 
 
 @functools.cache

@@ -52,9 +52,14 @@ class BugSighting(NamedTuple):
 
     def shows(self, bug: Bug) -> bool:
         """Return whether it reproduces the bug of a case, and not a known one that has a script of its own."""
-        other = self.known.bug if self.known else None
-        is_others = other and (other.requests or other.life_cycle) and not (bug.requests or bug.life_cycle)
-        return bug.explains(self.traits) and not (is_others and bug.promises)
+        if not bug.explains(self.traits):
+            return False
+        known = self.known.bug if self.known else None
+        if not known or not bug.promises:
+            return True
+        case_has_script = bool(bug.requests or bug.life_cycle)
+        known_has_script = bool(known.requests or known.life_cycle)
+        return case_has_script or not known_has_script
 
 
 class SightedBug(NamedTuple):

@@ -75,17 +75,27 @@ class Signature(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
 
     def fit(self, anomaly: Anomaly, config: RunConfig, history: History) -> bool:
         """Return whether an anomaly meets all conditions of this signature, and so is attributed to the known bug."""
-        return (
-            (not self.kinds or anomaly.kind in self.kinds)
-            and (not self.except_checker or anomaly.checker != self.except_checker)
-            and self.place in ("", anomaly.place)
-            and (not self.logged or any(re.search(self.logged, line) for line in _log_lines(anomaly, history)))
-            and self.are_possible(config, tags_before(anomaly, history))
-            and (not self.on_node or self._follows_faults_on_node(anomaly, history))
-            and (not self.in_log or bool(_logs_before(self.in_log, history)))
-            and (not self.of_leader or self._follows_fault_of_leader(anomaly, history))
-            and (not self.late_renewal or _has_late_renewal(anomaly, history))
-        )
+        if self.kinds and anomaly.kind not in self.kinds:
+            return False
+        if self.except_checker and anomaly.checker == self.except_checker:
+            return False
+        if self.place not in ("", anomaly.place):
+            return False
+        if self.logged and not any(re.search(self.logged, line) for line in _log_lines(anomaly, history)):
+            return False
+        return self._fit_earlier_events(anomaly, config, history)
+
+    def _fit_earlier_events(self, anomaly: Anomaly, config: RunConfig, history: History) -> bool:
+        """Return whether the settings, faults, logs and renewals that led to an anomaly meet this signature."""
+        if not self.are_possible(config, tags_before(anomaly, history)):
+            return False
+        if self.on_node and not self._follows_faults_on_node(anomaly, history):
+            return False
+        if self.in_log and not _logs_before(self.in_log, history):
+            return False
+        if self.of_leader and not self._follows_fault_of_leader(anomaly, history):
+            return False
+        return not self.late_renewal or _has_late_renewal(anomaly, history)
 
     def _follows_faults_on_node(self, anomaly: Anomaly, history: History) -> bool:
         earlier = _logs_before(self.in_log, history) if self.in_log else {}

@@ -103,9 +103,10 @@ class Scenario(
     walk: Walk | None = None
 
     def __post_init__(self) -> None:
-        if not (self.faults or self.mix or self.walk):
+        has_own_faults = self.faults or self.mix
+        if not has_own_faults and not self.walk:
             raise ValueError("a scenario needs a [[fault]], a [mix] or a [walk]")
-        if self.walk and (self.faults or self.mix or self.facts.nodes_min < NODES_FOR_FAILOVER):
+        if self.walk and (has_own_faults or self.facts.nodes_min < NODES_FOR_FAILOVER):
             raise ValueError("a [walk] needs three nodes, and plans all faults itself: it allows no [[fault]] or [mix]")
 
     def without(self, families: Collection[str]) -> Scenario:

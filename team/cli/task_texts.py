@@ -78,18 +78,21 @@ def items(markdown: str) -> list[str]:
     follows_gap = False
     for number, line, is_code in _lines(markdown):
         indent = len(line) - len(line.lstrip())
-        item = None if is_code or _RULE.fullmatch(line) else _ITEM.fullmatch(line)
-        goes_on = not (follows_gap or item or is_code or line.startswith("#") or _RULE.fullmatch(line))
+        is_prose = not is_code and not _RULE.fullmatch(line)
+        item = _ITEM.fullmatch(line) if is_prose else None
+        starts_block = follows_gap or item or line.startswith("#")
+        continues_paragraph = is_prose and not starts_block
         if not is_code and _NO_SPACE.match(line):
             say(f"warning: line {number} does not start a task, because no space follows its bullet", err=True)
-        if depth is not None and (not line.strip() or indent > depth + 1 or goes_on):
+        is_in_open_item = depth is not None and (not line.strip() or indent > depth + 1 or continues_paragraph)
+        if is_in_open_item:
             found[-1][2].append(line)
         elif item and indent < 4:
             depth = indent
             found.append((bool(item[1] or item[2]), item[3], []))
         else:
             depth = None
-            if not is_code and not _RULE.fullmatch(line) and _ITEM.fullmatch(line.lstrip("> ")):
+            if is_prose and _ITEM.fullmatch(line.lstrip("> ")):
                 say(f"warning: line {number} is not a task, because it is quoted or indented as code", err=True)
         follows_gap = not line.strip()
     texts = (

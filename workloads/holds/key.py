@@ -247,16 +247,20 @@ class HoldKey(Target):
         if answer.is_undelivered:
             self._play.note_answer(request, answer)
         grant.has_erred = client.process != answer.process
-        if self._play.is_required and (self._is_too_late(grant) or (must_succeed and not answer.is_ok)):
+        has_failed = must_succeed and not answer.is_ok
+        if self._play.is_required and (self._is_too_late(grant) or has_failed):
             self.has_missed = True
 
         ttl_s = grant.longer_s or grant.timer.ttl_s
         is_accepted = answer.is_ok and is_renewal and answer.value["held"]
         if is_accepted:
             grant.timer = Timer(answer.asked_s, now_s(), ttl_s)
-        if grant is self._latest and is_renewal and (is_accepted or answer.outcome == "info"):
+        may_have_renewed = is_accepted or (is_renewal and answer.outcome == "info")
+        if grant is self._latest and may_have_renewed:
             self._held_until_s = max(self._held_until_s, self._expiry_s(ttl_s))
-        if mark is None and request.f == operations.end and answer.is_ok:
+
+        is_ending = mark is None and request.f == operations.end
+        if is_ending and answer.is_ok:
             grant.is_ended = True
             if grant is self._latest and answer.value["held"]:
                 self._held_until_s = 0.0

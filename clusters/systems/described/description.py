@@ -205,8 +205,11 @@ class Description:
     @property
     def only_elects(self) -> bool:
         """Whether the servers have no clients, and only tell which of them leads."""
-        has_client = self.requests or self.client.speaks or (self.client.program and self.client.facets != [LEADERSHIP])
-        return not (has_client or self.own) and bool(self.status is not None or self.server.leader_lines)
+        has_client_program = self.client.program and self.client.facets != [LEADERSHIP]
+        has_client = self.requests or self.client.speaks or has_client_program
+        if has_client or self.own:
+            return False
+        return self.status is not None or bool(self.server.leader_lines)
 
     def where(self, section: str, key: str = "") -> str:
         """Return a prefix for error messages, such as "my.toml: [server] start"."""

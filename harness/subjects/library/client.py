@@ -296,9 +296,9 @@ class FunctionClient:
         aim = self._aim(stop, method) if stop else CallAim()
         turn = self._shared.turn
         at_wait = self._shared.methods[method] and (aim.request or aim.location.startswith(AWAIT))
-        if not (stop and at_wait and method in ANSWERS and stop.needs_winner and not stop.is_rare) or is_handover(
-            aim.location
-        ):
+        needs_likely_winner = stop and stop.needs_winner and not stop.is_rare
+        must_go_first = needs_likely_winner and at_wait and method in ANSWERS
+        if not must_go_first or is_handover(aim.location):
             return await self._watch(method, args, stop, aim)
         try:
             await asyncio.wait_for(turn.acquire(), TURN_S)

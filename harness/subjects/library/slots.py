@@ -87,12 +87,17 @@ class Slot:
 
     async def prepare(self) -> None:
         """Start a process if the slot needs one. The start goes on if this is cancelled."""
-        if self._starter is not None and (self._process is None or self._process.has_ended or self._is_left):
-            if self._starting is None or self._starting.done():
-                self._remove()
-                self._starting = asyncio.create_task(self._start(self._starter))
-                self._starting.add_done_callback(lambda task: task.cancelled() or task.exception())
-            await asyncio.shield(self._starting)
+        if self._starter is None:
+            return
+        needs_process = self._process is None or self._process.has_ended or self._is_left
+        if not needs_process:
+            return
+
+        if self._starting is None or self._starting.done():
+            self._remove()
+            self._starting = asyncio.create_task(self._start(self._starter))
+            self._starting.add_done_callback(lambda task: task.cancelled() or task.exception())
+        await asyncio.shield(self._starting)
 
     async def signal(self, number: int) -> None:
         """Send a signal to its process. Nothing replaces that process until `heal`."""

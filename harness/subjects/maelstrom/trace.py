@@ -91,9 +91,11 @@ def _ways(op: Operation, packets: Sequence[Packet], goals: Collection[str | None
         way = reached.get(packet.sender)
         dest = packet.message.dest
         found = missed if packet.lost else reached
-        if way is None or dest in reached or dest in found or (way and packet.sent_ns < way[-1].arrived_ns):
+        has_earlier_way = dest in reached or dest in found
+        if way is None or has_earlier_way:
             continue
-        if numbers <= _numbers(_content(packet)):
+        is_sent_too_early = way and packet.sent_ns < way[-1].arrived_ns
+        if not is_sent_too_early and numbers <= _numbers(_content(packet)):
             found[dest] = [*way, packet]
     yield from (packet for dest, way in (*missed.items(), *reached.items()) if dest in goals for packet in way)
     replies = {(sent.sender, sent.message.dest, str(_body(sent).get("in_reply_to", ""))): sent for sent in during}

@@ -62,9 +62,13 @@ class ThreadCaller:
     async def _on_loop(self, function: Callable[[], Any], trap: CallBreakpoint | None, gives: bool) -> Any:
         if gives and self._handovers:
             await self._handovers.begin()
-        if not inspect.isawaitable(result := function()):
+        result = function()
+        if not inspect.isawaitable(result):
             return result
-        return await (result if trap is None else call_async(result, trap, None if gives else self._handovers))
+        if trap is None:
+            return await result
+        handovers = None if gives else self._handovers
+        return await call_async(result, trap, handovers)
 
     def end(self) -> None:
         """Let the thread and the task end after their last calls."""

@@ -81,10 +81,18 @@ class _Steps:
         self._left = self._left - 1
         if location:
             self._trap.passed.add(location)
-        if self._has_stopped or not (self._left == 0 or (location and self._trap.aim.includes(location))):
+        if self._has_stopped:
             return ""
-        self._has_stopped = True
-        return (_line(stack) or ("a wait" if self._prefix else "a request")) if self._left == 0 else location
+
+        is_chosen_step = self._left == 0
+        if is_chosen_step:
+            self._has_stopped = True
+            unnamed_place = "a wait" if self._prefix else "a request"
+            return _line(stack) or unnamed_place
+        if location and self._trap.aim.includes(location):
+            self._has_stopped = True
+            return location
+        return ""
 
     def _place(self, stack: Sequence[_Frame]) -> str:
         """Return "" for the first request, before which nothing has happened, and for the parts of one statement."""
@@ -125,7 +133,11 @@ def _watching(requests: _Steps, stop: Callable[[str], object]) -> Iterator[None]
 
 def _is_request(name: str, owner: object) -> bool:
     """Return whether a function in C may change what other processes see."""
-    return name in _QUERIES or (name in _CHANGES and (isinstance(owner, _OUTSIDE) or type(owner).__module__ == "_ssl"))
+    if name in _QUERIES:
+        return True
+    if name not in _CHANGES:
+        return False
+    return isinstance(owner, _OUTSIDE) or type(owner).__module__ == "_ssl"
 
 
 class Handovers:

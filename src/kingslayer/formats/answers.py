@@ -186,47 +186,78 @@ class _Answers:
         """Return ok, fail or info; "" if the user must decide."""
         if isinstance(asked, list) and answer == asked:
             return "ok"
-        word = _word(essence := _essence(answer))
+        essence = _essence(answer)
+        word = _word(essence)
         known = self._meanings[word]
-        if self._f in GIVES:  # its answer may be the former value, or a version
-            is_doubtful = known in ("fail", "info") and answer is not False and answer != asked
-            if is_doubtful and type(answer) is str and answer in self.written:
-                return self._renames.outcome(word) or "ok"
-            return (self._renames.outcome(word) or known * isinstance(answer, dict)) if is_doubtful else "ok"
-        if word == "null" and not (self._has_yes or (self._has_data and not self._has_types)):
+        if self._f in GIVES:
+            return self._outcome_of_giving(answer, asked, word)
+
+        success_has_answer = self._has_yes or (self._has_data and not self._has_types)
+        if word == "null" and not success_has_answer:
             return "ok"
         if chosen := self._renames.outcome(word):
             return chosen
         if self._f == "cas" and _is_replaced(answer, asked):
             if known in ("fail", "info"):  # it may have returned the value that it replaced
                 return "info"
-            if self._has_types or not (self._has_yes or (self._has_numbers and self.are_codes) or word == "null"):
+            answers_tell_outcome = self._has_yes or (self._has_numbers and self.are_codes)
+            may_be_outcome = answers_tell_outcome or word == "null"
+            if self._has_types or not may_be_outcome:
                 return "ok"
         if self._f in ("acquire", "lock", "campaign"):
-            if self._has_types and word in ("locked", "held") and len(self._words) == 1:  # no other answer is the grant
+            is_only_possible_grant = word in ("locked", "held") and len(self._words) == 1
+            if self._has_types and is_only_possible_grant:
                 return "ok"
-            if answer == asked and may_be_name(answer) and not self._are_outcomes:
+            echoes_name = answer == asked and may_be_name(answer)
+            if echoes_name and not self._are_outcomes:
                 return self._renames.outcome(ANY_ANSWER)
         if known or self._is_data(essence, is_echo=answer == asked):
             return known or "ok"
         return "" if word == "null" else self._renames.outcome(ANY_ANSWER)
 
+    def _outcome_of_giving(self, answer: Any, asked: Any, word: str) -> str:
+        """Return the outcome of an operation such as a write, whose answer may be the former value or a version."""
+        known = self._meanings[word]
+        looks_like_error = known in ("fail", "info") and answer is not False and answer != asked
+        if not looks_like_error:
+            return "ok"
+        if chosen := self._renames.outcome(word):
+            return chosen
+        is_former_value = type(answer) is str and answer in self.written
+        if is_former_value:
+            return "ok"
+        return known if isinstance(answer, dict) else ""
+
     def _is_data(self, answer: Any, is_echo: bool) -> bool:
         """Return whether an answer is a token, a name or the like, which a refusal would not have."""
         if answer in (None, ""):
             return False
+        is_presumed_ok = self._has_types or is_echo
         if isinstance(answer, dict):
-            is_filled = answer and not any(value is False or value is None for value in answer.values())
-            return bool(self._has_types or is_echo or token_in(answer) or (is_filled and self._f != "cas"))
-        if (number := integer(answer)) is None:
-            return (self._has_types or is_echo) and not (self._has_yes or _UNCLEAR.fullmatch(_word(answer)))
-        if self.may_be_terms:
+            if is_presumed_ok or token_in(answer):
+                return True
+            is_filled = bool(answer) and not any(value is False or value is None for value in answer.values())
+            return is_filled and self._f != "cas"
+
+        number = integer(answer)
+        if number is not None:
+            return self._is_numeric_data(number, is_echo)
+        may_be_refusal = self._has_yes or _UNCLEAR.fullmatch(_word(answer))
+        return is_presumed_ok and not may_be_refusal
+
+    def _is_numeric_data(self, number: int, is_echo: bool) -> bool:
+        """Return whether a number is a token, a count or a status code that a refusal would not have."""
+        if self.may_be_terms or number < 0:
             return False
-        if number <= 0:
-            return self._has_types and number == 0 and (self._has_tokens or is_echo or not self.are_codes)
+        is_token_or_echo = self._has_tokens or is_echo
+        if number == 0:
+            is_code = self.are_codes and not is_token_or_echo
+            return self._has_types and not is_code
         if self.are_codes:
-            return 200 <= number < 300 or (number == 1 and self._renames.outcome("0") != "ok")
-        return self._has_types or is_echo or self._has_tokens or self._f not in ("cas", "claim")
+            is_http_success = 200 <= number < 300
+            means_true = number == 1 and self._renames.outcome("0") != "ok"
+            return is_http_success or means_true
+        return self._has_types or is_token_or_echo or self._f not in ("cas", "claim")
 
 
 def _ambiguous(records: Records, row: int, f: str, answer: Any) -> HistoryError:

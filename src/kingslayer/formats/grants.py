@@ -296,7 +296,8 @@ def field_doubts(
         fields = _fields(records, call, end)
         if records.fs[records.f[call]] != "leader" and _may_be_answer(records, call, end):
             yield _other_member(records, end, records.value_names[1], "output")
-        is_known = model in OPERATIONS and (has_ttl or any(name in _EXPIRES or _TTL.fullmatch(name) for name in fields))
+        has_expiry = has_ttl or any(name in _EXPIRES or _TTL.fullmatch(name) for name in fields)
+        is_expiry_checked = model in OPERATIONS and has_expiry
         for name, (written, value) in fields.items():
             if _may_be_refusal(name, value) and not ("." in written and VERDICT_FIELD.fullmatch(name)):
                 yield _other_member(records, end, written, "output" if records.has_spans else "value")
@@ -308,7 +309,7 @@ def field_doubts(
                 yield _other_member(records, call, written, "token")
             elif of_time and model in OPERATIONS and name == "ttl" and _lacks_unit(records, value):
                 yield records.place(call).error(f'the field "{written}" has no unit', _expiry_hint(written))
-            elif of_time and LIKE_EXPIRY.search(name) and not is_known:
+            elif of_time and LIKE_EXPIRY.search(name) and not is_expiry_checked:
                 hint = "" if model in OPERATIONS else "for locks that expire, use --model lock; "
                 reason = f'the field "{written}" may say when a hold expires, but the model {model} ignores it'
                 yield records.place(call).error(reason, hint + _expiry_hint(written))
@@ -322,7 +323,8 @@ def _may_be_answer(records: Records, call: int, end: int) -> bool:
     value = records.values.items[records.value[end]]
     if records.has_types or "output" in records.fields or records.value[call] != records.value[end]:
         return False
-    return type(value) is str and value.isalpha() and not meaning(value) and value not in records.clients.values()
+    is_unknown_word = type(value) is str and value.isalpha() and not meaning(value)
+    return is_unknown_word and value not in records.clients.values()
 
 
 def _may_be_refusal(name: str, value: Any) -> bool:

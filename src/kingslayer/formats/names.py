@@ -158,9 +158,12 @@ class Renames:
             return written
         if not isinstance(written, list):
             return None if self._new(self._values, plain_name(written), "") else written
+        if f == "txn":
+            return [self.value(part, "") for part in written]
+
         is_pair = f == "cas" and not any(isinstance(item, list) for item in written)
-        kept = 0 if f == "txn" else max(len(written) - (2 if is_pair else 1), 0)
-        return written[:kept] + [self.value(item, "" if f == "txn" else f) for item in written[kept:]]
+        value_count = 2 if is_pair else 1
+        return written[:-value_count] + [self.value(item, f) for item in written[-value_count:]]
 
     def _new(self, names: dict[str, str], old: str, otherwise: str) -> str:
         if old not in names:

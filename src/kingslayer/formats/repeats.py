@@ -97,7 +97,8 @@ class Repeats:
         shapes = list[Any]()
         times = self._values[member]
         for cell, value, read in zip(cells, written, map(read_time, written, repeat(self._time_format)), strict=True):
-            if read is None or ((read[1] == NUMBER or read[0] > 9e18) and is_infinite(value)):
+            may_be_infinite = read is not None and (read[1] == NUMBER or read[0] > 9e18)
+            if read is None or (may_be_infinite and is_infinite(value)):
                 shapes.append((cell,))
                 times.append(read[0] if read and member == self._times[0] else None)
             else:

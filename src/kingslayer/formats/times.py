@@ -89,7 +89,11 @@ def read_duration_s(text: str, unit: str = "") -> float | None:
     """Return the seconds in a text such as 250ms, 1m30s or PT30S, or None. `unit` is that of a bare number."""
     text = text.strip().lower().removeprefix("pt")
     parts = _DURATION.findall(text)
-    if not parts or _DURATION.sub("", text) or not all(own or unit or not float(number) for number, own in parts):
+    other_text = _DURATION.sub("", text)
+    if not parts or other_text:
+        return None
+    needs_unit = any(float(number) != 0 for number, own in parts if not own)
+    if needs_unit and not unit:
         return None
     return sum(float(number) * _DURATION_NS[own or unit or "s"] for number, own in parts) / 1e9
 
@@ -111,8 +115,13 @@ def _minute(up_to_minute: str, rest: str) -> tuple[int, str] | None:
     written = re.sub(r"(?:(?<=[0-9])t|[ ,:@_-]+)$", "", before.removeprefix("["))
     day = next(filter(None, (re.fullmatch(form, written) for form in _DAYS)), None)
     after = _AFTER_CLOCK.fullmatch(re.sub(r"\s+", " ", rest.lower()).removesuffix("]"))
-    if not after or (written and not day) or (after["offset"] and after["zone"] not in (None, *_UTC)):
+    has_unreadable_day = written and not day
+    if not after or has_unreadable_day:
         return None
+    has_two_zones = after["offset"] and after["zone"] not in (None, *_UTC)
+    if has_two_zones:
+        return None
+
     parts = day.groupdict() if day else {"month": "01", "day": "02"}
     year = parts.get("year") or after["year"]
     month = parts["month"]

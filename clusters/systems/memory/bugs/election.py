@@ -72,7 +72,10 @@ class WatchGoesBack(_Past):
     def watched(self, key: str, before: StoredValue | None) -> StoredValue | None:
         now = super().watched(key, before)
         past = self.past[path_of(key)]
-        return past[-2] if now and now == before and len(past) > 1 and self.sometimes(MISHAP) else now
+        can_go_back = now and now == before and len(past) > 1
+        if can_go_back and self.sometimes(MISHAP):
+            return past[-2]
+        return now
 
 
 class ResignIgnored(MemoryMachine):

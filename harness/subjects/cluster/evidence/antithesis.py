@@ -45,7 +45,8 @@ class Assertion(msgspec.Struct):
     def has_failed(self) -> bool:
         """Whether an "always" was false, or an "unreachable" was reached."""
         is_unreachable = self.assert_type == "reachability" and not self.must_hit
-        return self.hit and (is_unreachable or (self.assert_type == "always" and not self.condition))
+        is_false_always = self.assert_type == "always" and not self.condition
+        return self.hit and (is_unreachable or is_false_always)
 
     @property
     def is_met(self) -> bool:
