@@ -125,7 +125,8 @@ class Tally:
     def pytest_sessionfinish(self, session: pytest.Session) -> None:
         """Add the runs of a test that was interrupted before its report."""
         for item in session.items:
-            self._add_runs(item.nodeid, item.user_properties, item.stash.get(_DELETED, {}))
+            deleted = item.stash.get(_DELETED, {})
+            self._add_runs(item.nodeid, item.user_properties, deleted)
 
     def _record_failure(self, report: pytest.TestReport) -> None:
         """Record a test's failure. For a user's test, also keep the line at which GitHub shows the annotation."""
