@@ -118,6 +118,11 @@ class Outcome(msgspec.Struct, frozen=True):
         return f"{what}: {why}" if (why := self.why()) else what
 
 
+def is_judged(outcome: Outcome) -> bool:
+    """Return whether a run has the verdict valid or invalid."""
+    return outcome.summary.verdict in ("valid", "invalid")
+
+
 def files_of(folder: Path) -> dict[str, bytes]:
     """Return the files of a run, by their names in its folder."""
     return {str(path.relative_to(folder)): path.read_bytes() for path in folder.rglob("*") if path.is_file()}

@@ -6,7 +6,6 @@ import math
 import os
 import time
 from abc import ABC, abstractmethod
-from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass
@@ -16,13 +15,11 @@ import msgspec
 from msgspec.structs import replace
 
 from kingslayer.api.errors import HarnessError
-from kingslayer.harness.batch import campaign
 from kingslayer.harness.batch.batch import SHRINK_SHARE, Batch
 from kingslayer.harness.batch.builds import fingerprint
 from kingslayer.harness.batch.night import formats
 from kingslayer.harness.batch.night.journal import open_journal
-from kingslayer.harness.batch.night.omissions import excused
-from kingslayer.harness.batch.night.results import Results, sort_findings, why_unjudged
+from kingslayer.harness.batch.night.results import Results, results_of
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.place import ExecutorConfig
 from kingslayer.harness.batch.pool import RunPool
@@ -172,24 +169,22 @@ def _results(plan: Plan, batch: Batch, *, is_finished: bool) -> Results:
     """Return the results so far."""
     journal = batch.journal
     outcomes = journal.outcomes
-    with_cases = outcomes + [outcome for repetition in batch.repetitions for outcome in repetition.outcomes]
-    new, seen, absent = sort_findings(with_cases, batch.sightings, batch.known)
+    of_cases = [outcome for repetition in batch.repetitions for outcome in repetition.outcomes]
     crashed = {
         " ".join(run.combination)
-        for run in with_cases
+        for run in outcomes + of_cases
         if any(summary.has_crashed for summary in (run.summary, *run.others))
     }
-    results = Results(
+    return results_of(
+        outcomes,
+        batch.sightings,
+        batch.known,
+        verdicts=(outcome.summary.verdict for outcome in outcomes),
+        seconds=journal.elapsed_s,
         is_finished=is_finished,
-        minutes=round(journal.elapsed_s / 60, 1),
-        verdicts=dict(Counter(outcome.summary.verdict for outcome in outcomes).most_common()),
+        untested=plan.untested(outcomes, is_finished=is_finished) | crashed,
+        replayed=[*map(Replayed.of, batch.repetitions)],
+        tried=batch.tried,
+        uncounted=of_cases,
         known_file=os.path.relpath(plan.known_file.resolve(), journal.folder.resolve()),
-        new=new,
-        known=seen,
-        absent=absent,
-        untested=sorted(plan.untested(outcomes, is_finished=is_finished) | crashed),
-        unjudged=why_unjudged(outcomes),
-        excused=excused(outcomes),
-        rows=campaign.rows(sorted(outcomes, key=lambda outcome: outcome.combination)),
     )
-    return results.with_cases([*map(Replayed.of, batch.repetitions)], batch.tried)

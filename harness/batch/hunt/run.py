@@ -17,8 +17,8 @@ from kingslayer.harness.batch.hunt.chooser import Chooser, Hunt
 from kingslayer.harness.batch.hunt.findings import groups
 from kingslayer.harness.batch.hunt.headroom import Headroom, can_look, cpus
 from kingslayer.harness.batch.hunt.search import search
-from kingslayer.harness.batch.night.results import Results, is_judged
-from kingslayer.harness.batch.outcome import Outcome
+from kingslayer.harness.batch.night.results import Results
+from kingslayer.harness.batch.outcome import Outcome, is_judged
 from kingslayer.harness.batch.place import ExecutorConfig
 from kingslayer.harness.batch.plan import Plan, run_batch
 from kingslayer.harness.batch.pool import RunPool

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import re
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
@@ -10,17 +9,15 @@ from pathlib import Path
 from typing import Final
 from xml.etree.ElementTree import Element, SubElement, indent, tostring
 
-from msgspec.structs import replace
-
 from kingslayer.harness.batch import campaign
 from kingslayer.harness.batch.night import promises
-from kingslayer.harness.batch.night.omissions import excuses_of, gaps_of, missing_checks
-from kingslayer.harness.batch.night.promise_grid import promise_grids
-from kingslayer.harness.batch.night.results import FoundBug, Results, counted, is_judged
-from kingslayer.harness.batch.outcome import Outcome
+from kingslayer.harness.batch.night.omissions import gaps_of, missing_checks
+from kingslayer.harness.batch.night.results import BatchStatus, Results, counted
+from kingslayer.harness.batch.outcome import Outcome, is_judged
+from kingslayer.harness.batch.page import results_page
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.options.limits import cut
-from kingslayer.reports.results import Banner, CellEntry, FindingRow, Gap, ReportLink, ResultsPage, grids
+from kingslayer.reports.results import Banner, CellEntry, ResultsPage, grids
 from kingslayer.reports.words import amount, one_line
 from kingslayer.text.printable import visible
 from kingslayer.text.quoting import chat_line
@@ -179,46 +176,6 @@ def junit(results: Results, outcomes: Sequence[Outcome]) -> str:
     return tostring(suite, encoding="unicode") + "\n"
 
 
-def link_to(folder: Path, outcome: Outcome, label: str, colour: str) -> ReportLink:
-    """Return the link from a page in `folder` to the report of a run."""
-    url = campaign.report_link(folder, outcome.summary.store)
-    return ReportLink(f"{label}, seed {outcome.config.seed}", colour, url, outcome.line())
-
-
-def finding_row(folder: Path, finding: FoundBug, colour: str) -> FindingRow:
-    """Return the row of a bug for a page in `folder`."""
-    url = campaign.report_link(folder, finding.store)
-    if url and finding.anomaly > 1:
-        url += f"#anomaly={finding.anomaly}"
-    return FindingRow(
-        system=f"{finding.name or finding.system} {finding.version}",
-        anomaly=ReportLink(finding.kind, colour, url),
-        trigger=finding.bug.trigger if finding.bug else finding.place,
-        hits=finding.hits,
-        runs=finding.runs,
-        note=finding.note or finding.resemblance or finding.example,
-        source=os.path.basename(finding.case) or finding.source,
-        source_url=campaign.file_link(folder, Path(finding.case)),
-    )
-
-
-def page_of_findings(folder: Path, results: Results, outcomes: Sequence[Outcome]) -> ResultsPage:
-    """Return the part of a page in `folder` that sessions, nights and hunts share: findings, excuses, unjudged runs."""
-    return ResultsPage(
-        next_command=results.new[0].next_command() if results.new else "",
-        new=[finding_row(folder, finding, "invalid") for finding in results.new],
-        absent=[finding_row(folder, finding, "unknown") for finding in results.merely_absent],
-        fixed=[finding_row(folder, finding, "valid") for finding in results.fixed],
-        known=[finding_row(folder, finding, "known") for finding in results.known],
-        excuses=[
-            (name, link_to(folder, outcome, outcome.config.workload, outcome.summary.verdict), check.why)
-            for name, used in excuses_of(outcomes).items()
-            for outcome, check in used
-        ],
-        gaps=[Gap("run", why, ["without a verdict"]) for why in results.unjudged],
-    )
-
-
 def page_of(folder: Path, results: Results, outcomes: Sequence[Outcome]) -> ResultsPage:
     """Return the page in `folder` of a night or a hunt: its findings, and its grids of verdicts."""
     entries = []
@@ -232,35 +189,24 @@ def page_of(folder: Path, results: Results, outcomes: Sequence[Outcome]) -> Resu
     gaps = gaps_of((*(("combination", _TOO_FEW, name) for name in results.untested), *missing_checks(outcomes)))
     unfinished = [_UNFINISHED] if results.new and not results.is_finished else []
     runs = [(outcome, _state(results, outcome) == "known") for outcome in outcomes]
-    standings = promises.standings_of(runs, {})
+
+    status = results.status()
+    labels = {
+        BatchStatus.FAILED: amount(len(results.new), "new bug"),
+        BatchStatus.UNFINISHED: "not finished",
+        BatchStatus.UNTESTED: "incomplete",
+        BatchStatus.PASSED: "no new bug",
+    }
     banner = Banner(
-        *_status(results),
+        labels[status],
+        results.colour(status),
         counts=_runs(results),
         evidence=f"{amount(len(results.known), 'known bug') if results.known else 'No known bug'} appeared",
-        promises=promises.totals(standings),
-        excused=results.excused,
         remarks=[
             *unfinished,
             *listed({"Not judged": results.unjudged, _TOO_FEW.capitalize(): results.untested}, CHAT_ITEMS_MAX),
         ],
     )
-    page = page_of_findings(folder, results, outcomes)
     legend = "For each system, a row is a workload and a column is a choice of faults. Each entry opens its first run."
-    return replace(
-        page,
-        title="Night",
-        banner=banner,
-        promises=promise_grids(folder, standings),
-        legend=legend,
-        grids=grids(entries),
-        gaps=[*gaps, *page.gaps],
-    )
-
-
-def _status(results: Results) -> tuple[str, str]:
-    """Return the words and the colour of a night's result. It is green only with exit code 0 and a valid run."""
-    if results.new:
-        return amount(len(results.new), "new bug"), "invalid"
-    if results.exit_code:
-        return "incomplete" if results.is_finished else "not finished", "unknown"
-    return "no new bug", "valid" if "valid" in results.verdicts else "known"
+    frame = ResultsPage(title="Night", banner=banner, legend=legend, grids=grids(entries), gaps=gaps)
+    return results_page(folder, results, outcomes, promises.standings_of(runs, {}), frame)

@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
 
-from kingslayer.harness.batch.night.results import is_judged
-from kingslayer.harness.batch.outcome import Outcome
+from kingslayer.harness.batch.outcome import Outcome, is_judged
 from kingslayer.history.checks import Check, CheckResult
 from kingslayer.reports.results import Gap
 from kingslayer.reports.words import amount

@@ -1,10 +1,11 @@
-"""The results of a campaign as data: which findings are new, which are known, and which did not appear."""
+"""The results of a batch as data: which findings are new, which are known, and which did not appear."""
 
 from __future__ import annotations
 
 import os
-from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from enum import Enum, auto
 from typing import Final
 
 import msgspec
@@ -12,7 +13,8 @@ from msgspec.structs import asdict, replace
 
 from kingslayer.harness.batch import campaign
 from kingslayer.harness.batch.hunt.findings import Tried
-from kingslayer.harness.batch.outcome import Outcome
+from kingslayer.harness.batch.night.omissions import excused
+from kingslayer.harness.batch.outcome import Outcome, is_judged
 from kingslayer.harness.batch.sessions.record import Replayed
 from kingslayer.harness.findings.chances import could_show
 from kingslayer.harness.findings.known import Known
@@ -26,6 +28,23 @@ WHY_CHARS_MAX: Final = 300
 
 
 WITHOUT_FAULTS: Final = "It also occurs without faults: "
+
+
+class BatchStatus(Enum):
+    """How a batch has ended. Each front end has its own words and exit codes for these."""
+
+    FAILED = auto()
+    UNFINISHED = auto()
+    UNTESTED = auto()
+    PASSED = auto()
+
+
+_EXIT_CODES: Final = {
+    BatchStatus.FAILED: 1,
+    BatchStatus.UNFINISHED: 130,
+    BatchStatus.UNTESTED: 4,
+    BatchStatus.PASSED: 0,
+}
 
 
 class FoundBug(Known, frozen=True, kw_only=True):
@@ -106,17 +125,6 @@ class Results(msgspec.Struct, frozen=True, kw_only=True):
     replayed: list[Replayed] = []
     tried: list[Tried] = []
 
-    def with_cases(self, replayed: Sequence[Replayed], tried: Sequence[Tried]) -> Results:
-        """Add what the regression cases have shown, and give each new bug its shrunk case."""
-        # A case that stayed clean is not fixed if another run has seen its bug.
-        appeared = {finding.source for finding in self.known}
-        return replace(
-            self,
-            new=[replace(finding, case=_shrunk_case(finding, tried)) for finding in self.new],
-            replayed=[result for result in replayed if result.entry.source not in appeared],
-            tried=list(tried),
-        )
-
     @property
     def fixed(self) -> list[FoundBug]:
         """The absent bugs whose open cases have stayed clean for enough tries."""
@@ -133,14 +141,71 @@ class Results(msgspec.Struct, frozen=True, kw_only=True):
         fixed = {finding.source for finding in self.fixed}
         return [finding for finding in self.absent if finding.source not in fixed]
 
+    def status(self, *, has_failed_test: bool = False, has_failed_exit: bool = False) -> BatchStatus:
+        """Return how the batch has ended. Only pytest has the failures that the arguments name."""
+        if self.new or has_failed_test:
+            return BatchStatus.FAILED
+        if not self.is_finished:
+            return BatchStatus.UNFINISHED
+        if self.untested:
+            return BatchStatus.UNTESTED
+        # This comes last, because each of the reasons above also changes pytest's exit code.
+        return BatchStatus.FAILED if has_failed_exit else BatchStatus.PASSED
+
+    def colour(self, status: BatchStatus) -> str:
+        """Return the verdict in whose colour a status is shown. Green needs a valid run."""
+        if status is BatchStatus.PASSED:
+            return "valid" if "valid" in self.verdicts else "known"
+        return "invalid" if status is BatchStatus.FAILED else "unknown"
+
     @property
     def exit_code(self) -> int:
-        """The exit code: 1 for new bugs, 130 if interrupted, 4 if a combination is untested, and otherwise 0."""
-        if self.new:
-            return 1
-        if not self.is_finished:
-            return 130
-        return 4 if self.untested else 0
+        """The exit code of a night or a hunt."""
+        return _EXIT_CODES[self.status()]
+
+
+def results_of(
+    outcomes: Sequence[Outcome],
+    sightings: Sequence[BugSighting],
+    known: Sequence[Known],
+    *,
+    verdicts: Iterable[str],
+    seconds: float,
+    is_finished: bool,
+    untested: Iterable[str],
+    replayed: Sequence[Replayed],
+    tried: Sequence[Tried],
+    uncounted: Sequence[Outcome] = (),
+    known_file: str = "",
+) -> Results:
+    """Return the results of a session, a night, a campaign or a hunt.
+
+    Args:
+        verdicts: the label under which each outcome is counted.
+        uncounted: further runs, which only add to the bugs and their rates.
+    """
+    new, appeared, absent = sort_findings([*outcomes, *uncounted], sightings, known)
+    return Results(
+        is_finished=is_finished,
+        minutes=round(seconds / 60, 1),
+        verdicts=dict(Counter(verdicts).most_common()),
+        known_file=known_file,
+        new=[replace(finding, case=_shrunk_case(finding, tried)) for finding in new],
+        known=appeared,
+        absent=absent,
+        untested=sorted(untested),
+        unjudged=why_unjudged(outcomes),
+        excused=excused(outcomes),
+        rows=campaign.rows(sorted(outcomes, key=lambda outcome: outcome.combination)),
+        replayed=_unrefuted(replayed, appeared),
+        tried=list(tried),
+    )
+
+
+def _unrefuted(replayed: Sequence[Replayed], appeared: Sequence[FoundBug]) -> list[Replayed]:
+    """Drop the results of the open cases whose bugs any run has seen."""
+    seen = {finding.source for finding in appeared}
+    return [result for result in replayed if result.entry.source not in seen]
 
 
 def _shrunk_case(finding: FoundBug, tried: Sequence[Tried]) -> str:
@@ -156,11 +221,6 @@ def _shrunk_case(finding: FoundBug, tried: Sequence[Tried]) -> str:
 def counted(counts: Mapping[str, int]) -> str:
     """Return a phrase such as "12 valid, 1 error"."""
     return ", ".join(f"{count:,} {name}" for name, count in counts.items()) or "none"
-
-
-def is_judged(outcome: Outcome) -> bool:
-    """Return whether a run has the verdict valid or invalid."""
-    return outcome.summary.verdict in ("valid", "invalid")
 
 
 def why_unjudged(outcomes: Sequence[Outcome]) -> list[str]:

@@ -7,15 +7,14 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
-from msgspec.structs import astuple, replace
+from msgspec.structs import astuple
 
 from kingslayer.clusters.backends.choice import SIMULATED, backend_name
 from kingslayer.harness.batch.campaign import report_link
 from kingslayer.harness.batch.night import formats as night
 from kingslayer.harness.batch.night import promises
-from kingslayer.harness.batch.night.promise_grid import promise_grids
-from kingslayer.harness.batch.night.results import is_judged
-from kingslayer.harness.batch.outcome import Outcome
+from kingslayer.harness.batch.outcome import Outcome, is_judged
+from kingslayer.harness.batch.page import link_to, results_page
 from kingslayer.harness.batch.sessions.ending import short_lines
 from kingslayer.harness.batch.sessions.overview import Overview, label_of, short_id, state_of, verified
 from kingslayer.harness.batch.sessions.record import RecordedTest, newest_session, read_record
@@ -67,27 +66,23 @@ def page_of(folder: Path, overview: Overview) -> ResultsPage:
         *overview.status,
         counts=overview.headline(),
         evidence=overview.evidence() if overview.judged else "No run was judged",
-        promises=promises.totals(overview.standings),
-        excused=overview.results.excused,
         remarks=[*overview.remarks(), *filter(None, [overview.by_design])],
         headers=[line for record in overview.records for line in record.header.splitlines()],
     )
-    page = night.page_of_findings(folder, overview.results, overview.outcomes)
-    return replace(
-        page,
+    frame = ResultsPage(
         title="pytest",
         banner=banner,
-        promises=promise_grids(folder, overview.standings),
         failures={cause: [_row(folder, case) for case in cases] for cause, cases in overview.failures.items()},
         legend=_LEGEND,
         row_title="injected",
         grids=grids(_entries(folder, overview)),
         tests=[_row(folder, case) for case in overview.cases if case.runs or case.state not in ("skipped", "not run")],
-        gaps=[*overview.gaps, *page.gaps],
+        gaps=overview.gaps,
         additions=[
             *dict.fromkeys(astuple(addition) for record in overview.records for addition in record.scope.additions)
         ],
     )
+    return results_page(folder, overview.results, overview.outcomes, overview.standings, frame)
 
 
 def promise_lines(overview: Overview, *, is_short: bool = False) -> list[tuple[PromiseState, str]]:
@@ -131,7 +126,7 @@ def _is_listed(outcome: Outcome) -> bool:
 
 def _row(folder: Path, case: RecordedTest) -> CaseRow:
     states = [(run.outcome, state_of(case, run)) for run in case.runs if _is_listed(run.outcome)]
-    runs = [night.link_to(folder, outcome, state, state) for outcome, state in states]
+    runs = [link_to(folder, outcome, state, state) for outcome, state in states]
     return CaseRow(short_id(case), case.state, case.why, runs, deleted=len(case.runs) - len(runs))
 
 

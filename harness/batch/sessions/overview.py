@@ -10,10 +10,10 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from kingslayer.checkers.every_run.statements import HIT, HIT_BY, SEEN
-from kingslayer.harness.batch.night.omissions import Missing, excused, gaps_of, missing_checks
+from kingslayer.harness.batch.night.omissions import Missing, gaps_of, missing_checks
 from kingslayer.harness.batch.night.promises import standings_of
-from kingslayer.harness.batch.night.results import FoundBug, Results, counted, is_judged, sort_findings, why_unjudged
-from kingslayer.harness.batch.outcome import Outcome
+from kingslayer.harness.batch.night.results import BatchStatus, FoundBug, counted, results_of
+from kingslayer.harness.batch.outcome import Outcome, is_judged
 from kingslayer.harness.batch.sessions.record import RecordedRun, RecordedTest, SessionRecord, State
 from kingslayer.harness.findings.known import Known
 from kingslayer.harness.findings.sightings import BugSighting
@@ -33,6 +33,12 @@ _INTERRUPTED: Final = 2
 _UNFINISHED: Final = (
     "The session still runs, or was killed. `kingslayer report` on its store brings this page up to date."
 )
+_LABELS: Final = {
+    BatchStatus.FAILED: "failed",
+    BatchStatus.UNFINISHED: "not finished",
+    BatchStatus.UNTESTED: "nothing tested",
+    BatchStatus.PASSED: "passed",
+}
 _NO_RUN: Final = "did not occur in any judged run"
 
 
@@ -61,25 +67,25 @@ class Overview:
 
         entries = [*{repr(entry): entry for record in records for entry in record.known}.values()]
         sightings = [sighting for case, run in self.runs for sighting in _sightings(case, run, entries)]
-        new, known, absent = sort_findings(self.outcomes, sightings, entries)
         self._marked = {name for entry in entries if entry.bug for name in entry.bug.promises}
         declarable = [seen for seen in sightings if not seen.known and seen.summary.withdrawn is not UNSET]
         self.by_design = advice((seen.traits.promise, seen.anomaly) for seen in declarable) if declarable else ""
-        results = Results(
+
+        has_tested = self.judged or any(case.state == "passed" for case in self.cases)
+        results = results_of(
+            self.outcomes,
+            sightings,
+            entries,
+            verdicts=(state_of(case, run) for case, run in self.runs),
+            seconds=max(record.seconds for record in records),
             is_finished=not any(record.stopped or record.exit_code in (None, _INTERRUPTED) for record in records),
-            minutes=round(max(record.seconds for record in records) / 60, 1),
-            verdicts=dict(Counter(state_of(*pair) for pair in self.runs).most_common()),
-            known_file="",
-            new=sorted(map(self._with_case, new), key=lambda finding: -finding.hits),
-            known=known,
-            absent=absent,
-            untested=[],
-            unjudged=why_unjudged(self.outcomes),
-            excused=excused(self.outcomes),
-            rows=[],
+            untested=() if has_tested else {record.system for record in records},
+            replayed=[case.replayed for case in self.cases if case.replayed],
+            tried=[tried for record in records for tried in record.tried],
         )
-        replayed = [case.replayed for case in self.cases if case.replayed]
-        self.results = results.with_cases(replayed, [tried for record in records for tried in record.tried])
+        new = sorted(map(self._with_case, results.new), key=lambda finding: -finding.hits)
+        self.results = replace(results, new=new)
+
         self.failures: dict[str, list[RecordedTest]] = {}
         for case in self.cases:
             if case.state == "failed" and not _is_explained(case):
@@ -112,15 +118,11 @@ class Overview:
     @property
     def status(self) -> tuple[str, str]:
         """The overall result as (label, verdict), such as ("failed", "invalid"). The verdict selects the colour."""
-        if self.results.new or any(case.state == "failed" for case in self.cases):
-            return "failed", "invalid"
-        if not self.results.is_finished:
-            return "not finished", "unknown"
-        if not (self.judged or any(case.state == "passed" for case in self.cases)):
-            return "nothing tested", "unknown"
-        if any(record.exit_code for record in self.records):
-            return "failed", "invalid"
-        return "passed", "valid" if "valid" in self.results.verdicts else "known"
+        status = self.results.status(
+            has_failed_test=any(case.state == "failed" for case in self.cases),
+            has_failed_exit=any(record.exit_code for record in self.records),
+        )
+        return _LABELS[status], self.results.colour(status)
 
     def headline(self) -> str:
         """Return a line that counts the tests and the runs by outcome."""

@@ -8,7 +8,7 @@ from typing import NamedTuple
 import click
 
 from kingslayer.api.errors import HarnessError
-from kingslayer.harness.batch.night.results import is_judged
+from kingslayer.harness.batch.outcome import is_judged
 from kingslayer.harness.batch.place import ExecutorConfig
 from tests.attacks.known_bugs import examples
 from tests.attacks.known_bugs.rows import read_rows

@@ -8,7 +8,7 @@ from urllib.parse import unquote
 import pytest
 
 from kingslayer.api.errors import HistoryError, UsageError
-from kingslayer.harness.batch.night.formats import page_of_findings
+from kingslayer.harness.batch.night.formats import page_of
 from kingslayer.harness.batch.night.results import FoundBug, Results
 from kingslayer.harness.batch.sessions import formats
 from kingslayer.harness.batch.sessions.overview import Overview
@@ -236,4 +236,4 @@ def test_a_finding_has_the_name_that_the_description_gives():
     finding = FoundBug("kingslayer.toml", "dev", "double grant", runs=1, name="my-locks")
     lists = {name: [] for name in ("known", "absent", "untested", "rows")}
     results = Results(is_finished=True, minutes=1, verdicts={}, known_file="", new=[finding], **lists)
-    assert [row.system for row in page_of_findings(Path(), results, []).new] == ["my-locks dev"]
+    assert [row.system for row in page_of(Path(), results, []).new] == ["my-locks dev"]
