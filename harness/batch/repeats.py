@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from kingslayer.checkers.given_scripts import GivenScripts
 from kingslayer.harness.batch.builds import fingerprint
-from kingslayer.harness.batch.driver import is_cut_short
+from kingslayer.harness.batch.driver import drive
 from kingslayer.harness.batch.night.journal import RunJournal
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.pool import RunPool
@@ -281,9 +281,13 @@ def repeat(
                 repetition.running.append(outcome.config)
                 repetition.add(outcome)
 
-    for outcome in pool.as_completed(_Wanted(repetitions), until_s):
-        repetition = next(repetition for repetition in repetitions if outcome.config in repetition.running)
-        repetition.add(outcome)
-        if journal and not is_cut_short(pool, outcome):
-            journal.add(outcome, case=keys[id(repetition)])
+    def case_of(outcome: Outcome) -> Repetition:
+        return next(repetition for repetition in repetitions if outcome.config in repetition.running)
+
+    def record(outcome: Outcome) -> None:
+        if journal:
+            journal.add(outcome, case=keys[id(case_of(outcome))])
+
+    for outcome in drive(pool, _Wanted(repetitions), record, until_s=until_s, yields_unrecorded=True):
+        case_of(outcome).add(outcome)
         yield outcome

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Final, NamedTuple, Self
 
 from kingslayer.api.errors import ClusterError, HarnessError, UsageError, problem_of
-from kingslayer.harness.batch.driver import is_cut_short
+from kingslayer.harness.batch.driver import drive
 from kingslayer.harness.batch.hunt.headroom import Headroom, cpus
 from kingslayer.harness.batch.local_executor import LocalExecutor
 from kingslayer.harness.batch.outcome import Outcome
@@ -199,11 +199,9 @@ class SideBySide:
 
     def _run_all(self, pool: RunPool, until_s: float) -> None:
         """Execute the queue, and publish each outcome. This is the background thread."""
-        for outcome in pool.as_completed(self._queue, until_s):
+        for outcome in drive(pool, self._queue, self._journal.add, until_s=until_s, yields_unrecorded=True):
             if self._headroom and outcome.had_stall():
                 self._headroom.stalled()  # a run got no CPU time, so there are too many clusters
-            if not is_cut_short(pool, outcome):
-                self._journal.add(outcome)
             self._publish(outcome)
 
     def _plan(self, config: RunConfig, enqueue: Callable[[RunConfig], None]) -> None:

@@ -56,4 +56,4 @@ def search(
         says_nothing = outcome.summary.verdict == "valid" or outcome.summary.cause is Cause.FAULT_MISSED
         return outcome.without_files() if says_nothing and not outcome.summary.anomalies else outcome
 
-    return drive(pool, configs(), journal, accept=accept, is_search=True)
+    return drive(pool, configs(), journal.add, accept=accept, is_search=True)

@@ -101,7 +101,7 @@ class ListedRuns(Plan):
                 outcome.require_possible()
             return replace(outcome, variant=variants[_row_of(outcome.config)])
 
-        for outcome in drive(pool, left(), journal, until_s=journal.start_s + self.seconds, accept=accept):
+        for outcome in drive(pool, left(), journal.add, until_s=journal.start_s + self.seconds, accept=accept):
             batch.notice(outcome)
             batch.log(f"{len(journal.outcomes)}{total}  {outcome.line()}")
 

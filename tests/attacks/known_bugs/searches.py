@@ -80,7 +80,7 @@ class Searches(NamedTuple):
         with self._journal(f"{row.name} replays", config) as (store, journal):
             if left := max(0, REPLAYS - len(journal.outcomes)):
                 with self._pool(store) as pool:
-                    for outcome in drive(pool, itertools.repeat(config, left), journal):
+                    for outcome in drive(pool, itertools.repeat(config, left), journal.add):
                         print(f"   replay  {outcome.line()[:200]}", flush=True)
             return journal.outcomes
 
