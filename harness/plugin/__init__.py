@@ -88,6 +88,7 @@ def _configure_for_workers(config: pytest.Config) -> None:
 def _configure_for_cluster(config: pytest.Config) -> None:
     """Register the plugins that collect, schedule and report the tests of a cluster."""
     from kingslayer.harness.plugin.collection import Collection, NeverEmpty
+    from kingslayer.harness.plugin.further_seeds import FurtherSeeds
     from kingslayer.harness.plugin.pacing import Pacing
     from kingslayer.harness.plugin.scheduler import require_scheduler
     from kingslayer.harness.plugin.session import open_session
@@ -99,8 +100,9 @@ def _configure_for_cluster(config: pytest.Config) -> None:
     config.add_cleanup(session.close)
 
     config.pluginmanager.register(session, "kingslayer-session")
-    config.stash[_PACING] = Pacing(session, config)
-    for plugin in (Collection(session), config.stash[_PACING], SessionSummary(session, config)):
+    pacing = Pacing(session, config)
+    config.stash[_PACING] = pacing
+    for plugin in (Collection(session), pacing, FurtherSeeds(session, pacing), SessionSummary(session, config)):
         config.pluginmanager.register(plugin)
     config.pluginmanager.register(session.live, "kingslayer-live")
     # A session that tests no cluster fails, unless only the ini setting `cluster` has asked for one.

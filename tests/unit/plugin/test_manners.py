@@ -130,12 +130,12 @@ def late_after(monkeypatch, count):
     def is_late(_):
         return len(seen) >= count
 
-    def counted(self, item, case, further, runner=Pacing._runner):
+    def counted(self, item, case, further, runner=Pacing.runner_of):
         seen.add((case.nodeid, further))
         return runner(self, item, case, further)
 
-    monkeypatch.setattr(Pacing, "_is_late", is_late)
-    monkeypatch.setattr(Pacing, "_runner", counted)
+    monkeypatch.setattr(Pacing, "is_late", is_late)
+    monkeypatch.setattr(Pacing, "runner_of", counted)
 
 
 def test_a_short_budget_takes_the_best_tests(pytester, monkeypatch):

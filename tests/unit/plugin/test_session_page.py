@@ -156,7 +156,7 @@ def test_both_attempts_of_a_missed_scenario_are_shown(pytester, monkeypatch):
 def test_deleted_runs_of_further_seeds_count(pytester, monkeypatch):
     """They have no links, and no lines in the terminal."""
     looks = iter([False] * 9)
-    monkeypatch.setattr(Pacing, "_is_late", lambda _: next(looks, True))
+    monkeypatch.setattr(Pacing, "is_late", lambda _: next(looks, True))
     monkeypatch.setattr(summary, "RUN_LINES_MAX", 2)
     result = pytester.runpytest(*MEMORY, *REGISTER, "--cluster-budget=1h")
     count = len(latest().runs)

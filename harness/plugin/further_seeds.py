@@ -1,0 +1,177 @@
+"""Spends the rest of a session's budget on further runs.
+
+A *further* run repeats a test of the suite with a higher seed: the session's seed plus an offset.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
+from typing import Final
+
+import pytest
+
+from kingslayer.api.errors import AnomalyFound, HarnessError, Inconclusive
+from kingslayer.harness.batch.least_evidence import FurtherRun, LeastEvidence
+from kingslayer.harness.batch.outcome import Outcome
+from kingslayer.harness.plugin.collection import shares_cluster
+from kingslayer.harness.plugin.pacing import Pacing
+from kingslayer.harness.plugin.selection import is_case, priority
+from kingslayer.harness.plugin.session import ClusterSession
+from kingslayer.harness.plugin.shipped import AlreadyValid, RunShipped
+from kingslayer.harness.plugin.suite_journal import key_of
+from kingslayer.harness.plugin.tally import add_without_files, stored_outcome
+from kingslayer.harness.plugin.text import RunProperties, runs_of
+from kingslayer.history.verdict import Summary
+from kingslayer.options.config import RunConfig
+
+WALK: Final = "quorum-walk"
+
+
+def _summaries(properties: Iterable[tuple[str, object]]) -> list[Summary]:
+    """Return the summaries of the stored runs in a test's properties."""
+    return [outcome.summary for outcome in map(stored_outcome, runs_of(properties)) if outcome]
+
+
+class FurtherSeeds:
+    """The pytest plugin that adds `test_further_seeds` to a session with a budget."""
+
+    def __init__(self, cluster: ClusterSession, pacing: Pacing) -> None:
+        self._cluster = cluster
+        self._pacing = pacing
+        self._failed_seeds: dict[str, int] = {}
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_collection_finish(self, session: pytest.Session) -> None:
+        """With `--cluster-budget`, sort the tests by priority, and append a test that tries extra seeds."""
+        cases = [*filter(is_case, session.items)]
+        if self._pacing.has_budget and cases:
+            session.items.sort(key=priority)
+
+            def test_further_seeds(request: pytest.FixtureRequest, run_workload: RunShipped) -> None:
+                self._try_further_seeds(request, sorted(cases, key=priority))
+
+            name = test_further_seeds.__name__
+            parent = cases[0].parent
+            session.items.append(pytest.Function.from_parent(parent, name=name, callobj=test_further_seeds))
+            if session.config.pluginmanager.has_plugin("timeout"):  # the budget limits this test
+                session.items[-1].add_marker(pytest.mark.timeout(0))
+
+    @pytest.hookimpl(wrapper=True)
+    def pytest_runtest_makereport(self) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+        """Add to the report which suite tests failed when repeated with more seeds, so that `--lf` can rerun them."""
+        report = yield
+        if self._failed_seeds:
+            vars(report)["failed_seeds"] = self._failed_seeds
+            self._failed_seeds = {}
+        return report
+
+    def _try_further_seeds(self, request: pytest.FixtureRequest, cases: Sequence[pytest.Item]) -> None:
+        """Repeat the cases with successive seeds until the time budget is used up, then raise the worst failure."""
+        __tracebackhide__ = True
+        cases = [case for case in cases if not case.get_closest_marker("skip")]
+        failures: list[BaseException] = []
+        try:
+            failures_max = request.config.option.maxfail or None
+            for failure in itertools.islice(self._failures_of_further_seeds(request, cases), failures_max):
+                failures.append(failure)  # one by one, so that Ctrl-C loses none
+        except KeyboardInterrupt:
+            request.session.shouldstop = "stopped by a signal"
+        finally:
+            self._pacing.stop_background(request.session)
+        if failures:
+            # An anomaly or a test's own failure says more than a run that could not be judged.
+            raise max(failures, key=lambda failure: isinstance(failure, AnomalyFound | pytest.fail.Exception))
+        if not any(run.verdict == "valid" for run in runs_of(request.node.user_properties)):
+            pytest.skip("no further seed gave a valid run")
+
+    def _failures_of_further_seeds(
+        self, request: pytest.FixtureRequest, cases: Sequence[pytest.Item]
+    ) -> Iterator[BaseException]:
+        """Do further runs, and yield the failures. Begin no more once the latest run of each case is an error."""
+        item = request.node
+        by_id = {case.nodeid: case for case in cases}
+        earlier = [run for run in self._pacing.journal.earlier if run.seed_offset and run.test in by_id]
+        walks = [case.nodeid for case in cases if self._pacing.arguments(case, 0).nemesis == WALK]
+        chooser = LeastEvidence([*by_id], walks, earlier)
+        for case in cases:
+            chooser.add(FurtherRun(case.nodeid, 0), _summaries(case.user_properties))
+        working = set(by_id)
+
+        def chosen() -> Iterator[FurtherRun]:
+            while working and not (self._pacing.is_late() or request.session.shouldstop):
+                yield chooser.choose()
+
+        for run in self._when_ready(request, by_id, earlier, chosen()) if cases else ():
+            reported = len(item.user_properties)
+            valid = []
+            try:
+                valid = [self._repeat(item, by_id[run.test], run.seed_offset)]
+            except (pytest.skip.Exception, pytest.xfail.Exception):
+                pass
+            except (AnomalyFound, Inconclusive, HarnessError, pytest.fail.Exception) as failure:
+                self._note_for_last_failed(run)
+                yield failure.with_traceback(None)
+
+            attempts = item.user_properties[reported:]
+            chooser.add(run, valid + _summaries(attempts))
+            if all(attempt.verdict == "error" for attempt in runs_of(attempts)):
+                working.discard(run.test)
+            else:
+                working.add(run.test)
+
+    def _when_ready(
+        self,
+        request: pytest.FixtureRequest,
+        cases: Mapping[str, pytest.Item],
+        earlier: Sequence[FurtherRun],
+        chosen: Iterator[FurtherRun],
+    ) -> Iterator[FurtherRun]:
+        """Yield each further run when it has ended in the background, or else when it is its turn to execute."""
+        first = next(iter(cases.values()))
+        if not self._pacing.can_start_ahead(first) or (len(cases) == 1 and shares_cluster(first)):
+            self._pacing.start_shared_cluster(request, first)
+            yield from earlier
+            yield from chosen
+            return
+
+        awaited: dict[bytes, FurtherRun] = {}
+
+        def plan(run: FurtherRun) -> RunConfig:
+            config = self._pacing.planned(cases[run.test], run.seed_offset)
+            awaited[key_of(config)] = run
+            return config
+
+        # Two offsets can give the same seed, which has only six digits.
+        new = itertools.filterfalse(self._pacing.journal.finished, map(plan, chosen))
+        background = self._pacing.run_side_by_side(first, [*map(plan, earlier)], new)
+        for outcome in background.as_completed():
+            if run := awaited.pop(key_of(outcome.config), None):  # a second attempt is reported with the first
+                yield run
+
+    def _repeat(self, item: pytest.Item, case: pytest.Item, seed_offset: int) -> Summary:
+        """Report a further run under `item`. Raise as its case would, unless it is valid.
+
+        The files of a valid run are deleted, so that a long session does not fill the disk.
+        """
+        __tracebackhide__ = True
+        workload, nemesis = self._pacing.arguments(case, seed_offset)
+        try:
+            result = self._pacing.runner_of(item, case, seed_offset)(workload, nemesis=nemesis)
+        except AlreadyValid as valid:
+            outcome: Outcome = valid.args[0]
+        else:
+            last_run = slice(-len(RunProperties._fields), None)
+            (with_folder,) = runs_of(item.user_properties[last_run])
+            del item.user_properties[last_run]
+            outcome = Outcome(result.record.config, result.summary, float(with_folder.seconds))
+        add_without_files(item, case.nodeid, outcome)
+        return outcome.summary
+
+    def _note_for_last_failed(self, run: FurtherRun) -> None:
+        """Keep the seed and the script length of a test's first failed further run."""
+        if run.test in self._failed_seeds:
+            return
+        seed = self._cluster.seed_of(run.test) + run.seed_offset
+        self._failed_seeds[run.test] = seed
+        self._pacing.script_lengths.remember(run, seed)
