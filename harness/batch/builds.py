@@ -12,30 +12,16 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from msgspec.structs import replace
+
+from kingslayer.api.errors import HarnessError
 from kingslayer.clusters.packages.binaries import sha256
 from kingslayer.clusters.systems import SYSTEMS
+from kingslayer.harness.batch.remote.inputs import CODE, WORD, BuildInputs
 from kingslayer.harness.subjects.cluster.registry import find_system
 from kingslayer.options.config import CLUSTER, RunConfig
 
-CODE: Final = (
-    ".py",
-    ".js",
-    ".mjs",
-    ".cjs",
-    ".ts",
-    ".rb",
-    ".lua",
-    ".php",
-    ".pl",
-    ".sh",
-    ".jar",
-    ".class",
-    ".beam",
-    ".so",
-)
-"""The suffixes of code files. Such files near a system's definition are part of its fingerprint."""
 FILES_MAX: Final = 20_000
-WORD: Final = re.compile(r"""[^\s"',=:\[\]]+""")
 _IMAGE: Final = re.compile(r"""^\s*image\s*[=:]\s*["']?([^\s"']+)""", re.MULTILINE)
 _WRITTEN: Final = b"`kingslayer shrink` wrote this test"
 
@@ -51,6 +37,15 @@ def fingerprint(configs: Iterable[RunConfig]) -> str:
         images.update(filter(None, [config.image]))
     for config in {config.system: config for config in configs if config.system not in SYSTEMS}.values():
         files.update(_of_system(config))
+
+    for config in {repr(replace(config, seed=0, nemesis=())): config for config in configs}.values():
+        with suppress(HarnessError, OSError, ValueError):  # the runs say what is wrong with their description
+            inputs = BuildInputs(config)
+            images.update(inputs.images)
+            # The folders of sys.path depend on how Python was started, and on what pytest has collected.
+            for path in (inputs.paths | inputs.fixed).difference(inputs.import_roots):
+                files.update(code_below(path) if path.is_dir() else [path])
+
     digests = []
     for path in sorted({path.resolve() for path in files if path.is_file()}):
         with suppress(OSError):  # a server cannot read that file either

@@ -22,13 +22,30 @@ import kingslayer
 from kingslayer.clusters.packages.project import Project
 from kingslayer.clusters.systems import SYSTEMS
 from kingslayer.clusters.systems.shared.choices import VERSION
-from kingslayer.harness.batch.builds import CODE, WORD
 from kingslayer.harness.subjects.cluster.registry import find_system, system_of
 from kingslayer.harness.subjects.shared.kind import python_arguments
 from kingslayer.options.config import CLUSTER, RunConfig
 
 PACKAGE: Final = Path(kingslayer.__file__).parent
 
+CODE: Final = (
+    ".py",
+    ".js",
+    ".mjs",
+    ".cjs",
+    ".ts",
+    ".rb",
+    ".lua",
+    ".php",
+    ".pl",
+    ".sh",
+    ".jar",
+    ".class",
+    ".beam",
+    ".so",
+)
+"""The suffixes of code files. Such files near a system's definition are part of its fingerprint."""
+WORD: Final = re.compile(r"""[^\s"',=:\[\]]+""")
 _INTERPRETER: Final = re.compile(r"(python|pypy|node|ruby|perl|php|lua|java|sh|bash|dash|env)[\d.]*")
 _OF_THE_MACHINE: Final = re.compile(r"/(bin|sbin|lib\w*|usr(?!/(local|src)/)|etc|dev|proc|sys|run|var/(run|log))/")
 """Interpreters and the operating system's files are not part of a build, so they may differ between machines."""
