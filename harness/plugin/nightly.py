@@ -7,6 +7,7 @@ import os
 import shutil
 from collections.abc import Generator
 from contextlib import ExitStack, suppress
+from copy import deepcopy
 from pathlib import Path
 from typing import Final
 
@@ -48,9 +49,15 @@ class _Identity(msgspec.Struct):
 
 
 class _OwnFailures(msgspec.Struct):
-    """The messages of the user's own failed tests. These tests run again on resuming, and may then pass by luck."""
+    """The failures of the user's own tests. These tests run again on resuming, and may then pass by luck.
+
+    Attributes:
+        by_test: the message of each failed test.
+        cut_short: the same for tests whose run was stopped with an anomaly. Such a test may have expected it.
+    """
 
     by_test: dict[str, str] = {}
+    cut_short: dict[str, str] = {}
 
 
 class Nightly:
@@ -64,7 +71,7 @@ class Nightly:
         config.add_cleanup(self._cleanup.close)
         self._is_interrupted = False
         self._failures = _OwnFailures()
-        self._earlier_failures: set[str] = set()
+        self._earlier = _OwnFailures()
 
     def pytest_sessionstart(self) -> None:
         """Open the journal of the same interrupted session and take its seed, or begin a new journal."""
@@ -88,7 +95,7 @@ class Nightly:
             )
             if (journal.folder / _FAILED).exists():
                 self._failures = read_json(journal.folder / _FAILED, _OwnFailures)
-                self._earlier_failures = set(self._failures.by_test)
+                self._earlier = deepcopy(self._failures)
         except HarnessError as error:
             raise pytest.UsageError(str(error)) from None
 
@@ -116,22 +123,40 @@ class Nightly:
         """Add the bugs that the user's own tests find to the batch, and keep these tests failed when it resumes."""
         report = yield
         is_own = needs_cluster(item) and not (is_shipped(item) or isinstance(item, CaseTest))
-        if not is_own or report.when != "call":
+        if not is_own or report.when == "setup":
             return report
 
-        batch = self._config.stash[BATCH]
-        test = f"{item.nodeid} {sha256(item.path)}"
+        test = f"{item.nodeid} {sha256(item.path)} {report.when}"
         if report.failed:
-            self._failures.by_test[test] = visible(report.longreprtext)
-            with suppress(HarnessError):  # a full disk must not hide pytest's own report
-                RunFolder(batch.journal.folder).write_json(_FAILED, self._failures)
-            for outcome in filter(None, map(stored_outcome, runs_of(item.user_properties))):
-                batch.notice(outcome)
-        elif test in self._earlier_failures:
+            self._keep_failure(test, report)
+        elif message := self._earlier_failure(test, report):
             report.outcome = "failed"
-            report.longrepr = f"This test failed before the session was interrupted.\n{self._failures.by_test[test]}"
+            report.longrepr = f"This test failed before the session was interrupted.\n{message}"
             vars(report).pop("wasxfail", None)
         return report
+
+    def _keep_failure(self, test: str, report: pytest.TestReport) -> None:
+        """Store a failure, unless a signal has only kept a known bug from being excused."""
+        batch = self._config.stash[BATCH]
+        runs = runs_of(report.user_properties) if report.when == "call" else ()
+        outcomes = [*filter(None, map(stored_outcome, runs))]
+        for outcome in outcomes:
+            batch.notice(outcome)
+
+        stopped = [seen for run in outcomes if run.summary.interrupted for seen in run.sightings(batch.known)]
+        if not stopped:
+            self._failures.by_test[test] = visible(report.longreprtext)
+        elif not all(seen.known for seen in stopped):
+            self._failures.cut_short[test] = visible(report.longreprtext)
+        with suppress(HarnessError):  # a full disk must not hide pytest's own report
+            RunFolder(batch.journal.folder).write_json(_FAILED, self._failures)
+
+    def _earlier_failure(self, test: str, report: pytest.TestReport) -> str:
+        """Return the message of an earlier failure that still counts; an empty string if there is none."""
+        if test in self._earlier.by_test:
+            return self._earlier.by_test[test]
+        expects_anomaly = any(run.verdict == "invalid" for run in runs_of(report.user_properties))
+        return "" if expects_anomaly else self._earlier.cut_short.get(test, "")
 
     @pytest.hookimpl(wrapper=True)
     def pytest_runtestloop(self, session: pytest.Session) -> Generator[None, object, object]:

@@ -45,9 +45,14 @@ class SuiteJournal:
         self._labels[key_of(config)] = f"{run.seed_offset} {run.test}"
 
     def add(self, outcome: Outcome) -> None:
-        """Record a run, unless it was stopped before it found anything."""
-        if self._batch is None or (outcome.summary.interrupted and not outcome.summary.anomalies):
+        """Record a run, unless it was stopped before it found a new bug."""
+        if self._batch is None:
             return
+        if outcome.summary.interrupted:
+            sightings = outcome.sightings(self._batch.known, with_published=True)
+            if all(seen.known for seen in sightings):
+                return
+
         key = key_of(outcome.config)
         # The signal must not stop the session again after it has resumed.
         stored = replace(outcome, summary=replace(outcome.summary, interrupted=False))

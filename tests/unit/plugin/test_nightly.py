@@ -19,6 +19,9 @@ from kingslayer.harness.batch.sessions.overview import Overview
 from kingslayer.harness.batch.sessions.record import read_record
 from kingslayer.harness.findings.bug import Bug
 from kingslayer.harness.findings.cases import read_case
+from kingslayer.harness.plugin.runs import RunWorkload
+from kingslayer.harness.run.observer import Result
+from kingslayer.harness.run.store import VERDICT
 from kingslayer.options.config import RunConfig
 from kingslayer.promises.standing import times_tested
 from tests.regression_cases import written
@@ -34,6 +37,7 @@ JOB = (*SESSION, "--cluster-nemesis=none", "--cluster-budget=40s", "-k", "[regis
 BUG = ("--cluster-option=bug=stale-reads", "--cluster-seed=7")
 RUN = RunConfig(system=SYSTEM, backend="simulated", nodes=3, time_limit_s=1.0, rate=200.0, seed=1)
 STALE = Bug(promises=("register.linearizable",), kinds=("stale read",))
+ALL_KNOWN = f'[[finding]]\nsystem = "{SYSTEM}"\nversion = "*"\nbug = {{ promises = ["register.linearizable"] }}'
 NOW_S = RunJournal.now_s
 KILLER = """
 import os
@@ -110,6 +114,57 @@ def test_earlier_failures_fail_even_if_no_time_is_left(pytester, monkeypatch):
     monkeypatch.setattr(batch.Batch, "shrink", lambda _: True)
     pytester.inline_run(*words).assertoutcome(failed=3)
     assert journal() == [first, late]
+
+
+@pytest.fixture
+def stop_next_run(monkeypatch):
+    """Let the next simulation end as Ctrl-C ends it, with the anomalies that it has found."""
+    run_alone = RunWorkload._run_alone
+
+    def stopped(runner, config):
+        monkeypatch.setattr(RunWorkload, "_run_alone", run_alone)
+        result = run_alone(runner, config)
+        summary = replace(result.summary, interrupted=True)
+        result.folder.write_json(VERDICT, summary)
+        return Result(result.folder, result.history, summary, result.record)
+
+    monkeypatch.setattr(RunWorkload, "_run_alone", stopped)
+
+
+@pytest.mark.parametrize(("anomaly", "exit_code"), [("known", 0), ("expected", 0), ("new", 1)])
+def test_a_stopped_test_stays_failed_only_for_a_new_bug(pytester, monkeypatch, stop_next_run, anomaly, exit_code):
+    """Ctrl-C fails a test for any anomaly, also for one that the test would have accepted."""
+    run = "run_workload('register', options={'bug': 'stale-reads'} if os.environ['BUG'] else {})"
+    if anomaly == "expected":
+        run = f"with pytest.raises(kingslayer.AnomalyFound): {run}"
+    if anomaly == "known":
+        Path("known.toml").write_text(ALL_KNOWN)
+    pytester.makepyfile(test_own=f"import os, pytest, kingslayer\ndef test_own(run_workload):\n    {run}")
+    words = (*JOB, "--cluster-seed=7", "test_own.py")
+
+    monkeypatch.setenv("BUG", "on")
+    pytester.inline_run(*words, no_reraise_ctrlc=True).assertoutcome(failed=1)
+    folder = LATEST.resolve()
+    monkeypatch.setenv("BUG", "on" if anomaly == "expected" else "")
+    assert (pytester.inline_run(*words).ret, LATEST.resolve()) == (exit_code, folder)
+
+
+def test_a_stopped_run_with_a_known_bug_is_repeated(pytester, stop_next_run):
+    """The rest of the run may show a new bug."""
+    Path("known.toml").write_text(ALL_KNOWN)
+    pytester.inline_run(*JOB, *BUG, no_reraise_ctrlc=True).assertoutcome(failed=1)
+    assert journal() == []
+
+
+def test_a_failed_teardown_stays_failed(pytester):
+    """A fixture may check the server after its test."""
+    check = "def check(): assert 'killer' not in sys.modules"
+    pytester.makepyfile(
+        test_own=f"import sys\n{check}\ndef test_own(run_workload, request): request.addfinalizer(check)"
+    )
+    words = (*JOB, "test_own.py", "--pyargs", "kingslayer.workloads.suite")
+    killed(pytester, *words)
+    assert pytester.inline_run(*words).ret == 1
 
 
 def test_a_new_bug_is_shrunk_into_the_artifact(pytester):
