@@ -173,14 +173,21 @@ class Nightly:
         """Leave the journal open for the same command. `--stepwise` also interrupts, but to try its test again."""
         self._is_interrupted = not getattr(self._config.option, "stepwise", False)
 
+    def pytest_sessionfinish(self, exitstatus: int) -> None:
+        """Leave the journal open if pytest could not run the tests, and so report their earlier failures."""
+        if exitstatus in (pytest.ExitCode.INTERNAL_ERROR, pytest.ExitCode.USAGE_ERROR):
+            self._is_interrupted = True
+
     def pytest_unconfigure(self) -> None:
         """Close the journal, after the results have been written."""
-        self._cleanup.close()
         batch = self._config.stash.get(BATCH, None)
         if batch is None:
             return
+
         journal = batch.journal
-        if not (journal.elapsed_s or (journal.folder / RECORD).exists()):  # no test has used the cluster
+        has_used_cluster = journal.elapsed_s or (journal.folder / RECORD).exists()
+        with self._cleanup:  # it holds the lock, without which another session could resume this one
+            if not (has_used_cluster and self._is_interrupted):
+                journal.finish()
+        if not has_used_cluster:
             shutil.rmtree(journal.folder, ignore_errors=True)
-        elif not self._is_interrupted:
-            journal.finish()

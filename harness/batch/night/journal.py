@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, BinaryIO, Final
@@ -123,17 +123,26 @@ def open_journal(
     """
     name = f"{prefix}{datetime.now(UTC):%Y%m%dT%H%M%S.%f}"
     new_folder = store / (name[:-3] if prefix == NIGHT else name)
-    folder, seed = _unfinished(store, night, build, prefix) or (new_folder, seed)
-    if not (folder / UNFINISHED).exists():  # it may have members of a later release
-        RunFolder(folder).write_json(UNFINISHED, _Start(night, seed, build))
+    folder = new_folder
     try:
-        with stored_paths.file_inside(store, f"{folder.name}/{RUNS}").open("a+b") as file:
-            try:
-                lock(file, wait=False)
-            except BlockingIOError:
-                raise UsageError(
-                    f"another kingslayer command is using {folder}", "wait until it ends, or choose another --store"
-                ) from None
+        with ExitStack() as stack:
+            for folder, earlier_seed in _unfinished(store, night, build, prefix):
+                try:
+                    file = stack.enter_context(_locked(folder))
+                except (UsageError, OSError):
+                    if prefix == NIGHT:
+                        raise
+                    continue  # equal sessions may share a store
+                if (folder / UNFINISHED).exists():  # it may have finished before we got the lock
+                    seed = earlier_seed
+                    break
+            else:
+                folder = new_folder
+                RunFolder(folder).write(".write-test", "").unlink()
+                # The lock comes first. Otherwise another session could take this one for an interrupted one.
+                file = stack.enter_context(_locked(folder))
+                RunFolder(folder).write_json(UNFINISHED, _Start(night, seed, build))
+
             if prefix == NIGHT:
                 (link := folder / LATEST).unlink(missing_ok=True)
                 link.symlink_to(folder.name)
@@ -146,6 +155,19 @@ def open_journal(
         ) from error
 
 
+@contextmanager
+def _locked(folder: Path) -> Iterator[BinaryIO]:
+    """Open the journal in a folder for this process alone. Raise UsageError if another one has it."""
+    with stored_paths.file_inside(folder.parent, f"{folder.name}/{RUNS}").open("a+b") as file:
+        try:
+            lock(file, wait=False)
+        except BlockingIOError:
+            raise UsageError(
+                f"another kingslayer command is using {folder}", "wait until it ends, or choose another --store"
+            ) from None
+        yield file
+
+
 def in_store(outcome: Outcome, store: Path) -> Outcome:
     """Return a stored outcome with its paths resolved in this store. See `stored_paths.run_in` for errors."""
 
@@ -155,7 +177,8 @@ def in_store(outcome: Outcome, store: Path) -> Outcome:
     return replace(outcome, summary=moved(outcome.summary), others=tuple(map(moved, outcome.others)))
 
 
-def _unfinished(store: Path, night: msgspec.Struct, build: str, prefix: str) -> tuple[Path, int] | None:
+def _unfinished(store: Path, night: msgspec.Struct, build: str, prefix: str) -> Iterator[tuple[Path, int]]:
+    """Yield the folder and the seed of each unfinished batch with these settings, the newest first."""
     for path in sorted(store.glob(f"{prefix}*/{UNFINISHED}"), reverse=True):
         with suppress(OSError, msgspec.DecodeError):
             start = decoded(stored_paths.file_inside(path.parent, UNFINISHED).read_bytes(), _Start, path)
@@ -163,12 +186,7 @@ def _unfinished(store: Path, night: msgspec.Struct, build: str, prefix: str) -> 
                 build,
                 None,
             ):
-                if prefix != NIGHT:
-                    # Equal sessions may share a store. If this one still runs, its lock raises, and it is passed over.
-                    with stored_paths.file_inside(path.parent, RUNS).open("a+b") as file:
-                        lock(file, wait=False)
-                return path.parent, start.seed
-    return None
+                yield path.parent, start.seed
 
 
 def _without_unset(value: object) -> object:

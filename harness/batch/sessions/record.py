@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final, Literal
@@ -12,7 +13,7 @@ from msgspec.structs import replace
 from kingslayer.api.errors import HistoryError, UsageError
 from kingslayer.compat.format_version import decoded
 from kingslayer.harness.batch.hunt.findings import CASES, Tried
-from kingslayer.harness.batch.night.journal import in_store
+from kingslayer.harness.batch.night.journal import RUNS, in_store
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.repeats import Answer, Repetition
 from kingslayer.harness.findings.cases import known_line
@@ -136,7 +137,11 @@ def newest_session(path: Path, warn: Callable[[str], None]) -> Path:
         raise UsageError(f"{path} has no results of a pytest session", "give the store of each shard")
     if len(found) > 1:
         warn(f"{path} has {len(found)} sessions, and only the newest is used; for all, give {path / PREFIX}*")
-    return found[-1]
+
+    # A resumed session keeps its name, so it can be newer than the one whose name comes last.
+    latest = Path(os.path.realpath(path / LATEST))
+    has_journal = latest in found and (latest / RUNS).exists()
+    return latest if has_journal else found[-1]
 
 
 def read_record(folder: Path) -> SessionRecord:

@@ -6,6 +6,7 @@ import shutil
 import signal
 import socket
 import sys
+from contextlib import ExitStack
 from pathlib import Path
 
 import distributed  # noqa: F401 (it replaces a finder in sys.meta_path, which an inner session would half undo)
@@ -13,15 +14,15 @@ import pytest
 from msgspec.structs import replace
 
 from kingslayer.harness.batch import batch, dask_executor
-from kingslayer.harness.batch.night.journal import RunJournal
+from kingslayer.harness.batch.night.journal import RunJournal, open_journal
 from kingslayer.harness.batch.night.run import run_night
 from kingslayer.harness.batch.sessions.overview import Overview
-from kingslayer.harness.batch.sessions.record import read_record
+from kingslayer.harness.batch.sessions.record import PREFIX, newest_session, read_record
 from kingslayer.harness.findings.bug import Bug
 from kingslayer.harness.findings.cases import read_case
 from kingslayer.harness.plugin.runs import RunWorkload
 from kingslayer.harness.run.observer import Result
-from kingslayer.harness.run.store import VERDICT
+from kingslayer.harness.run.store import VERDICT, RunFolder
 from kingslayer.options.config import RunConfig
 from kingslayer.promises.standing import times_tested
 from tests.regression_cases import written
@@ -165,6 +166,37 @@ def test_a_failed_teardown_stays_failed(pytester):
     words = (*JOB, "test_own.py", "--pyargs", "kingslayer.workloads.suite")
     killed(pytester, *words)
     assert pytester.inline_run(*words).ret == 1
+
+
+def test_a_resumed_session_is_the_newest(pytester):
+    """Neither a start that fails nor another session in between keeps `report` from showing it."""
+    mistake = "import pytest\ndef pytest_collection(): raise pytest.UsageError('wrong')"
+    pytester.makepyfile(mistake=mistake)
+    killed(pytester, *JOB)
+    folder = LATEST.resolve()
+    assert pytester.inline_run(*JOB, plugins=["mistake"]).ret == pytest.ExitCode.USAGE_ERROR
+    pytester.inline_run(*JOB, "--cluster-rate=101")
+    pytester.inline_run(*JOB)
+    assert newest_session(Path("store"), print) == folder
+
+
+def test_equal_sessions_that_begin_together_get_a_journal_each(monkeypatch):
+    """The second one begins just when the first has written its marker."""
+    write_json = RunFolder.write_json
+    journals = []
+
+    def begin():
+        journals.append(stack.enter_context(open_journal(Path("store"), STALE, 1, prefix=PREFIX)))
+
+    def write_and_begin(*arguments):
+        monkeypatch.setattr(RunFolder, "write_json", write_json)
+        write_json(*arguments)
+        begin()
+
+    monkeypatch.setattr(RunFolder, "write_json", write_and_begin)
+    with ExitStack() as stack:
+        begin()
+    assert len({journal.folder for journal in journals}) == 2
 
 
 def test_a_new_bug_is_shrunk_into_the_artifact(pytester):
