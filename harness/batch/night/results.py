@@ -203,9 +203,11 @@ def results_of(
 
 
 def _unrefuted(replayed: Sequence[Replayed], appeared: Sequence[FoundBug]) -> list[Replayed]:
-    """Drop the results of the open cases whose bugs any run has seen."""
+    """Drop the results of the open cases whose bugs any run has seen. A case seems fixed on all builds or on none."""
     seen = {finding.source for finding in appeared}
-    return [result for result in replayed if result.entry.source not in seen]
+    doubted = {result.entry.source for result in replayed if not result.seems_fixed}
+    unseen = [result for result in replayed if result.entry.source not in seen]
+    return [result for result in unseen if not (result.seems_fixed and result.entry.source in doubted)]
 
 
 def _shrunk_case(finding: FoundBug, tried: Sequence[Tried]) -> str:

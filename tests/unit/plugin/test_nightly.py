@@ -269,6 +269,17 @@ def test_a_night_runs_its_cases():
     assert (results.exit_code, results.verdicts, results.tried) == (1, {"valid": 1}, [])
 
 
+def test_a_case_seems_fixed_only_with_evidence_from_each_build(pytester):
+    """One shard's clean runs do not speak for a shard that could not judge the case."""
+    written(RUN, bug=STALE, known="T-1")
+    pytester.inline_run(*SESSION, "regressions")
+    clean = read_record(LATEST.resolve())
+    (case,) = clean.cases
+    unjudged = replace(case, runs=(), replayed=replace(case.replayed, answer="not judged"))
+    assert Overview([clean]).results.fixed
+    assert not Overview([clean, replace(clean, cases=(unjudged,))]).results.fixed
+
+
 def test_a_night_shrinks_only_within_its_time(monkeypatch):
     """A budget's last quarter goes to the bug, but a short night without a budget is not prolonged."""
     monkeypatch.setattr(batch, "median", lambda _: 0)
