@@ -14,6 +14,7 @@ from kingslayer.api.errors import HarnessError, UsageError
 from kingslayer.checkers.life_cycles import is_of_cycle
 from kingslayer.checkers.races import trigger_of
 from kingslayer.compat.format_version import decoded
+from kingslayer.harness.batch.hunt.findings import CASES
 from kingslayer.harness.batch.night.formats import JSON
 from kingslayer.harness.batch.night.results import FoundBug, Results, sort_findings
 from kingslayer.harness.batch.outcome import Outcome
@@ -48,8 +49,12 @@ def new_findings(folder: Path) -> list[FoundBug]:
     def moved(name: str) -> str:
         return str(stored_paths.run_in(folder.resolve().parent, name)) if name else ""
 
+    def moved_bug(new: FoundBug) -> FoundBug:
+        case = new.case and str(folder.resolve() / CASES / Path(new.case).name)
+        return replace(new, store=moved(new.store), stores=(*map(moved, new.stores),), case=case)
+
     with _reading(folder):
-        return [replace(new, store=moved(new.store), stores=(*map(moved, new.stores),)) for new in _night(folder).new]
+        return [*map(moved_bug, _night(folder).new)]
 
 
 def file_without_case(finding: FoundBug, folder: Path) -> Path | None:
@@ -136,10 +141,30 @@ def accept(finding: FoundBug, to: Path, ticket: str, log: Callable[[str], None])
         yield case.path
 
     for group in grouped(_unexcused(finding, cases.open_cases([to]))):
+        if finding.case and (adopted := _adopt(Path(finding.case), group, to)):
+            cases.mark_known(adopted, ticket)
+            yield adopted
+            continue
+
         # The mark comes first, so that an interrupted search loses nothing. The shrunk case takes its place.
         path = _write_unshrunk(group, finding.runs, to, ticket)
         _shrink_script(group, to, log)
         yield path
+
+
+def _adopt(shrunk: Path, group: SightedBug, to: Path) -> Path | None:
+    """Copy a batch's shrunk case into `to`. Return None if it is unreadable, or would not excuse each sighting."""
+    try:
+        data = stored_paths.file_inside(shrunk.parents[1], f"{CASES}/{shrunk.name}").read_bytes()
+        case = cases.read_case(shrunk, near=to)
+    except (OSError, HarnessError):
+        return None
+
+    path = cases.unused_path(to, read_record(Path(group.example.summary.store or "")).name, case.bug)
+    case = case._replace(path=path.resolve())
+    if case.known or not all(_is_case_of(case, sighting) for sighting in group.sightings):
+        return None
+    return RunFolder(to).write(path.name, data)
 
 
 def _shrink_script(group: SightedBug, to: Path, log: Callable[[str], None]) -> None:

@@ -13,7 +13,7 @@ import distributed  # noqa: F401 (it replaces a finder in sys.meta_path, which a
 import pytest
 from msgspec.structs import replace
 
-from kingslayer.harness.batch import batch, dask_executor
+from kingslayer.harness.batch import batch, dask_executor, triage
 from kingslayer.harness.batch.night.journal import RunJournal, open_journal
 from kingslayer.harness.batch.night.run import run_night
 from kingslayer.harness.batch.sessions.overview import Overview
@@ -200,7 +200,7 @@ def test_equal_sessions_that_begin_together_get_a_journal_each(monkeypatch):
 
 
 def test_a_new_bug_is_shrunk_into_the_artifact(pytester):
-    """The last quarter of the budget gives a case, which the page links, the ending names, and no session collects."""
+    """The last quarter of the budget gives a case, which the page links, the ending names, and `triage` adopts."""
     result = pytester.runpytest(*JOB, *BUG)
     (case,) = pytester.path.glob("store/session-*/cases/*.case.toml")
     assert len(journal()) == 3
@@ -211,6 +211,11 @@ def test_a_new_bug_is_shrunk_into_the_artifact(pytester):
 
     shutil.move("store", "downloaded")
     assert Path(overview(Path("downloaded/latest-session")).results.new[0].case).is_file()
+
+    (finding,) = triage.new_findings(Path("downloaded/latest-session"))
+    (adopted,) = triage.accept(finding, Path("regressions"), "T-1", print)
+    assert adopted.read_text().replace('known = "T-1"\n', "") == Path(finding.case).read_text()
+    assert triage.is_marked(finding, Path("regressions"))
 
 
 def test_longer_scripts_are_replayed(pytester):
