@@ -49,4 +49,4 @@ def exit_if_lost(address: str) -> Iterator[None]:
     except ClusterError as error:
         if not address:
             raise
-        pytest.exit(str(error), returncode=error.exit_code)
+        pytest.exit("; ".join(filter(None, [error.message, error.hint])), returncode=error.exit_code)

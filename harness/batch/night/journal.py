@@ -80,9 +80,10 @@ class RunJournal:
 
     def greeting(self) -> str:
         """Return a log line that says whether the campaign is starting or resuming."""
-        if not (self.outcomes or self.of_cases):
+        runs = len(self.outcomes) + sum(map(len, self.of_cases.values()))
+        if not runs:
             return f"beginning {self.folder}"
-        return f"resuming {self.folder} after run {len(self.outcomes)}; remove its {UNFINISHED} to start over"
+        return f"resuming {self.folder} after run {runs}; remove its {UNFINISHED} to start over"
 
     def now_s(self) -> float:
         """Return the campaign's running time in seconds, excluding interruptions."""
