@@ -204,6 +204,11 @@ class SideBySide:
                 self._headroom.stalled()  # a run got no CPU time, so there are too many clusters
             self._publish(outcome)
 
+        # Otherwise each test would be skipped, and the user's own tests alone would make the session green.
+        has_done_nothing = not self.executor.started and self._journal.is_empty
+        if self._address and has_done_nothing and not (pool.is_stopped or self.executor.cancelled):
+            raise ClusterError("no dask worker took a run before the budget was over", "start the workers first")
+
     def _plan(self, config: RunConfig, enqueue: Callable[[RunConfig], None]) -> None:
         """Queue a run, or publish its outcome if the journal has it."""
         self._queue.planned.add(key_of(config))

@@ -40,6 +40,11 @@ class SuiteJournal:
                 seed_offset, _, test = label.partition(" ")
                 self.earlier.append(FurtherRun(test, int(seed_offset)))
 
+    @property
+    def is_empty(self) -> bool:
+        """Whether no run of the suite was recorded."""
+        return not self._outcomes
+
     def expect(self, config: RunConfig, run: FurtherRun) -> None:
         """Note for which test and seed a run will be done."""
         self._labels[key_of(config)] = f"{run.seed_offset} {run.test}"

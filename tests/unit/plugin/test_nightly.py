@@ -25,6 +25,7 @@ from kingslayer.harness.run.observer import Result
 from kingslayer.harness.run.store import VERDICT, RunFolder
 from kingslayer.options.config import RunConfig
 from kingslayer.promises.standing import times_tested
+from tests.real.dask_fleet import loopback
 from tests.regression_cases import written
 
 pytest_plugins = ["pytester"]
@@ -254,6 +255,16 @@ def test_a_scheduler_that_cannot_be_used_is_a_usage_error(pytester, monkeypatch)
         assert "-n 0" in error("-n", "2")
         monkeypatch.setitem(sys.modules, "distributed", None)
         assert "--cluster-scheduler needs" in error()
+
+
+def test_a_session_whose_workers_never_came_is_no_pass(pytester, tmp_path):
+    """A passing test of the user's does not make up for the suite."""
+    pytester.makepyfile(test_own="def test_own(run_workload): run_workload('register')")
+    words = ["test_own.py", "--pyargs", "kingslayer.workloads.suite", "--cluster-nemesis=none", "--cluster-budget=2s"]
+    with loopback(tmp_path / "dask") as fleet:
+        result = pytester.runpytest_subprocess(*SESSION, *words, f"--cluster-scheduler={fleet.address}")
+    assert (result.ret, result.parseoutcomes()["passed"]) == (4, 1)
+    assert "no dask worker" in result.stdout.str()
 
 
 def night(top="", row=""):
