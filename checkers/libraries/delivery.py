@@ -161,7 +161,7 @@ class NextHolder:
         lives = Lives(history)
         retry = _answered_retry(history, last)
         kept = {hold.grant.row for hold in (holds if self.is_shared else [last]) if not is_given_back(history, hold)}
-        doubts = doubts_of(history, holds, kept)
+        doubts = unsettled_calls(history, holds, kept)
         if ending and any(_may_fail(fault, last, () if self.is_shared else holds) for fault in history.faults):
             doubts.append(ending)
         waits = _waits(history, doubts, lives) if self.expires or self.lasts_for_ever else {}
@@ -212,10 +212,10 @@ def _in_vain(history: History, waits: Sequence[Operation], since_ns: int, wait_s
     return [wait for wait in waits if wait.events[-1].time > since_ns] if covered_ns >= wait_s * 1e9 else []
 
 
-def doubts_of(history: History, holds: Sequence[Hold], kept: Collection[int]) -> list[Operation]:
-    """Return the calls of unknown outcome that may have left a lock taken. `kept` has the rows of unreleased grants."""
+def unsettled_calls(history: History, holds: Sequence[Hold], unreleased_rows: Collection[int]) -> list[Operation]:
+    """Return the unanswered or undelivered calls that may have left a lock taken."""
     lives = Lives(history)
-    settled = {release.row for hold in holds if hold.grant.row not in kept for release in _releases(hold)}
+    settled = {release.row for hold in holds if hold.grant.row not in unreleased_rows for release in _releases(hold)}
     unsettled = (op for op in history.operations() if op.row not in settled)
     return [  # after a release that was dropped, the worker certainly has the lock, and may renew it
         op for op in unsettled if lives.is_in_doubt(op) or (op.invocation.f not in GRANTS and lives.is_undelivered(op))

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from itertools import zip_longest
 
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
-from kingslayer.checkers.libraries.delivery import NextHolder, doubts_of, is_given_back, is_refusal, told
+from kingslayer.checkers.libraries.delivery import NextHolder, is_given_back, is_refusal, told, unsettled_calls
 from kingslayer.checkers.libraries.holders import holds_of
 from kingslayer.checkers.libraries.shared import crowds
 from kingslayer.checkers.libraries.workers import Lives, served_ns
@@ -81,7 +81,7 @@ class AllPermits:
         lives = Lives(history)
         rules = self.succession
         kept = [hold for hold in holds if not is_given_back(history, hold)]
-        unknown = doubts_of(history, holds, {hold.grant.row for hold in kept})
+        unknown = unsettled_calls(history, holds, {hold.grant.row for hold in kept})
         found = [(call, rules.gone_ns(call, lives)) for call in unknown]
         for hold in kept:
             if hold.ending is None and lives.of(hold.grant):

@@ -72,7 +72,7 @@ class Operations:
         return replace(self._slice(part), kinds=kinds, kind=kind.astype(np.int32))
 
     def _slice(self, at: Any) -> Operations:
-        """Return some operations as those on one object."""
+        """Select operations by a slice or a mask. The result treats them all as operations on one object."""
         kind = self.kind[at]
         offsets = np.array([0, len(self.kind[at])], np.int64)
         return Operations(self.kinds, kind, self.invoke[at], self.ret[at], self.row[at], offsets)

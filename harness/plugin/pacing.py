@@ -158,7 +158,8 @@ class Pacing:
     def _has_earlier_run(self, item: pytest.Item) -> bool:
         """Return whether a test must report a run from before the session resumed."""
         if is_case(item):
-            return FurtherRun(item.nodeid, 0) in self.journal.earlier
+            return FurtherRun(item.nodeid, seed_offset=0) in self.journal.earlier
+        # The only other test of the suite reports all further runs.
         return any(run.seed_offset for run in self.journal.earlier)
 
     def _start_runs(self, request: pytest.FixtureRequest, cases: Sequence[pytest.Item]) -> None:

@@ -189,7 +189,7 @@ class Tools:
         await asyncio.gather(*map(_release, holds))
         if lost:
             raise LeaseLostError(
-                f"you lost your hold on {_some(lost)} before you released it",
+                f"you lost your hold on {_shortened_list(lost)} before you released it",
                 "other agents may have changed these files in the meantime, so check them",
             )
         return {"released": len(holds)}
@@ -215,9 +215,13 @@ class Tools:
         self._told = len(self._lost)
         news = []
         if lost:
-            news.append(f"You have lost your hold on {_some(lost)}. Other agents may have changed these files.")
+            news.append(
+                f"You have lost your hold on {_shortened_list(lost)}. Other agents may have changed these files."
+            )
         if unsure:
-            news.append(f"The service has not confirmed your hold on {_some(unsure)}. Do not change these files now.")
+            news.append(
+                f"The service has not confirmed your hold on {_shortened_list(unsure)}. Do not change these files now."
+            )
         return " ".join(news)
 
     async def close(self) -> None:
@@ -292,8 +296,8 @@ def _more(offsets: Mapping[tuple[str, str], int]) -> dict[str, Any]:
     return {"more": calls} if calls else {}
 
 
-def _some(patterns: Sequence[str]) -> str:
-    return shortened(", ".join(patterns), 1000)
+def _shortened_list(items: Sequence[str]) -> str:
+    return shortened(", ".join(items), 1000)
 
 
 class _Server(MCPServer):
@@ -302,7 +306,7 @@ class _Server(MCPServer):
         known = inspect.signature(getattr(Tools, name)).parameters.keys() - {"self"} if name in TOOLS else arguments
         if unknown := sorted(arguments.keys() - known):
             raise ToolError(
-                f"the tool {name} has no argument {_some(unknown)}. "
+                f"the tool {name} has no argument {_shortened_list(unknown)}. "
                 f"Its arguments are: {', '.join(sorted(known)) or 'none'}"
             )
         return await super().call_tool(name, arguments, *more, **options)

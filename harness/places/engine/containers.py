@@ -68,6 +68,8 @@ class JobContainers:
     async def start(self, description: str, lacks: Mapping[str, str]) -> LocalProgram:
         """Start the containers, and return the main process of the harness.
 
+        The harness gets its job first, and the addresses of the nodes once they have started.
+
         Raises:
             ClusterError: the engine refuses one, or it ends at once.
         """

@@ -54,14 +54,14 @@ IN_LINE: Final = re.compile(
 
 
 def read_time(value: Any, layout: str = "") -> tuple[int | float, str] | None:
-    """Return a time and the words for its form; None if the value is not a time.
+    """Return a time and the name of its form, such as NUMBER; None if the value is not a time.
 
     A date becomes ns since 1970. Times in different forms cannot be compared.
 
     Args:
         layout: the value of --time-format, with the directives of strptime.
     """
-    if isinstance(value, Tagged) and value.tag == "inst":
+    if isinstance(value, Tagged) and value.tag == "inst":  # a timestamp of EDN
         value = value.value
     if layout:
         return _by_layout(str(value), layout)

@@ -128,7 +128,7 @@ def refuse_other_times(records: Records, order: Rows) -> None:
         if back is None or len(known) < len(times):
             continue
         if is_like(name, "time") or _grows_in_each_process(records.process[rows].tolist(), known):
-            raise _instead(records, int(rows[back]), "no event has a time", [name], "time")
+            raise _misnamed_field_error(records, int(rows[back]), "no event has a time", [name], "time")
 
 
 def _grows_in_each_process(processes: list[int], times: list[int | float]) -> bool:
@@ -185,7 +185,7 @@ def _refuse_values(records: Records, what: str, empty: Rows, filled: Rows, befor
             is_new = {name: bool(len(before)) and name not in asked and not _has(name, _NO_KEY) for name in names}
             names = [name for name in names if is_like(name, "value") or is_new[name]]
         if names:
-            raise _instead(records, int(empty[at]), f"{what} has no value", names, "value")
+            raise _misnamed_field_error(records, int(empty[at]), f"{what} has no value", names, "value")
 
 
 def refuse_other_keys(records: Records, invoked: Rows, completed: Rows, keys: NDArray[np.int32]) -> None:
@@ -223,7 +223,7 @@ def refuse_other_keys(records: Records, invoked: Rows, completed: Rows, keys: ND
             continue
         different = len({repr(value) for value in values})
         if (different > 1 or len(keyless) < len(keys)) and (different < len(values) or is_like(name, "key")):
-            raise _instead(records, first, "the operation has no key", [name], "key")
+            raise _misnamed_field_error(records, first, "the operation has no key", [name], "key")
 
 
 def ignored(records: Records, is_read: Callable[[str], bool]) -> list[str]:
@@ -233,7 +233,7 @@ def ignored(records: Records, is_read: Callable[[str], bool]) -> list[str]:
     return [f"unknown fields were ignored: {cut(', '.join(names))}"] if names else []
 
 
-def _instead(records: Records, row: int, reason: str, names: Sequence[str], member: str) -> HistoryError:
+def _misnamed_field_error(records: Records, row: int, reason: str, names: Sequence[str], member: str) -> HistoryError:
     reason += f', but there is an unknown field "{cut(_likeliest(names, member))}"'
     return records.place(row).error(reason, rename_hint(names, member))
 

@@ -23,7 +23,7 @@ class DatedLog(str):
 
     @classmethod
     def of(cls, data: bytes, offset: int, arrivals: Arrivals) -> Self:
-        """Return the part of a log that begins at an offset."""
+        """Decode `data`, which begins at byte `offset` of a log, and attach each line's arrival time."""
         log = cls(data.decode(errors="replace"))
         times_ns = []
         for line in data.split(b"\n") if arrivals else ():
