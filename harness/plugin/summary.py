@@ -38,7 +38,7 @@ from kingslayer.text.quoting import command_line
 from kingslayer.workloads import suite
 
 RUN_LINES_MAX: Final = 4
-"""Without `-v`, only a session with at most this many runs lists them."""
+"""Without `-v`, a session lists its runs, and its reasons for skipping, only up to this number."""
 _SAVE_EVERY_S: Final = 10.0
 """The time between saves while tests pass. Each save rewrites the results of all tests."""
 _COLOURS: Final = {"valid": "green", "invalid": "red", PromiseState.HELD: "green", PromiseState.BROKEN: "red"}
@@ -209,9 +209,14 @@ class SessionSummary:
                 yield run.line(), run.verdict
         for line in self._doubts():
             yield f"NOTE     {line}", ""
-        if not self._is_short:
-            for line in self._untested_lines():
-                yield line, ""
+        if self._has_left_tests() and not self._is_short:
+            yield "NOT RUN  the other tests of the full suite; --cluster-full runs them", ""
+
+        skipped = [*self._skipped_lines()]
+        if self._is_short and len(skipped) > RUN_LINES_MAX:
+            skipped = [f"SKIPPED  scenarios, for {len(skipped)} reasons; -v lists them"]
+        for line in skipped:
+            yield line, ""
 
     def _doubts(self) -> Iterator[str]:
         """Yield why runs could not confirm that their faults had the intended effect."""
@@ -222,14 +227,10 @@ class SessionSummary:
     def _has_left_tests(self) -> bool:
         return any(case.state == "not run" and case.why == LEFT for case in self._tally.cases.values())
 
-    def _untested_lines(self) -> Iterator[str]:
-        """Yield a line about the tests that only the full suite runs, and one for each reason to skip scenarios."""
-        cases = self._tally.cases.values()
-        if self._has_left_tests():
-            yield "NOT RUN  the other tests of the full suite; --cluster-full runs them"
-
+    def _skipped_lines(self) -> Iterator[str]:
+        """Yield a line for each reason to skip scenarios."""
         scenarios_by_reason: dict[str, list[str]] = {}
-        for case in cases:
+        for case in self._tally.cases.values():
             scenario = case.id.partition(f"::{suite.test_scenario.__name__}[")[2].partition("]")[0]
             if scenario and case.state == "skipped":
                 scenarios_by_reason.setdefault(case.why, []).append(scenario)
