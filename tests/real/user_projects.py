@@ -46,7 +46,7 @@ class UserProject(NamedTuple):
         env = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_")}
         if source:
             env["PYTHONPATH"] = str(source)
-        argv = [*prefix, COMMAND.with_name("pytest"), "--cluster=1", "--cluster-seed=1", "--cluster-jobs=1", "-x"]
+        argv = [*prefix, COMMAND.with_name("pytest"), "--cluster=1", "--cluster-seed=1", "--cluster-jobs=1", "-xv"]
         done = subprocess.run([*argv, "-k", self.tests], cwd=folder, env=env, capture_output=True, text=True)
         if done.returncode == 0:
             return "green"
