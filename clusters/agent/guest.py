@@ -11,7 +11,7 @@ from kingslayer.clusters.agent.firewall import address
 from kingslayer.clusters.agent.machine import Machine, Part
 
 
-class HostGuard(Part):
+class Guest(Part):
     """Ends the agent when the harness is silent, and spares the SSH connection."""
 
     def __init__(self, machine: Machine) -> None:
