@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
@@ -12,6 +12,7 @@ from kingslayer.compat import forwarding
 from kingslayer.harness.batch.dask_executor import DaskExecutor
 from kingslayer.harness.batch.local_executor import LocalExecutor
 from kingslayer.harness.batch.pool import MANY_RUNS, RunPool
+from kingslayer.harness.batch.remote.fleet import DaskFleet
 from kingslayer.options.config import RunConfig
 from kingslayer.platforms.needs import require_posix
 
@@ -21,6 +22,19 @@ class ExecutorConfig(NamedTuple):
 
     jobs: int
     scheduler: str = ""
+    fleet: DaskFleet | None = None
+    """An open connection to the scheduler. Without it, each pool opens its own."""
+
+    @contextmanager
+    def connected(self, log: Callable[[str], None]) -> Iterator[ExecutorConfig]:
+        """Yield a copy whose pools share one fleet. Raise HarnessError if the scheduler cannot be used."""
+        if not self.scheduler:
+            yield self
+            return
+
+        require_posix(MANY_RUNS)
+        with closing(DaskFleet(self.scheduler, log)) as fleet:
+            yield self._replace(fleet=fleet)
 
     def pool(
         self,
@@ -56,7 +70,10 @@ class ExecutorConfig(NamedTuple):
     ) -> DaskExecutor | LocalExecutor:
         """Return the executor of `pool`. Each reused cluster gets the `usual_parts`."""
         if self.scheduler:
-            return DaskExecutor(store, self.scheduler, log, planned=planned, keeps_valid=keeps_valid)
+            fleet = self.fleet or DaskFleet(self.scheduler, log)
+            for config in planned:
+                fleet.snapshots.of(config)
+            return DaskExecutor(store, fleet, keeps_valid=keeps_valid, owns_fleet=self.fleet is None)
         return LocalExecutor(store, slots or self.jobs, reuses=reuses, usual_parts=usual_parts, keeps_valid=keeps_valid)
 
     @contextmanager

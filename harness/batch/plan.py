@@ -78,15 +78,15 @@ def run_batch(plan: Plan, store: Path, executor: ExecutorConfig, log: Callable[[
     """
     folders = [cases.FOLDER, plan.known_file.parent / cases.FOLDER, *filter(None, [plan.to])]
     known = cases.known_bugs(plan.known_file, log, *folders)
-    with ExitStack() as searching:
-        pool = searching.enter_context(plan.pool(executor, store, log))
+    with executor.connected(log) as connected, ExitStack() as searching:
+        pool = searching.enter_context(plan.pool(connected, store, log))
         with open_journal(store, plan.identity, plan.seed, fingerprint(plan.configs())) as journal:
             log(journal.greeting())
             batch = Batch(
                 journal,
                 plan.seconds,
                 known,
-                executor,
+                connected,
                 log,
                 knows_published=plan.knows_published,
                 owes_case=bool(plan.to),

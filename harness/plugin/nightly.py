@@ -21,7 +21,6 @@ from kingslayer.harness.batch.batch import Batch
 from kingslayer.harness.batch.builds import fingerprint
 from kingslayer.harness.batch.hunt.headroom import cpus
 from kingslayer.harness.batch.night.journal import open_journal
-from kingslayer.harness.batch.place import ExecutorConfig
 from kingslayer.harness.batch.remote.fingerprints import of_kingslayer
 from kingslayer.harness.batch.sessions.record import PREFIX, RECORD
 from kingslayer.harness.plugin import options, scheduler
@@ -78,7 +77,7 @@ class Nightly:
         config = self._config
         run = self._cluster.config
         jobs = int(options.value(config, "--cluster-jobs") or min(cpus(), JOBS_MAX))
-        executor = ExecutorConfig(jobs, scheduler.address_of(config))
+        executor = scheduler.executor_of(config, jobs)
         try:
             build = f"{fingerprint([run])} {of_kingslayer()}"
             journal = self._cleanup.enter_context(

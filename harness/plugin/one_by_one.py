@@ -33,7 +33,7 @@ class RunInChild(RunShipped):
             # A retry calls this method again, and gets a child of its own.
             second_attempt=lambda _: None,
             watch=self.live.watch,
-            address=scheduler.address_of(self._item.config),
+            fleet=scheduler.fleet_of(self._item.config),
             journal=self.journal,
         )
         # With `ahead` set, the base class waits for the outcome instead of executing the run itself.

@@ -220,7 +220,7 @@ class Pacing:
             max(self._until_s, grace_end_s),
             self.runner_of(case, case, 0).second_attempt,
             self._cluster.live.watch,
-            address=self._address,
+            fleet=scheduler.fleet_of(case.config),
             journal=self.journal,
             further=further,
             is_late=lambda: time.monotonic() >= grace_end_s and self.is_late(),

@@ -20,7 +20,6 @@ from kingslayer.api.errors import AnomalyFound, HarnessError, Inconclusive
 from kingslayer.clusters.backends.choice import SIMULATED, backend_name
 from kingslayer.harness.batch.hunt.headroom import Headroom, can_look, cpus
 from kingslayer.harness.batch.outcome import Outcome
-from kingslayer.harness.batch.place import ExecutorConfig
 from kingslayer.harness.batch.pool import RunPool
 from kingslayer.harness.batch.repeats import Repetition, repeat
 from kingslayer.harness.batch.sessions.record import Replayed
@@ -209,7 +208,7 @@ class Regressions:
         for test, repetition in planned.items():
             repetition.known = known
             try:
-                with ExecutorConfig(1, scheduler.address_of(config)).checking():
+                with scheduler.executor_of(config, 1).checking():
                     kind_of(repetition.config).check(repetition.config)
             except HarnessError as error:
                 self._results[test] = error
@@ -259,4 +258,4 @@ def _pool(config: pytest.Config, repetitions: Sequence[Repetition]) -> RunPool:
             headroom = Headroom(count)
 
     slots = (lambda: min(headroom.slots(), JOBS_MAX)) if headroom else None
-    return ExecutorConfig(count, scheduler.address_of(config)).pool(store, scheduler.log, slots)
+    return scheduler.executor_of(config, count).pool(store, scheduler.log, slots)

@@ -12,15 +12,27 @@ import pytest
 from kingslayer.api.errors import ClusterError, HarnessError
 from kingslayer.harness.batch.place import ExecutorConfig
 from kingslayer.harness.batch.pool import MANY_RUNS
+from kingslayer.harness.batch.remote.fleet import DaskFleet
 from kingslayer.harness.plugin import options
 from kingslayer.platforms.needs import require_posix
 
 FLAG: Final = "--cluster-scheduler"
+_FLEET: Final = pytest.StashKey[DaskFleet]()
 
 
 def address_of(config: pytest.Config) -> str:
     """Return the scheduler's address; an empty string if the runs stay on this machine."""
     return options.value(config, FLAG) or ""
+
+
+def fleet_of(config: pytest.Config) -> DaskFleet | None:
+    """Return the session's dask workers; None if the runs stay on this machine."""
+    return config.stash.get(_FLEET, None)
+
+
+def executor_of(config: pytest.Config, jobs: int) -> ExecutorConfig:
+    """Return where the session's runs execute: on its dask workers, or here with `jobs` at a time."""
+    return ExecutorConfig(jobs, address_of(config), fleet_of(config))
 
 
 def log(line: str) -> None:
@@ -29,16 +41,18 @@ def log(line: str) -> None:
 
 
 def require_scheduler(config: pytest.Config) -> None:
-    """End the session before its first test if it names a scheduler that it cannot use."""
+    """Connect to the session's scheduler, if it has one. If that fails, end the session before its first test."""
     if not address_of(config) or config.option.collectonly:
         return
     if getattr(config.option, "tx", None):
         raise pytest.UsageError(f"{FLAG} cannot be used with pytest-xdist\n  hint: add -n 0; dask shares the runs out")
     try:
         require_posix(MANY_RUNS)
-        ExecutorConfig(1, address_of(config)).executor(None, log).close()
+        fleet = DaskFleet(address_of(config), log)
     except HarnessError as error:
         raise pytest.UsageError(str(error).replace("--scheduler", FLAG)) from None
+    config.stash[_FLEET] = fleet
+    config.add_cleanup(fleet.close)
 
 
 @contextmanager

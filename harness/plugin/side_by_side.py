@@ -25,6 +25,7 @@ from kingslayer.harness.batch.local_executor import LocalExecutor
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.place import ExecutorConfig
 from kingslayer.harness.batch.pool import Executor, RunPool
+from kingslayer.harness.batch.remote.fleet import DaskFleet
 from kingslayer.harness.plugin import scheduler
 from kingslayer.harness.plugin.suite_journal import SuiteJournal, key_of
 from kingslayer.history.causes import Cause
@@ -148,7 +149,7 @@ class SideBySide:
         second_attempt: returns the configuration with which to retry a run whose faults did not have their intended
             effect, or None for no retry.
         watch: is called often while a test waits, to show the progress.
-        address: of the dask scheduler whose workers do the runs.
+        fleet: the dask workers that do the runs.
         journal: records the runs. Those that it has already are not done again.
         further: more runs. The background thread takes one whenever a cluster is free.
         is_late: no run begins while it returns true.
@@ -164,14 +165,14 @@ class SideBySide:
         second_attempt: Callable[[RunConfig], RunConfig | None],
         watch: Callable[[SideBySide], None] = lambda runs: None,
         *,
-        address: str = "",
+        fleet: DaskFleet | None = None,
         journal: SuiteJournal | None = None,
         further: Iterable[RunConfig] = (),
         is_late: Callable[[], bool] = lambda: False,
     ) -> None:
         self.outcomes: list[Outcome] = []
         self._by_key: dict[bytes, Outcome] = {}
-        self._address = address
+        self._address = fleet.address if fleet else ""
         self._journal = journal or SuiteJournal()
         self._second_attempt = second_attempt
         self._watch = watch
@@ -180,10 +181,10 @@ class SideBySide:
         for config in configs:
             self._plan(config, self._queue.waiting.append)
 
-        self._headroom = Headroom(cpus()) if jobs == ADAPTIVE_JOBS and not address else None
+        self._headroom = Headroom(cpus()) if jobs == ADAPTIVE_JOBS and not fleet else None
         slots = self._sustainable_jobs if self._headroom else None
-        with scheduler.exit_if_lost(address):
-            inner = ExecutorConfig(jobs, address).executor(store, scheduler.log, slots, reuses=True, usual_parts=parts)
+        place = ExecutorConfig(jobs, self._address, fleet)
+        inner = place.executor(store, scheduler.log, slots, reuses=True, usual_parts=parts)
         self.executor = _Executor(inner)
 
         # The pool is entered here, because only the main thread can install its signal handlers.

@@ -106,11 +106,11 @@ def play(folder: Path, runs: int, workers: int) -> None:
     assert len(list(driver.glob("store/memory-*/*/report.html"))) == len(range(0, runs, 10))
 
     assert f"{addresses['killed']} is gone" in said
-    assert f"{addresses['other-kingslayer']} is left out" in said
+    assert said.count(f"{addresses['other-kingslayer']} is left out") == 1
     assert "other-kingslayer" not in by_worker
     assert f"failed on the worker {addresses['failing']}" in said
     assert (f"{addresses['failing']} is left out" in said) == (by_worker["failing"] >= 3)
-    for name in ("old-build", "no-build"):
+    for name in ("old-build", "no-build"):  # one process means one build, for the shrinking too
         assert len({pid for worker, pid in boots if worker == name}) == 1
     print(f"each of the {runs:,} seeds has one verdict, and it is the right one")
 

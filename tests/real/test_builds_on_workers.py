@@ -8,10 +8,10 @@ import subprocess
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from kingslayer import RunConfig
 from kingslayer.api.errors import ClusterError
-from kingslayer.harness.batch import dask_executor
 from kingslayer.harness.batch.children import COMMAND
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.place import ExecutorConfig
@@ -85,7 +85,7 @@ def test_a_build_that_is_too_large_is_compared(fleet, monkeypatch, capsys):
     """If no worker has the same files, the batch ends with an error, and the log names the file that differs."""
     copy_with_bug(fleet)
     monkeypatch.setattr(archive, "BYTES_MAX", 100)
-    monkeypatch.setattr(dask_executor, "ALL_REFUSED_S", 0.1)
+    monkeypatch.setattr("kingslayer.harness.batch.remote.fleet.ALL_REFUSED_S", 0.1)
 
     with pytest.raises(ClusterError, match="left out"):
         outcomes_on(fleet, RunConfig(system="kingslayer.toml", workload="lock"))
@@ -110,6 +110,20 @@ def test_a_build_that_fails_everywhere_is_an_error(fleet):
     assert gives(done.stdout, "3 error", "it never starts")
 
 
+def test_later_pools_of_a_batch_test_its_first_build(fleet):
+    """Cases and shrinking do not see the user's edits, although a stored run spells its version out."""
+    Path("edited.py").write_text(BROKEN.replace("def boot", "def unused"))
+    config = RunConfig(system="edited:Broken", time_limit_s=2.0, rate=50.0)
+
+    verdicts = []
+    with ExecutorConfig(1, fleet.address).connected(print) as executor:
+        for run in (config, replace(config, version="1")):
+            with executor.pool(None, print) as pool:
+                verdicts += [outcome.summary.verdict for outcome in pool.in_order([run])]
+            Path("edited.py").write_text(BROKEN)
+    assert verdicts == ["valid", "valid"]
+
+
 def test_a_run_on_a_worker_names_the_users_file_of_faults(fleet):
     """The worker's copy is gone when somebody reads the replay line."""
     Path("mine.toml").write_text(fault("pause"))
@@ -127,7 +141,7 @@ def test_each_invalid_run_of_a_test_comes_back(fleet):
 
 def test_a_late_worker_takes_over_from_one_of_an_earlier_release(tmp_path, monkeypatch):
     """The late worker also removes its copy of the build when the batch ends."""
-    monkeypatch.setattr(dask_executor, "ALL_REFUSED_S", 300)
+    monkeypatch.setattr("kingslayer.harness.batch.remote.fleet.ALL_REFUSED_S", 300)
     Path("release/kingslayer").mkdir(parents=True)
     Path("release/kingslayer/__init__.py").touch()
     Path("copies").mkdir()

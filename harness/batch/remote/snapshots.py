@@ -37,6 +37,14 @@ class BuildSnapshot(NamedTuple):
     expected: ExpectedBuild
 
 
+class _Packed(NamedTuple):
+    """The name and the delivery of a `BuildSnapshot`, and whether the delivery has the build's files."""
+
+    name: str
+    delivery: bytes
+    has_files: bool
+
+
 class Snapshots:
     """The snapshots of one batch.
 
@@ -49,6 +57,7 @@ class Snapshots:
         self._log = log
         self._kingslayer = fingerprints.of_kingslayer()
         self._taken: dict[str, BuildSnapshot] = {}
+        self._packed: dict[str, _Packed] = {}
         self._deliveries: dict[str, bytes] = {}
         self._descriptions: dict[str, str] = {}
         self._lock = threading.Lock()
@@ -86,6 +95,22 @@ class Snapshots:
 
     def _take(self, config: RunConfig) -> BuildSnapshot:
         inputs = BuildInputs(config)
+        for image in sorted(inputs.images):
+            if not image_id(image):
+                self._log(f"this machine has no image {image}, so it cannot be compared with the workers' images")
+
+        # A stored run or a case names its version and its paths in other words. It must get the same files.
+        project = inputs.project
+        paths = sorted(map(os.path.abspath, inputs.paths))
+        files = repr((paths, inputs.import_roots, project.folder, project.listed, project.local))
+        if files not in self._packed:
+            self._packed[files] = self._pack(config, inputs)
+        packed = self._packed[files]
+
+        unsent = fingerprints.of_unsent(inputs, is_sent=packed.has_files)
+        return BuildSnapshot(packed.name, packed.delivery, ExpectedBuild(self._kingslayer, unsent, inputs.absolute))
+
+    def _pack(self, config: RunConfig, inputs: BuildInputs) -> _Packed:
         shipment = Shipment(inputs.project)
         try:
             packed = archive.pack(inputs.paths, shipment)
@@ -98,14 +123,8 @@ class Snapshots:
             if omissions := shipment.omissions(sent, "the dask workers"):
                 self._log(omissions)
 
-        for image in sorted(inputs.images):
-            if not image_id(image):
-                self._log(f"this machine has no image {image}, so it cannot be compared with the workers' images")
-
         roots = [str(root) for root in inputs.import_roots]
         delivery = msgspec.msgpack.encode(BuildDelivery(packed, os.getcwd(), roots, {COMMIT: commit_of(config)}))
         name = f"{self.batch}-{hashlib.sha256(delivery).hexdigest()}"
         delivery = self._deliveries.setdefault(name, delivery)  # systems in one folder share it
-
-        unsent = fingerprints.of_unsent(inputs, is_sent=packed is not None)
-        return BuildSnapshot(name, delivery, ExpectedBuild(self._kingslayer, unsent, inputs.absolute))
+        return _Packed(name, delivery, has_files=packed is not None)

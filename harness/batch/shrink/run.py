@@ -15,6 +15,7 @@ from typing import Final, NamedTuple
 from kingslayer.harness.batch.local_executor import GRACE_S
 from kingslayer.harness.batch.place import ExecutorConfig
 from kingslayer.harness.batch.pool import RunPool
+from kingslayer.harness.batch.remote.fleet import DaskFleet
 from kingslayer.harness.batch.scratch import scratch_folder
 from kingslayer.harness.batch.shrink.failure import Choice, FailedRun, read_failure
 from kingslayer.harness.batch.shrink.result import (
@@ -74,6 +75,7 @@ def shrink(
     minutes: float,
     jobs: int,
     scheduler: str = "",
+    fleet: DaskFleet | None = None,
 ) -> Shrunk:
     """Shrink an invalid run, and write its regression case.
 
@@ -86,6 +88,7 @@ def shrink(
             measured.
         jobs: number of runs at a time.
         scheduler: the address of a dask scheduler, whose workers do the runs.
+        fleet: the connection to that scheduler of the batch that found the bug.
 
     Raises:
         UsageError: it is not an invalid run, or cannot be repeated here.
@@ -94,7 +97,7 @@ def shrink(
     budget = TimeBudget.from_now(60 * minutes)
     failure = read_failure(path, kind, log, runs_here=not scheduler)
     progress.begin(f"shrinking: {failure.goal.bug}")  # the check of the stored run had steps of its own
-    executor = _executor(failure, jobs, scheduler)
+    executor = _executor(failure, jobs, scheduler, fleet)
     earlier = _earlier_cases(to)
 
     within = f"{round(60 * minutes, 1):g} s" if minutes < 2 else f"{round(minutes, 1):g} min"
@@ -162,11 +165,11 @@ def shrink_script(
         return _shrink_scripts(failure, quick, pool, until_s, to, log, seen)
 
 
-def _executor(failure: FailedRun, jobs: int, scheduler: str = "") -> ExecutorConfig:
+def _executor(failure: FailedRun, jobs: int, scheduler: str = "", fleet: DaskFleet | None = None) -> ExecutorConfig:
     """Return where the trials run. Raise UsageError if they are not possible there."""
     config = failure.case.config
     # An exclusive run needs something that runs cannot share, such as the user's own hosts.
-    executor = ExecutorConfig(1 if kind_of(config).is_exclusive(config) else jobs, scheduler)
+    executor = ExecutorConfig(1 if kind_of(config).is_exclusive(config) else jobs, scheduler, fleet)
     check_possible(config, executor)
     return executor
 

@@ -13,7 +13,7 @@ import distributed  # noqa: F401 (it replaces a finder in sys.meta_path, which a
 import pytest
 from msgspec.structs import replace
 
-from kingslayer.harness.batch import batch, dask_executor, triage
+from kingslayer.harness.batch import batch, triage
 from kingslayer.harness.batch.night.journal import RunJournal, open_journal
 from kingslayer.harness.batch.night.run import run_night
 from kingslayer.harness.batch.sessions.overview import Overview
@@ -247,7 +247,7 @@ def test_a_scheduler_that_cannot_be_used_is_a_usage_error(pytester, monkeypatch)
         assert result.ret == pytest.ExitCode.USAGE_ERROR
         return result.stderr.str()
 
-    monkeypatch.setattr(dask_executor, "CONNECT_S", 0.2)
+    monkeypatch.setattr("kingslayer.harness.batch.remote.fleet.CONNECT_S", 0.2)
     with socket.socket() as deaf:
         deaf.bind(("127.0.0.1", 0))
         pytester.makeini(f"[pytest]\ncluster_scheduler = tcp://127.0.0.1:{deaf.getsockname()[1]}")
