@@ -139,13 +139,6 @@ def file_link(folder: Path, file: Path) -> str:
     return quote(os.fsencode(Path(os.path.relpath(file.parent.resolve() / file.name, folder.resolve())).as_posix()))
 
 
-def worst(outcomes: Sequence[Outcome]) -> int:
-    """Return the exit code of the worst verdict."""
-    return min(
-        (outcome.summary for outcome in outcomes), key=lambda summary: WORST_FIRST.index(summary.verdict)
-    ).exit_code
-
-
 _COLOURS: Final = {"valid": "green", "invalid": "red"}
 _WIDTH: Final = 160
 """Width of a table that is written to a file, in columns. It is wide enough for every cell."""

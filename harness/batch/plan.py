@@ -175,6 +175,12 @@ def _results(plan: Plan, batch: Batch, *, is_finished: bool) -> Results:
         for run in outcomes + of_cases
         if any(summary.has_crashed for summary in (run.summary, *run.others))
     }
+    # As under pytest, a case fails if its runs say nothing. One for which no time was left is only reported.
+    unjudged_cases = {
+        formats.case_row(repetition.case.as_known())
+        for repetition in batch.repetitions
+        if repetition.unjudged and repetition.answer == "not judged"
+    }
     return results_of(
         outcomes,
         batch.sightings,
@@ -182,7 +188,7 @@ def _results(plan: Plan, batch: Batch, *, is_finished: bool) -> Results:
         verdicts=(outcome.summary.verdict for outcome in outcomes),
         seconds=journal.elapsed_s,
         is_finished=is_finished,
-        untested=plan.untested(outcomes, is_finished=is_finished) | crashed,
+        untested=plan.untested(outcomes, is_finished=is_finished) | crashed | unjudged_cases,
         replayed=[*map(Replayed.of, batch.repetitions)],
         tried=batch.tried,
         uncounted=of_cases,

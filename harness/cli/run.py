@@ -13,7 +13,7 @@ from typing import Any
 import click
 from msgspec.structs import replace
 
-from kingslayer.api.errors import ClusterError, HarnessError, UsageError
+from kingslayer.api.errors import HarnessError, UsageError
 from kingslayer.harness.cli import options, output
 from kingslayer.harness.cli.completion import complete
 from kingslayer.options.click_types import in_range
@@ -224,13 +224,9 @@ def campaign(
         say(msgspec.json.encode(campaign.rows(outcomes)).decode())
     if not results.is_finished:
         say("Interrupted. The same command resumes the campaign, and repeats runs that were cut short.", err=True)
-    worst = campaign.worst(outcomes) if outcomes else 0
-    if results.new:  # a regression case may have shown it
-        worst = results.exit_code
     if results.is_finished and (late := {*order} - {outcome.combination for outcome in outcomes}):
         output.warn(f"the time budget ran out before {len(late)} of {len({*order})} rows had a run")
-        return worst or ClusterError.exit_code
-    return worst if results.is_finished or worst == 1 else 130
+    return results.strict_exit_code
 
 
 def _is_night(word: str) -> bool:

@@ -15,6 +15,7 @@ from kingslayer.harness.batch.night.omissions import gaps_of, missing_checks
 from kingslayer.harness.batch.night.results import BatchStatus, Results, counted
 from kingslayer.harness.batch.outcome import Outcome, is_judged
 from kingslayer.harness.batch.page import results_page
+from kingslayer.harness.findings.known import Known
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.options.limits import cut
 from kingslayer.reports.results import Banner, CellEntry, ResultsPage, grids
@@ -81,6 +82,11 @@ def _lines(results: Results, items_max: int | None) -> list[str]:
         "known": [finding.line() for finding in results.known],
     }
     return [headline(results), *listed(sorts, items_max), *case_lines(results)[:items_max]]
+
+
+def case_row(entry: Known) -> str:
+    """Return the name of a regression case among the rows of `Results.untested`."""
+    return f"case {entry.source}"
 
 
 def case_lines(results: Results) -> list[str]:
@@ -151,10 +157,12 @@ def junit(results: Results, outcomes: Sequence[Outcome]) -> str:
     - It is skipped if one of its runs has a known bug.
     - Otherwise it passes.
 
-    A failed or skipped test case shows the first such run, with its command and its folder.
+    A failed or skipped test case shows the first such run, with its command and its folder. A regression case
+    gets a test case if its bug is back, or if it could not be judged.
     """
     suite = Element("testsuite", name="kingslayer")
     groups = {" ".join(row): group for row, group in campaign.by_row(outcomes).items()}
+    case_rows = {case_row(replayed.entry) for replayed in results.replayed}
     for row, group in (dict.fromkeys(results.untested, ()) | groups).items():
         system, _, name = visible(row).partition(" ")
         seconds = sum(outcome.seconds for outcome in group)
@@ -164,12 +172,18 @@ def junit(results: Results, outcomes: Sequence[Outcome]) -> str:
         if "new" not in first and row in results.untested:
             why = next(
                 (outcome.line() for outcome in group if not is_judged(outcome)),
-                "the campaign ended before this combination was run",
+                _TOO_FEW if row in case_rows else "the campaign ended before this combination was run",
             )
             SubElement(case, "error", message=visible(why))
         elif shown := first.get("new") or first.get("known"):
             result = SubElement(case, "failure" if "new" in first else "skipped", message=visible(shown.line()))
             result.text = visible(f"{shown.config.command()}\n{shown.summary.store}")
+
+    for replayed in results.replayed:
+        if replayed.answer == "back":
+            case = SubElement(suite, "testcase", classname="case", name=visible(replayed.entry.source))
+            SubElement(case, "failure", message=visible(f"back: {replayed.entry.bug}"))
+
     for name, path in {"tests": "*", "failures": "*/failure", "errors": "*/error", "skipped": "*/skipped"}.items():
         suite.set(name, str(len(suite.findall(path))))
     indent(suite)

@@ -20,6 +20,7 @@ from kingslayer.harness.findings.chances import could_show
 from kingslayer.harness.findings.known import Known
 from kingslayer.harness.findings.published import resemblance
 from kingslayer.harness.findings.sightings import BugSighting, SightedBug, grouped
+from kingslayer.history.verdict import EXIT_CODES, WORST_FIRST
 from kingslayer.options.limits import cut
 from kingslayer.reports.words import amount
 from kingslayer.text.quoting import command_line
@@ -39,7 +40,7 @@ class BatchStatus(Enum):
     PASSED = auto()
 
 
-_EXIT_CODES: Final = {
+_CODE_OF_STATUS: Final = {
     BatchStatus.FAILED: 1,
     BatchStatus.UNFINISHED: 130,
     BatchStatus.UNTESTED: 4,
@@ -161,7 +162,17 @@ class Results(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def exit_code(self) -> int:
         """The exit code of a night or a hunt."""
-        return _EXIT_CODES[self.status()]
+        return _CODE_OF_STATUS[self.status()]
+
+    @property
+    def strict_exit_code(self) -> int:
+        """The exit code of a campaign from flags. It also fails for a known bug, and for a single unjudged run."""
+        if self.new or "invalid" in self.verdicts:
+            return _CODE_OF_STATUS[BatchStatus.FAILED]
+        worst = next((verdict for verdict in WORST_FIRST if verdict in self.verdicts), "valid")
+        if self.is_finished and worst != "valid":
+            return EXIT_CODES[worst]
+        return self.exit_code
 
 
 def results_of(

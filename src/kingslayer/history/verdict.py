@@ -214,6 +214,7 @@ class Seconds(msgspec.Struct, frozen=True):
     check: float = 0.0
 
 
+EXIT_CODES: Final = {"valid": 0, "invalid": 1, "unknown": 3, "error": 4}
 WORST_FIRST: Final = ("invalid", "error", "unknown", "valid")
 """The verdicts of a summary, from worst to best. When several are combined, the worst one counts."""
 
@@ -290,4 +291,4 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
         """The command's exit code for this result."""
         if self.interrupted and self.verdict != "invalid":
             return 130
-        return {"valid": 0, "invalid": 1, "unknown": 3, "error": 4}[self.verdict]
+        return EXIT_CODES[self.verdict]

@@ -17,6 +17,7 @@ from kingslayer.harness.batch import campaign
 from kingslayer.harness.batch.campaign import Row
 from kingslayer.harness.batch.night.from_flags import batch_of
 from kingslayer.harness.batch.night.plan import in_order
+from kingslayer.harness.batch.night.results import results_of
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.history.verdict import Anomaly, OpCounts, Summary
 from kingslayer.options.config import RunConfig
@@ -70,7 +71,12 @@ def test_a_row_tells_the_worst_first_and_how_to_see_it_again(wording) -> None:
 )
 def test_the_worst_verdict_is_the_exit_code(verdicts: str, code: int) -> None:
     """An anomaly is true whatever else went wrong."""
-    assert campaign.worst([outcome(verdict, 1) for verdict in verdicts.split()]) == code
+    results = results_of(
+        [], [], [], verdicts=verdicts.split(), seconds=1, is_finished=True, untested=[], replayed=[], tried=[]
+    )
+    assert results.strict_exit_code == code
+    assert msgspec.structs.replace(results, untested=["a row"]).strict_exit_code == (code or 4)
+    assert msgspec.structs.replace(results, is_finished=False).strict_exit_code == (1 if code == 1 else 130)
 
 
 def test_a_campaign_runs_and_shows_its_table(tmp_path: Path) -> None:

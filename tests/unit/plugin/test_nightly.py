@@ -283,6 +283,17 @@ def test_a_night_runs_its_cases():
     written(replace(RUN, options={"bug": "stale-reads"}), bug=STALE)
     results = night()
     assert (results.exit_code, results.verdicts, results.tried) == (1, {"valid": 1}, [])
+    assert 'failures="1"' in Path("store/latest-night/junit.xml").read_text()
+
+
+def test_a_case_that_cannot_be_judged_fails_a_night_and_a_session(pytester):
+    """The case's bug needs a pause, and its run has none."""
+    written(RUN, bug=replace(STALE, faults=("pause",)))
+    assert pytester.inline_run(*SESSION, "regressions").ret == pytest.ExitCode.TESTS_FAILED
+
+    results = night()
+    assert (results.exit_code, results.strict_exit_code, results.verdicts) == (4, 4, {"valid": 1})
+    assert 'errors="1"' in Path("store/latest-night/junit.xml").read_text()
 
 
 def test_a_case_seems_fixed_only_with_evidence_from_each_build(pytester):
