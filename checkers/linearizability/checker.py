@@ -121,22 +121,25 @@ class Linearizable:
         if self._model.fs:
             require_known(history, self._model.name, self._model.fs)
         budget = SearchBudget(self._clock, start + self._time_limit_s * _SEARCH_SHARE, self._max_configurations)
+
+        # A fast kernel decides the registers whose written values are distinct. All other keys need the search.
         if registers.is_register(self._model):
             decision = registers.decide(history, self._model)
-            hard = decision.keys(registers.INELIGIBLE)
+            keys_to_search = decision.keys(registers.INELIGIBLE)
             bad = [self._by_kernel(history, decision, number) for number in decision.keys(registers.INVALID)]
             undecided: list[_Undecided] = []
             has_decided_any = bad or decision.keys(registers.VALID)
-            engines = [registers.ENGINE] if has_decided_any or not hard else []
-            if hard:
-                ops = registers.operations(history, decision.ops.of_keys(hard))
-                others, undecided = self._search(history, ops, hard, budget)
-                bad = bad + others
+            engines = [registers.ENGINE] if has_decided_any or not keys_to_search else []
+            if keys_to_search:
+                ops = registers.operations(history, decision.ops.of_keys(keys_to_search))
+                bad_by_search, undecided = self._search(history, ops, keys_to_search, budget)
+                bad = bad + bad_by_search
                 engines = [*engines, ENGINE]
         else:
             numbers = range(len(history.columns.keys))
             engines = [ENGINE]
             bad, undecided = self._search(history, read(history, self._model), numbers, budget)
+
         bad.sort(key=lambda item: item.row)
         deadline_s = start + self._time_limit_s * _WITNESS_SHARE
         status: Status = "valid"
@@ -195,53 +198,67 @@ class Linearizable:
             row: the completion up to which the search found no linearization.
             time_s: for the proof.
         """
-        budget = self._few_s(min(time_s, _WITNESS_TIME_S))
+        budget = self._witness_budget(min(time_s, _WITNESS_TIME_S))
         of_object = ops.of(number)
-        found = minimal_witness(self._model, of_object, row, budget)
-        initial = int(np.count_nonzero(history.columns.process[of_object.row] == INITIAL))  # no operations of a client
-        given = after_others(max(found.given - initial, 0), found.states) if found.given else ""
-        return _Proof([of_object[at] for at in found.at], of_object, found.smallest, given)
+        witness = minimal_witness(self._model, of_object, row, budget)
+        # These are not operations of a client, so the sentence does not count them.
+        initial_writes = int(np.count_nonzero(history.columns.process[of_object.row] == INITIAL))
+        given = after_others(max(witness.given - initial_writes, 0), witness.states) if witness.given else ""
+        return _Proof([of_object[at] for at in witness.at], of_object, witness.smallest, given)
 
     def _smallest(self, ops: Operations, proof: Sequence[Interval]) -> _Proof:
         """Reduce a proof on one object to its necessary operations."""
-        budget = self._few_s(_WITNESS_TIME_S)
+        budget = self._witness_budget(_WITNESS_TIME_S)
         places = np.searchsorted(ops.row, [item.row for item in proof]).tolist()
-        found = part_of(self._model, ops, places, budget)
-        return _Proof([ops[at] for at in found.at], ops, found.smallest)
+        witness = part_of(self._model, ops, places, budget)
+        return _Proof([ops[at] for at in witness.at], ops, witness.smallest)
 
-    def _few_s(self, time_s: float) -> SearchBudget:
+    def _witness_budget(self, time_s: float) -> SearchBudget:
         return SearchBudget(self._clock, self._clock() + time_s, _WITNESS_CONFIGURATIONS)
 
     def _prove(self, history: History, bad: Sequence[_Bad], deadline_s: float) -> list[Anomaly]:
+        """Return an anomaly, with a witness and an explanation, for each key. The keys share the remaining time."""
         # A valid history need not wait for these imports.
         from kingslayer.checkers.linearizability.culprit import would_explain
         from kingslayer.checkers.linearizability.explain import explain
         from kingslayer.checkers.linearizability.explain_register import plain_stale_read
 
         anomalies = []
-        for left, item in zip(range(len(bad), 0, -1), bad, strict=True):
-            proof = item.prove(max(deadline_s - self._clock(), 0.0) / left)
-            found = explain(history, proof.witness, proof.ops, self._model, self._few_s(_BLAME_TIME_S))
-            if found.is_list and self._model.step is step_register and (plain := plain_stale_read(proof.ops)):
+        for keys_left, bad_key in zip(range(len(bad), 0, -1), bad, strict=True):
+            proof = bad_key.prove(max(deadline_s - self._clock(), 0.0) / keys_left)
+            explained = explain(history, proof.witness, proof.ops, self._model, self._witness_budget(_BLAME_TIME_S))
+            # Prefer a simple stale read to an explanation that only lists operations.
+            if explained.is_list and self._model.step is step_register and (plain := plain_stale_read(proof.ops)):
                 proof = self._smallest(proof.ops, plain)
-                found = explain(history, proof.witness, proof.ops, self._model, self._few_s(_BLAME_TIME_S))
-            rows = {row for op in proof.witness for row in (op.invoke, op.complete)} | set(found.named)
-            summary = found.summary if proof.smallest else f"{found.summary} ({NOT_SMALLEST})"
+                explained = explain(history, proof.witness, proof.ops, self._model, self._witness_budget(_BLAME_TIME_S))
+
+            rows = {row for op in proof.witness for row in (op.invoke, op.complete)} | set(explained.named)
+            summary = explained.summary if proof.smallest else f"{explained.summary} ({NOT_SMALLEST})"
             summary = proof.given + summary
+
             failed = failed_write(history, proof.witness[0].row) if len(proof.witness) == 1 else None
             end = proof.witness[0].complete
-            budget = self._few_s(_BLAME_TIME_S)
+            budget = self._witness_budget(_BLAME_TIME_S)
             if failed and would_explain(history, self._model, failed, end, budget):
                 rows |= {failed.invoke, failed.ret}
                 summary = f"{summary}. {either_is_wrong(failed)}"
+
             witness = tuple(history.events[row].index for row in sorted(rows))
-            blame = found.blame or UNSET
+            blame = explained.blame or UNSET
             anomalies.append(
-                Anomaly(checker=self.name, kind=found.kind, summary=summary, witness=witness, key=item.key, blame=blame)
+                Anomaly(
+                    checker=self.name,
+                    kind=explained.kind,
+                    summary=summary,
+                    witness=witness,
+                    key=bad_key.key,
+                    blame=blame,
+                )
             )
         return anomalies
 
     def _undecided(self, history: History, undecided: Sequence[_Undecided]) -> list[str]:
+        """Return a sentence for each undecided key, which names the limit that ended its search."""
         reasons = []
         for key, outcome in undecided[:MAX_REPORTED]:
             last = history.events[outcome.row].index

@@ -36,16 +36,20 @@ def culprit(model: Model, witness: Sequence[Interval], ops: Operations, budget: 
         budget: for the search.
     """
     values = {value for item in witness for value in (written(item.op), observed(item.op))} - {UNSET}
-    near = _on_values(ops, _with_sources(ops.kinds, values))
-    if len(near) > _OPERATIONS or _is_explained(model, near, budget):
+    related = _on_values(ops, _with_sources(ops.kinds, values))
+    if len(related) > _OPERATIONS or _is_explained(model, related, budget):
         return None
-    stale = wrong_read(model, witness, [item for item in witness if written(item.op) is UNSET], near, budget)
+
+    reads = [item for item in witness if written(item.op) is UNSET]
+    stale = wrong_read(model, witness, reads, related, budget)
     if stale:
         return stale
-    swaps = near.where(lambda op: op.f == "cas")
-    for place in swaps[near.ret[swaps] != NEVER_COMPLETES][::-1][:_MOST_CAS].tolist():
-        if _is_explained(model, _with_write(near, place), budget):
-            return near[place]
+
+    cas_places = related.where(lambda op: op.f == "cas")
+    latest_first = cas_places[related.ret[cas_places] != NEVER_COMPLETES][::-1]
+    for place in latest_first[:_MOST_CAS].tolist():
+        if _is_explained(model, _with_write(related, place), budget):
+            return related[place]
     return None
 
 
@@ -61,9 +65,9 @@ def wrong_read(
         ops: on the object.
         budget: for the search.
     """
-    first = min(item.complete for item in witness)
-    late = [item for item in reads if item.invoke > first] if len(ops) <= _OPERATIONS else []
-    for item in sorted(late, key=lambda item: -item.invoke):
+    first_completion = min(item.complete for item in witness)
+    suspects = [item for item in reads if item.invoke > first_completion] if len(ops) <= _OPERATIONS else []
+    for item in sorted(suspects, key=lambda item: -item.invoke):
         if _is_explained(model, ops.pick(ops.row != item.row), budget):
             return item
     return None
@@ -88,19 +92,23 @@ def _with_sources(kinds: Sequence[ModelOp], values: set[Any]) -> set[Any]:
 
 
 def _on_values(ops: Operations, values: set[Any]) -> Operations:
-    """Return what some operations did with a few values. A cas to or from another value is a write or a read."""
+    """Return the operations that read or write these values.
+
+    A cas from any other value becomes a write, and a cas to any other value becomes a read.
+    """
     numbers: dict[ModelOp, int] = {}
-    meaning = np.full(len(ops.kinds), -1, np.int32)
+    new_kinds = np.full(len(ops.kinds), -1, np.int32)
     for at, op in enumerate(ops.kinds):
-        about = _about(op, values.__contains__)
-        if about is not None:
-            meaning[at] = numbers.setdefault(about, len(numbers))
-    kind = meaning[ops.kind]
+        reduced = _about(op, values.__contains__)
+        if reduced is not None:
+            new_kinds[at] = numbers.setdefault(reduced, len(numbers))
+    kind = new_kinds[ops.kind]
     chosen = ops.pick(kind >= 0)
     return Operations(tuple(numbers), kind[kind >= 0], chosen.invoke, chosen.ret, chosen.row, chosen.offsets)
 
 
 def _about(op: ModelOp, wanted: Callable[[Any], bool]) -> ModelOp | None:
+    """Reduce an operation to its read or write of the wanted values; None if it touches none of them."""
     reads = wanted(observed(op))
     writes = wanted(written(op))
     if reads and writes:
@@ -119,17 +127,19 @@ def would_explain(history: History, model: Model, failed: Operation, end: int, b
         budget: for the search.
     """
     columns = history.columns
-    near = (columns.key == columns.key[failed.row]) & (columns.invoke < end)
-    near[failed.row] = False
-    ops = read_object(history, model, np.flatnonzero(near))
-    done = model.interpret(failed.invocation, None)
-    if done is None or len(ops) > _OPERATIONS:
+    others = (columns.key == columns.key[failed.row]) & (columns.invoke < end)
+    others[failed.row] = False
+    ops = read_object(history, model, np.flatnonzero(others))
+    as_unknown = model.interpret(failed.invocation, None)
+    if as_unknown is None or len(ops) > _OPERATIONS:
         return False
+
+    # Insert the failed operation with an unknown outcome. Operations that end after `end` become unknown too.
     order = np.argsort(np.append(ops.invoke, failed.invoke))
     return _is_explained(
         model,
         Operations(
-            kinds=(*ops.kinds, done),
+            kinds=(*ops.kinds, as_unknown),
             kind=np.append(ops.kind, len(ops.kinds))[order].astype(np.int32),
             invoke=np.append(ops.invoke, failed.invoke)[order],
             ret=np.append(np.where(ops.ret > end, NEVER_COMPLETES, ops.ret), NEVER_COMPLETES)[order],

@@ -35,9 +35,9 @@ def explain(
     Returns:
         The anomaly's kind, and a sentence that is true of the witness.
     """
-    found = explain_register(history, witness, ops, model, budget) if model.step is step_register else None
-    if found is not None:
-        return found
+    explanation = explain_register(history, witness, ops, model, budget) if model.step is step_register else None
+    if explanation is not None:
+        return explanation
     omitted = _omitted(witness, ops, model)
     certain = [*witness, *(item for item in omitted if item.complete != NEVER_COMPLETES)]
     by_completion = [history.operation(item.row) for item in sorted(certain, key=lambda item: item.complete)]
@@ -53,9 +53,9 @@ def _kind(
     """Return the kind of an anomaly, and the operation that is wrong if the kind says which one is."""
     if not model.fs:  # a user's model, whatever its name is
         return GENERAL, None
-    overlooked = explain_read(model, witness, ops, budget)
-    if overlooked:
-        return overlooked
+    read_anomaly = explain_read(model, witness, ops, budget)
+    if read_anomaly:
+        return read_anomaly
     by_completion = sorted(witness, key=lambda item: item.complete)
     classify = _KINDS.get(model.name.split(":")[0])
     kind = classify([history.operation(item.row).events[-1] for item in by_completion]) if classify else None
@@ -70,11 +70,11 @@ def _omitted(witness: Sequence[Interval], ops: Operations, model: Model) -> list
     """
     begin = min(item.invoke for item in witness)
     end = max(item.complete for item in witness)
-    at = ops.where(lambda op: op.f not in model.pure)
-    at = at[(ops.invoke[at] < end) & ~np.isin(ops.row[at], [item.row for item in witness])]
-    if len(at) > _FEW:
-        at = at[ops.ret[at] > begin]
-    return [ops[place] for place in at.tolist()] if len(at) <= _FEW else []
+    updates = ops.where(lambda op: op.f not in model.pure)
+    updates = updates[(ops.invoke[updates] < end) & ~np.isin(ops.row[updates], [item.row for item in witness])]
+    if len(updates) > _FEW:
+        updates = updates[ops.ret[updates] > begin]
+    return [ops[place] for place in updates.tolist()] if len(updates) <= _FEW else []
 
 
 def _lock(ops: Sequence[Op]) -> str:

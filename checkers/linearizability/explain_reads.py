@@ -66,19 +66,25 @@ def explain_read(
         return None
     if len(witness) == 1:
         return (words.never, reads[0]) if words.never else None
+
     stale = wrong_read(model, witness, reads, ops, budget)
     if stale:
         writes = [item.op for item in witness if item not in reads and item.complete < stale.invoke]
-        lacks_none = len(writes) == len(set(writes)) > 0 and all(words.shows(stale.op, write) for write in writes)
-        return (words.order if words.order and lacks_none else "stale read"), stale
+        shows_all = len(writes) == len(set(writes)) > 0 and all(words.shows(stale.op, write) for write in writes)
+        return (words.order if words.order and shows_all else "stale read"), stale
+
+    # No single read explains the anomaly, so blame the last one.
     wrong = max(reads, key=lambda item: item.invoke)
     before = [item for item in witness if item.complete < wrong.invoke]
     missing = [item for item in before if item not in reads and not words.shows(wrong.op, item.op)]
     if not missing:
-        return ("stale read", wrong) if len(before) == len(witness) - 1 == len(reads) - 1 else None
+        has_only_earlier_reads = len(before) == len(witness) - 1 == len(reads) - 1
+        return ("stale read", wrong) if has_only_earlier_reads else None
+
+    # The write counts as lost only if no read ever shows it, and at least two reads came after it.
     write = max(missing, key=lambda item: item.complete)
     if any(kind.f == words.read and words.shows(kind, write.op) for kind in ops.kinds):
         return "stale read", wrong
-    after = ops.where(lambda op: op.f == words.read)
-    after = after[(ops.invoke[after] > write.complete) & (ops.ret[after] != NEVER_COMPLETES)]
-    return words.lost if len(after) > 1 else "stale read", wrong
+    later_reads = ops.where(lambda op: op.f == words.read)
+    later_reads = later_reads[(ops.invoke[later_reads] > write.complete) & (ops.ret[later_reads] != NEVER_COMPLETES)]
+    return words.lost if len(later_reads) > 1 else "stale read", wrong

@@ -92,11 +92,12 @@ class _Case:
         return self.history.events[item.complete]
 
     def blame(self, item: Interval, expected: Any = UNSET) -> Blame:
+        """Return the Blame for an operation: the value that it saw, and the value that it should have seen."""
         got, newest = ("" if value is UNSET else self.text(value) for value in (observed(item.op), expected))
         return Blame(self.began(item).index, got, newest)
 
     def first(self, item: Interval, same: Sequence[int]) -> Interval:
-        """Return the first operation that saw what `item` saw. `same` has the rows of the invocations of all such."""
+        """Return the operation that was invoked at the first of the event rows `same`; `item` if there is none."""
         places = np.flatnonzero(np.isin(self.ops.invoke, same[:1]))
         return self.ops[int(places[0])] if len(places) else item
 
@@ -149,15 +150,18 @@ def _replaced_twice(case: _Case) -> Explanation | None:
     value = first.op.value[0]
     if second.op.value[0] != value:
         return None
-    last = max(item.complete for item in case.witness)
+
+    witness_end = max(item.complete for item in case.witness)
     places = case.writers(value)
-    writers = [case.ops[at] for at in places[case.ops.invoke[places] < last][:2].tolist()]
-    if any(item not in (*writers, *swaps) for item in case.witness) or len(writers) + (value == INITIAL_VALUE) != 1:
+    writers = [case.ops[at] for at in places[case.ops.invoke[places] < witness_end][:2].tolist()]
+    times_written = len(writers) + (value == INITIAL_VALUE)
+    if any(item not in (*writers, *swaps) for item in case.witness) or times_written != 1:
         return None
+
     is_written = writers and case.began(writers[0]).process != INITIAL
     origin = f"written only once, by {case.process(writers[0])}" if is_written else "there only at the start"
-    first_at, other = case.moments(case.returned(first), case.returned(second))
-    both = f"{case.did(first)}{first_at} and {case.did(second)}{other}"
+    first_at, second_at = case.moments(case.returned(first), case.returned(second))
+    both = f"{case.did(first)}{first_at} and {case.did(second)}{second_at}"
     summary = f"{both}, but {case.text(value)} was {origin}: one of the two updates is lost"
     return Explanation(LOST, summary, [item.invoke for item in writers], blame=case.blame(second))
 
@@ -165,20 +169,21 @@ def _replaced_twice(case: _Case) -> Explanation | None:
 def _returned_to_old(case: _Case, blamed: Interval | None) -> Explanation | None:
     """An operation saw a value after a newer value had been written or seen."""
     chain = sorted(case.witness, key=lambda item: item.invoke)
-    if len(chain) not in (2, 3) or any(earlier.complete > two.invoke for earlier, two in pairwise(chain)):
+    if len(chain) not in (2, 3) or any(earlier.complete > later.invoke for earlier, later in pairwise(chain)):
         return None
     before = chain[0] if len(chain) == 3 else None
     middle, after = chain[-2:]
-    value = observed(after.op)
-    between = _left(middle)
-    if value is UNSET or between is UNSET or between == value:
+    old_value = observed(after.op)
+    new_value = _left(middle)
+    if old_value is UNSET or new_value is UNSET or new_value == old_value:
         return None
-    if (before is not None and _left(before) != value) or blamed not in (None, after):
+    if (before is not None and _left(before) != old_value) or blamed not in (None, after):
         return None
+
     kind, reads = _kind(case, blamed) if blamed else kind_of_old_value(case.history, middle, after)
     after = case.first(after, reads)
-    old = case.text(value)
-    new = case.text(between)
+    old = case.text(old_value)
+    new = case.text(new_value)
     if reads:
         why = f". No operation saw {new}, and {len(reads)} later ones saw {old}: the update is lost"
     elif before is None:
@@ -187,7 +192,7 @@ def _returned_to_old(case: _Case, blamed: Interval | None) -> Explanation | None
         why = f". Before that, {case.did(before)}, so {new} is the newer value"
     else:
         why = f", which replaced {old}"
-    return Explanation(kind, _after(case, middle, after) + why, reads[:_MAX_NAMED], blame=case.blame(after, between))
+    return Explanation(kind, _after(case, middle, after) + why, reads[:_MAX_NAMED], blame=case.blame(after, new_value))
 
 
 def _kind(case: _Case, blamed: Interval) -> tuple[str, list[int]]:
@@ -203,24 +208,26 @@ def _kind(case: _Case, blamed: Interval) -> tuple[str, list[int]]:
 
 
 def _fits_nowhere(case: _Case, blamed: Interval | None) -> Explanation | None:
-    """One operation saw an old value, and the others say only together why."""
+    """Explain a read of an old value that fits no simpler pattern, by listing the operations of the witness."""
     if blamed is None and any(item.op.f == FAILED_CAS for item in case.witness):
         return None  # a cas that failed may be what is wrong, and then no update is lost
     reads = [item for item in case.witness if observed(item.op) is not UNSET]
-    after = blamed or max(reads, key=lambda item: item.invoke, default=None)
-    if after is None:
+    reader = blamed or max(reads, key=lambda item: item.invoke, default=None)
+    if reader is None:
         return None
-    newer = [item for item in case.witness if item.complete < after.invoke and _left(item) is not UNSET]
+
+    newer = [item for item in case.witness if item.complete < reader.invoke and _left(item) is not UNSET]
     if blamed:
-        kind, seen = _kind(case, blamed)
+        kind, proving_reads = _kind(case, blamed)
     elif newer:
-        kind, seen = kind_of_old_value(case.history, max(newer, key=lambda item: item.invoke), after)
+        kind, proving_reads = kind_of_old_value(case.history, max(newer, key=lambda item: item.invoke), reader)
     else:
         return None
+
     ops = [case.history.operation(item.row) for item in sorted(case.witness, key=lambda item: item.complete)]
-    wrong = case.history.operation(after.row)
-    named = [after.invoke] if wrong.row not in {op.row for op in ops} else seen[:_MAX_NAMED]
-    return Explanation(kind, no_order(case.history, ops, wrong), named, is_list=True, blame=case.blame(after))
+    wrong = case.history.operation(reader.row)
+    named = [reader.invoke] if wrong.row not in {op.row for op in ops} else proving_reads[:_MAX_NAMED]
+    return Explanation(kind, no_order(case.history, ops, wrong), named, is_list=True, blame=case.blame(reader))
 
 
 def _left(item: Interval) -> Any:
@@ -230,6 +237,7 @@ def _left(item: Interval) -> Any:
 
 
 def _after(case: _Case, middle: Interval, after: Interval) -> str:
+    """Return a sentence that contrasts what `after` saw with what `middle` had done earlier."""
     returned, began = case.moments(case.returned(middle), case.began(after))
     earlier = "" if case.began(middle).process == INITIAL else f" earlier{returned}"
     return f"{case.did(after)}{began}, but {case.did(middle)}{earlier}"
@@ -249,18 +257,21 @@ def plain_stale_read(ops: Operations) -> list[Interval] | None:
     for item in items:
         writers.setdefault(written(item.op), []).append(item)
     certain = [item for item in items if item.complete != NEVER_COMPLETES]
-    done = sorted((item for item in certain if _left(item) is not UNSET), key=lambda item: item.complete)
+    by_completion = sorted((item for item in certain if _left(item) is not UNSET), key=lambda item: item.complete)
+
     newest: list[Interval] = []  # of those that returned: the last to begin, and the last one with another value
     place = 0
     for after in sorted(certain, key=lambda item: item.invoke):
-        while place < len(done) and done[place].complete < after.invoke:
-            newest = _latest_two([*newest, done[place]])
+        while place < len(by_completion) and by_completion[place].complete < after.invoke:
+            newest = _latest_two([*newest, by_completion[place]])
             place += 1
+
         value = observed(after.op)
         if value is UNSET:
             continue
         origin = [item for item in writers.get(value, []) if item.invoke < after.complete and item.row != after.row]
-        if len(origin) + (value == INITIAL_VALUE) != 1 or any(item.complete == NEVER_COMPLETES for item in origin):
+        times_written = len(origin) + (value == INITIAL_VALUE)
+        if times_written != 1 or any(item.complete == NEVER_COMPLETES for item in origin):
             continue
         middle = next((item for item in newest if _left(item) != value), None)
         if middle and middle.invoke > max((item.complete for item in origin), default=-1):
@@ -284,15 +295,17 @@ def _overwritten(case: _Case, blamed: Interval | None) -> Explanation | None:
     if len(chain) < 3 or chain[-2].complete > chain[-1].invoke:
         return None
     middle, after = chain[-2:]
-    value = observed(after.op)
-    between = _left(middle)
-    if value is UNSET or between is UNSET or between == value or blamed not in (None, after):
+    old_value = observed(after.op)
+    new_value = _left(middle)
+    if old_value is UNSET or new_value is UNSET or new_value == old_value or blamed not in (None, after):
         return None
-    places = case.writers(value)
+
+    places = case.writers(old_value)
     places = places[(case.ops.invoke[places] < after.complete) & (case.ops.row[places] != after.row)]
     if not len(places) or case.ops.ret[places].max() > middle.invoke:
         return None
+
     kind, reads = _kind(case, after) if blamed else kind_of_old_value(case.history, middle, after)
-    why = f"every operation that writes {case.text(value)} had finished before that"
+    why = f"every operation that writes {case.text(old_value)} had finished before that"
     sentence = f"{_after(case, middle, after)}, and {why}"
-    return Explanation(kind, sentence, reads[:_MAX_NAMED], blame=case.blame(after, between))
+    return Explanation(kind, sentence, reads[:_MAX_NAMED], blame=case.blame(after, new_value))

@@ -204,7 +204,7 @@ class Engine:
         self._unknown = np.flatnonzero(ops.ret == NEVER_COMPLETES)
         self._unknown_from = np.searchsorted(self._unknown, ops.offsets)
         self._enter: tuple[Any, ...] = ()
-        self._vague = False
+        self._is_mostly_unknown = False
         self._stopped = False
         self._marks: list[Any] = []
         self._covers: list[Any] = []
@@ -237,17 +237,20 @@ class Engine:
         self._walk.deadline = deadline_s
         if self._stopped:
             self.stop()
-        self._vague = 2 * len(unknown) > hi - lo
+        self._is_mostly_unknown = 2 * len(unknown) > hi - lo
         lanes = self._lanes(unknown)
+
+        # Repeat the search with one more word in each mask while the kernel finds the masks too narrow.
         code = self._module.NARROW
         words = self._words(lo, hi) - 1
         while code == self._module.NARROW:
             words += 1
-            if _WORD_BYTES * words * (_WORD_BITS * words + len(lanes[0]) + len(self._ops.kinds)) > _MASK_BYTES:
+            mask_bytes = _WORD_BYTES * words * (_WORD_BITS * words + len(lanes[0]) + len(self._ops.kinds))
+            if mask_bytes > _MASK_BYTES:
                 return SearchOutcome("unknown", int(self._ops.invoke[lo]), limit="width")
             self._walk.mark_every = _MARK_EVERY * max(1, words // _WIDE)  # a mark holds all open operations
-            size = _WORD_BYTES * (_FEWEST_WORDS + 2 * words + len(lanes[0]))
-            self._most = min(self._most, MAX_BYTES // size)
+            configuration_bytes = _WORD_BYTES * (_FEWEST_WORDS + 2 * words + len(lanes[0]))
+            self._most = min(self._most, MAX_BYTES // configuration_bytes)
             self._enter = (lo, hi, words, *lanes, self._most)
             try:
                 code = self._decide(hi)
@@ -255,6 +258,7 @@ class Engine:
                 return SearchOutcome("unknown", self._walk.row, self._walk.since, "bytes")
             except MemoryError:  # the process may have a limit of its own, lower than MAX_BYTES
                 return SearchOutcome("unknown", self._walk.row, self._walk.since, "process")
+
         if code == self._module.VALID:
             return _VALID
         if code == self._module.INVALID:
@@ -278,10 +282,12 @@ class Engine:
         certain = self._ops.ret[lo:hi] != NEVER_COMPLETES
         invoke = self._ops.invoke[lo:hi][certain]
         ret = np.sort(self._ops.ret[lo:hi][certain], kind="stable")
-        most = int((np.arange(len(invoke)) - np.searchsorted(ret, invoke)).max(initial=0))
+        already_open = np.arange(len(invoke)) - np.searchsorted(ret, invoke)
+        most = int(already_open.max(initial=0))
         return most // _WORD_BITS + 1
 
     def _decide(self, hi: int) -> int:
+        """Search with the narrow beam, and widen it wherever it loses every configuration. Return the kernel's code."""
         self._marks = []
         self._covers = []
         self._walk.enter(*self._enter)
@@ -294,24 +300,27 @@ class Engine:
 
     def _widen(self, until: int) -> int:
         """Retry with wider beams and covers after the beam has lost every configuration. Return STOPPED at `until`."""
-        for level in _VAGUE_LEVELS if self._vague else _LEVELS:
-            if self._dies_afresh(until - level.back + _AHEAD // 2, level.cover, until):
+        for level in _VAGUE_LEVELS if self._is_mostly_unknown else _LEVELS:
+            if self._fresh_cover_dies(until - level.back + _AHEAD // 2, level.cover, until):
                 return int(self._module.INVALID)
             walks = [(self._marks, level.beam, False), (self._covers, level.cover, True)]
-            begin = self._covers[-1][0][0] if self._covers else self._enter[0]
-            if self._vague or (until - begin < _NEAR and not self._tables.closed):
+            last_cover_at = self._covers[-1][0][0] if self._covers else self._enter[0]
+            if self._is_mostly_unknown or (until - last_cover_at < _NEAR and not self._tables.closed):
                 walks.reverse()
             for marks, width, is_cover in walks:
                 code = self._from(marks, until - level.back, width, is_cover, until)
                 done = code not in (self._module.LOST, self._module.MEMORY)
+                # A cover can prove only that the history is invalid (rule 8).
                 if done and not (is_cover and code in (self._module.VALID, self._module.STOPPED)):
                     return code
+
+        # No level has decided. Start again with the widest beam that the budget allows.
         self._walk.enter(*self._enter)
         self._marks.clear()
         code = self._walk.run(max(self._most, _BEAM + 1), cover=False, pause=self._enter[1] + 1, marks=self._marks)
         return int(self._module.MEMORY if code == self._module.LOST else code)
 
-    def _dies_afresh(self, at: int, beam: int, until: int) -> bool:
+    def _fresh_cover_dies(self, at: int, beam: int, until: int) -> bool:
         """Return whether a cover dies out if it starts at the last checkpoint at or before operation `at` (rule 9)."""
         marks = [mark for mark in self._marks if self._enter[0] < mark[0][0] <= at]
         if not self._tables.closed or not marks:

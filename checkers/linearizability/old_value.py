@@ -47,23 +47,27 @@ def kind_of_old_value(history: History, newer: Interval, after: Interval) -> tup
     """
     if after.op.f == "cas":
         return LOST, []
+
     ops = _on_key_of(history, after.row)
-    at, newest = (int(np.flatnonzero(ops.invoke == item.invoke)[0]) for item in (after, newer))
-    old = ops.saw[at]
-    value = ops.saw[newest] if ops.wrote[newest] == ABSENT else ops.wrote[newest]
-    others = (ops.saw != old) & (ops.saw != ABSENT)  # operations that saw another value than the old one
-    if not np.any((ops.wrote == value) & (ops.ret < after.invoke)):
-        return STALE if np.any(others & (ops.ret > after.complete)) else UNDONE, []
+    reader_at, newer_at = (int(np.flatnonzero(ops.invoke == item.invoke)[0]) for item in (after, newer))
+    old = ops.saw[reader_at]
+    new = ops.saw[newer_at] if ops.wrote[newer_at] == ABSENT else ops.wrote[newer_at]
+    saw_other = (ops.saw != old) & (ops.saw != ABSENT)
+    is_acknowledged = np.any((ops.wrote == new) & (ops.ret < after.invoke))
+    if not is_acknowledged:
+        return STALE if np.any(saw_other & (ops.ret > after.complete)) else UNDONE, []
+
+    # Compare the two explanations: the reads that would be stale, and the writes that would be lost.
     begin = _origin(ops, old, newer.invoke)
-    changed = (others | (ops.wrote == old)) & (ops.invoke > newer.complete)
+    changed = (saw_other | (ops.wrote == old)) & (ops.invoke > newer.complete)
     until = ops.ret[changed].min(initial=NEVER_COMPLETES)
-    wrong = (ops.saw == old) & (ops.invoke > newer.complete) & (ops.invoke < until)
-    lost = (ops.wrote != ABSENT) & (ops.wrote != old) & (ops.invoke > begin)
-    lost &= ops.ret < ops.invoke[wrong].max(initial=-1)
-    was_seen = np.any(np.isin(ops.saw, ops.wrote[lost]) & (ops.ret > begin))
-    if was_seen or np.count_nonzero(wrong) <= np.count_nonzero(lost):
+    stale_reads = (ops.saw == old) & (ops.invoke > newer.complete) & (ops.invoke < until)
+    lost_writes = (ops.wrote != ABSENT) & (ops.wrote != old) & (ops.invoke > begin)
+    lost_writes &= ops.ret < ops.invoke[stale_reads].max(initial=-1)
+    was_seen = np.any(np.isin(ops.saw, ops.wrote[lost_writes]) & (ops.ret > begin))
+    if was_seen or np.count_nonzero(stale_reads) <= np.count_nonzero(lost_writes):
         return STALE, []
-    return LOST, ops.invoke[wrong].tolist()
+    return LOST, ops.invoke[stale_reads].tolist()
 
 
 def _origin(ops: _Operations, old: int, before: int) -> int:
@@ -76,17 +80,18 @@ def _origin(ops: _Operations, old: int, before: int) -> int:
 
 
 def _on_key_of(history: History, row: int) -> _Operations:
+    """Return the operations that succeeded or saw a value, on the key of the operation in this row."""
     columns = history.columns
     f = np.array([{"write": 1, "cas": 2}.get(name, 0) for name in columns.fs], np.int8)[columns.f]
     known = (columns.outcome == OK) | ((columns.outcome == FAIL) & (columns.observed != ABSENT))
-    at = np.flatnonzero((columns.key == columns.key[row]) & known)
-    f = f[at]
-    succeeded = columns.outcome[at] == OK
-    wrote = np.where(f == 1, columns.value[at], np.where(f == 2, columns.new[at], ABSENT))
-    saw = np.where(f == 0, columns.result[at], np.where(f == 2, columns.old[at], ABSENT))
+    rows = np.flatnonzero((columns.key == columns.key[row]) & known)
+    f = f[rows]
+    succeeded = columns.outcome[rows] == OK
+    wrote = np.where(f == 1, columns.value[rows], np.where(f == 2, columns.new[rows], ABSENT))
+    saw = np.where(f == 0, columns.result[rows], np.where(f == 2, columns.old[rows], ABSENT))
     return _Operations(
         np.where(succeeded, wrote, ABSENT),
-        np.where(succeeded, saw, columns.observed[at]),
-        columns.invoke[at],
-        columns.complete[at],
+        np.where(succeeded, saw, columns.observed[rows]),
+        columns.invoke[rows],
+        columns.complete[rows],
     )

@@ -106,16 +106,18 @@ def read_object(history: History, model: Model, rows: NDArray[np.int64]) -> Oper
     """
     columns = history.columns
     parts = (columns.f, columns.value, columns.result, columns.observed, columns.outcome, columns.process)
-    firsts, same = _first_of_equal([part[rows] for part in parts])
+    firsts, group_of_row = _first_of_equal([part[rows] for part in parts])
+
     numbers: dict[ModelOp, int] = {}
-    meaning = np.full(len(firsts), -1, np.int32)
+    kind_of_group = np.full(len(firsts), -1, np.int32)
     with naming(history):
-        for at in np.argsort(firsts).tolist():
-            row = int(rows[firsts[at]])
+        for group in np.argsort(firsts).tolist():
+            row = int(rows[firsts[group]])
             op = model.interpret(history.invocation(row), history.completion(row))
             if op is not None:
-                meaning[at] = numbers.setdefault(op, len(numbers))
-    kind = meaning[same]
+                kind_of_group[group] = numbers.setdefault(op, len(numbers))
+
+    kind = kind_of_group[group_of_row]
     rows = rows[kind >= 0]
     kind = kind[kind >= 0]
     return Operations(
@@ -129,15 +131,15 @@ def read_object(history: History, model: Model, rows: NDArray[np.int64]) -> Oper
 
 
 def _first_of_equal(columns: Sequence[NDArray[Any]]) -> tuple[NDArray[np.int64], NDArray[np.int64]]:
-    """Return where each different row of some columns occurs first, and for each row which of these it is equal to."""
+    """Group the equal rows of a table. Return the first row of each group, and the group of each row."""
     order = np.lexsort(columns)
-    begins = np.zeros(len(order), bool)
-    begins[:1] = True
+    starts_group = np.zeros(len(order), bool)
+    starts_group[:1] = True
     for column in columns:
-        begins[1:] |= column[order[1:]] != column[order[:-1]]
-    same = np.empty(len(order), np.int64)
-    same[order] = np.cumsum(begins) - 1
-    return order[begins], same  # lexsort is stable
+        starts_group[1:] |= column[order[1:]] != column[order[:-1]]
+    group_of_row = np.empty(len(order), np.int64)
+    group_of_row[order] = np.cumsum(starts_group) - 1
+    return order[starts_group], group_of_row  # lexsort is stable
 
 
 def different(ids: NDArray[Any]) -> tuple[NDArray[np.int64], NDArray[np.int64]]:

@@ -84,11 +84,11 @@ class Decision:
 
     def keys(self, code: int) -> list[int]:
         """Return the numbers of the keys with a code. Keys without any evidence are left out."""
-        numbers: list[int] = np.flatnonzero((self.codes == code) & self._evident).tolist()
+        numbers: list[int] = np.flatnonzero((self.codes == code) & self._has_operations).tolist()
         return numbers
 
     @cached_property
-    def _evident(self) -> NDArray[np.bool_]:
+    def _has_operations(self) -> NDArray[np.bool_]:
         return np.diff(self.ops.offsets) > 0
 
 
@@ -105,10 +105,11 @@ def decide(history: History, model: Model) -> Decision:
     """
     columns = history.columns
     kind_of_f = np.array([_KINDS[f] for f in columns.fs], np.int8)
-    bad, arrays = register_columns.read(columns, kind_of_f, model.interpret is interpret_comparing_register)
-    if bad >= 0:
+    malformed_row, arrays = register_columns.read(columns, kind_of_f, model.interpret is interpret_comparing_register)
+    if malformed_row >= 0:
+        # Let the model raise the error that describes the value.
         with naming(history):
-            model.interpret(history.invocation(bad), history.completion(bad))
+            model.interpret(history.invocation(malformed_row), history.completion(malformed_row))
         raise AssertionError("the compiled register checker rejected a value that the Python model accepts")
     ops = RegisterOps(*arrays)
     threads = 1 if len(ops.row) < _ALONE_BELOW else max(1, min(len(columns.keys), cpu_count()))
@@ -141,17 +142,21 @@ def witness(decision: Decision, key: int) -> list[int]:
     proof = np.flatnonzero(_is_any(ops.invoke, events) | _is_any(ops.ret, events)).tolist()
     if ops.kind[proof[0]] == register_columns.REFUTED:  # it contradicts itself, whatever else happened
         return [int(row) for row in ops.row[proof]]
+
     writer_of = _writers(ops)
-    tried = {*proof, *(int(writer_of[value]) for value in ops.value[proof])} - {-1}
-    tried |= {_first_observer(ops, place) for place in tried if ops.ret[place] == NEVER}
-    tried -= {place for place in tried if place < 0 or ops.ret[place] == NEVER}
-    chosen = sorted(_with_sources(ops, tried, writer_of))
+    candidates = {*proof, *(int(writer_of[value]) for value in ops.value[proof])} - {-1}
+    # Replace each write of unknown outcome with the first operation that observed it.
+    candidates |= {_first_observer(ops, place) for place in candidates if ops.ret[place] == NEVER}
+    candidates -= {place for place in candidates if place < 0 or ops.ret[place] == NEVER}
+
+    chosen = sorted(_with_sources(ops, candidates, writer_of))
     small = _compact(ops.pick(np.array(chosen)))
     written = (small.kind == WRITE) | (small.kind == CAS)
-    known = np.array([place in tried for place in chosen])
-    reads = np.flatnonzero(known & ~written)
-    writes = np.flatnonzero(known & written)
+    is_candidate = np.array([place in candidates for place in chosen])
+    reads = np.flatnonzero(is_candidate & ~written)
+    writes = np.flatnonzero(is_candidate & written)
     members = [*reads.tolist(), *writes.tolist()]
+
     if len(small.row) << len(members) <= _AT_ONCE:
         subsets = _subsets(len(members))
         proving = _proving(small, written, members, subsets)
@@ -170,8 +175,8 @@ def witness(decision: Decision, key: int) -> list[int]:
 def _subsets(members: int) -> NDArray[np.bool_]:
     """Return every subset of some members, a row for each. Small ones come first, then those of later members."""
     numbers = np.arange(1 << members)[::-1, np.newaxis]
-    found: NDArray[np.bool_] = (numbers >> np.arange(members)) % 2 == 1
-    smallest_first: NDArray[np.bool_] = found[np.argsort(found.sum(axis=1), kind="stable")]
+    masks: NDArray[np.bool_] = (numbers >> np.arange(members)) % 2 == 1
+    smallest_first: NDArray[np.bool_] = masks[np.argsort(masks.sum(axis=1), kind="stable")]
     return smallest_first
 
 
@@ -238,13 +243,13 @@ def _first_observer(ops: RegisterOps, place: int) -> int:
 
 def _with_sources(ops: RegisterOps, places: Iterable[int], writer_of: NDArray[np.intp]) -> set[int]:
     """Return some operations, the writers of their values, the writers of what these replaced, and so on."""
-    found = set(places)
-    for value in [*ops.value[sorted(found)].tolist(), *ops.old[sorted(found)].tolist()]:
+    closure = set(places)
+    for value in [*ops.value[sorted(closure)].tolist(), *ops.old[sorted(closure)].tolist()]:
         place = int(writer_of[value]) if value >= 0 else -1
-        while place >= 0 and place not in found:
-            found.add(place)
+        while place >= 0 and place not in closure:
+            closure.add(place)
             place = int(writer_of[ops.old[place]]) if ops.kind[place] == CAS else -1
-    return found
+    return closure
 
 
 def _compact(ops: RegisterOps) -> RegisterOps:
@@ -255,12 +260,12 @@ def _compact(ops: RegisterOps) -> RegisterOps:
 
 
 def touching(history: History, decision: Decision, key: int, rows: Sequence[int]) -> Operations:
-    """Return the operations on a key that read or write a value of some others, or one that a cas replaced by it.
+    """Return the operations on a key that read or write the values of `rows`, or values that a cas turned into them.
 
     Args:
         decision: the results for all keys.
         key: the number of the key.
-        rows: the others, as rows in History.columns.
+        rows: operations, as rows in History.columns.
     """
     ops = decision.ops.of_key(key)
     chosen = sorted(_with_sources(ops, np.searchsorted(ops.row, rows).tolist(), _writers(ops)))
@@ -274,10 +279,11 @@ def operations(history: History, ops: RegisterOps) -> Operations:
     A failed cas that reports the value it observed becomes a read. So there are fewer different operations.
     """
     values = history.columns.values
-    span = len(values) + 1
+    base = len(values) + 1
     kind, value, old = (column.astype(np.int64) for column in (ops.kind, ops.value, ops.old))
-    names, numbers = np.unique((kind * span + value) * span + old + 1, return_inverse=True)
-    kinds = [_model_op(name // span // span, name // span % span, name % span - 1, values) for name in names.tolist()]
+    # Pack (kind, value, old) into one integer, so that np.unique finds the distinct operations.
+    codes, numbers = np.unique((kind * base + value) * base + old + 1, return_inverse=True)
+    kinds = [_model_op(code // base // base, code // base % base, code % base - 1, values) for code in codes.tolist()]
     return Operations(
         kinds=kinds,
         kind=numbers.astype(np.int32),
@@ -289,14 +295,15 @@ def operations(history: History, ops: RegisterOps) -> Operations:
 
 
 def _model_op(kind: int, value: int, old: int, values: Sequence[Any]) -> ModelOp:
-    this = freeze(values[value])
+    """Convert an operation from the kernel's codes to the model's form."""
+    frozen = freeze(values[value])
     if kind == CAS:
-        return ModelOp("cas", (freeze(values[old]), this))
+        return ModelOp("cas", (freeze(values[old]), frozen))
     if kind == register_columns.NOT:
-        return ModelOp(FAILED_CAS, (this, UNSET))
+        return ModelOp(FAILED_CAS, (frozen, UNSET))
     if kind == register_columns.REFUTED:
-        return ModelOp(FAILED_CAS, (this, this))
-    return ModelOp("write" if kind == WRITE else "read", this)
+        return ModelOp(FAILED_CAS, (frozen, frozen))
+    return ModelOp("write" if kind == WRITE else "read", frozen)
 
 
 __all__ = [

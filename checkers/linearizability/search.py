@@ -39,28 +39,30 @@ def decide(model: Model, ops: Operations, budget: SearchBudget) -> list[SearchOu
     outcomes = engines[0].decide_easy()
     pending = [number for number, outcome in enumerate(outcomes) if outcome is None]
     if tables.closed and len(ops) >= _ALONE_BELOW:  # two threads must not extend one table, so it must be closed
-        more = min(len(pending), cpu_count()) - 1
-        engines += [Engine(model, ops, useful, budget, tables=tables) for _ in range(more)]
-    least = _LEAST_S
-    while pending and (left := budget.deadline_s - budget.clock()) >= least:
-        tried = pending[: max(1, int(left / least))]
-        least = 2 * left / len(tried)
-        found = _round(engines, tried, budget)
-        outcomes = [found.get(number, outcome) for number, outcome in enumerate(outcomes)]
-        pending = [number for number in pending if number not in found or found[number].limit == "time"]
+        extra_threads = min(len(pending), cpu_count()) - 1
+        engines += [Engine(model, ops, useful, budget, tables=tables) for _ in range(extra_threads)]
+
+    # Each round retries the objects that ran out of time, with at least twice the previous time slice.
+    slice_min_s = _LEAST_S
+    while pending and (left_s := budget.deadline_s - budget.clock()) >= slice_min_s:
+        tried = pending[: max(1, int(left_s / slice_min_s))]
+        slice_min_s = 2 * left_s / len(tried)
+        results = _round(engines, tried, budget)
+        outcomes = [results.get(number, outcome) for number, outcome in enumerate(outcomes)]
+        pending = [number for number in pending if number not in results or results[number].limit == "time"]
     return [outcome or SearchOutcome("unknown", limit="time") for outcome in outcomes]
 
 
 def _round(engines: Sequence[Engine], pending: Sequence[int], budget: SearchBudget) -> dict[int, SearchOutcome]:
     """Try some objects, each in its share of the time, with one thread for each engine."""
     waiting = iter(enumerate(pending))
-    found: dict[int, SearchOutcome] = {}
+    outcomes: dict[int, SearchOutcome] = {}
 
     def work(engine: Engine) -> None:
         for at, number in waiting:
             now = budget.clock()
-            share = max(budget.deadline_s - now, 0.0) / math.ceil((len(pending) - at) / len(engines))
-            found[number] = engine.decide(number, now + share)
+            share_s = max(budget.deadline_s - now, 0.0) / math.ceil((len(pending) - at) / len(engines))
+            outcomes[number] = engine.decide(number, now + share_s)
 
     if len(engines) == 1:
         work(engines[0])
@@ -71,11 +73,11 @@ def _round(engines: Sequence[Engine], pending: Sequence[int], budget: SearchBudg
             try:
                 list(pool.map(work, engines))
             except BaseException:  # such as Ctrl-C: the pool waits for its threads
-                list(waiting)
+                list(waiting)  # drain the queue, so that no thread starts another object
                 for engine in engines:
                     engine.stop()
                 raise
-    return found
+    return outcomes
 
 
 def _useful(model: Model, ops: Operations) -> tuple[Operations, NDArray[np.int64]]:
@@ -85,19 +87,22 @@ def _useful(model: Model, ops: Operations) -> tuple[Operations, NDArray[np.int64
         The other operations, and for each the last row at which it can matter if its outcome is unknown.
     """
     until = np.full(len(ops), NEVER_COMPLETES)
-    lost = ops.ret == NEVER_COMPLETES
-    some = np.diff(np.append(0, np.cumsum(lost))[ops.offsets]) > 0
-    long = np.flatnonzero(some & (np.diff(ops.offsets) >= _MANY)).tolist()
-    if model.useful_until is None or not long:
+    is_unknown = ops.ret == NEVER_COMPLETES
+    has_unknown = np.diff(np.append(0, np.cumsum(is_unknown))[ops.offsets]) > 0
+    long_objects = np.flatnonzero(has_unknown & (np.diff(ops.offsets) >= _MANY)).tolist()
+    if model.useful_until is None or not long_objects:
         return ops, until
-    for number in long:
+
+    for number in long_objects:
         part = slice(*ops.offsets[number : number + 2].tolist())
         numbers, place = different(ops.kind[part])
-        last = np.full(len(numbers), -1, np.int64)
-        some_lost = np.zeros(len(numbers), bool)
-        np.maximum.at(last, place[~lost[part]], ops.ret[part][~lost[part]])
-        some_lost[place[lost[part]]] = True
+        last_return = np.full(len(numbers), -1, np.int64)
+        kind_has_unknown = np.zeros(len(numbers), bool)
+        np.maximum.at(last_return, place[~is_unknown[part]], ops.ret[part][~is_unknown[part]])
+        kind_has_unknown[place[is_unknown[part]]] = True
         kinds = [ops.kinds[number] for number in numbers.tolist()]
-        until[part] = np.array(model.useful_until(kinds, last.tolist(), some_lost.tolist()), np.int64)[place]
-    kept = ~lost | (until > ops.invoke)
+        until_by_kind = model.useful_until(kinds, last_return.tolist(), kind_has_unknown.tolist())
+        until[part] = np.array(until_by_kind, np.int64)[place]
+
+    kept = ~is_unknown | (until > ops.invoke)
     return ops.pick(kept), until[kept]

@@ -65,21 +65,22 @@ def smallest(kept: Sequence[int], split: Split, proves: Proves, spent: Spent) ->
     Returns:
         A proof, in ascending order.
     """
-    found = sorted(kept)
-    before = [-1]
-    while found != before and not spent():
-        before = found
-        groups, rest = split(found)
-        many = [at for group in groups for at in group]
-        rest = shrink(rest, _beside(many, proves), spent)
+    proof = sorted(kept)
+    previous = [-1]
+    while proof != previous and not spent():
+        previous = proof
+        groups, ungrouped = split(proof)
+        grouped = [at for group in groups for at in group]
+        ungrouped = shrink(ungrouped, _beside(grouped, proves), spent)
         for number, group in enumerate(groups):
-            others = [at for part in (rest, *groups[:number], *groups[number + 1 :]) for at in part]
+            others = [at for part in (ungrouped, *groups[:number], *groups[number + 1 :]) for at in part]
             groups[number] = shortest_end(group, _beside(others, proves), spent)
-        found = sorted([*rest, *(at for group in groups for at in group)])
-    return found
+        proof = sorted([*ungrouped, *(at for group in groups for at in group)])
+    return proof
 
 
 def _beside(others: Sequence[T], proves: Callable[[Sequence[T]], bool]) -> Callable[[Sequence[T]], bool]:
+    """Return a version of `proves` that always includes `others`."""
     return lambda part: proves([*others, *part])
 
 
@@ -96,18 +97,18 @@ def shrink(kept: Sequence[T], proves: Callable[[Sequence[T]], bool], spent: Spen
         spent: tells whether the time is over.
     """
     needed: list[T] = []
-    rest = list(kept)
+    untested = list(kept)
     dense = False
-    while rest and not spent():
-        if len(rest) <= _ONE_BY_ONE:
-            needed += [] if proves([*needed, *rest[1:]]) else rest[:1]
-            rest = rest[1:]
+    while untested and not spent():
+        if len(untested) <= _ONE_BY_ONE:
+            needed += [] if proves([*needed, *untested[1:]]) else untested[:1]
+            untested = untested[1:]
             continue
-        end = shortest_end(rest, _beside(needed, proves), spent, dense=dense)
-        dense = len(end) == len(rest)
-        needed += end[:1]
-        rest = end[1:]
-    return [*needed, *rest]
+        suffix = shortest_end(untested, _beside(needed, proves), spent, dense=dense)
+        dense = len(suffix) == len(untested)
+        needed += suffix[:1]
+        untested = suffix[1:]
+    return [*needed, *untested]
 
 
 def shortest_end(
@@ -123,6 +124,8 @@ def shortest_end(
     """
     if dense and parts and not proves(parts[1:]):
         return list(parts)
+
+    # Grow the length until the end is a proof, and then bisect.
     too_few = -1
     tried = 0
     enough = len(parts)

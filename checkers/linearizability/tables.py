@@ -86,24 +86,27 @@ class Tables:
             self._bytes += sys.getsizeof(reached) + _STEP_BYTES
         return number
 
-    def _close(self, cells: int) -> array[int]:
+    def _close(self, cells_max: int) -> array[int]:
+        """Return the table of steps for all reachable states; an empty one if there are too many states or cells."""
         width = len(self._kinds)
         table = array("i", [STUCK] * width)
         state = 1
         while state <= self.states:
-            if state > _MAX_STATES or state * width > cells:
+            if state > _MAX_STATES or state * width > cells_max:
                 return array("i")
             table.extend([self.ask(state, kind) for kind in range(width)])
             state += 1
         return table
 
     def _classify(self) -> None:
-        afters = np.frombuffer(self.closed, np.int32).reshape(-1, len(self._kinds))[1:]
-        stuck = afters == STUCK
-        idle = stuck | (afters == np.arange(1, len(afters) + 1)[:, np.newaxis])
-        pure = idle.all(axis=0)
-        blind = ~pure & ~stuck.any(axis=0) & (afters == afters[0]).all(axis=0)
-        targets = np.sort(np.where(idle, STUCK, afters), axis=0)
-        new = (targets != STUCK) & (np.diff(targets, axis=0, prepend=STUCK) != 0)
+        """Derive `pure`, `blind` and `targets` from the closed table."""
+        # One row for each state, and one column for each kind. Row 0 is no state.
+        next_states = np.frombuffer(self.closed, np.int32).reshape(-1, len(self._kinds))[1:]
+        stuck = next_states == STUCK
+        unchanged = stuck | (next_states == np.arange(1, len(next_states) + 1)[:, np.newaxis])
+        pure = unchanged.all(axis=0)
+        blind = ~pure & ~stuck.any(axis=0) & (next_states == next_states[0]).all(axis=0)
+        targets = np.sort(np.where(unchanged, STUCK, next_states), axis=0)
+        is_distinct = (targets != STUCK) & (np.diff(targets, axis=0, prepend=STUCK) != 0)
         self.pure, self.blind = (array("b", flags.astype(np.int8).tobytes()) for flags in (pure, blind))
-        self.targets = array("i", new.sum(axis=0, dtype=np.int32).tobytes())
+        self.targets = array("i", is_distinct.sum(axis=0, dtype=np.int32).tobytes())

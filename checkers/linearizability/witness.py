@@ -78,12 +78,12 @@ def minimal_witness(model: Model, ops: Operations, row: int, budget: SearchBudge
         budget: if it does not suffice, the set is larger than necessary, but still a proof.
     """
     before = ops.pick(ops.invoke < row)
-    first = _share(budget, _ALL_SHARE)
-    weakened = _Weakened(model, before, replace(first, max_configurations=_EASY))
-    proof = narrow(weakened.done(row), weakened.groups, weakened.proves, first.spent)
-    found = part_of(model, before, proof, first)
-    recent = None if found.smallest else _recent(model, before, weakened.done(row), budget)
-    return recent if recent and (recent.smallest or len(recent.at) < len(found.at)) else found
+    first_budget = _share(budget, _ALL_SHARE)
+    weakened = _Weakened(model, before, replace(first_budget, max_configurations=_EASY))
+    proof = narrow(weakened.done(row), weakened.groups, weakened.proves, first_budget.spent)
+    standalone = part_of(model, before, proof, first_budget)
+    recent = None if standalone.smallest else _recent(model, before, weakened.done(row), budget)
+    return recent if recent and (recent.smallest or len(recent.at) < len(standalone.at)) else standalone
 
 
 def _recent(model: Model, ops: Operations, latest_first: Sequence[int], budget: SearchBudget) -> Witness | None:
@@ -94,21 +94,21 @@ def _recent(model: Model, ops: Operations, latest_first: Sequence[int], budget: 
         latest_first: those whose outcome is certain. They are not linearizable.
         budget: for the search.
     """
-    found = None
+    witness = None
     earlier = latest_first
     size = _FEW
-    most = _share(budget, _RECENT_SHARE)
-    while size < len(latest_first) and not most.spent():
-        weakened = _Weakened(model, ops, replace(most, max_configurations=_EASY), latest_first[size:])
-        kept = shrink(latest_first[size - 1 :: -1], weakened.proves, most.spent)
-        if found and (not weakened.exact or most.spent() or len(kept) > _FEW):
+    search_budget = _share(budget, _RECENT_SHARE)
+    while size < len(latest_first) and not search_budget.spent():
+        weakened = _Weakened(model, ops, replace(search_budget, max_configurations=_EASY), latest_first[size:])
+        kept = shrink(latest_first[size - 1 :: -1], weakened.proves, search_budget.spent)
+        if witness and (not weakened.exact or search_budget.spent() or len(kept) > _FEW):
             break
-        found = Witness(sorted(kept), weakened.exact and not most.spent())
+        witness = Witness(sorted(kept), weakened.exact and not search_budget.spent())
         earlier = latest_first[size:]
         size *= 2
-    if found is None:
+    if witness is None:
         return None
-    return found._replace(given=len(earlier), states=_Weakened(model, ops, budget, earlier).states())
+    return witness._replace(given=len(earlier), states=_Weakened(model, ops, budget, earlier).states())
 
 
 def _share(budget: SearchBudget, part: float) -> SearchBudget:
@@ -206,19 +206,19 @@ class _Weakened:
         return engine.reached() if engine.decide(0, self._budget.deadline_s).status == "valid" else []
 
     def _engine(self, certain: Places, *, alone: bool = False) -> Engine:
-        """Return the search on some operations of certain outcome, and on the others unless the former are `alone`."""
+        """Return an engine in which only `certain` have known outcomes. With `alone`, omit all other operations."""
         ops = self._ops
-        perhaps, useful = self._perhaps(certain)
-        perhaps, useful = (perhaps[:0], useful[:0]) if alone else (perhaps, useful)
+        uncertain, useful = self._perhaps(certain)
+        uncertain, useful = (uncertain[:0], useful[:0]) if alone else (uncertain, useful)
         certain = certain[~self._hidden(certain)]
-        kept = np.concatenate([certain, perhaps])
+        kept = np.concatenate([certain, uncertain])
         order = np.argsort(kept)
         kept = kept[order]
         weaker = Operations(
             kinds=ops.kinds,
             kind=ops.kind[kept],
             invoke=ops.invoke[kept],
-            ret=np.concatenate([ops.ret[certain], np.full(len(perhaps), NEVER_COMPLETES)])[order],
+            ret=np.concatenate([ops.ret[certain], np.full(len(uncertain), NEVER_COMPLETES)])[order],
             row=ops.row[kept],
             offsets=np.array([0, len(kept)], np.int64),
         )
@@ -226,13 +226,13 @@ class _Weakened:
         return Engine(self._model, weaker, useful, self._budget, tables=self._tables)
 
     def _hidden(self, certain: Places) -> NDArray[np.bool_]:
-        """Return which certain operations make no difference: the blind ones before z (see above)."""
+        """Return a mask of the certain blind operations that a later one overwrites: z in the module's docstring."""
         blind = self._blind[self._ops.kind[certain]]
         invoke = self._ops.invoke[certain]
         ret = self._ops.ret[certain]
-        telling = invoke[~blind].min(initial=NEVER_COMPLETES)
-        begin = invoke[blind & (ret < telling)].max(initial=-1)  # of z
-        hidden: NDArray[np.bool_] = blind & (ret < begin)
+        first_not_blind = invoke[~blind].min(initial=NEVER_COMPLETES)
+        z_invoke = invoke[blind & (ret < first_not_blind)].max(initial=-1)
+        hidden: NDArray[np.bool_] = blind & (ret < z_invoke)
         return hidden
 
     def _perhaps(self, certain: Places) -> tuple[Places, NDArray[np.int64]]:
@@ -248,9 +248,12 @@ class _Weakened:
         if self._tables.closed:
             known = np.bincount(self._ops.kind[certain], minlength=len(sizes))
             sizes = np.minimum(sizes, known + len(certain) * self._targets)
+
+        # Take the first `sizes[kind]` operations of each kind.
         ends = np.cumsum(sizes)
-        first = np.cumsum(self._sizes) - self._sizes
-        at = self._by_kind[np.repeat(first - ends + sizes, sizes) + np.arange(ends[-1])]
+        kind_starts = np.cumsum(self._sizes) - self._sizes
+        at = self._by_kind[np.repeat(kind_starts - ends + sizes, sizes) + np.arange(ends[-1])]
+
         self._certain[certain] = True
         left_out: Places = at[~self._certain[at]]
         self._certain[certain] = False
@@ -262,13 +265,13 @@ class _Weakened:
         kind = self._ops.kind
         if self._model.useful_until is None:
             return np.full(len(kinds), NEVER_COMPLETES)
-        last = np.full(len(kinds), -1, np.int64)
-        np.maximum.at(last, kind[certain], self._ops.ret[certain])
-        lost = np.zeros(len(kinds), bool)
-        lost[kind[left_out]] = True
-        some = np.flatnonzero((last >= 0) | lost)
+        last_return = np.full(len(kinds), -1, np.int64)
+        np.maximum.at(last_return, kind[certain], self._ops.ret[certain])
+        has_unknown = np.zeros(len(kinds), bool)
+        has_unknown[kind[left_out]] = True
+        present = np.flatnonzero((last_return >= 0) | has_unknown)
         until = np.full(len(kinds), -1, np.int64)
-        until[some] = self._model.useful_until(
-            [kinds[number] for number in some.tolist()], last[some].tolist(), lost[some].tolist()
+        until[present] = self._model.useful_until(
+            [kinds[number] for number in present.tolist()], last_return[present].tolist(), has_unknown[present].tolist()
         )
         return until

@@ -13,6 +13,7 @@ def _step(state: State, op: ModelOp) -> State | None:
     assert isinstance(state, tuple)
     if op.f == "append":
         return (*state, op.value)
+    # `freeze` puts a tag before the elements of a list.
     return state if state == op.value[1:] else None
 
 
@@ -28,11 +29,12 @@ def _alike(kinds: Sequence[ModelOp]) -> Callable[[State], State]:
     longest: list[tuple[Any, ...]] = []  # the reads that are not a prefix of another read
     for read in sorted((op.value[1:] for op in kinds if op.f == "read"), key=len, reverse=True):
         longest += [] if _begins(read, longest) else [read]
-    other = (None,) * (1 + max(map(len, longest), default=0))
-    return lambda state: state if not state or _begins(state, longest) else other
+    unreadable_state = (None,) * (1 + max(map(len, longest), default=0))
+    return lambda state: state if not state or _begins(state, longest) else unreadable_state
 
 
 def _begins(state: Any, lists: Sequence[tuple[Any, ...]]) -> bool:
+    """Return whether a state is a prefix of one of the lists."""
     return any(elements[: len(state)] == state for elements in lists)
 
 

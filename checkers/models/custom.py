@@ -35,8 +35,8 @@ def model(name: str, initial: State, step: Step, *, unknown: Any = None, pure: f
     Raises:
         ContractError: the initial state is None, or not hashable.
     """
-    _hold_initial(name, initial)
-    pairs = _is_flagged(initial)
+    _require_valid_initial(name, initial)
+    states_look_flagged = _is_flagged(initial)
 
     def checked_step(state: State, op: ModelOp) -> State | None:
         thawed = _thawed(op, unknown)
@@ -47,7 +47,7 @@ def model(name: str, initial: State, step: Step, *, unknown: Any = None, pure: f
             )
             raise ContractError(reason, _HASHABLE)
         is_flag = type(after) is bool and type(initial) is not bool and not isinstance(thawed.value, bool | tuple)
-        if is_flag or (not pairs and _is_flagged(after)):
+        if is_flag or (not states_look_flagged and _is_flagged(after)):
             reason = (
                 f"the step function of the model {name} returned {after!r} for {op.f}, "
                 "but must return a state or None, not a success flag"
@@ -69,14 +69,14 @@ def nondeterministic(
             operation is impossible in that state.
     """
 
-    _hold_initial(name, initial)
+    _require_valid_initial(name, initial)
 
     def checked_steps(state: State, op: ModelOp) -> Iterable[State]:
-        found = steps(state, _thawed(op, unknown))
-        after = list(found) if isinstance(found, Iterable) else None
+        returned = steps(state, _thawed(op, unknown))
+        after = list(returned) if isinstance(returned, Iterable) else None
         if after is None or not all(map(_is_hashable, after)):
             reason = (
-                f"the steps function of the model {name} returned {found!r} for {op.f}, "
+                f"the steps function of the model {name} returned {returned!r} for {op.f}, "
                 "which is not a list of hashable states"
             )
             raise ContractError(reason, f"return [] if the operation is impossible; {_HASHABLE}")
@@ -85,8 +85,8 @@ def nondeterministic(
     return with_choices(name, initial, checked_steps, _interpret, fs=(), pure=pure)
 
 
-def _hold_initial(name: str, initial: Any) -> None:
-    """Refuse an initial state that cannot be one."""
+def _require_valid_initial(name: str, initial: Any) -> None:
+    """Raise ContractError if the initial state is None, or is not hashable."""
     if initial is None:
         reason = (
             f"the initial state of the model {name} is None, "
@@ -100,7 +100,7 @@ def _hold_initial(name: str, initial: Any) -> None:
 
 
 def _is_hashable(state: Any) -> bool:
-    """Return whether a state is hashable. A tuple is only if all that is in it is."""
+    """Return whether a state is hashable, including everything inside a tuple."""
     try:
         hash(state)
     except TypeError:

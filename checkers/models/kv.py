@@ -77,12 +77,14 @@ def _last_shown(pieces: set[str], reads: Sequence[tuple[str, int]]) -> dict[str,
     for piece in sorted(pieces - {""}):
         roots += [] if roots and piece.startswith(roots[-1]) else [piece]
         root_of[piece] = roots[-1]
+
     rows = dict.fromkeys(roots, -1) | {"": max((row for _, row in reads), default=-1)}
-    firsts = {root[0] for root in roots}
-    size = max(map(len, roots), default=0)
+    first_characters = {root[0] for root in roots}
+    longest_root = max(map(len, roots), default=0)
     for text, row in _longest(reads):
-        for at in compress(count(), map(firsts.__contains__, text)):
-            if text.startswith(root := roots[bisect_right(roots, text[at : at + size]) - 1], at):
+        starts = compress(count(), map(first_characters.__contains__, text))
+        for at in starts:
+            if text.startswith(root := roots[bisect_right(roots, text[at : at + longest_root]) - 1], at):
                 rows[root] = max(rows[root], row)
     return {piece: rows[root_of[piece]] for piece in pieces}
 
@@ -91,8 +93,8 @@ def _longest(reads: Sequence[tuple[str, int]]) -> list[tuple[str, int]]:
     """Return the strings that are not a prefix of another. Each gets the latest row of the prefixes it replaces."""
     kept: list[tuple[str, int]] = []
     for text, row in sorted(reads):
-        before = kept.pop()[1] if kept and text.startswith(kept[-1][0]) else -1
-        kept.append((text, max(row, before)))
+        prefix_row = kept.pop()[1] if kept and text.startswith(kept[-1][0]) else -1
+        kept.append((text, max(row, prefix_row)))
     return kept
 
 

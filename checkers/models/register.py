@@ -114,16 +114,18 @@ def useful_until_register(kinds: Sequence[ModelOp], last: Sequence[int], lost: S
             refuted[op.value[0]] = row
         elif value is not UNSET:
             until[value] = max(until.get(value, -1), row)
-    latest = sorted(refuted.items(), key=lambda item: -item[1])[
-        :2
-    ]  # at least one of two different `old` is not `value`
+
+    # Case 2. The last two are enough: at least one of their different `old` values is not `value`.
+    latest = sorted(refuted.items(), key=lambda item: -item[1])[:2]
     for value in {written(op) for op in kinds} - {UNSET}:
         until[value] = max([until.get(value, -1), *(row for old, row in latest if old != value)])
-    chains = [op.value for op, unknown in zip(kinds, lost, strict=True) if unknown and op.f == "cas"]
+
+    # Case 3.
+    unknown_cas = [op.value for op, unknown in zip(kinds, lost, strict=True) if unknown and op.f == "cas"]
     changed = True
     while changed:
         changed = False
-        for old, new in chains:
+        for old, new in unknown_cas:
             if until[new] > until.get(old, -1):
                 until[old] = until[new]
                 changed = True
