@@ -79,15 +79,17 @@ class SuccessShare:
         ok = len(ended) - len(failed)
         if not failed or ok / len(ended) >= self._share:
             return Verdict(status="valid", situations={"requests": len(ended)})
+
         stalled = stalls(history)
-        certain = [
+        unexcused = [
             (op, end)
             for op, end in failed
             if end.type == "fail" or not any(op.begin_ns <= to and since <= end.time for since, to, _ in stalled)
         ]
         summary = f"{ok:,} of {len(ended):,} operations succeeded, and {100 * self._share:g} % must"
-        if (len(ended) - len(certain)) / len(ended) >= self._share:
+        if (len(ended) - len(unexcused)) / len(ended) >= self._share:
             return Verdict(status="unknown", reasons=(f"{summary}, but the machine stalled meanwhile",))
-        op, end = certain[0]
+
+        op, end = unexcused[0]
         summary += f". The first that did not succeed, of {op.who}, ended with: {end.error}"
         return verdict_of(self.name, [Finding("unavailable", summary, op.events)])

@@ -131,12 +131,12 @@ def _disagreement(item: Object, reads: list[_Read]) -> Finding | None:
         if longest.names[: len(read.names)] == read.names:
             continue
         place = next(n for n, (name, other) in enumerate(zip(read.names, longest.names, strict=False)) if name != other)
-        (early, early_element), (late, other) = sorted(
+        (early, early_element), (late, late_element) = sorted(
             ((int(seen.at[0]), show(seen.elements[place])) for seen in (read, longest)),
             key=lambda pair: int(item.invoke[pair[0]]),
         )
         summary = f"{item.process(early)} saw {early_element} at place {place + 1}, but {item.process(late)} saw "
-        return item.finding("inconsistent order", f"{summary}{other} there", [early, late])
+        return item.finding("inconsistent order", f"{summary}{late_element} there", [early, late])
     return None
 
 
@@ -146,30 +146,40 @@ def _misplaced(item: Object, names: list[Any], appends: Rows, reads: list[_Read]
     place_of = {name: place for place, name in enumerate(longest)}
     places = np.array([place_of.get(name, len(longest)) for name in names], np.int64)
     positions = np.concatenate([appends, *(read.at for read in reads)])
-    lengths = [np.full(len(read.at), 2 * len(read.names)) for read in reads]
-    block = np.concatenate([2 * places + 1, *lengths])  # odd: appends, even: reads
-    latest = np.full(2 * len(longest) + 3, -1)
-    np.maximum.at(latest, block + 1, item.invoke[positions])
-    latest = np.maximum.accumulate(latest)
-    bad = np.flatnonzero(item.ret[positions] < latest[block])
-    if not len(bad):
+    read_blocks = [np.full(len(read.at), 2 * len(read.names)) for read in reads]
+    block = np.concatenate([2 * places + 1, *read_blocks])  # odd: appends, even: reads
+
+    # For each block, the last invocation in any earlier block.
+    last_invoke = np.full(2 * len(longest) + 3, -1)
+    np.maximum.at(last_invoke, block + 1, item.invoke[positions])
+    last_invoke = np.maximum.accumulate(last_invoke)
+    too_early = np.flatnonzero(item.ret[positions] < last_invoke[block])
+    if not len(too_early):
         return None
-    worst = int(bad[np.argmin(item.ret[positions[bad]])])
-    earlier = int(np.flatnonzero((block < block[worst]) & (item.invoke[positions] == latest[block[worst]]))[0])
-    early = int(positions[worst])
+
+    first_bad = int(too_early[np.argmin(item.ret[positions[too_early]])])
+    earlier = int(
+        np.flatnonzero((block < block[first_bad]) & (item.invoke[positions] == last_invoke[block[first_bad]]))[0]
+    )
+    early = int(positions[first_bad])
     late = int(positions[earlier])
     end, began = item.moments(item.completion(early), item.invocation(late))
-    lost = block[worst] == 2 * len(longest) + 1
+    is_never_read = block[first_bad] == 2 * len(longest) + 1
     unseen = f"but {item.process(late)} did not see it in a later read{began}"
-    if block[worst] % 2 == 0:
+
+    is_early_a_read = block[first_bad] % 2 == 0
+    if is_early_a_read:
         missing = show(reads[-1].elements[int(block[earlier]) // 2])
         summary = f"{item.process(early)} saw {missing}{end}, {unseen}"
         return item.finding("stale read", summary, [early, late])
-    if block[earlier] % 2 == 0:
-        summary = f"{item.did(early)}{end}, {unseen}" + (", and no other read shows it" if lost else "")
-        return item.finding("lost append" if lost else "stale read", summary, [early, late])
+
+    is_late_a_read = block[earlier] % 2 == 0
+    if is_late_a_read:
+        summary = f"{item.did(early)}{end}, {unseen}" + (", and no other read shows it" if is_never_read else "")
+        return item.finding("lost append" if is_never_read else "stale read", summary, [early, late])
+
     reader = int(next(read for read in reads if len(read.names) > block[earlier] // 2).at[0])
-    early_value, other = (show(item.invocation(at).value) for at in (early, late))
+    early_value, late_value = (show(item.invocation(at).value) for at in (early, late))
     summary = f"{item.in_order(early, late)}, but {item.process(reader)} "
-    summary += f"read {other} without {early_value}" + ("" if lost else " before it")
-    return item.finding("lost append" if lost else "inconsistent order", summary, [early, reader], [late])
+    summary += f"read {late_value} without {early_value}" + ("" if is_never_read else " before it")
+    return item.finding("lost append" if is_never_read else "inconsistent order", summary, [early, reader], [late])

@@ -63,30 +63,37 @@ class ContainerChecker(ObjectChecker):
         """
         enqueues = item.of(self.puts)
         answers = item.of(self.takes, certain=True)
-        empty = item.answered[answers] == NULL
-        empties = answers[empty]
-        dequeues = answers[~empty]
+        is_empty = item.answered[answers] == NULL
+        empties = answers[is_empty]
+        dequeues = answers[~is_empty]
         if np.any(item.asked[enqueues] == NULL):
             message = f"key {item.key!r}: the history has a null value in one of its {self.puts} operations"
             raise HistoryError(
                 message,
                 "insert only non-null values: null is reserved for the result of removing from an empty queue or stack",
             )
+
+        # Number the values, and find the enqueue and the dequeue of each one.
         numbers, codes = different(np.concatenate([item.asked[enqueues], item.answered[dequeues]]))
         taken = codes[len(enqueues) :]
         enqueue_of, dequeue_of = np.full((2, len(numbers)), -1, np.int64)
         enqueue_of[codes[: len(enqueues)]] = enqueues
         if np.count_nonzero(enqueue_of >= 0) < len(enqueues):
             raise NotEligible("the same value was enqueued twice")
+
         source = enqueue_of[taken]
         unfounded = (source < 0) | (item.invoke[source] > item.ret[dequeues]) if len(taken) else np.empty(0, bool)
         if np.any(unfounded):
             at = _first(item, dequeues[unfounded])
             return findings.never_enqueued(item, self.puts, at, int(source[dequeues == at][0]))
+
         dequeue_of[taken] = dequeues
-        again = np.flatnonzero(dequeue_of[taken] != dequeues)
-        if len(again):
-            return findings.dequeued_twice(item, self.takes, int(dequeues[again[0]]), int(dequeue_of[taken[again[0]]]))
+        repeated = np.flatnonzero(dequeue_of[taken] != dequeues)
+        if len(repeated):
+            return findings.dequeued_twice(
+                item, self.takes, int(dequeues[repeated[0]]), int(dequeue_of[taken[repeated[0]]])
+            )
+
         values = _values(item, enqueue_of, dequeue_of)
         unknown = item.invoke[item.of(self.takes, certain=False)]
         return self.order(item, values, unknown, budget) or _missed(item, values, unknown, empties, self, budget)
@@ -118,10 +125,10 @@ class ValuesInside:
         Args:
             unknown: invocations of these removals, in order.
         """
-        left = np.flatnonzero(self.dequeue < 0)
-        left = left[np.argsort(self.re[left])][: len(unknown)]
+        remaining = np.flatnonzero(self.dequeue < 0)
+        remaining = remaining[np.argsort(self.re[remaining])][: len(unknown)]
         removal = self.id.copy()
-        removal[left] = np.maximum(unknown[: len(left)], self.ie[left])
+        removal[remaining] = np.maximum(unknown[: len(remaining)], self.ie[remaining])
         return ValuesInside(self.enqueue, self.dequeue, self.ie, self.re, removal, self.rd)
 
     def __len__(self) -> int:
@@ -129,19 +136,21 @@ class ValuesInside:
 
 
 def _first(item: Object, positions: Rows) -> int:
+    """Return the position of the operation that returned first."""
     return int(positions[np.argmin(item.ret[positions])])
 
 
 def _values(item: Object, enqueue_of: Rows, dequeue_of: Rows) -> ValuesInside:
+    """Return the values that were certainly inside: their enqueue succeeded, or they came out."""
     inside = enqueue_of >= 0
     inside[inside] = (item.ret[enqueue_of[inside]] != NEVER_COMPLETES) | (dequeue_of[inside] >= 0)
     enqueue = enqueue_of[inside]
     dequeue = dequeue_of[inside]
-    out = dequeue >= 0
+    came_out = dequeue >= 0
     ie = item.invoke[enqueue]
     re = item.ret[enqueue]
-    id_ = np.where(out, np.maximum(item.invoke[dequeue], ie), NEVER_COMPLETES) if len(item.rows) else ie
-    rd = np.where(out, item.ret[dequeue], NEVER_COMPLETES) if len(item.rows) else ie
+    id_ = np.where(came_out, np.maximum(item.invoke[dequeue], ie), NEVER_COMPLETES) if len(item.rows) else ie
+    rd = np.where(came_out, item.ret[dequeue], NEVER_COMPLETES) if len(item.rows) else ie
     return ValuesInside(enqueue, dequeue, ie, np.minimum(re, rd), id_, rd)
 
 
@@ -163,28 +172,32 @@ def _missed(
         checker: supplies the names of the operations.
         budget: for the search for a smaller witness.
     """
-    out = values.only(values.dequeue >= 0)
-    left = values.only(values.dequeue < 0)
-    left = left.only(np.argsort(left.re)).matched(unknown)
-    start = np.concatenate([out.re, left.re])
-    end = np.concatenate([out.id, left.id])
-    number = np.concatenate([np.full(len(out), -1), np.arange(len(left))])
+    # A zone is the time in which one value was certainly inside.
+    removed = values.only(values.dequeue >= 0)
+    remaining = values.only(values.dequeue < 0)
+    remaining = remaining.only(np.argsort(remaining.re)).matched(unknown)
+    start = np.concatenate([removed.re, remaining.re])
+    end = np.concatenate([removed.id, remaining.id])
+    remaining_at = np.concatenate([np.full(len(removed), -1), np.arange(len(remaining))])
     zones = np.flatnonzero(start < end)
     zones = zones[np.argsort(start[zones])]
     if not len(zones) or not len(empties):
         return None
+
+    # Join overlapping zones into stretches. An empty removal that lies within one stretch is wrong.
     reach = np.maximum.accumulate(end[zones])
-    breaks = np.append(np.flatnonzero(start[zones][1:] > reach[:-1]), len(zones) - 1)
+    stretch_ends = np.append(np.flatnonzero(start[zones][1:] > reach[:-1]), len(zones) - 1)
     place = np.searchsorted(start[zones], item.invoke[empties]) - 1
-    stretch = reach[breaks[np.searchsorted(breaks, np.maximum(place, 0))]]
-    bad = np.flatnonzero((place >= 0) & (stretch > item.ret[empties]))
+    covered_until = reach[stretch_ends[np.searchsorted(stretch_ends, np.maximum(place, 0))]]
+    bad = np.flatnonzero((place >= 0) & (covered_until > item.ret[empties]))
     if not len(bad):
         return None
+
     empty = _first(item, empties[bad])
     chosen = covering(start, end, int(item.invoke[empty]), int(item.ret[empty]))
-    taken = chosen[number[chosen] < 0]
-    unmatched = int(number[chosen].max()) + 1
-    ops = [*left.enqueue[:unmatched].tolist(), *out.enqueue[taken].tolist(), *out.dequeue[taken].tolist()]
+    taken = chosen[remaining_at[chosen] < 0]
+    unmatched = int(remaining_at[chosen].max()) + 1
+    ops = [*remaining.enqueue[:unmatched].tolist(), *removed.enqueue[taken].tolist(), *removed.dequeue[taken].tolist()]
     return findings.missed(item, checker.general, empty, ops, budget())
 
 

@@ -59,8 +59,8 @@ class CounterBounds(ObjectChecker):
             HistoryError: a value is not an integer.
         """
         counted = _counted(item)
-        found = _out_of_bounds(item, counted)
-        return None if found is None else _beyond(item, counted, found)
+        proof = _out_of_bounds(item, counted)
+        return None if proof is None else _beyond(item, counted, proof)
 
 
 class Counter(ObjectChecker):
@@ -96,16 +96,17 @@ class Counter(ObjectChecker):
         """
         counted = _counted(item)
         step = int(counted.deltas[0]) if len(counted.deltas) else 1
-        equal = step != 0 and not np.any(counted.deltas != step)
-        finding = _no_multiple(item, counted, step) if equal else None
+        has_equal_steps = step != 0 and not np.any(counted.deltas != step)
+        finding = _no_multiple(item, counted, step) if has_equal_steps else None
         if finding is not None:
             return finding
-        bounds = _out_of_bounds(item, counted)
-        if bounds is not None and equal:
-            return _beyond(item, counted, bounds)
-        if bounds is not None:
-            return _smaller(item, counted, bounds, budget())
-        if equal:
+
+        proof = _out_of_bounds(item, counted)
+        if proof is not None and has_equal_steps:
+            return _beyond(item, counted, proof)
+        if proof is not None:
+            return _smaller(item, counted, proof, budget())
+        if has_equal_steps:
             return _equal_steps(item, counted, step, budget)
         raise NotEligible("the add operations do not all add the same amount")
 
@@ -126,6 +127,7 @@ class _Counted:
 
 
 def _counted(item: Object) -> _Counted:
+    """Return the additions and the reads of a counter as arrays. All values must be integers that cannot overflow."""
     adds = item.of("add")
     reads = item.of("read", certain=True)
     deltas = item.values(item.asked[adds])
@@ -151,15 +153,18 @@ def _out_of_bounds(item: Object, counted: _Counted) -> list[int] | None:
     bad = np.flatnonzero((counted.sums < low) | (counted.sums > high))
     if not len(bad):
         return None
-    worst = int(bad[np.argmin(end[bad])])
-    sign = 1 if counted.sums[worst] < low[worst] else -1
-    pulls = counted.deltas * sign > 0
-    wide = int(counted.deltas[~pulls & (item.invoke[counted.adds] < end[worst])].sum())
-    before = np.flatnonzero(pulls & (item.ret[counted.adds] < begin[worst]))
+
+    first_bad = int(bad[np.argmin(end[bad])])
+    sign = 1 if counted.sums[first_bad] < low[first_bad] else -1
+
+    # Allow every addition that loosens the broken bound. Then add those that tighten it, the largest first.
+    tightens = counted.deltas * sign > 0
+    slack = int(counted.deltas[~tightens & (item.invoke[counted.adds] < end[first_bad])].sum())
+    before = np.flatnonzero(tightens & (item.ret[counted.adds] < begin[first_bad]))
     before = before[np.argsort(-np.abs(counted.deltas[before]), kind="stable")]
-    sums = np.append(0, np.cumsum(counted.deltas[before])) + wide
-    enough = int(np.flatnonzero((sums - counted.sums[worst]) * sign > 0)[0])
-    return sorted([*counted.adds[before[:enough]].tolist(), int(counted.reads[worst])])
+    sums = np.append(0, np.cumsum(counted.deltas[before])) + slack
+    enough = int(np.flatnonzero((sums - counted.sums[first_bad]) * sign > 0)[0])
+    return sorted([*counted.adds[before[:enough]].tolist(), int(counted.reads[first_bad])])
 
 
 def _bound(item: Object, counted: _Counted, sign: int, begin: Rows, end: Rows) -> Rows:
@@ -172,10 +177,10 @@ def _bound(item: Object, counted: _Counted, sign: int, begin: Rows, end: Rows) -
         begin: rows of the reads' invocations.
         end: rows of the reads' completions.
     """
-    pulls = counted.deltas * sign > 0  # these count if they had returned; the others count if they had begun
-    return _total(item.ret[counted.adds[pulls]], counted.deltas[pulls], begin) + _total(
-        item.invoke[counted.adds[~pulls]], counted.deltas[~pulls], end
-    )
+    tightens = counted.deltas * sign > 0  # these count if they had returned; the others count if they had begun
+    returned = _total(item.ret[counted.adds[tightens]], counted.deltas[tightens], begin)
+    begun = _total(item.invoke[counted.adds[~tightens]], counted.deltas[~tightens], end)
+    return returned + begun
 
 
 def _total(rows: Rows, deltas: Rows, until: Rows) -> Rows:
@@ -210,28 +215,31 @@ def _beyond(item: Object, counted: _Counted, proof: Sequence[int], *, smallest: 
 
 
 def _smaller(item: Object, counted: _Counted, proof: Sequence[int], budget: SearchBudget) -> Finding:
-    """Return the finding of a read out of bounds, without the additions whose size alone makes the sum impossible."""
+    """Return the finding of a read out of bounds. The general search drops the additions that the proof can spare."""
     kept = np.sort(np.concatenate([counted.adds, counted.reads]))
     value = np.zeros(len(item.rows), np.int64)
     value[counted.adds] = counted.deltas
     value[counted.reads] = counted.sums
     is_read = np.zeros(len(item.rows), bool)
     is_read[counted.reads] = True
-    names, kind = np.unique(np.stack([is_read[kept], value[kept]], axis=1), axis=0, return_inverse=True)
+    distinct, kind = np.unique(np.stack([is_read[kept], value[kept]], axis=1), axis=0, return_inverse=True)
     ops = Operations(
-        kinds=[ModelOp("read" if read else "add", number) for read, number in names.tolist()],
+        kinds=[ModelOp("read" if read else "add", number) for read, number in distinct.tolist()],
         kind=kind.reshape(-1).astype(np.int32),
         invoke=item.invoke[kept],
         ret=item.ret[kept],
         row=item.rows[kept],
         offsets=np.array([0, len(kept)], np.int64),
     )
-    found = part_of(MODELS["counter"], ops, np.searchsorted(kept, proof).tolist(), budget)
-    at = kept[found.at].tolist()
-    if len(at) < len(proof):
-        others = [add for add in counted.adds.tolist() if add not in at and item.invoke[add] < item.ret[at].max()]
-        return item.finding(KIND, _contradiction(item, at), at, others if len(others) <= _FEW else [])
-    return _beyond(item, counted, proof, smallest=found.smallest)
+
+    witness = part_of(MODELS["counter"], ops, np.searchsorted(kept, proof).tolist(), budget)
+    needed = kept[witness.at].tolist()
+    if len(needed) < len(proof):
+        others = [
+            add for add in counted.adds.tolist() if add not in needed and item.invoke[add] < item.ret[needed].max()
+        ]
+        return item.finding(KIND, _contradiction(item, needed), needed, others if len(others) <= _FEW else [])
+    return _beyond(item, counted, proof, smallest=witness.smallest)
 
 
 def _no_multiple(item: Object, counted: _Counted, step: int) -> Finding | None:
@@ -264,27 +272,29 @@ def _equal_steps(item: Object, counted: _Counted, step: int, budget: Callable[[]
     stuck = _stuck(target, invoke, ret)
     if stuck < 0:
         return None
+
     spent = budget().spent
-    before = int(np.searchsorted(invoke, ret[stuck]))
-    target = target[:before]
-    invoke = invoke[:before]
-    known = ret[:before]
+    begun_count = int(np.searchsorted(invoke, ret[stuck]))
+    target = target[:begun_count]
+    invoke = invoke[:begun_count]
+    known_ret = ret[:begun_count]
 
     def proves(proof: Sequence[int]) -> bool:
-        weak = np.full(before, NEVER_COMPLETES)
-        weak[list(proof)] = known[list(proof)]
-        there = (target == _ADDITION) | (weak != NEVER_COMPLETES)
-        return _stuck(target[there], invoke[there], weak[there]) >= 0
+        weakened_ret = np.full(begun_count, NEVER_COMPLETES)
+        weakened_ret[list(proof)] = known_ret[list(proof)]
+        included = (target == _ADDITION) | (weakened_ret != NEVER_COMPLETES)
+        return _stuck(target[included], invoke[included], weakened_ret[included]) >= 0
 
     def split(proof: Sequence[int]) -> tuple[list[list[int]], list[int]]:
         """Additions that returned before any read of the proof was invoked are interchangeable: their order is free."""
         at = np.array(proof, np.int64)
         added = target[at] == _ADDITION
-        alike = added & (known[at] < invoke[at[~added]].min(initial=NEVER_COMPLETES))
+        alike = added & (known_ret[at] < invoke[at[~added]].min(initial=NEVER_COMPLETES))
         rest = [*at[added & ~alike].tolist(), *at[~added].tolist()]  # additions are left out first
         return [at[alike].tolist()], rest
 
-    proof = kept[smallest(np.flatnonzero(known <= ret[stuck]).tolist(), split, proves, spent)].tolist()
+    returned = np.flatnonzero(known_ret <= ret[stuck]).tolist()
+    proof = kept[smallest(returned, split, proves, spent)].tolist()
     summary = _contradiction(item, proof)
     return item.finding(KIND, f"{summary} ({NOT_SMALLEST})" if spent() else summary, proof)
 
@@ -304,7 +314,7 @@ def _reads(item: Object, proof: Sequence[int]) -> list[int]:
 
 def _contradiction(item: Object, proof: Sequence[int]) -> str:
     """Return the sentence of reads that no order of the additions explains."""
-    said = [f"{item.did(at)}{item.period(at)}" for at in _reads(item, proof)]
-    adds = len(proof) - len(said)
+    reads = [f"{item.did(at)}{item.period(at)}" for at in _reads(item, proof)]
+    adds = len(proof) - len(reads)
     finished = f", given {adds} finished {'addition' if adds == 1 else 'additions'}" if adds else ""
-    return f"no order of the additions explains that {' and '.join(said)}{finished}"
+    return f"no order of the additions explains that {' and '.join(reads)}{finished}"

@@ -28,26 +28,26 @@ def expanded(history: History, puts: str, takes: str) -> History:
     if DRAIN not in history.columns.fs:
         return history
     drains = {operation.invoke: operation for operation in history.operations([DRAIN])}
-    most = sum(1 for _ in history.operations([puts]))
+    removals_max = sum(1 for _ in history.operations([puts]))
     events: list[Op] = []
-    endings: dict[int | str, list[list[Op]]] = defaultdict(list)
+    pending_ends: dict[int | str, list[list[Op]]] = defaultdict(list)
     for row, event in enumerate(history.events):
         if row in drains:
-            count, ends = _removals(drains[row], takes, most)
+            count, ends = _removals(drains[row], takes, removals_max)
             events += [replace(event, f=takes, value=DRAIN)] * count
-            endings[event.process].append(ends)
-        elif event.f == DRAIN and endings[event.process]:
-            events += endings[event.process].pop(0)
+            pending_ends[event.process].append(ends)
+        elif event.f == DRAIN and pending_ends[event.process]:
+            events += pending_ends[event.process].pop(0)
         else:
             events.append(event)
     return history.rewritten(events)
 
 
-def _removals(drain: Operation, takes: str, most: int) -> tuple[int, list[Op]]:
+def _removals(drain: Operation, takes: str, removals_max: int) -> tuple[int, list[Op]]:
     """Return the number of removals of a drain, and their completions if it has one."""
     end = drain.completion
     if end is None or end.type == "info":
-        return most, [] if end is None else [replace(end, f=takes, value=None)] * most
+        return removals_max, [] if end is None else [replace(end, f=takes, value=None)] * removals_max
     if end.type == "fail":
         return 0, []
     if not isinstance(end.value, list | tuple):

@@ -67,13 +67,13 @@ class FifoQueue(ContainerChecker):
         self, item: Object, values: ValuesInside, unknown: Rows, budget: Callable[[], SearchBudget]
     ) -> Finding | None:
         """Return two values that came out in the wrong order, or values that nothing can have taken, or None."""
-        out = values.only(values.dequeue >= 0)
-        left = values.only(values.dequeue < 0)
-        left = left.only(np.argsort(left.re))
-        zone_end = np.full(len(left), NEVER_COMPLETES)
-        matched = min(len(left), len(unknown))
+        removed = values.only(values.dequeue >= 0)
+        remaining = values.only(values.dequeue < 0)
+        remaining = remaining.only(np.argsort(remaining.re))
+        zone_end = np.full(len(remaining), NEVER_COMPLETES)
+        matched = min(len(remaining), len(unknown))
         zone_end[:matched] = unknown[:matched]
-        return _overtaken(item, out, unknown) or _lost(item, out, left, zone_end)
+        return _overtaken(item, removed, unknown) or _lost(item, removed, remaining, zone_end)
 
 
 class UnorderedQueue(ContainerChecker):
@@ -104,15 +104,16 @@ class UnorderedQueue(ContainerChecker):
 
 
 def _overtaken(item: Object, out: ValuesInside, unknown: Rows) -> Finding | None:
-    """Look for two values that violate the order (see 1)."""
+    """Look for two values that violate the order (point 1 of FifoQueue)."""
     by_enqueue = np.argsort(out.re)
-    starts = out.re[by_enqueue]
-    latest = np.maximum.accumulate(out.id[by_enqueue])
-    before = np.searchsorted(starts, out.ie)  # how many values were certainly enqueued before each enqueue began
+    enqueue_ends = out.re[by_enqueue]
+    latest_dequeue = np.maximum.accumulate(out.id[by_enqueue])
+    before = np.searchsorted(enqueue_ends, out.ie)  # how many values were certainly enqueued before each enqueue began
     wrong = before > 0
-    wrong[wrong] = latest[before[wrong] - 1] > out.rd[wrong]
+    wrong[wrong] = latest_dequeue[before[wrong] - 1] > out.rd[wrong]
     if not np.any(wrong):
         return None
+
     second = int(np.flatnonzero(wrong)[np.argmin(out.rd[wrong])])
     ahead = by_enqueue[: before[second]]
     first = int(ahead[np.argmax(out.id[ahead])])
@@ -120,15 +121,17 @@ def _overtaken(item: Object, out: ValuesInside, unknown: Rows) -> Finding | None
     return findings.overtaken(item, enqueues, dequeues, unknown)
 
 
-def _lost(item: Object, out: ValuesInside, left: ValuesInside, zone_end: Rows) -> Finding | None:
-    """Look for values that no dequeue can have taken before a later one came out (see 3)."""
+def _lost(item: Object, out: ValuesInside, remaining: ValuesInside, zone_end: Rows) -> Finding | None:
+    """Look for values that no dequeue can have taken before a later one came out (point 3 of FifoQueue)."""
+    # A value must be out before the first dequeue returns a value that was enqueued after it.
     by_begin = np.argsort(out.ie)
-    soonest = np.append(np.minimum.accumulate(out.rd[by_begin][::-1])[::-1], NEVER_COMPLETES)
-    later = np.searchsorted(out.ie[by_begin], left.re)
-    late = np.flatnonzero((zone_end > soonest[later]) & (soonest[later] < NEVER_COMPLETES))
-    if not len(late):
+    deadline = np.append(np.minimum.accumulate(out.rd[by_begin][::-1])[::-1], NEVER_COMPLETES)
+    first_behind = np.searchsorted(out.ie[by_begin], remaining.re)
+    overdue = np.flatnonzero((zone_end > deadline[first_behind]) & (deadline[first_behind] < NEVER_COMPLETES))
+    if not len(overdue):
         return None
-    behind = by_begin[later[late[0]] :]
-    passing = int(behind[np.argmin(out.rd[behind])])
-    values = left.enqueue[: int(late[0]) + 1].tolist()
-    return findings.lost(item, values, int(out.enqueue[passing]), int(out.dequeue[passing]))
+
+    behind = by_begin[first_behind[overdue[0]] :]
+    overtaker = int(behind[np.argmin(out.rd[behind])])
+    values = remaining.enqueue[: int(overdue[0]) + 1].tolist()
+    return findings.lost(item, values, int(out.enqueue[overtaker]), int(out.dequeue[overtaker]))

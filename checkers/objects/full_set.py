@@ -46,19 +46,20 @@ class FullSet(ObjectChecker):
             HistoryError: a read did not return a list.
             NotEligible: the last read proves nothing.
         """
-        first = [(value, int(places[0])) for value, places in item.reads()]  # of the reads that returned the same list
+        first_reads = [(value, int(places[0])) for value, places in item.reads()]  # one for each distinct list
         added = {*map(name_of, item.values(item.asked[item.of("add")]))}
-        for value, at in first:
+        for value, at in first_reads:
             if len({*map(name_of, value)}) < len(value):
                 summary = f"{item.process(at)} read a set that has an element more than once"
                 return item.finding("duplicate element", summary, [at])
             if finding := _never_added(item, at, value, added):
                 return finding
-        if not first:
+
+        if not first_reads:
             raise NotEligible(_UNREAD)
         last = int(item.of("read", certain=True)[-1])
         final = item.completion(last).value or ()
-        finding = _lost(item, last, "element vanished", first) or _lost(item, last, "lost element", _adds(item))
+        finding = _lost(item, last, "element vanished", first_reads) or _lost(item, last, "lost element", _adds(item))
         if not finding and not final:
             raise NotEligible("the last read is empty, and no add had succeeded before it began")
         return finding

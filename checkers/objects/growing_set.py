@@ -135,10 +135,11 @@ class _Case:
 
 
 def _reads(item: Object, elements: _Elements) -> list[_Read]:
-    found: dict[frozenset[int], list[Rows]] = {}
+    """Group the reads by the set that they returned, the smallest set first."""
+    by_set: dict[frozenset[int], list[Rows]] = {}
     for value, positions in item.reads():
-        found.setdefault(frozenset(elements.codes(value)), []).append(positions)
-    reads = [_Read(shown, np.concatenate(parts)) for shown, parts in found.items()]
+        by_set.setdefault(frozenset(elements.codes(value)), []).append(positions)
+    reads = [_Read(shown, np.concatenate(parts)) for shown, parts in by_set.items()]
     return sorted(reads, key=lambda read: len(read.elements))
 
 
@@ -146,22 +147,23 @@ def _unfounded(case: _Case) -> Finding | None:
     """Look for a read that shows an element of which no add had begun."""
     item = case.item
     begin = case.begin
-    found: list[tuple[int, int, int]] = []
+    violations: list[tuple[int, int, int]] = []
     for read in case.reads:
         if not read.elements:
             continue
         codes = _array(read.elements)
-        worst = int(codes[np.argmax(begin[codes])])
-        first = int(read.at[np.argmin(item.ret[read.at])])
-        if begin[worst] > item.ret[first]:
-            found.append((int(item.ret[first]), first, worst))
-    if not found:
+        last_added = int(codes[np.argmax(begin[codes])])
+        first_read = int(read.at[np.argmin(item.ret[read.at])])
+        if begin[last_added] > item.ret[first_read]:
+            violations.append((int(item.ret[first_read]), first_read, last_added))
+    if not violations:
         return None
-    _, read_at, worst = min(found)
+
+    _, read_at, last_added = min(violations)
     reader = item.process(read_at)
-    element = case.elements.show(worst)
+    element = case.elements.show(last_added)
     end = case.ended(read_at)
-    adds = case.adds[np.flatnonzero(case.added == worst)[:1]].tolist()
+    adds = case.adds[np.flatnonzero(case.added == last_added)[:1]].tolist()
     if not adds:
         summary = f"{reader} read {element} in the set{item.moments(end)[0]}, but no add of {element} succeeded "
         summary += "or has an unknown outcome"
@@ -183,17 +185,19 @@ def _disagreement(case: _Case) -> Finding | None:
         if not only_small:
             continue
         small_at = int(small.at[0])
-        other = int(large.at[0])
+        large_at = int(large.at[0])
         only_large = large.elements - small.elements
         invoke = case.item.invoke
-        early, late = sorted(((small_at, only_small), (other, only_large)), key=lambda read: int(invoke[read[0]]))
+        early, late = sorted(((small_at, only_small), (large_at, only_large)), key=lambda read: int(invoke[read[0]]))
         if case.item.ret[early[0]] < invoke[late[0]]:
             return _vanished(case, early[0], late[0], min(early[1]))
         first = case.elements.show(min(only_small))
         second = case.elements.show(min(only_large))
-        summary = f"{case.item.process(small_at)} read {first} without {second}, but {case.item.process(other)} read "
+        summary = (
+            f"{case.item.process(small_at)} read {first} without {second}, but {case.item.process(large_at)} read "
+        )
         summary += f"{second} without {first}: neither can have been added first"
-        return case.item.finding("reads disagree", summary, [small_at, other])
+        return case.item.finding("reads disagree", summary, [small_at, large_at])
     return None
 
 
@@ -228,29 +232,36 @@ def _misplaced(case: _Case) -> Finding | None:
     counts = [len(read.at) for read in reads]
     positions = np.concatenate([adds, *(read.at for read in reads)])
     block = np.concatenate([block_of[added], np.repeat(2 * np.arange(len(reads)) + 1, counts)])
-    pushes = np.where(case.begin[added] == item.invoke[adds], item.invoke[adds], -1)  # only the first add of an element
-    pushes = np.concatenate([pushes, item.invoke[positions[len(adds) :]]])
-    latest = np.full(2 * len(reads) + 2, -1)
-    np.maximum.at(latest, block + 1, pushes)
-    latest = np.maximum.accumulate(latest)
-    bad = np.flatnonzero(item.ret[positions] < latest[block])
-    if not len(bad):
+
+    # Find for each block the last invocation in any earlier block. Only the first add of an element counts.
+    invokes = np.where(case.begin[added] == item.invoke[adds], item.invoke[adds], -1)
+    invokes = np.concatenate([invokes, item.invoke[positions[len(adds) :]]])
+    last_invoke = np.full(2 * len(reads) + 2, -1)
+    np.maximum.at(last_invoke, block + 1, invokes)
+    last_invoke = np.maximum.accumulate(last_invoke)
+    too_early = np.flatnonzero(item.ret[positions] < last_invoke[block])
+    if not len(too_early):
         return None
-    worst = int(bad[np.argmin(item.ret[positions[bad]])])
-    earlier = int(np.flatnonzero((block < block[worst]) & (pushes == latest[block[worst]]))[0])
-    early = int(positions[worst])
+
+    first_bad = int(too_early[np.argmin(item.ret[positions[too_early]])])
+    earlier = int(np.flatnonzero((block < block[first_bad]) & (invokes == last_invoke[block[first_bad]]))[0])
+    early = int(positions[first_bad])
     late = int(positions[earlier])
-    if block[worst] % 2 == 1:
-        missing = reads[block[worst] // 2].elements - reads[block[earlier] // 2].elements
+    is_early_a_read = block[first_bad] % 2 == 1
+    if is_early_a_read:
+        missing = reads[block[first_bad] // 2].elements - reads[block[earlier] // 2].elements
         return _vanished(case, early, late, min(missing))
+
     end, began = item.moments(case.ended(early), case.began(late))
-    if block[earlier] % 2 == 1:
+    is_late_a_read = block[earlier] % 2 == 1
+    if is_late_a_read:
         summary = f"{item.did(early)}{end}, but {item.process(late)} did not see it in a later read{began}"
-        kind = _missing(case, int(added[worst]), late)
+        kind = _missing(case, int(added[first_bad]), late)
         return item.finding(kind, summary, [early, late])
+
     read_at = int(reads[block[earlier] // 2].at[0])
-    element = case.elements.show(int(added[worst]))
+    element = case.elements.show(int(added[first_bad]))
     other = case.elements.show(int(added[earlier]))
     summary = f"{item.did(early)}{end} before the first add of {other}{began}, but "
     summary += f"{item.process(read_at)} read {other} without {element}"
-    return item.finding(_missing(case, int(added[worst]), read_at), summary, [early, read_at], [late])
+    return item.finding(_missing(case, int(added[first_bad]), read_at), summary, [early, read_at], [late])

@@ -71,6 +71,7 @@ class Kafka:
             except (AttributeError, KeyError, TypeError, ValueError):
                 event = op.answer or op.invocation
                 raise history.malformed(event, f"{show(event.value)} {_FORM}") from None
+
         findings = [finding._replace(key=key) for key, log in logs.items() for finding in log.findings()]
         unseen = [
             (key, entry) for key, log in logs.items() for entry in log.confirmed if entry.offset not in log.polled
@@ -80,6 +81,7 @@ class Kafka:
             found = first_of_each(findings, "key", "kind")
             situations = {"polled_messages": sum(len(log.polled) for log in logs.values())}
             return verdict_of(self.name, found, engine="offsets", proved=proved, situations=situations)
+
         reason = "no send was confirmed"
         if unseen:
             key, first = unseen[0]
@@ -110,15 +112,15 @@ def _take(op: Operation, logs: Mapping[str, _Log], positions: dict[str, int]) ->
         for key, pairs in answer.value["msgs"].items():
             logs[key].add_poll(op, answer.value["from"].get(key, 0), pairs)
     elif answer or asked.f != "poll":
-        for f, *rest in (answer or asked).value:
+        for f, *arguments in (answer or asked).value:
             if f.lstrip(":") == "send":
-                key, sent = rest
+                key, sent = arguments
                 offset, message = sent if answer and isinstance(sent, list | tuple) else (None, sent)
                 logs[str(key)].add_send(op, message, offset)
             elif f.lstrip(":") != "poll":
                 raise ValueError(f)
-            elif answer and rest and rest[0]:
-                for key, pairs in as_dict(rest[0]).items():  # type: ignore[union-attr]
+            elif answer and arguments and arguments[0]:
+                for key, pairs in as_dict(arguments[0]).items():  # type: ignore[union-attr]
                     logs[key].add_poll(op, positions.get(key), pairs)
                     if pairs:
                         positions[key] = pairs[-1][0] + 1
@@ -159,18 +161,20 @@ class _Log:
             self.polled.update(offset for offset, _ in pairs)
 
     def findings(self) -> Iterator[Finding]:
+        """Yield the anomalies of this log."""
         by_offset: dict[int, _Entry] = {}
         by_message: dict[Any, _Entry] = {}
-        offsets: Counter[Any] = Counter()  # how many each message has
+        offset_counts: Counter[Any] = Counter()
         distinct: dict[tuple[int, Any], _Entry] = {}  # polls may show one wrong entry thousands of times
         for entry in (*self.confirmed, *(entry for _, entries in self._polls for entry in entries)):
             distinct.setdefault((entry.offset, freeze(entry.message)), entry)
+
         for (_, message), entry in distinct.items():
             if freeze((other := by_offset.setdefault(entry.offset, entry)).message) != message:
                 yield Finding("offset given twice", f"{other}, but {entry}", events_of(other.op, entry.op))
             other = by_message.setdefault(message, entry)
-            offsets[message] += 1
-            if offsets[message] > max(1, self._times_sent[message]):
+            offset_counts[message] += 1
+            if offset_counts[message] > max(1, self._times_sent[message]):
                 yield Finding("duplicate element", f"{other}, and {entry}", events_of(other.op, entry.op))
             if (send := self._sends.get(message)) is None:
                 yield Finding("element never appended", f"{entry}, but nobody sent it", entry.op.events)
@@ -180,13 +184,14 @@ class _Log:
         yield from self._skipped(by_offset)
 
     def _went_back(self) -> Iterator[Finding]:
+        """Find offsets that do not grow within a process's sends or a poll, and polls that begin too early."""
         by_process = defaultdict(list)
         for entry in self.confirmed:
             by_process[entry.op.who].append(entry)
         for entries in (*by_process.values(), *(entries for _, entries in self._polls)):
-            for earlier, other in pairwise(entries):
-                if other.offset <= earlier.offset:
-                    yield Finding("offsets went back", f"{earlier}, and then {other}", events_of(earlier.op, other.op))
+            for earlier, later in pairwise(entries):
+                if later.offset <= earlier.offset:
+                    yield Finding("offsets went back", f"{earlier}, and then {later}", events_of(earlier.op, later.op))
         for start, (first, *_) in self._polls:
             if start and first.offset < start:
                 yield Finding("offsets went back", f"{first}, but it asked for {start} and later", first.op.events)

@@ -54,25 +54,30 @@ class KeyValue(ObjectChecker):
             raise NotEligible(
                 "one appended string is empty or a prefix of another, so reads cannot be split into appends"
             )
+
         columns = item.history.columns
         rows = np.flatnonzero(columns.key == columns.key[item.rows[0]]) if len(item.rows) else item.rows
         failed = rows[columns.outcome[rows] == FAIL].tolist()  # a get may show what they appended
-        others = [op.value for op in map(item.history.invocation, failed) if isinstance(op.value, str) and op.value]
-        strings = _Strings([*pieces, *others] if _are_distinct([*pieces, *others]) else pieces)
+        failed_pieces = [
+            op.value for op in map(item.history.invocation, failed) if isinstance(op.value, str) and op.value
+        ]
+        strings = _Strings([*pieces, *failed_pieces] if _are_distinct([*pieces, *failed_pieces]) else pieces)
+
+        # Rewrite each get as the read of a list of pieces, and let Append decide.
         events: dict[int, Op] = {}
         for row in rows.tolist():
             for place, event in zip((columns.invoke[row], columns.complete[row]),
                                     item.history.operation(row).events, strict=False):  # fmt: skip
-                read = event.f == "get"
-                if read and event.type == "ok":
+                is_get = event.f == "get"
+                if is_get and event.type == "ok":
                     value = strings.apart(text_of(event))
-                elif read:
+                elif is_get:
                     value = None
                 else:
                     value = event.value
-                events[int(place)] = replace(event, f="read" if read else "append", value=value)
-        found = list(objects(item.history.rewritten([events[place] for place in sorted(events)]), MODELS["append"]))
-        return Append().decide(found[0], budget) if found else None
+                events[int(place)] = replace(event, f="read" if is_get else "append", value=value)
+        lists = list(objects(item.history.rewritten([events[place] for place in sorted(events)]), MODELS["append"]))
+        return Append().decide(lists[0], budget) if lists else None
 
 
 def _are_distinct(pieces: Sequence[str]) -> bool:
@@ -94,13 +99,14 @@ class _Strings:
 
     def apart(self, text: str) -> list[str]:
         """Return the pieces of a string. A rest that is not a piece is the last element."""
-        before, known = self._last
-        found, at = (list(known), len(before)) if text.startswith(before) else ([], 0)
+        # If the string extends the previous one, split only its new end.
+        last_text, last_pieces = self._last
+        pieces, at = (list(last_pieces), len(last_text)) if text.startswith(last_text) else ([], 0)
         while at < len(text):
             piece = next((text[at : at + size] for size in self._lengths if text[at : at + size] in self._pieces), None)
             if piece is None:
-                return [*found, text[at:]]
-            found.append(piece)
+                return [*pieces, text[at:]]
+            pieces.append(piece)
             at += len(piece)
-        self._last = text, found
-        return found
+        self._last = text, pieces
+        return pieces

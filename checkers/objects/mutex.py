@@ -52,22 +52,24 @@ class Mutex(ObjectChecker):
         stuck = _stuck(kind, item.invoke, item.ret)
         if stuck < 0:
             return None
+
         spent = budget().spent
         end = item.ret[stuck]
-        before = int(np.searchsorted(item.invoke, end))
-        kind = kind[:before]
-        invoke = item.invoke[:before]
-        known = item.ret[:before]
+        begun_count = int(np.searchsorted(item.invoke, end))
+        kind = kind[:begun_count]
+        invoke = item.invoke[:begun_count]
+        known_ret = item.ret[:begun_count]
 
         def proves(kept: Sequence[int]) -> bool:
             at = np.array(kept, np.int64)
-            ret = np.full(before, NEVER_COMPLETES)
-            ret[at] = known[at]
+            ret = np.full(begun_count, NEVER_COMPLETES)
+            ret[at] = known_ret[at]
             return _stuck(kind, invoke, ret) >= 0
 
-        certain = np.flatnonzero(known <= end)
-        history = _Turns(kind, invoke, known)
-        proof = narrow(certain[np.argsort(-known[certain])].tolist(), history.kinds, proves, spent)
+        certain = np.flatnonzero(known_ret <= end)
+        history = _Turns(kind, invoke, known_ret)
+        latest_first = certain[np.argsort(-known_ret[certain])].tolist()
+        proof = narrow(latest_first, history.kinds, proves, spent)
         proof = smallest(proof, history.split, proves, spent)
         return _finding(item, kind, stuck, proof, smallest=not spent())
 
@@ -104,9 +106,9 @@ class _Turns:
         groups = []
         for kind in (0, 1):
             same = self.kind[at] == kind
-            telling = self.invoke[at[~same]].min(initial=NEVER_COMPLETES)
-            begin = self.invoke[at[same & (self.ret[at] < telling)]].max(initial=-1)  # of z
-            alike = same & (self.ret[at] < begin)
+            first_of_other_kind = self.invoke[at[~same]].min(initial=NEVER_COMPLETES)
+            z_invoke = self.invoke[at[same & (self.ret[at] < first_of_other_kind)]].max(initial=-1)
+            alike = same & (self.ret[at] < z_invoke)
             groups.append(at[alike].tolist())
             grouped |= alike
         return groups, at[~grouped].tolist()
@@ -131,27 +133,28 @@ def _finding(item: Object, kind: Kinds, stuck: int, proof: Sequence[int], *, sma
         proof: the operations that prove it, itself included.
         smallest: whether each of them is necessary.
     """
-    acquired = kind[stuck] == 0
+    is_acquire = kind[stuck] == 0
     others = [at for at in proof if at != stuck]
-    held = [at for at in others if kind[at] == 0]
+    acquires = [at for at in others if kind[at] == 0]
     (end,) = item.moments(item.completion(stuck))
-    if acquired and len(held) == 1:
-        end, before = item.moments(item.completion(stuck), item.completion(held[0]))
-        why = f"but {item.did(held[0])} earlier{before}, and no release can have happened in between"
+    if is_acquire and len(acquires) == 1:
+        end, before = item.moments(item.completion(stuck), item.completion(acquires[0]))
+        why = f"but {item.did(acquires[0])} earlier{before}, and no release can have happened in between"
     elif not others:
         why = "but no acquire can have happened before"
-    elif len(proof) > (begun := _begun(item, kind, stuck)) + acquired:
-        did, needed = ("acquires", "release") if acquired else ("releases", "acquire")
+    elif len(proof) > (begun := _begun(item, kind, stuck)) + is_acquire:
+        did, needed = ("acquires", "release") if is_acquire else ("releases", "acquire")
         needed += "" if begun == 1 else "s"
         why = f"but with it {len(proof)} {did} had succeeded, and only {begun} {needed} can have happened"
     else:
-        why = f"but it was {'held' if acquired else 'free'}: no order explains {_listed(item, others)}"
+        why = f"but it was {'held' if is_acquire else 'free'}: no order explains {_listed(item, others)}"
     why += "" if smallest else f" ({NOT_SMALLEST})"
-    name = "double grant" if acquired else "released while free"
-    since = item.ret[held[-1]] if held else 0
-    f = "release" if acquired else "acquire"
-    missing = failed_calls(item.history, f, item.key, range(since, item.ret[stuck])) if len(others) < 2 else ()
-    return item.finding(name, f"{item.did(stuck)}{end}, {why}", proof, failed=missing)
+
+    name = "double grant" if is_acquire else "released while free"
+    since = item.ret[acquires[-1]] if acquires else 0
+    f = "release" if is_acquire else "acquire"
+    suspects = failed_calls(item.history, f, item.key, range(since, item.ret[stuck])) if len(others) < 2 else ()
+    return item.finding(name, f"{item.did(stuck)}{end}, {why}", proof, failed=suspects)
 
 
 def _begun(item: Object, kind: Kinds, stuck: int) -> int:

@@ -96,9 +96,8 @@ class Object:
         columns = self.history.columns
         if f not in columns.fs:
             return set()
-        return {
-            *map(name_of, self.values(columns.value[self.all_rows[columns.f[self.all_rows] == columns.fs.index(f)]]))
-        }
+        rows = self.all_rows[columns.f[self.all_rows] == columns.fs.index(f)]
+        return {*map(name_of, self.values(columns.value[rows]))}
 
     def reads(self) -> Iterator[tuple[Sequence[Any], Rows]]:
         """Yield each different list that was read, with the positions of its reads, the first to return first.
@@ -141,10 +140,10 @@ class Object:
     def in_order(self, early: int, late: int) -> str:
         """Write that an operation returned before another one was invoked, with both times."""
         early_end = self.completion(early)
-        other = self.invocation(late)
-        ended, began = self.moments(early_end, other)
+        late_start = self.invocation(late)
+        ended, began = self.moments(early_end, late_start)
         what = f"{show(early_end.value)} was there" if early_end.process == INITIAL else f"{self.did(early)}{ended}"
-        return f"{what} before {show(other.value) if other.process == INITIAL else self.did(late)}{began}"
+        return f"{what} before {show(late_start.value) if late_start.process == INITIAL else self.did(late)}{began}"
 
     def finding(
         self, kind: str, summary: str, proof: Sequence[int], named: Sequence[int] = (), failed: Iterable[Operation] = ()
@@ -159,15 +158,17 @@ class Object:
             failed: failed operations that may explain the anomaly. The sentence names the first one that does.
         """
         at = np.array(proof, np.int64)
-        more = self.invoke[np.array(named, np.int64)]
+        named_rows = self.invoke[np.array(named, np.int64)]
+
         write = failed_write(self.history, int(self.rows[at[0]])) if len(proof) == 1 else None
-        for several, why in (([write] if write else [], either_is_wrong), (islice(failed, _BLAMED_MAX), perhaps_done)):
-            for blamed in several:
+        for suspects, why in (([write] if write else [], either_is_wrong), (islice(failed, _BLAMED_MAX), perhaps_done)):
+            for blamed in suspects:
                 if self.model is None or self._would_explain(self.model, blamed, int(self.ret[at].max())):
                     summary = f"{summary}. {why(blamed)}"
-                    more = np.append(more, [blamed.invoke, blamed.ret])
+                    named_rows = np.append(named_rows, [blamed.invoke, blamed.ret])
                     break
-        rows = np.concatenate([self.invoke[at], self.ret[at], more])  # a proof may have thousands of operations
+
+        rows = np.concatenate([self.invoke[at], self.ret[at], named_rows])  # a proof may have thousands of operations
         wrong = self.history.events[int(self.ret[at].max())]
         return Finding(kind, summary, [self.history.events[row] for row in rows.tolist()], self.key, wrong=wrong)
 
@@ -227,32 +228,33 @@ class ObjectChecker(ABC):
             HistoryError: a value is not what the operation should have, or the history's events do not pair.
         """
         require_known(history, self.model, self.fs)
-        latest_s = self._clock() + _WITNESSES_TIME_S
+        deadline_s = self._clock() + _WITNESSES_TIME_S
 
         def budget() -> SearchBudget:
-            return SearchBudget(self._clock, min(self._clock() + _WITNESS_TIME_S, latest_s), _WITNESS_CONFIGURATIONS)
+            return SearchBudget(self._clock, min(self._clock() + _WITNESS_TIME_S, deadline_s), _WITNESS_CONFIGURATIONS)
 
-        found = list(objects(history, self.general))
+        all_objects = list(objects(history, self.general))
         findings = []
-        others = []
-        why = []
+        ineligible = []
+        reasons = []
         with naming(history):
-            for item in found:
+            for item in all_objects:
                 try:
                     finding = self.decide(item, budget)
                 except NotEligible as reason:
-                    others.append(item)
-                    why.append(not_decided(item.key, str(reason)))
+                    ineligible.append(item)
+                    reasons.append(not_decided(item.key, str(reason)))
                     continue
                 findings += [] if finding is None else [finding]
-        parts = [verdict_of(self.name, findings, engine=self.engine, proved=self.proved)]
-        if others and len(others) == len(found):
-            parts = []
-        if others and self._general:
-            parts.append(self._general.check(_only(history, others)))
-        elif others:
-            parts.append(Verdict(status="unknown", engine=self.engine, reasons=tuple(why[:MAX_REPORTED])))
-        return replace(merge(parts), situations=reads_after_writes(history))
+
+        verdicts = [verdict_of(self.name, findings, engine=self.engine, proved=self.proved)]
+        if ineligible and len(ineligible) == len(all_objects):
+            verdicts = []
+        if ineligible and self._general:
+            verdicts.append(self._general.check(_only(history, ineligible)))
+        elif ineligible:
+            verdicts.append(Verdict(status="unknown", engine=self.engine, reasons=tuple(reasons[:MAX_REPORTED])))
+        return replace(merge(verdicts), situations=reads_after_writes(history))
 
 
 def objects(history: History, model: Model | None) -> Iterator[Object]:

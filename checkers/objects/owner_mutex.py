@@ -94,27 +94,30 @@ class _Holds:
 
 
 def _holds(item: Object) -> _Holds:
+    """Return the certain holds, by pairing each acquire with the next operation of its process."""
     owner = item.history.columns.process[item.rows]
     order = np.lexsort((item.invoke, owner))
-    follows = np.append(owner[order][1:] == owner[order][:-1], False)
-    if np.any(follows & (item.ret[order] == NEVER_COMPLETES)):
+    has_next = np.append(owner[order][1:] == owner[order][:-1], False)
+    if np.any(has_next & (item.ret[order] == NEVER_COMPLETES)):
         raise NotEligible("a process invoked another operation after one whose outcome is unknown")
-    if np.any(follows[:-1] & (item.ret[order][:-1] > item.invoke[order][1:])):
+    if np.any(has_next[:-1] & (item.ret[order][:-1] > item.invoke[order][1:])):
         raise NotEligible("operations of one process overlap, because their times are uncertain")
+
     releases = np.zeros(len(order), bool)
     releases[item.of("release")] = True
     is_release = releases[order]
     certain = item.ret[order] != NEVER_COMPLETES
-    held_before = np.append(False, (follows & ~is_release)[:-1])
+    held_before = np.append(False, (has_next & ~is_release)[:-1])
     unheld = order[is_release & certain & ~held_before]
+
     holds = np.flatnonzero(~is_release & certain)
     after = np.minimum(holds + 1, len(order) - 1)
-    released = follows[holds] & is_release[after]
+    released = has_next[holds] & is_release[after]
     end = np.where(released, item.invoke[order[after]], NEVER_COMPLETES)
     acquire = order[holds]
     by_begin = np.argsort(item.ret[acquire])
-    first = int(unheld[np.argmin(item.ret[unheld])]) if len(unheld) else -1
-    return _Holds(acquire[by_begin], item.ret[acquire[by_begin]], end[by_begin], first)
+    first_unheld = int(unheld[np.argmin(item.ret[unheld])]) if len(unheld) else -1
+    return _Holds(acquire[by_begin], item.ret[acquire[by_begin]], end[by_begin], first_unheld)
 
 
 def _tokens(item: Object, holds: _Holds) -> list[int]:
@@ -126,21 +129,24 @@ def _tokens(item: Object, holds: _Holds) -> list[int]:
 
 
 def _first_anomaly(item: Object, holds: _Holds, tokens: Sequence[int] | None) -> Finding | None:
+    """Return the earliest of these: a release without a hold, a token that did not grow, or a double grant."""
     begin = holds.begin
     overlaps = np.flatnonzero(begin[1:] < np.maximum.accumulate(holds.end)[:-1]) + 1
-    clash = int(overlaps[0]) if len(overlaps) else len(begin)
-    back = _back(tokens) if tokens else len(begin)
+    # Both are numbers of holds, or len(begin) if there is no such hold.
+    overlap_at = int(overlaps[0]) if len(overlaps) else len(begin)
+    bad_token_at = _back(tokens) if tokens else len(begin)
+
     rows = [*begin.tolist(), NEVER_COMPLETES]
-    if holds.unheld >= 0 and item.ret[holds.unheld] < rows[min(clash, back, len(begin))]:
+    if holds.unheld >= 0 and item.ret[holds.unheld] < rows[min(overlap_at, bad_token_at, len(begin))]:
         return _released_unheld(item, holds.unheld)
-    if tokens and back <= clash and back < len(begin):
-        earlier = np.flatnonzero(begin[:back] < item.invoke[holds.acquire[back]]).tolist()
-        over = [at for at in earlier if tokens[at] >= tokens[back]]
-        if over or back < clash:  # proved by two tokens alone, or else by tokens and time
-            return _went_back(item, holds, tokens, over[-1] if over else back - 1, back)
-    if clash == len(begin):
+    if tokens and bad_token_at <= overlap_at and bad_token_at < len(begin):
+        earlier = np.flatnonzero(begin[:bad_token_at] < item.invoke[holds.acquire[bad_token_at]]).tolist()
+        not_smaller = [at for at in earlier if tokens[at] >= tokens[bad_token_at]]
+        if not_smaller or bad_token_at < overlap_at:  # proved by two tokens alone, or else by tokens and time
+            return _went_back(item, holds, tokens, not_smaller[-1] if not_smaller else bad_token_at - 1, bad_token_at)
+    if overlap_at == len(begin):
         return None
-    return _double_grant(item, holds, tokens, int(np.argmax(holds.end[:clash])), clash)
+    return _double_grant(item, holds, tokens, int(np.argmax(holds.end[:overlap_at])), overlap_at)
 
 
 def _earlier_releases(item: Object, at: int) -> Rows:

@@ -49,7 +49,8 @@ def never_enqueued(queue: Object, puts: str, dequeue: int, enqueue: int) -> Find
     else:
         ended, began = queue.moments(end, queue.invocation(enqueue))
         why = f"{ended}, but the {puts} of {value}, by {queue.process(enqueue)}, came only later{began}"
-    return queue.finding(f"never {past(puts)}", f"{queue.did(dequeue)}{why}", [dequeue], [enqueue][: enqueue >= 0])
+    late_enqueue_if_any = [enqueue][: enqueue >= 0]
+    return queue.finding(f"never {past(puts)}", f"{queue.did(dequeue)}{why}", [dequeue], late_enqueue_if_any)
 
 
 def dequeued_twice(queue: Object, takes: str, one: int, other: int) -> Finding:
@@ -77,8 +78,8 @@ def overtaken(queue: Object, enqueues: Sequence[int], dequeues: Sequence[int], u
     proof = [first_in, second_out]  # the invocation of the other enqueue is known, whatever its outcome was
     if any(unknown < queue.ret[second_out]):  # without the other dequeue, one of these might have taken the first value
         proof.append(first_out)
-    found = queue.finding("dequeued out of order", summary, proof, [second_in, first_out])
-    return found._replace(wrong=queue.completion(second_out))
+    finding = queue.finding("dequeued out of order", summary, proof, [second_in, first_out])
+    return finding._replace(wrong=queue.completion(second_out))
 
 
 def lost(queue: Object, enqueues: Sequence[int], enqueue: int, dequeue: int) -> Finding:
@@ -151,5 +152,6 @@ def needed(queue: Object, model: Model, proof: Sequence[int], budget: SearchBudg
     concerned &= queue.invoke < queue.ret[proof].max()
     at = np.flatnonzero(concerned)
     ops = read_object(queue.history, model, queue.rows[at])
-    needed: list[int] = at[part_of(model, ops, np.searchsorted(at, proof).tolist(), budget).at].tolist()
+    witness = part_of(model, ops, np.searchsorted(at, proof).tolist(), budget)
+    needed: list[int] = at[witness.at].tolist()
     return needed

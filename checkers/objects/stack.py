@@ -60,13 +60,13 @@ class Stack(ContainerChecker):
             return None
         if len(unknown) and np.any(values.dequeue < 0):
             raise NotEligible("some values were never seen in a pop, but pops of unknown outcome may have removed them")
-        left = budget()
+        shrink_budget = budget()
 
         def proves(part: Sequence[int]) -> bool:
             return not _fits(values.only(np.array(part, np.int64)), gaps)
 
         latest_first = np.argsort(-np.minimum(values.rd, values.re)).tolist()
-        core = values.only(np.array(shrink(latest_first, proves, left.spent), np.int64))
+        core = values.only(np.array(shrink(latest_first, proves, shrink_budget.spent), np.int64))
         proof = [*core.enqueue.tolist(), *core.dequeue[core.dequeue >= 0].tolist()]
         return findings.disordered(item, self.general, self.takes, proof, budget())
 
@@ -78,22 +78,22 @@ def _fits(values: ValuesInside, gaps: int) -> bool:
         values: the values that were certainly inside.
         gaps: the number of events of the history. A gap lies behind each of them.
     """
-    out = values.id != NEVER_COMPLETES
-    start = np.concatenate([values.ie, values.id[out]])
-    end = np.concatenate([values.re, values.rd[out]])
-    owner = np.concatenate([np.arange(len(values)), np.flatnonzero(out)])
+    is_popped = values.id != NEVER_COMPLETES
+    start = np.concatenate([values.ie, values.id[is_popped]])
+    end = np.concatenate([values.re, values.rd[is_popped]])
+    owner = np.concatenate([np.arange(len(values)), np.flatnonzero(is_popped)])
     order = np.argsort(start, kind="stable")
-    tree = 1 << int(gaps + 1).bit_length()
-    leaves = 1 << int(max(len(start), 1) - 1).bit_length()
-    found = containers.peel(
+    gap_leaves = 1 << int(gaps + 1).bit_length()
+    operation_leaves = 1 << int(max(len(start), 1) - 1).bit_length()
+    code = containers.peel(
         start[order],
         np.minimum(end[order], gaps),
         owner[order],
         np.minimum(values.re, gaps),
         np.minimum(values.id, gaps),
-        1 + out.astype(np.int64),
-        np.zeros(2 * tree, np.int64),
-        np.zeros(2 * tree, np.int64),
-        np.zeros(2 * leaves, np.int64),
+        1 + is_popped.astype(np.int64),
+        np.zeros(2 * gap_leaves, np.int64),
+        np.zeros(2 * gap_leaves, np.int64),
+        np.zeros(2 * operation_leaves, np.int64),
     )
-    return bool(found == containers.FITS)
+    return bool(code == containers.FITS)

@@ -39,7 +39,7 @@ class TotalQueue(ObjectChecker):
     fs = ("enqueue", "dequeue", DRAIN)
     engine = "counts"
     proved = "Each value that was enqueued came out at least once, and nothing else came out."
-    _may_take = False
+    _excuses_unknown_dequeues = False
 
     def decide(self, item: Object, budget: Callable[[], SearchBudget]) -> Finding | None:
         """Return the first anomaly of a queue, or None.
@@ -55,6 +55,7 @@ class TotalQueue(ObjectChecker):
                 summary = f"{item.process(at)} dequeued {show(value)}, but nobody tried to enqueue it"
                 return item.finding("never enqueued", summary, [at])
             taken[name_of(value)] += 1
+
         missing = []
         puts = item.of("enqueue", certain=True)
         puts = puts[np.argsort(item.ret[puts])]
@@ -63,27 +64,30 @@ class TotalQueue(ObjectChecker):
             missing += [at] if taken[name_of(value)] < 0 else []
         if not missing:
             return None
+
         takes = item.of("dequeue", certain=True)
-        empty = np.append(
-            item.of(DRAIN, certain=True), takes[[value is None for value in item.values(item.answered[takes])]]
-        )
-        last = int(empty.max(initial=-1))
+        empty_dequeues = takes[[value is None for value in item.values(item.answered[takes])]]
+        found_empty = np.append(item.of(DRAIN, certain=True), empty_dequeues)
+        last_empty = int(found_empty.max(initial=-1))
         value = show(item.invocation(missing[0]).value)
-        lost = [at for at in missing if last >= 0 and item.ret[at] < item.invoke[last]]
+        lost = [at for at in missing if last_empty >= 0 and item.ret[at] < item.invoke[last_empty]]
         if not lost:
             raise NotEligible(
                 f"{value} was never dequeued, but may still be in the queue, "
                 "which no client found empty afterwards; end the history with a drain"
             )
         if len(lost) <= len(item.of("dequeue", certain=False)) or np.any(item.ret[item.of(DRAIN)] == NEVER_COMPLETES):
-            if self._may_take and not np.any(item.ret[item.of(DRAIN)] == NEVER_COMPLETES):
+            if self._excuses_unknown_dequeues and not np.any(item.ret[item.of(DRAIN)] == NEVER_COMPLETES):
                 return None
             raise NotEligible(
                 f"{value} was never returned, but a dequeue or a drain of unknown outcome may have taken it"
             )
-        summary = f"{item.did(lost[0])}, and {item.process(last)} found the queue empty later, but it never came out"
+
+        summary = (
+            f"{item.did(lost[0])}, and {item.process(last_empty)} found the queue empty later, but it never came out"
+        )
         more = f". In all, {len(lost):,} values never came out" if len(lost) > 1 else ""
-        return item.finding("lost element", f"{summary}{more}", [lost[0], last])
+        return item.finding("lost element", f"{summary}{more}", [lost[0], last_empty])
 
 
 class AtMostOnceQueue(TotalQueue):
@@ -99,7 +103,7 @@ class AtMostOnceQueue(TotalQueue):
     """
 
     proved = "No value came out twice, and no more are missing than dequeues of unknown outcome may have taken."
-    _may_take = True
+    _excuses_unknown_dequeues = True
 
     def decide(self, item: Object, budget: Callable[[], SearchBudget]) -> Finding | None:
         """See TotalQueue."""

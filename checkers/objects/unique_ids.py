@@ -72,6 +72,7 @@ class GrowingIds(UniqueIds):
 
 
 def _given_twice(item: Object, at: Rows) -> Finding | None:
+    """Find the first operation that returned an id which another one had returned before."""
     at = at[np.argsort(item.ret[at])]
     ids = item.answered[at]
     order = np.argsort(ids, kind="stable")
@@ -87,11 +88,13 @@ def _given_twice(item: Object, at: Rows) -> Finding | None:
 
 
 def _went_back(item: Object, at: Rows) -> Finding | None:
+    """Find an id that was returned before a smaller one was requested."""
     at = at[np.argsort(_ranks(item, at))]
-    latest = np.maximum.accumulate(item.invoke[at])
-    bad = np.flatnonzero(item.ret[at] < latest)
+    last_invoke = np.maximum.accumulate(item.invoke[at])
+    bad = np.flatnonzero(item.ret[at] < last_invoke)
     if not len(bad):
         return None
+
     larger = int(bad[np.argmin(item.ret[at[bad]])])
     early = int(at[larger])
     late = int(at[np.argmax(item.invoke[at[:larger]])])
