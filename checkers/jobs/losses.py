@@ -54,18 +54,23 @@ class AtLeastOnce:
         acknowledged = [job for job in jobs if job.answer]
         missing = [submit for submit in acknowledged if _end(runs.get(submit.invocation.key, ())) is None]
         if not missing:
-            cut = sum(run.operation.outcome == "fail" for job_runs in runs.values() for run in job_runs)
-            proved = f"Each of {len(acknowledged):,} jobs ran to its end; {cut:,} runs were cut short."
-            return judged(self.name, (), {job: runs[job] for job in (e.invocation.key for e in acknowledged)}, proved)
+            interrupted = sum(run.operation.outcome == "fail" for job_runs in runs.values() for run in job_runs)
+            proved = f"Each of {len(acknowledged):,} jobs ran to its end; {interrupted:,} runs were cut short."
+            return judged(self.name, (), {job: runs[job] for job in (op.invocation.key for op in acknowledged)}, proved)
+
         # The workers are idle once each has begun a job after the last fault, and no job makes progress any more.
-        ready = _ready_ns(history, runs, self.workers)
-        idle_ns = max(*ready.values(), *(_busy_ns(job, runs.get(job.invocation.key, ())) for job in jobs))
-        late = (probe for probe in history.operations([PROBE]) if probe.begin_ns > idle_ns)
-        probes = sorted(filter(None, (_end(runs.get(e.invocation.key, ())) for e in late)), key=lambda e: e.begin_ns)
+        ready_ns = _ready_ns(history, runs, self.workers)
+        idle_since_ns = max(
+            *ready_ns.values(), *(_busy_until_ns(job, runs.get(job.invocation.key, ())) for job in jobs)
+        )
+        idle_probes = (probe for probe in history.operations([PROBE]) if probe.begin_ns > idle_since_ns)
+        probe_runs = (_end(runs.get(op.invocation.key, ())) for op in idle_probes)
+        probes = sorted(filter(None, probe_runs), key=lambda op: op.begin_ns)
         if asked_for(self.wait_s, probes):
             return judged(self.name, [_lost(submit, runs, probes) for submit in missing], runs, "")
+
         why = f"the run ended before the workers had been idle for {self.wait_s:g} s"
-        if silent := [worker for worker, time_ns in ready.items() if time_ns == NEVER_COMPLETES]:
+        if silent := [worker for worker, time_ns in ready_ns.items() if time_ns == NEVER_COMPLETES]:
             why = f"{', '.join(silent)} began no job after the last fault, and may hang or still be starting"
         reason = f"{len(missing):,} of {len(acknowledged):,} jobs did not run to their end, but {why}"
         return Verdict(status="unknown", reasons=(reason,))
@@ -76,7 +81,7 @@ def _end(runs: Sequence[JobRun]) -> Operation | None:
     return next((run.operation for run in runs if run.operation.answer), None)
 
 
-def _busy_ns(submission: Operation, runs: Sequence[JobRun]) -> int:
+def _busy_until_ns(submission: Operation, runs: Sequence[JobRun]) -> int:
     """Return until when a job made progress. A queue that repeats a job for ever must not prolong the wait."""
     if end := _end(runs):
         return end.end_ns
@@ -96,14 +101,17 @@ def _ready_ns(history: History, runs: Runs, workers: Sequence[str]) -> dict[str,
 
 
 def _lost(submission: Operation, runs: Runs, probes: Sequence[Operation]) -> Finding:
+    """Return the anomaly of a job that never finished, although the workers ran these later probes."""
     job = submission.invocation.key
-    cut = [run.operation for run in runs.get(job, ())][-1:]
-    at, first, last, *stop = seconds(submission.end_ns, probes[0].begin_ns, probes[-1].end_ns, *(e.end_ns for e in cut))
-    what = f"its run on {runs[job][-1].worker} was cut short at {stop[0]}" if cut else "no worker began it"
+    last_run = [run.operation for run in runs.get(job, ())][-1:]
+    submitted, idle_from, idle_to, *stopped = seconds(
+        submission.end_ns, probes[0].begin_ns, probes[-1].end_ns, *(run.end_ns for run in last_run)
+    )
+    what = f"its run on {runs[job][-1].worker} was cut short at {stopped[0]}" if last_run else "no worker began it"
     summary = (
-        f"the job {job} was submitted at {at}, and {what}. From {first} to {last}, without any fault, the workers ran "
-        f"{len(probes):,} later jobs and were idle in between, but did not run this one"
+        f"the job {job} was submitted at {submitted}, and {what}. From {idle_from} to {idle_to}, without any fault, "
+        f"the workers ran {len(probes):,} later jobs and were idle in between, but did not run this one"
     )
     why = f"But the job {job} did not run to its end after that."
-    events = events_of(submission, *cut, probes[0], probes[-1])
-    return Finding("lost job", summary, events, wrong=cut[0] if cut else submission, why=why)
+    events = events_of(submission, *last_run, probes[0], probes[-1])
+    return Finding("lost job", summary, events, wrong=last_run[0] if last_run else submission, why=why)

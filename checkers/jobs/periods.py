@@ -66,21 +66,22 @@ class OncePerPeriod:
         """Report the first period that fired twice. The verdict is unknown if the job hardly fired."""
         firings = _firings(history)
         if dated := _by_due(firings):
-            found = self._repeats(dated)
+            findings = self._repeats(dated)
             proved = f"None of {len(dated):,} periods fired twice."
         else:
-            found = self._surplus(firings, next(iter(history.operations([SUBMIT])), None))
+            findings = self._surplus(firings, next(iter(history.operations([SUBMIT])), None))
             proved = f"The job fired {len(firings):,} times, and never over {SPARE} times more than there were periods."
-        first = min(found, key=lambda finding: finding.seen_ns, default=None)
+        first = min(findings, key=lambda finding: finding.seen_ns, default=None)
         return _judged(self.name, first, firings, proved)
 
     def _repeats(self, dated: Sequence[tuple[float, Firing]]) -> Iterator[Finding]:
-        for (one_s, earlier), (other_s, other) in pairwise(dated):
-            if other_s - one_s < self.period_s / 2:
-                first, second = sorted((earlier, other), key=lambda firing: firing.at_ns)
+        """Yield a finding for each two successive firings that were due within half a period."""
+        for (due_s, earlier), (next_due_s, later) in pairwise(dated):
+            if next_due_s - due_s < self.period_s / 2:
+                first, second = sorted((earlier, later), key=lambda firing: firing.at_ns)
                 at, again = seconds(first.at_ns, second.at_ns)
                 summary = (
-                    f"the job was due once at {one_s:.3f}, but {first.worker} began it at {at}, and {second.worker} "
+                    f"the job was due once at {due_s:.3f}, but {first.worker} began it at {at}, and {second.worker} "
                     f"began it again at {again}"
                 )
                 events = events_of(first.operation, second.operation)
@@ -88,6 +89,7 @@ class OncePerPeriod:
                 yield Finding("period fired twice", summary, events, wrong=second.operation, why=why)
 
     def _surplus(self, firings: Sequence[Firing], submission: Operation | None) -> Iterator[Finding]:
+        """Yield a finding for the first firing that exceeds the number of elapsed periods by more than SPARE."""
         for count, firing in enumerate(firings, 1):
             length_ns = firing.at_ns - (submission.begin_ns if submission else 0)
             periods = math.floor(length_ns / 1e9 * (1 + CLOCKS_AGREE) / self.period_s)
@@ -128,37 +130,43 @@ class EveryPeriod:
     def check(self, history: History) -> Verdict:
         """Report the first missed period. The verdict is unknown unless the job fired after the last heal."""
         firings = _firings(history)
-        calm = [*_calm(history, firings)]
-        found = [finding for begin_ns, end_ns in calm for finding in self._missed(firings, begin_ns, end_ns)]
+        calm_intervals = [*_calm(history, firings)]
+        findings = [
+            finding for begin_ns, end_ns in calm_intervals for finding in self._missed(firings, begin_ns, end_ns)
+        ]
         healed_ns = max((fault.end_ns or NEVER_COMPLETES for fault in history.faults), default=0)
-        if not found and firings and firings[-1].at_ns < healed_ns:
+        if not findings and firings and firings[-1].at_ns < healed_ns:
             return Verdict(status="unknown", reasons=("the run ended before the job had fired after the last fault",))
         proved = f"The job fired {len(firings):,} times, and kept its pace whenever there was no fault."
-        return _judged(self.name, found[0] if found else None, firings, proved)
+        return _judged(self.name, findings[0] if findings else None, firings, proved)
 
     def _missed(self, firings: Sequence[Firing], begin_ns: int, end_ns: int) -> Iterator[Finding]:
+        """Yield the findings of one fault-free interval: skipped due times, and then too few firings."""
         wait_ns = self.wait_s * 1e9
         inside = [firing for firing in firings if begin_ns < firing.at_ns <= end_ns]
         settled_ns = begin_ns if begin_ns == firings[0].at_ns else begin_ns + wait_ns
-        for (one_s, earlier), (other_s, other) in pairwise(_by_due(firings)):
+        for (due_s, earlier), (next_due_s, later) in pairwise(_by_due(firings)):
             is_calm = (
-                settled_ns <= min(earlier.at_ns, other.at_ns) and max(earlier.at_ns, other.at_ns) <= end_ns - wait_ns
+                settled_ns <= min(earlier.at_ns, later.at_ns) and max(earlier.at_ns, later.at_ns) <= end_ns - wait_ns
             )
-            if is_calm and other_s - one_s > 1.5 * self.period_s:
-                why = f"the job that was due at {one_s + self.period_s:.3f} never began, although there was no fault"
-                summary = f"the jobs that were due at {one_s:.3f} and {other_s:.3f} ran, but {why}"
-                events = events_of(earlier.operation, other.operation)
-                yield Finding("missed period", summary, events, wrong=other.operation, why=f"But {why}.")
+            if is_calm and next_due_s - due_s > 1.5 * self.period_s:
+                why = f"the job that was due at {due_s + self.period_s:.3f} never began, although there was no fault"
+                summary = f"the jobs that were due at {due_s:.3f} and {next_due_s:.3f} ran, but {why}"
+                events = events_of(earlier.operation, later.operation)
+                yield Finding("missed period", summary, events, wrong=later.operation, why=f"But {why}.")
+
         period_ns = self.period_s * 1e9 / (1 - CLOCKS_AGREE)
-        times = [begin_ns, *(e.at_ns for e in inside), end_ns]
-        best = 0  # the time from which on the job is furthest behind
-        for at in range(1, len(times)):
-            if (fired := at - best - 1) < (times[at] - times[best] - wait_ns) // period_ns - 1:
-                yield self._behind(firings, times[best], times[at], fired)
+        times = [begin_ns, *(firing.at_ns for firing in inside), end_ns]
+        start = 0  # the position in `times` since which the job has fallen furthest behind
+        for end in range(1, len(times)):
+            if (fired := end - start - 1) < (times[end] - times[start] - wait_ns) // period_ns - 1:
+                yield self._behind(firings, times[start], times[end], fired)
                 return
-            best = at if times[at] - times[best] < (at - best) * period_ns else best
+            is_ahead = times[end] - times[start] < (end - start) * period_ns
+            start = end if is_ahead else start
 
     def _behind(self, firings: Sequence[Firing], begin_ns: int, end_ns: int, fired: int) -> Finding:
+        """Return the anomaly of an interval in which the job fired too few times."""
         begin, end = seconds(begin_ns, end_ns)
         periods = int((end_ns - begin_ns) / 1e9 / self.period_s)
         why = f"from {begin} to {end}, without any fault, {periods} periods passed and the job fired {fired} times"
@@ -173,7 +181,7 @@ def _firings(history: History) -> list[Firing]:
     Raises:
         HistoryError: a run is malformed.
     """
-    found = []
+    firings = []
     for name, runs in runs_of(history).items():
         try:
             due_s = float(name.partition(DUE)[2]) if DUE in name else None
@@ -182,11 +190,12 @@ def _firings(history: History) -> list[Firing]:
                 runs[0].operation.invocation,
                 f"in the key, {DUE} must be followed by the time at which the job is due, in seconds",
             ) from None
-        found += [Firing(run.operation, run.worker, due_s) for run in runs]
-    return sorted(found, key=lambda firing: firing.at_ns)
+        firings += [Firing(run.operation, run.worker, due_s) for run in runs]
+    return sorted(firings, key=lambda firing: firing.at_ns)
 
 
 def _by_due(firings: Sequence[Firing]) -> list[tuple[float, Firing]]:
+    """Return (due time, firing) for the firings that have a due time, sorted by that time."""
     return sorted(((firing.due_s, firing) for firing in firings if firing.due_s is not None), key=lambda pair: pair[0])
 
 
@@ -206,8 +215,9 @@ def _calm(history: History, firings: Sequence[Firing]) -> Iterator[tuple[int, in
         since_ns = max(since_ns, over_ns)
 
 
-def _judged(checker: str, found: Finding | None, firings: Sequence[Firing], proved: str) -> Verdict:
-    if found is None and len(firings) < JOBS_MIN:
+def _judged(checker: str, finding: Finding | None, firings: Sequence[Firing], proved: str) -> Verdict:
+    """Return the verdict. Without a finding, it is unknown if the job fired too few times."""
+    if finding is None and len(firings) < JOBS_MIN:
         reason = f"the job fired only {len(firings)} times, and a verdict needs {JOBS_MIN}"
         return Verdict(status="unknown", reasons=(reason,), cause=Cause.TOO_FEW_OPERATIONS)
-    return verdict_of(checker, filter(None, [found]), proved=proved, situations={"firings": len(firings)})
+    return verdict_of(checker, filter(None, [finding]), proved=proved, situations={"firings": len(firings)})

@@ -36,18 +36,19 @@ class AtMostOnce:
         """Report each job with a second run. The verdict is unknown if hardly any job ran."""
         runs = runs_of(history)
         submissions = {submit.invocation.key: [submit] for submit in history.operations([SUBMIT, PROBE])}
-        found = []
-        for job, (first, second, *_) in ((job, job_runs) for job, job_runs in runs.items() if len(job_runs) > 1):
-            first_at, other = seconds(first.operation.begin_ns, second.operation.begin_ns)
+        findings = []
+        repeated = ((job, job_runs) for job, job_runs in runs.items() if len(job_runs) > 1)
+        for job, (first, second, *_) in repeated:
+            first_at, second_at = seconds(first.operation.begin_ns, second.operation.begin_ns)
             summary = (
                 f"the job {job} was submitted once, but {first.worker} began it at {first_at}, and "
                 f"{second.worker} began it "
-                f"again at {other}"
+                f"again at {second_at}"
             )
             events = events_of(*submissions.get(job, ()), first.operation, second.operation)
             why = f"But {first.worker} had begun this job before."
-            found.append(Finding("job ran twice", summary, events, wrong=second.operation, why=why))
-        return judged(self.name, found, runs, f"None of {len(runs):,} jobs began twice.")
+            findings.append(Finding("job ran twice", summary, events, wrong=second.operation, why=why))
+        return judged(self.name, findings, runs, f"None of {len(runs):,} jobs began twice.")
 
 
 class NeverAtTheSameTime:
@@ -70,16 +71,16 @@ class NeverAtTheSameTime:
     def check(self, history: History) -> Verdict:
         """Report the first overlap of each job. The verdict is unknown if hardly any job ran, or only on one worker."""
         runs = runs_of(history)
-        found = [finding for job, job_runs in runs.items() if (finding := next(_overlaps(job, job_runs), None))]
-        if not found and len({run.worker for job_runs in runs.values() for run in job_runs}) == 1:
+        findings = [finding for job, job_runs in runs.items() if (finding := next(_overlaps(job, job_runs), None))]
+        if not findings and len({run.worker for job_runs in runs.values() for run in job_runs}) == 1:
             return Verdict(
                 status="unknown",
                 reasons=("one worker ran all jobs, and a verdict needs 2 workers",),
                 cause=Cause.TOO_FEW_OPERATIONS,
             )
-        again = sum(len(run) > 1 for run in runs.values())
-        proved = f"None of {len(runs):,} jobs ran twice at the same time; {again:,} of them ran more than once."
-        return judged(self.name, found, runs, proved)
+        repeated = sum(len(job_runs) > 1 for job_runs in runs.values())
+        proved = f"None of {len(runs):,} jobs ran twice at the same time; {repeated:,} of them ran more than once."
+        return judged(self.name, findings, runs, proved)
 
 
 def judged(checker: str, found: Sequence[Finding], runs: Mapping[str, Sequence[JobRun]], proved: str) -> Verdict:

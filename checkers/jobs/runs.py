@@ -55,6 +55,7 @@ def runs_of(history: History) -> dict[str, list[JobRun]]:
 
 
 def _alive_ns(history: History, operation: Operation) -> int | None:
+    """Return when the harness asked the last question that a running job answered; None if it answered none."""
     end = operation.completion
     if end is None or end.observed is UNSET:
         return None

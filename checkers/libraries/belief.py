@@ -56,21 +56,22 @@ class OneBeliever:
     def check(self, history: History) -> Verdict:
         """Report the first overlap that is too long. The verdict is unknown unless two workers have led."""
         reigns = _reigns(history)
-        found = next(self._overlaps(reigns), None)
+        finding = next(self._overlaps(reigns), None)
         leaders = {reign.first.who for reign in reigns}
-        if found is None and len(leaders) < 2:
+        if finding is None and len(leaders) < 2:
             reason = f"{'only one' if leaders else 'no'} worker was told that it leads, and a verdict needs 2"
             return Verdict(status="unknown", reasons=(reason,), cause=Cause.TOO_FEW_OPERATIONS)
         limit_s = self.deadline_s + GAP_NS / 1e9
         proved = f"{len(leaders)} workers led, and no two of them at once for more than {limit_s:g} s."
-        return verdict_of(self.name, filter(None, [found]), proved=proved, situations={"leaders": len(leaders)})
+        return verdict_of(self.name, filter(None, [finding]), proved=proved, situations={"leaders": len(leaders)})
 
     def _overlaps(self, reigns: Sequence[_Reign]) -> Iterator[Finding]:
+        """Yield a finding for each two reigns that overlap for longer than the deadline plus GAP_NS."""
         active: list[_Reign] = []
         for new in sorted(reigns, key=lambda reign: reign.first.end_ns):
-            late_ns = new.first.end_ns + int(self.deadline_s * 1e9) + GAP_NS
-            active = [old for old in active if old.last.begin_ns > late_ns]
-            if new.last.begin_ns > late_ns:
+            deadline_ns = new.first.end_ns + int(self.deadline_s * 1e9) + GAP_NS
+            active = [old for old in active if old.last.begin_ns > deadline_ns]
+            if new.last.begin_ns > deadline_ns:
                 yield from (self._finding(old, new) for old in active)
                 active.append(new)
 

@@ -63,11 +63,11 @@ class Delivery:
         """Report the first missing task. The verdict is unknown if the workers did not ask for long enough."""
         lives = Lives(history)
         missing = _missing(history, lives, expires=self.expires)
-        unknown = [claim for claim in history.operations(["claim"]) if lives.is_in_doubt(claim)]
-        allowed = _deliveries(history)
-        parts = _since_each_restart(history, missing, unknown, lives)
-        lost = next((part for part in parts if not self._explains(*part, lives, allowed)), None)
-        if lost is None:
+        in_doubt = [claim for claim in history.operations(["claim"]) if lives.is_in_doubt(claim)]
+        deliveries = _deliveries(history)
+        groups = _since_each_restart(history, missing, in_doubt, lives)
+        unexplained = next((group for group in groups if not self._explains(*group, lives, deliveries)), None)
+        if unexplained is None:
             reason = f"claims of unknown outcome may have taken the tasks that are missing ({len(missing)})"
             situations = {"submitted_tasks": sum(op.answer is not None for op in history.operations(["submit"]))}
             return (
@@ -75,30 +75,36 @@ class Delivery:
                 if missing
                 else Verdict(status="valid", situations=situations)
             )
-        missing, unknown = lost
-        empty = _last_refusals(history, max(self._gone_ns(unknown, lives), default=0))
-        if not asked_for(self.wait_s, empty):
+
+        missing, in_doubt = unexplained
+        workers_gone_ns = max(self._gone_ns(in_doubt, lives), default=0)
+        refusals = _last_refusals(history, workers_gone_ns)
+        if not asked_for(self.wait_s, refusals):
             reason = f"the run ended while {len(missing)} tasks were waiting"
             return Verdict(status="unknown", reasons=(reason, *_outage(history)))
+
         cause = missing[0]
         what = {"submit": "was submitted", "die": "lost its worker"}.get(
             cause.invocation.f, "went to a worker that was killed"
         )
         story = f"{what} at {seconds(cause.end_ns)[0]}"
-        suspects = [claim for claim in unknown if claim.completion and claim.completion.time > cause.begin_ns][:1]
+        suspects = [claim for claim in in_doubt if claim.completion and claim.completion.time > cause.begin_ns][:1]
         remark = "".join(f"; {told(claim)}" for claim in suspects)
-        finding = lost_task(cause.invocation.key, story, [cause, *suspects], empty, len(missing), remark)
+        finding = lost_task(cause.invocation.key, story, [cause, *suspects], refusals, len(missing), remark)
         return verdict_of(self.name, [finding])
 
     def _gone_ns(self, claims: Sequence[Operation], lives: Lives) -> list[int]:
         """Return when the worker of each claim was known to be gone. Empty if claims do not expire."""
         return [life.gone_ns for claim in claims if self.expires and (life := lives.of(claim))]
 
-    def _explains(self, missing: Sequence[Operation], unknown: Sequence[Operation], lives: Lives, allowed: int) -> bool:
+    def _explains(
+        self, missing: Sequence[Operation], unknown: Sequence[Operation], lives: Lives, deliveries: int
+    ) -> bool:
         """Return whether some claims of unknown outcome may have taken all these tasks."""
         expiring = len(self._gone_ns(unknown, lives))
-        left = (allowed - (op.invocation.f != "submit") for op in missing)
-        return can_explain(left, expiring=expiring, lasting=len(unknown) - expiring)
+        # A task that is missing since a claim or its worker's death has used one delivery.
+        deliveries_left = (deliveries - (op.invocation.f != "submit") for op in missing)
+        return can_explain(deliveries_left, expiring=expiring, lasting=len(unknown) - expiring)
 
 
 def _since_each_restart(
@@ -109,10 +115,13 @@ def _since_each_restart(
     for kill in history.faults:
         if kill.kind != KILL_SERVER or not kill.verified or [*kill.params.get("nodes", ())] != ["server"]:
             continue
-        dead_ns = kill.heal_ns or 0
-        if sum(fault.inject_ns <= dead_ns <= (fault.end_ns or NEVER_COMPLETES) for fault in history.faults) == 1:
-            later = [op for op in missing if op.invocation.f == "submit" and op.begin_ns > dead_ns]
-            yield later, [op for op in unknown if not (life := lives.of(op)) or life.gone_ns >= dead_ns]
+        restart_ns = kill.heal_ns or 0
+        active_faults = sum(
+            fault.inject_ns <= restart_ns <= (fault.end_ns or NEVER_COMPLETES) for fault in history.faults
+        )
+        if active_faults == 1:
+            submitted_later = [op for op in missing if op.invocation.f == "submit" and op.begin_ns > restart_ns]
+            yield submitted_later, [op for op in unknown if not (life := lives.of(op)) or life.gone_ns >= restart_ns]
 
 
 @dataclass(frozen=True, slots=True)
@@ -149,46 +158,55 @@ class NextHolder:
     name = "succession"
 
     def check(self, history: History) -> Verdict:
-        """Look at the time after the last grant."""
+        """Report a lock that should be free after its last grant, but that nobody got for `wait_s`."""
         operations = [*history.operations()]
         holds = holds_of(history, None).get(None, ())
         last = max(holds, key=lambda hold: hold.grant.end_ns, default=None)
         end_ns = max((operation.completion.time for operation in operations if operation.completion), default=0)
         if last is None or end_ns - last.grant.end_ns < self.wait_s * 1e9:
             return verdict_of(self.name, (), situations={"successions": max(0, len(holds) - 1)})
+
+        # Collect the calls that may have left the lock taken.
         grant = last.grant
         ending = last.ending
         lives = Lives(history)
         retry = _answered_retry(history, last)
-        kept = {hold.grant.row for hold in (holds if self.is_shared else [last]) if not is_given_back(history, hold)}
-        doubts = unsettled_calls(history, holds, kept)
+        unreleased = {
+            hold.grant.row for hold in (holds if self.is_shared else [last]) if not is_given_back(history, hold)
+        }
+        unsettled = unsettled_calls(history, holds, unreleased)
         if ending and any(_may_fail(fault, last, () if self.is_shared else holds) for fault in history.faults):
-            doubts.append(ending)
-        waits = _waits(history, doubts, lives) if self.expires or self.lasts_for_ever else {}
-        doubts = [doubt for doubt in doubts if doubt.row not in waits]
-        gone_ns = max((self.gone_ns(doubt, lives) for doubt in doubts), default=0)
+            unsettled.append(ending)
+        waits = _waits(history, unsettled, lives) if self.expires or self.lasts_for_ever else {}
+        unsettled = [call for call in unsettled if call.row not in waits]
+
+        # Only the requests after the workers of those calls were gone count as evidence.
+        gone_ns = max((self.gone_ns(call, lives) for call in unsettled), default=0)
         refusals = _last_refusals(history, gone_ns)
         how = "were refused"
         if waits:
-            refusals = _in_vain(history, [*waits.values()], gone_ns, self.wait_s)
+            refusals = _futile_waits(history, [*waits.values()], gone_ns, self.wait_s)
             how = "waited in vain"
-        at, end = seconds(grant.end_ns, end_ns)
-        summary = f"{name_of(grant)} got {GRANTS[grant.invocation.f][1]} at {at}, and nobody else did until {end}"
-        cause = next((doubt for doubt in doubts if doubt.completion and doubt.completion.time > grant.end_ns), None)
-        since = f"; {told(cause)}" if cause else ""
-        if not ((not kept or self.expires) and (refusals if waits else asked_for(self.wait_s, refusals))):
-            reason = f"{summary}{since}; the calls since then do not prove that it is stuck"
+
+        granted, end = seconds(grant.end_ns, end_ns)
+        summary = f"{name_of(grant)} got {GRANTS[grant.invocation.f][1]} at {granted}, and nobody else did until {end}"
+        cause = next((call for call in unsettled if call.completion and call.completion.time > grant.end_ns), None)
+        remark = f"; {told(cause)}" if cause else ""
+        must_be_free = not unreleased or self.expires
+        if not (must_be_free and (refusals if waits else asked_for(self.wait_s, refusals))):
+            reason = f"{summary}{remark}; the calls since then do not prove that it is stuck"
             return Verdict(status="unknown", reasons=(reason, *_outage(history)))
-        why = "was given back" if not (kept or (cause and self.expires)) else "should have expired"
+
+        why = "was given back" if not (unreleased or (cause and self.expires)) else "should have expired"
         summary += f": {len(refusals):,} calls {how}, although it {why}"
         summary += f"; {told(ending)}, and it was tried again" if retry and ending else ""
         evidence = events_of(*filter(None, (grant, ending, retry, cause, refusals[0], refusals[-1])))
         return verdict_of(
-            self.name, [Finding("stuck", summary + since, evidence, why=f"But it {why}.", wrong=refusals[-1])]
+            self.name, [Finding("stuck", summary + remark, evidence, why=f"But it {why}.", wrong=refusals[-1])]
         )
 
     def gone_ns(self, call: Operation, lives: Lives) -> int:
-        """Return when the worker of a call was gone, if what the call may have left behind must end then."""
+        """Return when the worker of a call was gone; NEVER_COMPLETES if a lock that the call left may stay taken."""
         must_end = self.expires or (self.lasts_for_ever and call.invocation.f in GRANTS and was_cancelled(call))
         return life.gone_ns if must_end and (life := lives.of(call)) else NEVER_COMPLETES
 
@@ -201,14 +219,15 @@ def _waits(history: History, doubts: Sequence[Operation], lives: Lives) -> dict[
     return {op.row: op for op in timed_out if lives.of(op)}
 
 
-def _in_vain(history: History, waits: Sequence[Operation], since_ns: int, wait_s: float) -> list[Operation]:
+def _futile_waits(history: History, waits: Sequence[Operation], since_ns: int, wait_s: float) -> list[Operation]:
     """Return the waits after the last success, heal and outage, if they cover `wait_s` without the stalls."""
-    until_ns = _calm_ns(history, since_ns)
-    since_ns = until_ns
+    covered_until_ns = _calm_ns(history, since_ns)
+    since_ns = covered_until_ns
+    # Add up the waits, counting overlaps once, and subtract the stalls.
     covered_ns = -sum(stall.end_ns - stall.begin_ns for stall in stalls(history) if stall.end_ns > since_ns)
     for wait in waits:
-        covered_ns += max(0, wait.events[-1].time - max(until_ns, wait.begin_ns))
-        until_ns = max(until_ns, wait.events[-1].time)
+        covered_ns += max(0, wait.events[-1].time - max(covered_until_ns, wait.begin_ns))
+        covered_until_ns = max(covered_until_ns, wait.events[-1].time)
     return [wait for wait in waits if wait.events[-1].time > since_ns] if covered_ns >= wait_s * 1e9 else []
 
 
@@ -281,6 +300,7 @@ def _last_refusals(history: History, since_ns: int = 0) -> list[Operation]:
 
 
 def _calm_ns(history: History, since_ns: int) -> int:
+    """Return the time of the last success, heal or outage, but at least `since_ns`."""
     healed_ns = (served_ns(history), *(fault.end_ns or NEVER_COMPLETES for fault in history.faults))
     return max(since_ns, *healed_ns, *(operation.end_ns for operation in history.operations() if operation.answer))
 
@@ -302,21 +322,22 @@ def is_refusal(call: Operation) -> bool:
 def _deliveries(history: History) -> int:
     """Return the minimum number of times that the queue delivers a task whose workers keep dying."""
     claims = holds_of(history, None)
-    deaths = Counter(
+    # Count, by task, the deaths of its workers that were followed by another claim.
+    redeliveries = Counter(
         op.invocation.key
         for op in history.operations(["die"])
         if op.begin_ns < claims[op.invocation.key][-1].grant.end_ns
     )
-    return 1 + max(deaths.values(), default=1)
+    return 1 + max(redeliveries.values(), default=1)
 
 
 def _missing(history: History, lives: Lives, *, expires: bool) -> list[Operation]:
     """Return for each task that still waits its submission, its worker's death, or the claim of a killed worker."""
     claims = holds_of(history, None)
-    never = [op for op in history.operations(["submit"]) if op.answer and op.invocation.key not in claims]
-    dead = [op for op in history.operations(["die"]) if op.answer and len(claims[op.invocation.key]) == 1]
-    only = (holds[0] for holds in claims.values() if expires and len(holds) == 1)
-    return never + dead + [hold.grant for hold in only if hold.ending is None and lives.of(hold.grant)]
+    never_claimed = [op for op in history.operations(["submit"]) if op.answer and op.invocation.key not in claims]
+    deaths = [op for op in history.operations(["die"]) if op.answer and len(claims[op.invocation.key]) == 1]
+    sole_claims = (holds[0] for holds in claims.values() if expires and len(holds) == 1)
+    return never_claimed + deaths + [hold.grant for hold in sole_claims if hold.ending is None and lives.of(hold.grant)]
 
 
 forwarding.restore(__name__)

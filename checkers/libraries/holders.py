@@ -63,27 +63,31 @@ class OneHolder:
     name = "one holder"
 
     def check(self, history: History) -> Verdict:
-        """Report the first anomaly of each thing. The verdict is unknown if workers did not take turns."""
-        things = holds_of(history, self.timeout_s)
-        found: list[Finding] = []
+        """Report the first anomaly of each task or lock. The verdict is unknown if workers did not take turns."""
+        holds_by_key = holds_of(history, self.timeout_s)
+        findings: list[Finding] = []
         symptoms: list[Symptom] = []
-        for task, holds in things.items():
+        for task, holds in holds_by_key.items():
             if not self.checks_owner:
                 symptoms += HoldDisturbance(holds).symptoms(name_of)
             if pair := next(conflicts(holds), None):
-                found.append(_finding(history, task, holds, *pair))
-        certain = [hold.grant.who for holds in things.values() for hold in holds if hold.grant.end_ns < hold.until_ns]
-        if not found and (len(certain) < HOLDS_MIN or len(set(certain)) < 2):
-            reason = f"only {len(certain)} grants to {len(set(certain))} workers could be checked"
+                findings.append(_finding(history, task, holds, *pair))
+
+        holders = [
+            hold.grant.who for holds in holds_by_key.values() for hold in holds if hold.grant.end_ns < hold.until_ns
+        ]
+        if not findings and (len(holders) < HOLDS_MIN or len(set(holders)) < 2):
+            reason = f"only {len(holders)} grants to {len(set(holders))} workers could be checked"
             reason += f", and a verdict needs {HOLDS_MIN} grants to 2 workers"
             return Verdict(
                 status="unknown",
                 reasons=(reason,),
                 cause=Cause.TOO_FEW_OPERATIONS,
             )
-        proved = f"In {len(certain):,} grants, no worker got what another one still had."
-        situations = {"contended_requests": contended_requests(history, things.values()), "grants": len(certain)}
-        return judged(self.name, history, symptoms, situations, found=found, proved=proved)
+
+        proved = f"In {len(holders):,} grants, no worker got what another one still had."
+        situations = {"contended_requests": contended_requests(history, holds_by_key.values()), "grants": len(holders)}
+        return judged(self.name, history, symptoms, situations, found=findings, proved=proved)
 
 
 def contended_requests(history: History, things: Iterable[Sequence[Hold]]) -> int:
@@ -94,33 +98,37 @@ def contended_requests(history: History, things: Iterable[Sequence[Hold]]) -> in
 
 def holds_of(history: History, timeout_s: float | None) -> dict[str | None, list[Hold]]:
     """Return the holds of each task. Those of the lock or the leadership have the key None."""
-    things: dict[str | None, list[Hold]] = defaultdict(list)
-    last: dict[str, Hold] = {}
-    of_slot: dict[str | None, Hold] = {}
-    length_ns = NEVER_COMPLETES if timeout_s is None else int(timeout_s * (1 - CLOCKS_AGREE) * 1e9)
+    holds_by_key: dict[str | None, list[Hold]] = defaultdict(list)
+    open_holds: dict[str, Hold] = {}
+    last_of_slot: dict[str | None, Hold] = {}
+    ttl_ns = NEVER_COMPLETES if timeout_s is None else int(timeout_s * (1 - CLOCKS_AGREE) * 1e9)
     lives = Lives(history)
-    cancelled: dict[tuple[str | None, Life | None], int] = {}
+    first_cancelled_ns: dict[tuple[str | None, Life | None], int] = {}
+
     for operation in history.operations():
-        if hold := last.pop(operation.who, None):
+        # A worker's next operation ends its hold.
+        if hold := open_holds.pop(operation.who, None):
             life = lives.of(hold.grant)
             hold.ending = None if life and life.gone_ns < operation.begin_ns else operation  # the dead send nothing
             hold.is_undelivered = lives.is_undelivered(operation)
         elif lives.is_undelivered(operation):
             continue
-        elif operation.invocation.value == AGAIN and operation.invocation.node in of_slot:
-            of_slot[operation.invocation.node].retries.append(operation)
+        elif operation.invocation.value == AGAIN and operation.invocation.node in last_of_slot:
+            last_of_slot[operation.invocation.node].retries.append(operation)
+
         if operation.invocation.f not in GRANTS or operation.outcome == "fail":
             continue
         worker = (operation.invocation.node, life := lives.of(operation))
         if was_cancelled(operation):
-            cancelled.setdefault(worker, operation.begin_ns)
+            first_cancelled_ns.setdefault(worker, operation.begin_ns)
         elif operation.answer:
-            expiry_ns = min(cancelled.get(worker, operation.begin_ns) + length_ns, NEVER_COMPLETES)
+            # A cancelled request may have started this hold, so the timeout counts from that request.
+            expiry_ns = min(first_cancelled_ns.get(worker, operation.begin_ns) + ttl_ns, NEVER_COMPLETES)
             hold = Hold(operation, expiry_ns, life.alive_ns if life else NEVER_COMPLETES)
-            last[operation.who] = hold
-            of_slot[operation.invocation.node] = hold
-            things[operation.answer.value if operation.invocation.f == "claim" else None].append(hold)
-    return dict(things)
+            open_holds[operation.who] = hold
+            last_of_slot[operation.invocation.node] = hold
+            holds_by_key[operation.answer.value if operation.invocation.f == "claim" else None].append(hold)
+    return dict(holds_by_key)
 
 
 def why_held(kind: str, holder: str, first: Hold, second: Hold) -> tuple[str, str]:
@@ -134,14 +142,18 @@ def why_held(kind: str, holder: str, first: Hold, second: Hold) -> tuple[str, st
 
 
 def _finding(history: History, task: str | None, holds: Sequence[Hold], first: Hold, second: Hold) -> Finding:
+    """Return the anomaly of two conflicting holds, with a possible cause: a late call, a retry or a new worker."""
     kind, what = GRANTS[first.grant.invocation.f]
     first_at, other = seconds(first.grant.end_ns, second.grant.end_ns)
     holder = name_of(first.grant)
     kind, why = why_held(kind, holder, first, second)
     summary = f"{holder} got {what.format(task)} at {first_at}, and {name_of(second.grant)} got it at {other}: {why}"
     evidence = [first.grant, first.ending, second.grant, second.completion]
-    late = [hold for hold in holds if hold.late and hold.late.end_ns >= first.grant.begin_ns]
-    cause = next((hold for hold in reversed(late) if hold.late and hold.late.begin_ns <= second.grant.end_ns), None)
+
+    ended_late = [hold for hold in holds if hold.late and hold.late.end_ns >= first.grant.begin_ns]
+    cause = next(
+        (hold for hold in reversed(ended_late) if hold.late and hold.late.begin_ns <= second.grant.end_ns), None
+    )
     if cause and cause.late:
         summary += f". Meanwhile {name_of(cause.late)}, whose time was over, called {cause.late.invocation.f}"
         evidence += [cause.grant, cause.late]
@@ -154,6 +166,7 @@ def _finding(history: History, task: str | None, holds: Sequence[Hold], first: H
 
 
 def _is_between(call: Operation, first: Hold, second: Hold) -> bool:
+    """Return whether a call may have taken effect between the grants of two holds."""
     return call.events[-1].time >= first.grant.begin_ns and call.begin_ns <= second.grant.end_ns
 
 

@@ -57,6 +57,7 @@ class Outcomes:
         return Verdict(status="valid", reasons=reasons, situations={"calls": len(history.columns)})
 
     def _hangs(self, history: History, troubled: Sequence[Operation]) -> Iterator[str]:
+        """Yield a remark on the first call that timed out although no fault was active during its wait."""
         for op in troubled:
             assert op.completion is not None
             error = str(op.completion.error)
@@ -71,21 +72,23 @@ class Outcomes:
 
 
 def _mostly_unknown(history: History, troubled: Sequence[Operation]) -> Iterator[str]:
+    """Yield a remark on each method whose calls mostly ended with an unknown outcome, not counting timeouts."""
     for f, counts in op_table(history).items():
         unknown = [op for op in troubled if (op.invocation.f, op.outcome) == (f, "info")]
         errors = Counter(str(op.events[-1].error) for op in unknown if op.events[-1].error != TIMED_OUT)
         if counts.invoke >= CALLS_MIN and 2 * errors.total() > counts.invoke:
             error = errors.most_common(1)[0][0]
             first_ns = next(op.events[-1].time for op in unknown if op.events[-1].error == error)
-            may_refuse = not _OF_CONNECTIONS.search(error) and all(
+            may_be_refusal = not _OF_CONNECTIONS.search(error) and all(
                 first_ns < fault.inject_ns for fault in history.faults
             )
-            advice = ": if the library refuses in this way, name it in refusals" if may_refuse else ""
+            advice = ": if the library refuses in this way, name it in refusals" if may_be_refusal else ""
             share = f"{errors.total():,} of {counts.invoke:,} calls of {f}"
             yield f"{share} have an unknown outcome, mostly after {error}{advice}"
 
 
 def _idle_links(history: History) -> Iterator[str]:
+    """Yield a remark if the run had connection faults, and none of them hit a connection."""
     healed = (
         op.value.get("evidence") for op in history.non_client_events if op.f == HEAL and isinstance(op.value, dict)
     )

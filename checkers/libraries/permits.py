@@ -48,31 +48,40 @@ class AllPermits:
         """Look at the time after the last heal, and after the semaphore was last full."""
         holds = holds_of(history, None).get(None, [])
         wait_s = self.succession.wait_s
-        filled = [(*others, last) for others, last in crowds(holds) if len(others) + 1 >= self.permits]
-        full = [crowd[-1].grant for crowd in filled]
+        full_groups = [(*others, last) for others, last in crowds(holds) if len(others) + 1 >= self.permits]
+        filling_grants = [group[-1].grant for group in full_groups]
         healed_ns = (fault.end_ns or NEVER_COMPLETES for fault in history.faults)
-        since_ns = max([0, *healed_ns, *(grant.end_ns for grant in full)])
+        since_ns = max([0, *healed_ns, *(grant.end_ns for grant in filling_grants)])
         last_ns = max((op.events[-1].time for op in history.operations()), default=0)
         if last_ns - since_ns < wait_s * 1e9:
-            return verdict_of(self.name, (), situations={"grants": len(holds), "grants_of_the_last_permit": len(full)})
-        never = f"after {seconds(since_ns)[0]}, the workers never held all {self.permits} permits at once"
+            return verdict_of(
+                self.name, (), situations={"grants": len(holds), "grants_of_the_last_permit": len(filling_grants)}
+            )
+
+        never_full = f"after {seconds(since_ns)[0]}, the workers never held all {self.permits} permits at once"
         doubts = self._doubts(history, holds)
         since_ns = max([since_ns, *(end_ns for _, end_ns in doubts if end_ns < NEVER_COMPLETES)])
-        stalls = [*self._stalls(history, holds, max(since_ns, served_ns(history)))]
-        refusals = [op for _, refused in stalls for op in refused]
+        periods = [*self._stuck_periods(history, holds, max(since_ns, served_ns(history)))]
+        refusals = [op for _, refused in periods for op in refused]
         if not asked_for(wait_s, refusals):
-            has_shrunk = filled and last_ns - min(hold.until_ns for hold in filled[-1]) >= wait_s * 1e9
-            unproved = (checks.not_checked if has_shrunk else checks.gap)(self.name, f"{never}: a permit may be lost")
+            has_shrunk = full_groups and last_ns - min(hold.until_ns for hold in full_groups[-1]) >= wait_s * 1e9
+            make_check = checks.not_checked if has_shrunk else checks.gap
+            unproved = make_check(self.name, f"{never_full}: a permit may be lost")
             return verdict_of(self.name, (), checks=[unproved])
-        holders, refused = max(reversed(stalls), key=lambda stall: len(stall[0]))
-        summary = f"{never}: {len(refusals):,} calls were refused while at most {len(holders)} were held"
-        if keeper := next((call for call, end_ns in doubts if end_ns == NEVER_COMPLETES), None):
-            reason = f"{summary}; the {keeper.invocation.f} at {seconds(keeper.begin_ns)[0]} may have left one taken"
+
+        # The witness is the last of the periods with the most holders.
+        holders, refused = max(reversed(periods), key=lambda period: len(period[0]))
+        summary = f"{never_full}: {len(refusals):,} calls were refused while at most {len(holders)} were held"
+        if leak := next((call for call, end_ns in doubts if end_ns == NEVER_COMPLETES), None):
+            reason = f"{summary}; the {leak.invocation.f} at {seconds(leak.begin_ns)[0]} may have left one taken"
             return Verdict(status="unknown", reasons=(f"{reason}, and nothing is known to expire",))
-        lost_ns = full[-1].begin_ns if full else 0
-        suspects = [call for call, _ in doubts if call.outcome == "info" and call.events[-1].time > lost_ns][:1]
+
+        last_full_ns = filling_grants[-1].begin_ns if filling_grants else 0
+        suspects = [call for call, _ in doubts if call.outcome == "info" and call.events[-1].time > last_full_ns][:1]
         summary += "".join(f"; {told(call)}" for call in suspects)
-        evidence = events_of(*full[-1:], *suspects, refusals[0], *(hold.grant for hold in holders), refused[-1])
+        evidence = events_of(
+            *filling_grants[-1:], *suspects, refusals[0], *(hold.grant for hold in holders), refused[-1]
+        )
         why = f"But only {len(holders)} of {self.permits} permits were held."
         return verdict_of(self.name, [Finding("stuck", summary, evidence, why=why, wrong=refused[-1])])
 
@@ -80,17 +89,17 @@ class AllPermits:
         """Return the calls that may have left a permit taken, each with the time from which it must come back."""
         lives = Lives(history)
         rules = self.succession
-        kept = [hold for hold in holds if not is_given_back(history, hold)]
-        unknown = unsettled_calls(history, holds, {hold.grant.row for hold in kept})
-        found = [(call, rules.gone_ns(call, lives)) for call in unknown]
-        for hold in kept:
+        unreleased = [hold for hold in holds if not is_given_back(history, hold)]
+        unknown = unsettled_calls(history, holds, {hold.grant.row for hold in unreleased})
+        doubts = [(call, rules.gone_ns(call, lives)) for call in unknown]
+        for hold in unreleased:
             if hold.ending is None and lives.of(hold.grant):
-                found.append((hold.grant, rules.gone_ns(hold.grant, lives)))
+                doubts.append((hold.grant, rules.gone_ns(hold.grant, lives)))
             elif hold.ending:
-                found.append((hold.ending, hold.ending.events[-1].time if rules.expires else NEVER_COMPLETES))
-        return found
+                doubts.append((hold.ending, hold.ending.events[-1].time if rules.expires else NEVER_COMPLETES))
+        return doubts
 
-    def _stalls(
+    def _stuck_periods(
         self, history: History, holds: Sequence[Hold], since_ns: int
     ) -> Iterator[tuple[list[Hold], list[Operation]]]:
         """Yield the holds and the refusals of each time in which a permit was free, and no worker could get it."""
@@ -98,21 +107,21 @@ class AllPermits:
         holds = [hold for hold in holds if hold.until_ns > since_ns]
         for refused in _lone_refusals([*history.operations()], since_ns):
             holders = [hold for hold in holds if hold.grant.end_ns < refused[0].begin_ns < hold.until_ns]
-            served = {op.invocation.node for op in (*refused, *(hold.grant for hold in holders))}
-            if len(holders) < self.permits and served >= slots:
+            holding_or_refused = {op.invocation.node for op in (*refused, *(hold.grant for hold in holders))}
+            if len(holders) < self.permits and holding_or_refused >= slots:
                 yield holders, refused
 
 
 def _lone_refusals(operations: Sequence[Operation], since_ns: int) -> Iterator[list[Operation]]:
     """Yield the refusals that overlap no other call, in groups between which something else happened."""
     group: list[Operation] = []
-    busy_ns = since_ns
+    busy_until_ns = since_ns
     for call, following in zip_longest(operations, operations[1:]):
         end_ns = call.completion.time if call.completion else NEVER_COMPLETES
-        is_alone = busy_ns < call.begin_ns and (following is None or end_ns < following.begin_ns)
+        is_alone = busy_until_ns < call.begin_ns and (following is None or end_ns < following.begin_ns)
         if is_refusal(call) and is_alone:
             group.append(call)
         if group and (following is None or not is_refusal(following)):
             yield group
             group = []
-        busy_ns = max(busy_ns, end_ns)
+        busy_until_ns = max(busy_until_ns, end_ns)

@@ -42,37 +42,41 @@ class Reach:
 
     def check(self, history: History) -> Verdict:
         """Return the remarks as reasons."""
-        lost, outlasted = _takeovers(history) if self.expires else ([], [])
-        reasons = (*(self._missed(lost, outlasted) if self.expires else ()), *unhit(history))
-        usual = passed(self.name, takeovers=len(lost)) if lost else not_applicable(self.name, "nothing expires")
-        return Verdict(status="valid", reasons=reasons, checks=(*(gap(self.name, why) for why in reasons),) or (usual,))
+        taken_over, outlasted = _takeovers(history) if self.expires else ([], [])
+        reasons = (*(self._missed(taken_over, outlasted) if self.expires else ()), *unhit(history))
+        without_gaps = (
+            passed(self.name, takeovers=len(taken_over)) if taken_over else not_applicable(self.name, "nothing expires")
+        )
+        gaps = (*(gap(self.name, why) for why in reasons),)
+        return Verdict(status="valid", reasons=reasons, checks=gaps or (without_gaps,))
 
-    def _missed(self, lost: Sequence[Hold], outlasted: Sequence[bool]) -> Iterator[str]:
-        if not lost:
+    def _missed(self, taken_over: Sequence[Hold], outlasted: Sequence[bool]) -> Iterator[str]:
+        """Yield a remark on each kind of takeover that the run did not reach."""
+        if not taken_over:
             yield "nothing expired: no worker took over from a dead, slow or paused one. Give a longer time_limit"
             return
         if outlasted and not any(outlasted):
             yield "no pause outlasted a lease: no worker took over from a paused one"
-        if self.gives_late and not any(hold.ending and hold.ending.invocation.f != "die" for hold in lost):
+        if self.gives_late and not any(hold.ending and hold.ending.invocation.f != "die" for hold in taken_over):
             yield "checks_owner was not tested: no worker released its lock or task after another had taken it over"
 
 
 def _takeovers(history: History) -> tuple[list[Hold], list[bool]]:
     """Return the holds that another worker took over, and for each pause of a holder whether it saw a takeover."""
     pauses = [fault for fault in history.faults if fault.has(Effect.PAUSES)]
-    lost: list[Hold] = []
+    taken_over: list[Hold] = []
     outlasted: list[bool] = []
     for holds in holds_of(history, None).values():
-        granted = sorted(hold.grant.end_ns for hold in holds)
+        grants_ns = sorted(hold.grant.end_ns for hold in holds)
         for hold in holds:
             begin_ns = hold.grant.end_ns
             end_ns = _end_ns(hold)
             for pause in (pause for pause in pauses if _hits(pause, hold)):
                 begin_ns = min(begin_ns, pause.active_ns or begin_ns)
-                outlasted.append(_others(granted, hold, pause.inject_ns, pause.end_ns or NEVER_COMPLETES))
-            if _others(granted, hold, begin_ns, end_ns):
-                lost.append(hold)
-    return lost, outlasted
+                outlasted.append(_others(grants_ns, hold, pause.inject_ns, pause.end_ns or NEVER_COMPLETES))
+            if _others(grants_ns, hold, begin_ns, end_ns):
+                taken_over.append(hold)
+    return taken_over, outlasted
 
 
 def _end_ns(hold: Hold) -> int:
@@ -89,10 +93,10 @@ def _hits(pause: FaultWindow, hold: Hold) -> bool:
     return hold.grant.invocation.node in pause.params.get("nodes", ()) and hold.grant.begin_ns < at_ns < until_ns
 
 
-def _others(granted: Sequence[int], hold: Hold, begin_ns: int, end_ns: int) -> bool:
+def _others(grant_times_ns: Sequence[int], hold: Hold, begin_ns: int, end_ns: int) -> bool:
     """Return whether another grant of the same thing came between two times."""
-    own = begin_ns < hold.grant.end_ns < end_ns
-    return bisect_left(granted, end_ns) - bisect_right(granted, begin_ns) > own
+    own_grants = begin_ns < hold.grant.end_ns < end_ns
+    return bisect_left(grant_times_ns, end_ns) - bisect_right(grant_times_ns, begin_ns) > own_grants
 
 
 def unhit(history: History) -> list[str]:

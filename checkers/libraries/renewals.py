@@ -59,22 +59,28 @@ class Renewal:
         kept = 0
         for task, holds in holds_of(history, self.timeout_s).items():
             kept += sum(_is_kept(hold, holds, long_ns) for hold in holds)
-            unrenewed = {hold.grant.row: hold.expiry_ns for hold in holds}
+
+            # A lease that renews itself does not expire before the next fault or stall.
+            first_expiry_ns = {hold.grant.row: hold.expiry_ns for hold in holds}
             for hold in holds:
-                next_ns = (begin_ns for begin_ns, end_ns in troubles if end_ns >= hold.grant.begin_ns)
-                hold.expiry_ns = max(hold.expiry_ns, min(next_ns, default=NEVER_COMPLETES))
+                trouble_begins_ns = (begin_ns for begin_ns, end_ns in troubles if end_ns >= hold.grant.begin_ns)
+                hold.expiry_ns = max(hold.expiry_ns, min(trouble_begins_ns, default=NEVER_COMPLETES))
             if not self.checks_owner:
+                # Called only for its side effect: it shortens the holds that late calls may have ended.
                 HoldDisturbance(holds).symptoms(name_of)
+
             for first, second in conflicts(holds):
-                if second.grant.end_ns >= unrenewed[first.grant.row] and not first.completion_before(second):
+                if second.grant.end_ns >= first_expiry_ns[first.grant.row] and not first.completion_before(second):
                     lapses.setdefault(first.grant.row, self._finding(task, first, second))
-        found = sorted(lapses.values(), key=lambda finding: finding.seen_ns)
-        if len(found) >= LAPSES_MIN and len(found) > kept:
-            return verdict_of(self.name, found[:1])
+
+        findings = sorted(lapses.values(), key=lambda finding: finding.seen_ns)
+        if len(findings) >= LAPSES_MIN and len(findings) > kept:
+            return verdict_of(self.name, findings[:1])
+
         doubt = "a busy machine can starve a single renewal"
-        symptoms = [Symptom(finding.summary, doubt=doubt, cause=Cause.TOO_SLOW) for finding in found]
+        symptoms = [Symptom(finding.summary, doubt=doubt, cause=Cause.TOO_SLOW) for finding in findings]
         proved = f"{kept} holds were kept for {LONG_TIMEOUTS} timeouts."
-        if not (kept or found):
+        if not (kept or findings):
             reason = f"no hold was kept for {LONG_TIMEOUTS} timeouts, so renewals are not proved"
             return Verdict(status="unknown", reasons=(reason,), cause=Cause.TOO_FEW_OPERATIONS)
         return judged(self.name, history, symptoms, {"long_holds": kept}, proved=proved)

@@ -48,14 +48,14 @@ class AtMostHolders:
     def check(self, history: History) -> Verdict:
         """Report the first grant that is one too many."""
         holds, remarks = _holds(history, self.timeout_s, self.checks_owner)
-        full = 0
+        times_full = 0
         for others, last in crowds(holds):
             if len(others) >= self.permits:
                 return verdict_of(self.name, [self._finding(others[-self.permits :], last)])
-            full += len(others) + 1 == self.permits
+            times_full += len(others) + 1 == self.permits
         certain = _certain(holds)
         proved = f"In {len(certain):,} grants, no more than {self.permits} workers held the semaphore at once."
-        return _passed(self.name, holds, {"grants": certain}, proved, remarks, grants_of_the_last_permit=full)
+        return _passed(self.name, holds, {"grants": certain}, proved, remarks, grants_of_the_last_permit=times_full)
 
     def _finding(self, others: Sequence[Hold], last: Hold) -> Finding:
         names = " and ".join(name_of(hold.grant) for hold in others)
@@ -150,18 +150,19 @@ def _certain(holds: Sequence[Hold]) -> list[Hold]:
 
 def _passed(
     checker: str,
-    every: Sequence[Hold],
+    all_holds: Sequence[Hold],
     evidence: dict[str, list[Hold]],
     proved: str,
     remarks: Sequence[str],
-    **optional: int,
+    **extra_counts: int,
 ) -> Verdict:
     """Return the verdict without an anomaly: unknown if most grants were not checked, or too few of some sort."""
-    if 2 * sum(hold.grant.end_ns > hold.disturbed_ns for hold in every) > len(every):
+    unchecked = sum(hold.grant.end_ns > hold.disturbed_ns for hold in all_holds)
+    if 2 * unchecked > len(all_holds):
         return Verdict(status="unknown", reasons=tuple(remarks), cause=Cause.TOO_FEW_OPERATIONS)
     for what, holds in evidence.items():
         if len(holds) < HOLDS_MIN or len({hold.grant.who for hold in holds}) < 2:
             reason = f"only {len(holds)} {what} could be checked, and a verdict needs {HOLDS_MIN}, to 2 workers"
             return Verdict(status="unknown", reasons=(reason, *remarks), cause=Cause.TOO_FEW_OPERATIONS)
-    situations = {what.replace(" ", "_"): len(holds) for what, holds in evidence.items()} | optional
+    situations = {what.replace(" ", "_"): len(holds) for what, holds in evidence.items()} | extra_counts
     return verdict_of(checker, (), proved=proved, reasons=remarks, situations=situations)

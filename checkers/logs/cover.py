@@ -41,7 +41,7 @@ class Cover:
     def add(self, holds: Sequence[LoggedHold]) -> bool:
         """Add the holds of one key. Return whether one of them begins before an earlier one is certainly over."""
         latest_ns = -NEVER_COMPLETES
-        outlived = len(self._outlived_ns)
+        outlived_before = len(self._outlived_ns)
         may_conflict = False
         for hold in holds:
             since_ns = hold.grant.end_ns
@@ -50,6 +50,7 @@ class Cover:
             may_conflict |= since_ns < latest_ns
             if until_ns > latest_ns:
                 latest_ns = until_ns
+
             self.certain += since_ns < until_ns
             self._since.append(hold.grant.invocation.time)
             self._until.append(min(until_ns, ending.invocation.time) if ending else until_ns)
@@ -57,7 +58,9 @@ class Cover:
                 self._unended += hold.expiry_ns < NEVER_COMPLETES
             elif ending.invocation.time > hold.expiry_ns:
                 self._outlived_ns.append(ending.invocation.time - hold.expiry_ns)
-        if len(self._outlived_ns) > outlived:
+
+        # A hold that outlived its time to live may overlap another one, by what the clients logged.
+        if len(self._outlived_ns) > outlived_before:
             beliefs = [_Belief(hold.since_ns, _believed_ns(hold), hold) for hold in holds]
             if pair := next(conflicts(beliefs), None):
                 self.overlaps.append((pair[0].hold, pair[1].hold))
@@ -72,21 +75,23 @@ class Cover:
         order = np.argsort(self._since)
         since = np.array(self._since)[order]
         until = np.minimum(np.array(self._until)[order], last_ns)
+        # Start each hold after all earlier ones have ended, so that overlaps count once.
         begins = np.maximum(since, np.append(first_ns, np.maximum.accumulate(until)[:-1]))
         covered, whole = history.clock.texts(int(np.maximum(until - begins, 0).sum()), last_ns - first_ns)
         return f" They cover {covered} of the {whole} that the history spans."
 
     def notes(self, history: History) -> list[str]:
         """Return a note on the holds that were checked only until they may have expired."""
-        found = []
+        clauses = []
         if self._outlived_ns:
             (total,) = history.clock.texts(sum(self._outlived_ns))
-            found.append(f"holds that outlived their time to live: {len(self._outlived_ns):,}, by {total} in all")
+            clauses.append(f"holds that outlived their time to live: {len(self._outlived_ns):,}, by {total} in all")
         if self._unended:
-            found.append(f"holds without a logged end: {self._unended:,}")
+            clauses.append(f"holds without a logged end: {self._unended:,}")
         hint = "Each was checked only until it may have expired. If the holders renew, include those records"
-        return [f"{'; '.join(found)}. {hint}"] if found else []
+        return [f"{'; '.join(clauses)}. {hint}"] if clauses else []
 
 
 def _believed_ns(hold: LoggedHold) -> int:
+    """Return until when a client believed that it had a hold."""
     return hold.ending.begin_ns if hold.ending else hold.until_ns

@@ -45,32 +45,38 @@ class RecordedElections:
     def check(self, history: History) -> Verdict:
         """Decide every election. The verdict is unknown if the history shows no leader."""
         sightings = of_clients(history)
-        observers = {operation.who for operation in history.operations()}
+        clients = {operation.who for operation in history.operations()}
         campaigns: dict[Any, list[Sighting]] = defaultdict(list)
         for sighting in (sighting for sighting in sightings if sighting.how == CAMPAIGN):
             campaigns[freeze(sighting.election)].append(sighting)
+
         verdicts = [self._of_nodes(history)] if of_nodes(statuses(history)) else []
         if sightings or verdicts:
-            found = [
+            findings = [
                 *two_in_one_term(sightings),
                 *(finding for won in campaigns.values() for finding in older_terms(won)),
             ]
             proved = "Each term had at most one leader."
             situations = {"named_leaders": len(sightings)}
-            verdicts.append(verdict_of(self.name, found, engine=self.name, proved=proved, situations=situations))
+            verdicts.append(verdict_of(self.name, findings, engine=self.name, proved=proved, situations=situations))
+
+        # Two leaders at once are an anomaly only with leases, or without terms.
         answers = [campaign.answer.value or {} for campaign in history.operations([CAMPAIGN]) if campaign.answer]
         if not verdicts or any(self.ttl_s or "ttl_s" in answer or "term" not in answer for answer in answers):
-            at_once = OneHolderPerKey(CAMPAIGN, self.ttl_s, reentrant=self.reentrant).check(history)
-            verdicts += [] if verdicts and at_once.cause is Cause.TOO_FEW_OPERATIONS else [at_once]
-        if len(observers) == 1 and all(sighting.how == CAMPAIGN for sighting in sightings) and not statuses(history):
-            verdicts += [] if any(verdict.status != "valid" for verdict in verdicts) else [alone(min(observers))]
+            exclusion = OneHolderPerKey(CAMPAIGN, self.ttl_s, reentrant=self.reentrant).check(history)
+            verdicts += [] if verdicts and exclusion.cause is Cause.TOO_FEW_OPERATIONS else [exclusion]
+
+        # The campaigns of a single client cannot show a second leader.
+        if len(clients) == 1 and all(sighting.how == CAMPAIGN for sighting in sightings) and not statuses(history):
+            verdicts += [] if any(verdict.status != "valid" for verdict in verdicts) else [alone(min(clients))]
         return merge(verdicts)
 
     def _of_nodes(self, history: History) -> Verdict:
-        strict = SingleLeader(are_atomic=True).check(history)
-        if self.atomic_statuses or not strict.anomalies:
-            return strict
+        """Judge the nodes' statuses. The verdict is unknown if an anomaly needs an atomicity that nobody declared."""
+        if_atomic = SingleLeader(are_atomic=True).check(history)
+        if self.atomic_statuses or not if_atomic.anomalies:
+            return if_atomic
         if (proved := SingleLeader().check(history)).anomalies:
             return proved
         hint = "If each status gives the role and the term of one moment, add --atomic-statuses"
-        return Verdict(status="unknown", reasons=(f"{strict.anomalies[0].summary}. {hint}",))
+        return Verdict(status="unknown", reasons=(f"{if_atomic.anomalies[0].summary}. {hint}",))

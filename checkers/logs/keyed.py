@@ -117,6 +117,7 @@ class OneHolderPerKey:
         columns = history.columns
         for operation in history.operations((self.grant, "renew", "submit", *ENDS, *ROLES)):
             by_key[keys[operation.row]].append(operation)
+
         askers = {*columns.only([self.grant]).process.tolist()}
         reader = HoldReader(history, self.grant, self.ttl_s, askers, reentrant=self.reentrant)
         seen = _Seen()
@@ -124,6 +125,7 @@ class OneHolderPerKey:
             self._check_key(history, operations, reader, seen)
         if reader.regrants and not self.reentrant:
             seen.doubts.append(self._regranted(history, *reader.regrants[0]))
+
         notes = self._notes(history, reader, seen)
         certain = seen.cover.certain
         if seen.doubts and not seen.found:
@@ -138,6 +140,7 @@ class OneHolderPerKey:
                 return msgspec.structs.replace(unknown, reasons=(*notes,))
         elif not seen.found and self.grant != "claim" and all(map(_is_of_one_client, by_key.values())):
             notes.append(_UNSHARED)
+
         proved = f"No client got what another one still had (holds checked: {certain:,}).{seen.cover.share(history)}"
         if self.at_most_once:
             proved += " No task was claimed twice."
@@ -145,21 +148,25 @@ class OneHolderPerKey:
         return verdict_of(self.name, found, engine=ENGINE, proved=proved, reasons=notes, situations={"holds": certain})
 
     def _check_key(self, history: History, operations: list[Operation], reader: HoldReader, seen: _Seen) -> None:
+        """Check the operations on one key, and add the anomalies, doubts and counts to `seen`."""
         grants = [operation for operation in operations if operation.invocation.f == self.grant and operation.answer]
         if self.grant == "claim" and _is_resubmitted(operations, grants):
             seen.resubmitted += 1
             return
-        ignored = reader.foreign_renewals
-        certain = seen.cover.certain
+
+        foreign_renewals_before = reader.foreign_renewals
+        certain_before = seen.cover.certain
         holds = reader.holds(operations)
         may_conflict = seen.cover.add(holds)
+
         if self.grant == "acquire" and any(grant.completion and grant.completion.value for grant in grants):
             seen.found += _broken_fencing(history, grants)
         if self.at_most_once:
-            seen.cover.certain = certain + len(holds)
+            seen.cover.certain = certain_before + len(holds)
             if again := next((grant for grant in grants[1:] if not _are_copies(grants[0], grant)), None):
                 seen.found.append(_twice(history, "got", grants[0], again, "a task is handed out at most once"))
                 return
+
         if self.at_least_once and may_conflict:  # so a completion ends a claim like any other end
             holds = [hold.without_completion() for hold in holds]
         if may_conflict and (pair := _certain_conflict(holds)):
@@ -167,26 +174,33 @@ class OneHolderPerKey:
             return
         if self.grant == "claim":
             self._check_runs(history, operations, grants, seen)
+
         if may_conflict and not seen.doubts and (pair := next(conflicts(holds), None)):
-            is_late = not any(conflicts([hold.undoubted() for hold in holds]))
-            seen.doubts.append(f"{self._finding(history, *pair).summary}. {_LATE_END if is_late else _NO_TTL}")
-        if reader.foreign_renewals > ignored:
+            needs_late_end = not any(conflicts([hold.undoubted() for hold in holds]))
+            seen.doubts.append(f"{self._finding(history, *pair).summary}. {_LATE_END if needs_late_end else _NO_TTL}")
+        if reader.foreign_renewals > foreign_renewals_before:
             self._check_renewers(history, operations, seen)
 
     def _check_runs(self, history: History, operations: list[Operation], claims: list[Operation], seen: _Seen) -> None:
         """Look for a task that was completed twice, or claimed again after its completion."""
-        done = [operation for operation in operations if operation.invocation.f == "complete" and operation.answer]
-        if len(done) < 2:
-            if self.at_least_once and done and claims and done[0].end_ns < claims[-1].begin_ns:
+        completions = [
+            operation for operation in operations if operation.invocation.f == "complete" and operation.answer
+        ]
+        if len(completions) < 2:
+            if self.at_least_once and completions and claims and completions[0].end_ns < claims[-1].begin_ns:
                 seen.allowed.append(_twice(history, "got", claims[0], claims[-1], ""))
             return
-        first = done[0]
-        second = next((op for op in done if op.who != first.who), done[-1])
+
+        first = completions[0]
+        second = next((op for op in completions if op.who != first.who), completions[-1])
         finding = _twice(history, "completed", first, second, "a task is completed only once")
         are_helpers = first.who != second.who and {first.who, second.who}.isdisjoint(claim.who for claim in claims)
-        own = [claim for claim in claims if claim.who == first.who == second.who] or claims
+        its_claims = [claim for claim in claims if claim.who == first.who == second.who] or claims
         failures = sum(operation.invocation.f == "fail" and operation.outcome != "fail" for operation in operations)
-        has_two_claims = len(claims) - failures > 1 and len(own) > 1 and not _are_copies(own[0], own[-1])
+        has_two_claims = (
+            len(claims) - failures > 1 and len(its_claims) > 1 and not _are_copies(its_claims[0], its_claims[-1])
+        )
+
         if self.at_least_once:
             seen.allowed.append(finding)
         elif (has_two_claims or are_helpers) and not _are_copies(first, second):
@@ -200,10 +214,12 @@ class OneHolderPerKey:
         holds = HoldReader(history, self.grant, self.ttl_s, everybody, reentrant=self.reentrant).holds(operations)
         if not (pair := next(conflicts(holds), None)):
             return
+
         renewers = {operation.who for operation in operations if operation.invocation.f == "renew"}
         helped_ns = min(  # from then on, others may renew for a holder that never does so itself
             (hold.grant.begin_ns for hold in holds if hold.grant.who not in renewers), default=NEVER_COMPLETES
         )
+        # Keep only the holds that renewals prove, without those of clients that may renew for somebody else.
         renewed = [
             replace(hold.undoubted(), alive_ns=(hold.renewal or hold.grant).begin_ns)
             for hold in holds
@@ -218,6 +234,7 @@ class OneHolderPerKey:
             seen.doubts.append(f"{self._finding(history, *pair).summary}. {hint}. {_HELPED}")
 
     def _regranted(self, history: History, hold: LoggedHold, again: Operation) -> str:
+        """Return the doubt about a client that was granted what it already held."""
         what = _GRANTS[self.grant][1].format(again.invocation.key)
         first_at, other = moments(history, hold.grant.events[-1], again.events[-1])
         ttl_hint = f". {_NO_TTL}" if hold.ttl_s is None else ""
@@ -289,15 +306,15 @@ def _certain_conflict(holds: Sequence[LoggedHold]) -> tuple[Hold, Hold] | None:
 
 def _broken_fencing(history: History, grants: Sequence[Operation]) -> list[Finding]:
     """Return the grants whose token did not grow. A client may get its last token again."""
-    last: dict[Client, int] = {}
+    last_token: dict[Client, int] = {}
     fenced: list[tuple[int, Operation]] = []
     for grant in sorted(grants, key=lambda op: op.end_ns):
         who = grant.invocation.process
         token = details_of(history, grant).token
-        if token is not None and token != last.get(who):
-            last[who] = token
+        if token is not None and token != last_token.get(who):
+            last_token[who] = token
             fenced.append((token, grant))
-    if all(token < other for (token, _), (other, _) in pairwise(fenced)):
+    if all(token < next_token for (token, _), (next_token, _) in pairwise(fenced)):
         return []
     key = grants[0].invocation.key
     return wrong_tokens([LeaseHold(grant, key=key, token=token) for token, grant in fenced])
@@ -320,8 +337,9 @@ def _are_copies(first: Operation, other: Operation) -> bool:
     return (first.who, first.begin_ns) == (other.who, other.begin_ns)
 
 
-def _twice(history: History, did: str, first: Operation, second: Operation, rule: str) -> Finding:
+def _twice(history: History, verb: str, first: Operation, second: Operation, rule: str) -> Finding:
+    """Return the anomaly "job ran twice" for two claims or two completions of a task."""
     task = first.invocation.key
-    first_at, other = moments(history, first.events[-1], second.events[-1])
-    summary = f"{first.who} {did} the task {task}{first_at}, and {second.who} {did} it again{other}"
+    first_at, second_at = moments(history, first.events[-1], second.events[-1])
+    summary = f"{first.who} {verb} the task {task}{first_at}, and {second.who} {verb} it again{second_at}"
     return Finding("job ran twice", summary, events_of(first, second), task, wrong=second, why=f"But {rule}.")

@@ -108,10 +108,11 @@ class HoldReader:
         holds: list[LoggedHold] = []
         held: dict[Client, LoggedHold] = {}
         may_hold: set[Client] = set()
-        foreign: list[Operation] = []
-        stray: list[Operation] = []
-        unanswered_ns: dict[Client, int] = {}
-        for operation in self._untied(operations, held):
+        foreign_ends: list[Operation] = []
+        stray_ends: list[Operation] = []
+        unanswered_end_ns: dict[Client, int] = {}
+
+        for operation in self._with_ties_ordered(operations, held):
             f = operation.invocation.f
             who = operation.invocation.process
             outcome = operation.outcome
@@ -123,11 +124,11 @@ class HoldReader:
                 if who not in may_hold and outcome != "fail" and not self._steps_down(who):
                     # Only an outsider, such as an operator, may mean to end another client's lock or claim.
                     is_stray = who in self._askers or self._grant == "campaign"
-                    (stray if is_stray and outcome == "ok" else foreign).append(operation)
+                    (stray_ends if is_stray and outcome == "ok" else foreign_ends).append(operation)
                 if outcome == "ok":
                     may_hold.discard(who)
                 elif outcome != "fail":
-                    unanswered_ns.setdefault(who, operation.begin_ns)
+                    unanswered_end_ns.setdefault(who, operation.begin_ns)
             elif f in ROLES:
                 if hold := held.pop(who, None):
                     hold.ending = operation
@@ -139,12 +140,13 @@ class HoldReader:
                 may_hold.add(who)
                 if hold := self._granted(operation, held.get(who), is_answered=outcome == "ok"):
                     held[who] = hold
-                    hold.doubted_ns = unanswered_ns.get(who, NEVER_COMPLETES)
+                    hold.doubted_ns = unanswered_end_ns.get(who, NEVER_COMPLETES)
                     holds.append(hold)
-        if foreign or stray:
-            self.foreign_ends += len(foreign) + len(stray)
-            _doubt(holds, stray)
-            _disturb(holds, foreign)
+
+        if foreign_ends or stray_ends:
+            self.foreign_ends += len(foreign_ends) + len(stray_ends)
+            _doubt(holds, stray_ends)
+            _disturb(holds, foreign_ends)
         return holds
 
     def _steps_down(self, who: Client) -> bool:
@@ -160,10 +162,12 @@ class HoldReader:
             ttl_s = hold.ttl_s if hold else self._ttl_s
         length_ns = math.inf if ttl_s is None else ttl_s * (1 - CLOCKS_AGREE) * 1e9
         expiry_ns = begin_ns + int(length_ns) if length_ns < 2**62 else NEVER_COMPLETES
+
         if not is_answered:
             if hold:  # it may have shortened the lease
                 hold.expiry_ns = min(hold.expiry_ns, expiry_ns)
             return None
+
         self.lacks_ttl |= ttl_s is None
         if hold and begin_ns < hold.expiry_ns:
             if operation.invocation.f == "renew":
@@ -175,7 +179,9 @@ class HoldReader:
             hold.expiry_ns = begin_ns
         return LoggedHold(operation, expiry_ns, ttl_s=ttl_s)
 
-    def _untied(self, operations: Sequence[Operation], held: Mapping[Client, LoggedHold]) -> Iterable[Operation]:
+    def _with_ties_ordered(
+        self, operations: Sequence[Operation], held: Mapping[Client, LoggedHold]
+    ) -> Iterable[Operation]:
         """Return the operations in an order that does not depend on that of lines with the same time.
 
         Args:
@@ -189,7 +195,10 @@ class HoldReader:
     def _in_turn(
         self, moment: Iterable[Operation], time_ns: int, held: Mapping[Client, LoggedHold]
     ) -> Iterator[Operation]:
-        """Yield operations with one time. A holder ends its hold before it gets a new one; any other client after."""
+        """Yield the operations that share one timestamp, client by client.
+
+        A holder ends its hold before it gets a new grant. Any other client gets its grant first.
+        """
         by_client: dict[Client, tuple[list[Operation], list[Operation], list[Operation]]] = {}
         for operation in sorted(moment, key=lambda op: op.end_ns, reverse=True):
             f = operation.invocation.f
@@ -200,10 +209,13 @@ class HoldReader:
                 ends.append(operation)
             else:
                 grants.append(operation)
+
+        # Clients with a grant come first.
         for who, (grants, renewals, ends) in sorted(by_client.items(), key=lambda item: not item[1][0]):
             while grants or renewals or ends:
                 must_end = who in held and time_ns < held[who].expiry_ns and not self._reentrant
-                yield ((renewals or ends or grants) if must_end else (grants or renewals or ends)).pop()
+                queue = (renewals or ends or grants) if must_end else (grants or renewals or ends)
+                yield queue.pop()
 
 
 def _only_claimer(holds: Sequence[LoggedHold], may_hold: set[Client], helper: Client) -> Client:
@@ -215,7 +227,7 @@ def _only_claimer(holds: Sequence[LoggedHold], may_hold: set[Client], helper: Cl
 
 
 def _disturb(holds: Sequence[LoggedHold], foreign: Sequence[Operation]) -> None:
-    """Note for each hold from when on the call of a client without a hold may have ended it."""
+    """Record in each hold the earliest time at which a call of a client without a hold may have ended it."""
     doubted_ns = next((op.begin_ns for op in foreign if not op.answer), NEVER_COMPLETES)
     at = 0
     foreign = [op for op in foreign if op.answer]
