@@ -232,13 +232,14 @@ def leaders_at_once(reading: ElectionReading) -> Iterator[Finding]:
 
 def unseen_leaders(reading: ElectionReading) -> Iterator[Finding]:
     """Find the answers of `leader` that name another one, or none, although one client certainly led all the while."""
-    led = reading.led
-    begins = [hold.since_ns for hold in led]
+    reigns = reading.led
+    begins = [hold.since_ns for hold in reigns]
     for leader_read in reading.leader_reads:
-        begun = bisect_left(begins, leader_read.begin_ns)  # events of the same time may have happened in either order
-        if not begun or leader_read.end_ns >= led[begun - 1].until_ns:
+        # Events of the same time may have happened in either order.
+        begun_count = bisect_left(begins, leader_read.begin_ns)
+        if not begun_count or leader_read.end_ns >= reigns[begun_count - 1].until_ns:
             continue
-        reign = led[begun - 1]
+        reign = reigns[begun_count - 1]
         value = leader_read.events[-1].value or {}
         leader = value.get("id")
         term = value.get("term")

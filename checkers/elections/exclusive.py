@@ -70,14 +70,14 @@ class ExclusiveLeader:
             return verdict_of(self.name, (), checks=[checks.not_applicable(self.name, "the cluster has one node")])
 
         all_reigns = list(_reigns(answers, lambda earlier, later: later.end_ns - earlier.end_ns <= GAP_NS))
-        reigns = self._long(all_reigns)
-        symptoms = [self._symptom(history, *overlap) for overlap in self._overlaps(reigns)]
+        long_reigns = self._long(all_reigns)
+        symptoms = [self._symptom(history, *overlap) for overlap in self._overlaps(long_reigns)]
         if not symptoms:
-            symptoms = [*self._with_gaps(history, answers)]
+            symptoms = [*self._undecided_overlaps(history, answers)]
 
         # If leaders change all the time, no reign is long. But a replaced leader could still have gone on leading.
         # Count the answers that could have shown a second leader: a pass without any would mean nothing.
-        compared = _count_during_other_reigns(answers, reigns)
+        compared = _count_during_other_reigns(answers, long_reigns)
         if not compared:
             compared = _count_during_other_reigns(self._of_replaced_leaders(answers), all_reigns)
         return judged(self.name, history, symptoms, {"answers_while_another_node_led": compared})
@@ -109,7 +109,7 @@ class ExclusiveLeader:
             if self._is_long(begin_ns, end_ns):
                 yield _Overlap(first, other, begin_ns, end_ns)
 
-    def _with_gaps(self, history: History, answers: Sequence[Status]) -> Iterator[Symptom]:
+    def _undecided_overlaps(self, history: History, answers: Sequence[Status]) -> Iterator[Symptom]:
         """Yield the overlaps in which both nodes gave several answers, but not all.
 
         Here a reign spans any silence, unless a fault stopped the node. The node may have stepped down in that silence,

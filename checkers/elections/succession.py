@@ -70,18 +70,20 @@ class Succession:
                 continue
             last_before = {status.node: status for status in answers if status.end_ns <= fault.inject_ns}
             leaders = [status for status in last_before.values() if status.role == "leader"]
-            others = [node for node in self.nodes if not fault.may_hit(node)]
+            survivors = [node for node in self.nodes if not fault.may_hit(node)]
             # A successor is needed only if the fault has hit every node that claimed to lead.
-            if not leaders or any(leader.node in others for leader in leaders):
+            if not leaders or any(leader.node in survivors for leader in leaders):
                 continue
 
             end_ns = fault.heal_ns or 0
-            of_others = (status for status in answers if status.node in others)
-            during = [status for status in of_others if fault.inject_ns <= status.end_ns and status.begin_ns <= end_ns]
+            of_survivors = (status for status in answers if status.node in survivors)
+            during = [
+                status for status in of_survivors if fault.inject_ns <= status.end_ns and status.begin_ns <= end_ns
+            ]
             if any(status.role == "leader" for status in during):
                 successors += 1
-            elif self._has_majority(others, [*last_before.values(), *during]):
-                symptoms += self._symptoms(history, fault, leaders[0], others, during)
+            elif self._has_majority(survivors, [*last_before.values(), *during]):
+                symptoms += self._symptoms(history, fault, leaders[0], survivors, during)
 
         # Once any failover has worked, one that was merely slow is no reason for doubt.
         symptoms = [symptom for symptom in symptoms if symptom.finding or not successors]
@@ -140,19 +142,21 @@ def _short_lived(history: History, answers: Sequence[Status]) -> list[Symptom]:
     ends = [(op, history.value(op, EndedEvent)) for op in history.non_client_events if (op.f, op.type) == (ENDED, "ok")]
 
     def process_of(status: Status) -> tuple[str, int]:
+        """Identify the server process that gave a status: its node, and the number of earlier exits there."""
         return status.node, sum(op.node == status.node and end.time_ns < status.begin_ns for op, end in ends)
 
     exits: list[tuple[Status, Op]] = []
-    for (node, _), of_node in groupby((status for status in answers if status.role == "leader"), process_of):
-        reign = [*of_node]
+    for (node, _), leader_statuses in groupby((status for status in answers if status.role == "leader"), process_of):
+        reign = [*leader_statuses]
         begin_ns = reign[0].begin_ns
         if not first_fault_ns or begin_ns < first_fault_ns:
             continue
-        lasting_ns = begin_ns + LASTING_S * SECOND_NS
-        soon = [(op, end) for op, end in ends if op.node == node and begin_ns < end.time_ns < lasting_ns]
-        if not soon and reign[-1].begin_ns >= lasting_ns:
+        established_ns = begin_ns + LASTING_S * SECOND_NS
+        early_exits = [(op, end) for op, end in ends if op.node == node and begin_ns < end.time_ns < established_ns]
+        # One successor that lasts is enough to pass.
+        if not early_exits and reign[-1].begin_ns >= established_ns:
             return []
-        exits += [(reign[0], op) for op, end in soon[:1] if _is_unprovoked(history, node, begin_ns, end)]
+        exits += [(reign[0], op) for op, end in early_exits[:1] if _is_unprovoked(history, node, begin_ns, end)]
 
     if len(exits) < 2:
         return []
@@ -162,21 +166,24 @@ def _short_lived(history: History, answers: Sequence[Status]) -> list[Symptom]:
     return [Symptom(seen, Finding("no successor", seen, witness))]
 
 
-def _is_unprovoked(history: History, node: str, led_ns: int, end: EndedEvent) -> bool:
-    """Return whether nothing but the loss of one other node, before its reign, preceded the exit of a leader."""
+def _is_unprovoked(history: History, node: str, reign_begin_ns: int, end: EndedEvent) -> bool:
+    """Return whether a leader's exit has no outside cause: no signal, shortage, stall, rival leader or fault.
+
+    A fault that took another node down before this leader's reign does not count as a cause.
+    """
     if end.is_from_outside or end.shortage:
         return False
-    if any(stall.begin_ns < end.time_ns and led_ns < stall.end_ns for stall in stalls(history)):
+    if any(stall.begin_ns < end.time_ns and reign_begin_ns < stall.end_ns for stall in stalls(history)):
         return False
 
     for fault in history.faults:
         is_during_life = fault.inject_ns < end.time_ns and (end.born_ns or 0) < (fault.heal_ns or end.time_ns)
-        took_predecessor = fault.kind in _DOWN and not fault.may_hit(node) and fault.inject_ns < led_ns
+        took_predecessor = fault.kind in _DOWN and not fault.may_hit(node) and fault.inject_ns < reign_begin_ns
         if is_during_life and not took_predecessor:
             return False
     # A leader may exit because another node has displaced it.
     rivals = (status for status in statuses(history) if status.role == "leader" and status.node != node)
-    return not any(led_ns < status.end_ns < end.time_ns for status in rivals)
+    return not any(reign_begin_ns < status.end_ns < end.time_ns for status in rivals)
 
 
 def _alone_since_ns(history: History, fault: FaultWindow, end_ns: int) -> int:

@@ -16,7 +16,7 @@ from kingslayer.promises.row import Promise
 
 
 def of_reads(run: JudgedRun, promise: Promise) -> Pieces:
-    """Return the reads that began after a change of their key. A successful `cas` is both."""
+    """Return the reads that began after a change of their key. A successful `cas` is both a read and a change."""
     history = run.history
     columns = history.columns
     is_ok = columns.outcome == OK
@@ -24,17 +24,18 @@ def of_reads(run: JudgedRun, promise: Promise) -> Pieces:
     changes = np.flatnonzero(is_ok & named(columns, ("write", "cas", "add", "append")))
 
     # Each key gets a range of numbers for its events, so that one sorted array has the changes of all keys.
-    base = columns.key.astype(np.int64) * len(history)
-    changed = np.sort(base[changes] + columns.complete[changes])
-    first = np.searchsorted(changed, base[reads])
-    follows_a_change = first < np.searchsorted(changed, base[reads] + columns.invoke[reads])
+    key_offset = columns.key.astype(np.int64) * len(history)
+    change_ends = np.sort(key_offset[changes] + columns.complete[changes])
+    first_change = np.searchsorted(change_ends, key_offset[reads])
+    follows_a_change = first_change < np.searchsorted(change_ends, key_offset[reads] + columns.invoke[reads])
     reads = reads[follows_a_change]
 
     # A set or a list must still show its first element. A register shows only its last write, or else one of unknown
     # outcome, so its durability is left to the canaries.
     keeps_all = "add" in columns.fs or "append" in columns.fs
-    last = np.searchsorted(changed, base[reads] + columns.complete[reads]) - 1
-    made = changed[first[follows_a_change] if keeps_all else last] - base[reads]
+    last_change = np.searchsorted(change_ends, key_offset[reads] + columns.complete[reads]) - 1
+    tested_change = first_change[follows_a_change] if keeps_all else last_change
+    made = change_ends[tested_change] - key_offset[reads]
     return Pieces(promise, made, columns.invoke[reads], columns.complete[reads], is_read_back=keeps_all)
 
 

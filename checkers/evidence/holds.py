@@ -84,6 +84,7 @@ class HoldsOfRun:
                     self._add_succession(hold, successor)
 
     def _add_denials(self, hold: LeaseHold, successor: LeaseHold | None) -> None:
+        """Record the renewals and checks of a hold that were rejected, or were told that the hold had ended."""
         ends = [*hold.released, successor.grant] if successor else hold.released
         gone = {call.row for call in hold.gone}
         for call in hold.calls:
@@ -93,6 +94,7 @@ class HoldsOfRun:
                 self.denials.append(_Denial(hold, call, last_before(call, ends)))
 
     def _add_visits(self, hold: LeaseHold) -> None:
+        """Record the requests for a key that observers and rivals sent during a hold."""
         requests = self._requests[freeze(hold.key)]
         first = bisect_left(requests, hold.since_ns, key=BEGIN)
         last = bisect_left(requests, hold.until_ns, key=BEGIN)
@@ -109,11 +111,12 @@ class HoldsOfRun:
                 self.rivals.append(_Visit(request, renewal, until_ns))
 
     def _add_succession(self, hold: LeaseHold, successor: LeaseHold) -> None:
-        grant = successor.grant
-        renewal = max([hold.grant, *(other for other in hold.renewed if other.ret < grant.ret)], key=BEGIN)
-        disconnect = self._disconnects.between(hold.grant, grant)
-        may_be_released = any(end.outcome != "fail" and end.invoke < grant.ret for end in hold.releases)
-        self.successions.append(_Succession(hold, successor, renewal, disconnect, may_be_released))
+        """Record two successive holds of a key, with what may have ended the first one."""
+        next_grant = successor.grant
+        last_renewal = max([hold.grant, *(other for other in hold.renewed if other.ret < next_grant.ret)], key=BEGIN)
+        disconnect = self._disconnects.between(hold.grant, next_grant)
+        may_be_released = any(end.outcome != "fail" and end.invoke < next_grant.ret for end in hold.releases)
+        self.successions.append(_Succession(hold, successor, last_renewal, disconnect, may_be_released))
 
 
 def read_backs(reading: HoldsOfRun) -> Iterator[Operation]:
@@ -123,7 +126,7 @@ def read_backs(reading: HoldsOfRun) -> Iterator[Operation]:
 
 
 def confirmations(reading: HoldsOfRun, promise: Promise | None) -> Iterator[EvidencePiece]:
-    """Yield the answers that a hold existed, while it had to."""
+    """Yield the answers that confirmed a hold at a time when the hold had to exist."""
     for hold in reading.holds:
         questions = [call for call in (*hold.renewed, *hold.seen) if call.invocation.f not in roles.EXCLUSIVE_TAKES]
         renewals = hold.renewals
@@ -155,14 +158,15 @@ def denials_after_expiry(reading: HoldsOfRun, promise: Promise) -> Iterator[Evid
 
 
 def _is_overdue(reading: HoldsOfRun, hold: LeaseHold, renewal: Operation, call: Operation) -> bool:
-    """Return whether only its expiry can have ended a hold before a call, and had to."""
+    """Return whether a hold must have expired before a call, and nothing else can have ended it."""
     doubtful = (*hold.maybe_renewed, *hold.releases)
     if any(other.row < call.row and other.outcome == "info" for other in doubtful):
         return False
     # After a fault, a server may begin each time to live again.
     heals_ns = [fault.end_ns or call.begin_ns for fault in reading.history.faults if fault.inject_ns < call.begin_ns]
     ttl_ns = hold.exists_until_ns(renewal) - renewal.begin_ns
-    return call.begin_ns > max([renewal.end_ns, *heals_ns]) + ttl_ns + reading.late_ns
+    ttl_start_ns = max([renewal.end_ns, *heals_ns])
+    return call.begin_ns > ttl_start_ns + ttl_ns + reading.late_ns
 
 
 def observations(reading: HoldsOfRun, promise: Promise | None) -> Iterator[EvidencePiece]:
@@ -177,8 +181,8 @@ def rivals_kept_out(reading: HoldsOfRun, promise: Promise | None) -> Iterator[Ev
     """Yield the requests that were refused or left waiting while their key had to stay taken."""
     for request, renewal, until_ns in reading.rivals:
         end = request.events[-1]
-        is_within = end.time < until_ns
-        if _has_seen_state(request) and is_within:
+        ended_during_hold = end.time < until_ns
+        if _has_seen_state(request) and ended_during_hold:
             yield EvidencePiece(promise, renewal, request, is_read_back=True)
             continue
 
@@ -186,14 +190,15 @@ def rivals_kept_out(reading: HoldsOfRun, promise: Promise | None) -> Iterator[Ev
         # A node that is down or cut off also lets requests wait or fail.
         if not reading.serving.has_served(request, by_ns=min(end.time, until_ns)):
             continue
+
         failure = failure_of(end)
-        if is_within:
+        if ended_during_hold:
             is_refused = failure is Failure.REFUSED and (can_wait or not reading.marks_refusals)
             is_withheld = is_refused or (can_wait and failure is Failure.TIMEOUT)
         else:
             is_withheld = can_wait and failure in (None, Failure.REFUSED, Failure.TIMEOUT)
         if is_withheld:
-            yield EvidencePiece(promise, renewal, request, is_read_back=is_within, is_wait=True)
+            yield EvidencePiece(promise, renewal, request, is_read_back=ended_during_hold, is_wait=True)
 
 
 def woken_waiters(reading: HoldsOfRun, promise: Promise) -> Iterator[EvidencePiece]:
@@ -258,6 +263,7 @@ class _ServingNodes:
         return period == 0 or self._first_answers_ns.get((request.invocation.node, period), by_ns) < by_ns
 
     def _period(self, request: Operation) -> int:
+        """Return the number of the period between fault events in which a request began; 0 is before all faults."""
         return bisect_right(self._edges_ns, request.begin_ns)
 
 

@@ -76,7 +76,7 @@ def place(history: History, event: Op) -> int:
 
 
 def in_columns(history: History, pieces: Iterable[EvidencePiece]) -> Iterator[Pieces]:
-    """Yield the pieces of each promise."""
+    """Group pieces of evidence by promise, and yield each group as columns."""
     rows = defaultdict(list)
     completions = history.columns.complete.tolist()
     for promise, state, answer, *details, is_wait in pieces:
@@ -112,5 +112,5 @@ class Disconnects:
 
     def between(self, grant: Operation, next_grant: Operation) -> Operation | None:
         """Return the first disconnect of a holder between its grant and the next one."""
-        own = self._by_client[grant.who]
-        return next((disconnect for disconnect in own if grant.ret < disconnect.invoke < next_grant.ret), None)
+        disconnects = self._by_client[grant.who]
+        return next((disconnect for disconnect in disconnects if grant.ret < disconnect.invoke < next_grant.ret), None)

@@ -81,9 +81,13 @@ def tally(history: History, found: Iterable[Pieces]) -> dict[tuple[Promise, str]
 
 
 def _under(pieces: Pieces, strikes: Sequence[_Strike]) -> Iterator[_Selection]:
-    """Select the pieces that count under some faults. Those across a fault come first: they are the better examples."""
+    """Select the evidence that counts under these faults.
+
+    Evidence about state from before a fault comes first, because it gives the better examples. Then come the answers
+    during a fault.
+    """
     for strike in strikes:
-        yield _Selection(_is_met(pieces, strike) & (strike.active < pieces.given), strike.fault)
+        yield _Selection(_was_binding(pieces, strike) & (strike.active < pieces.given), strike.fault)
     for strike in strikes:
         yield _Selection((strike.active < pieces.given) & (pieces.given < strike.healing), strike.fault)
 
@@ -91,10 +95,12 @@ def _under(pieces: Pieces, strikes: Sequence[_Strike]) -> Iterator[_Selection]:
 def _read_back(pieces: Pieces, restarts: Sequence[_Strike]) -> Iterator[_Selection]:
     """Select the pieces that found a state from before a restart, when the servers had been started again."""
     for strike in restarts:
-        yield _Selection(_is_met(pieces, strike) & (strike.healing < pieces.asked) & pieces.is_read_back, strike.fault)
+        yield _Selection(
+            _was_binding(pieces, strike) & (strike.healing < pieces.asked) & pieces.is_read_back, strike.fault
+        )
 
 
-def _is_met(pieces: Pieces, strike: _Strike) -> NDArray[np.bool_]:
+def _was_binding(pieces: Pieces, strike: _Strike) -> NDArray[np.bool_]:
     """Return the mask of the pieces whose state was binding when a fault began."""
     return (pieces.made < strike.begun) & (strike.fault.inject_ns < pieces.binds_until_ns)
 

@@ -76,11 +76,14 @@ class _Absences:
     def evidence(
         self, promise: Promise, log: TaskLog, state: Operation, *, since_ns: int = 0, until_ns: int = NEVER_COMPLETES
     ) -> Iterator[EvidencePiece]:
-        """Yield at most one claim after `state` and between two times: the last that found nothing, or else any."""
+        """Yield at most one claim that did not get the task, after `state` and between the two times.
+
+        Prefer the last claim that found no task at all. Otherwise, use the first answered claim.
+        """
         since_ns = max(since_ns, state.end_ns)
-        ended = bisect_left(self._empty, until_ns, key=attrgetter("end"))
-        empty = [*self._empty[max(0, ended - 1) : ended], *self._refused[log.id]]
-        proofs = [op for op in empty if since_ns <= op.begin and op.end < until_ns and _could_get(op, log)]
+        ended_count = bisect_left(self._empty, until_ns, key=attrgetter("end"))
+        empty_claims = [*self._empty[max(0, ended_count - 1) : ended_count], *self._refused[log.id]]
+        proofs = [op for op in empty_claims if since_ns <= op.begin and op.end < until_ns and _could_get(op, log)]
         if proofs:
             yield EvidencePiece(promise, state, max(proofs, key=attrgetter("end")).operation)
             return
@@ -102,6 +105,7 @@ def _could_get(claim: TaskOp, log: TaskLog) -> bool:
 
 
 def _deliveries(tasks: TaskHistory) -> Iterator[_Delivery]:
+    """Yield the first claim of each acknowledged task, with the submit that preceded the claim."""
     for log in tasks.logs.values():
         if not (log.grants and log.submits and log.submits[-1].succeeded):
             continue
@@ -179,6 +183,7 @@ def _renewals(hold: ClaimHold) -> list[Operation]:
 
 
 def _valid_until_ns(hold: ClaimHold) -> int:
+    """Return until when a claim was certainly valid."""
     return min(hold.promised_ns, hold.alive_ns, hold.disturbed_ns)
 
 
@@ -257,6 +262,7 @@ def successive_claims(reading: TasksOfRun, promise: Promise) -> Iterator[Evidenc
 
 
 def _ends_before(hold: ClaimHold, grant: Operation) -> list[TaskOp]:
+    """Return the calls that may have ended a claim before another grant returned."""
     return [op for op in hold.ends if op.operation.invoke < grant.ret]
 
 
@@ -342,6 +348,7 @@ def _stays_finished(
 
 
 def _answered_submits(history: History, tasks: TaskHistory) -> Iterator[tuple[TaskLog, Operation]]:
+    """Yield each submit that was accepted or rejected, with the log of its task."""
     for submit in history.operations(["submit"]):
         log = tasks.logs.get(submit.invocation.key)
         if log is None or not (submit.answer or is_rejected(submit, history)):

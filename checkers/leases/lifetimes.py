@@ -65,7 +65,7 @@ class CertainUntil(NamedTuple):
     proof: tuple[Operation, ...]
 
     def until(self, time: str) -> str:
-        """Return what ended the certain time, for messages, with `until_ns` as a text."""
+        """Return a phrase such as "until it gave it up at 2.5 s". `time` is `until_ns`, already formatted."""
         return self.why.format(time)
 
 
@@ -167,7 +167,7 @@ class LeaseHold(Hold):
         return max(self.ttl_ns, int(ttl_s * SECOND_NS)) if isinstance(ttl_s, int | float) else self.ttl_ns
 
     def ttl_of(self, renewal: Operation) -> str:
-        """Return that time for messages."""
+        """Return the time to live of the grant or a renewal as text, such as "3 s"."""
         return "an unlimited time" if self.ttl_ns == UNLIMITED_NS else f"{self.ttl_ns_of(renewal) / SECOND_NS:g} s"
 
     def exists_until_ns(self, renewal: Operation) -> int:
@@ -247,7 +247,10 @@ class QuietPeriods:
 
 
 def _recovered_ns(history: History, fault: FaultWindow) -> int:
-    """Return when the last request had failed on its way after a heal, before a server answered again."""
+    """Return when the cluster had recovered from a fault.
+
+    That is the time of the last request that failed without an answer between the heal and the first success.
+    """
     if fault.end_ns is None:
         return NEVER_COMPLETES
     recovered_ns = fault.end_ns
@@ -326,7 +329,7 @@ def lease_situations(holds: Sequence[LeaseHold], *, expires: bool) -> dict[str, 
 
 
 def kept_promises(what: str, situations: Mapping[str, int]) -> str:
-    """Return what leases without an anomaly show about a "lock" or a "key". If none expired, they show less."""
+    """Return the sentence of a valid verdict about each "lock" or "key". It covers expiry only if one was seen."""
     expiry = f", and no {what} outlived its lease" if situations.get("expiries") else ""
     return f"No {what} was lost before its lease expired{expiry}."
 
@@ -354,7 +357,7 @@ def _ended_early(hold: LeaseHold) -> _EarlyEnd | None:
 
 
 def _lost(hold: LeaseHold, renewal: Operation, gone: Operation) -> Finding:
-    """Return the finding of a lease that ended early, or that only seemed to: then it was seen again."""
+    """Return the anomaly of a lease that ended early: "denied" if the lease was seen again, else "lost early"."""
     ended, renewed = seconds(gone.end_ns, renewal.begin_ns)
     verb = "granted" if renewal is hold.grant else "renewed"
     summary = (
@@ -410,15 +413,15 @@ def longest_life_ns(ttl_ns: int, late_ns: int) -> int:
 def _late(hold: LeaseHold, quiet: QuietPeriods, late_ns: int) -> Finding | None:
     """Find an answer that shows the lease long after its TTL was over."""
     renewals = hold.renewals
-    returns = list(accumulate(map(END, renewals), max))
-    doubtful_ns = min(map(BEGIN, hold.maybe_renewed), default=NEVER_COMPLETES)
+    returned_by_ns = list(accumulate(map(END, renewals), max))
+    unknown_renewal_ns = min(map(BEGIN, hold.maybe_renewed), default=NEVER_COMPLETES)
     for seen in sorted((*hold.seen, *hold.renewed), key=BEGIN):
-        if doubtful_ns < seen.begin_ns:  # a renewal of unknown outcome may take effect at any later time
+        if unknown_renewal_ns < seen.begin_ns:  # a renewal of unknown outcome may take effect at any later time
             return None
         last = bisect_left(renewals, seen.begin_ns, key=BEGIN) - 1  # a later renewal cannot revive the lease
         life_ns = longest_life_ns(hold.ttl_ns_of(renewals[last]), late_ns)
-        if last >= 0 and seen.begin_ns > max(returns[last], quiet.since_ns(seen.begin_ns)) + life_ns:
-            asked, renewed = seconds(seen.begin_ns, returns[last])
+        if last >= 0 and seen.begin_ns > max(returned_by_ns[last], quiet.since_ns(seen.begin_ns)) + life_ns:
+            asked, renewed = seconds(seen.begin_ns, returned_by_ns[last])
             renewal = "grant" if last == 0 else "last renewal"
             summary = (
                 f"a request at {asked} still found {hold.name}, but its {renewal}, for {hold.ttl_of(renewals[last])}, "

@@ -99,11 +99,11 @@ class LockLeases:
         quiet = QuietPeriods(history)
         # Without this promise, a holder may renew an expired lock that nobody else has taken.
         is_final = "final_expiry" in self._promised.facts
-        of_lease = PromiseRules(LOCK, self._promised, RuleScope.LEASE)
-        of_lock = PromiseRules(LOCK, self._promised, RuleScope.LEASES_OF_KEY)
+        lease_rules = PromiseRules(LOCK, self._promised, RuleScope.LEASE)
+        lock_rules = PromiseRules(LOCK, self._promised, RuleScope.LEASES_OF_KEY)
         for held in locks:
-            yield from of_lease.findings(LeaseReading(hold, quiet, self._late_ns, is_final) for hold in held)
-            yield from of_lock.findings([held])
+            yield from lease_rules.findings(LeaseReading(hold, quiet, self._late_ns, is_final) for hold in held)
+            yield from lock_rules.findings([held])
 
 
 def expired_grants(held: Sequence[LeaseHold]) -> Iterator[Finding]:
@@ -125,9 +125,8 @@ def early_grants(held: Sequence[LeaseHold]) -> Iterator[Finding]:
     Args:
         held: the holds of one lock, in the order in which the grants returned.
     """
-    longest: tuple[LeaseHold, CertainUntil] | None = (
-        None  # of the grants that have returned, the one that lasts longest
-    )
+    # Of the grants that have returned, the one that lasts longest.
+    longest: tuple[LeaseHold, CertainUntil] | None = None
     returned = 0  # this many of `held` had returned before the next grant was asked for
     for hold in sorted(held, key=lambda hold: hold.grant.begin_ns):
         granted = hold.grant

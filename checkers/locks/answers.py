@@ -80,25 +80,27 @@ class HoldAnswers:
         for operation in history.operations((*roles.EXCLUSIVE_TAKES, "leader")):
             if is_of_cycle(operation.invocation.key):
                 requests_by_key[operation.invocation.key].append(operation)
-        accused = [finding.key for rule in self.rules for finding in rule(history)]
+        accused_keys = [finding.key for rule in self.rules for finding in rule(history)]
         granted_ttls_s = {asked_ttl_s(hold.grant) for hold in all_holds}
-        full_ns = _first_full_ns(requests_by_key.values(), granted_ttls_s, freedoms)
+        limit_reached_ns = _first_full_ns(requests_by_key.values(), granted_ttls_s, freedoms)
 
         def may_exceed_limit(request: Operation) -> bool:
-            return _is_refusal(request) and (request.end_ns >= full_ns or asked_ttl_s(request) not in granted_ttls_s)
+            return _is_refusal(request) and (
+                request.end_ns >= limit_reached_ns or asked_ttl_s(request) not in granted_ttls_s
+            )
 
         findings = []
         doubts: list[Check] = []
         answers = 0
-        for holds in by_key(hold for hold in all_holds if is_of_cycle(hold.key) and hold.key not in accused):
+        for holds in by_key(hold for hold in all_holds if is_of_cycle(hold.key) and hold.key not in accused_keys):
             if is_of_crowd(holds[0].key):  # a service may take its time with hundreds of expiries
                 continue
             requests = [request for request in requests_by_key[holds[0].key] if not may_exceed_limit(request)]
             steps = [*_steps_of_holders(holds), *_steps_of_others(requests, holds)]
             steps = freedoms.applied_to(steps, TAKE)
             answers += sum(step.answer != UNKNOWN for step in steps)
-            fresh = KeyState(changed_ns=holds[0].since_ns)
-            if wrong := first_unexplained(self.specification.step, fresh, steps):
+            initial = KeyState(changed_ns=holds[0].since_ns)
+            if wrong := first_unexplained(self.specification.step, initial, steps):
                 findings.append(_finding(holds[0], steps, wrong, history.faults))
             elif waiter := waits.forgotten_waiter(holds, requests):
                 findings.append(waiter)
@@ -108,9 +110,9 @@ class HoldAnswers:
         if findings or doubts:
             return verdict_of(self.name, findings, one_for_each=["kind"], checks=doubts[:1])
         usual = (hold for hold in all_holds if not is_of_cycle(hold.key) and not is_kept(hold.key))
-        usual_ns = max((hold.ttl_ns for hold in usual), default=UNLIMITED_NS)
-        long_keys = [hold.key for hold in all_holds if hold.ttl_ns > usual_ns]
-        return explained(self.name, answers, hints_at_limit(history, accused, long_keys))
+        usual_ttl_ns = max((hold.ttl_ns for hold in usual), default=UNLIMITED_NS)
+        long_keys = [hold.key for hold in all_holds if hold.ttl_ns > usual_ttl_ns]
+        return explained(self.name, answers, hints_at_limit(history, accused_keys, long_keys))
 
 
 def _first_full_ns(

@@ -137,8 +137,8 @@ def _never_worked(history: History, holds: Sequence[Hold]) -> Iterator[str]:
 def _never_worked_after_restart(history: History, holds: Sequence[Hold]) -> Iterator[str]:
     """Yield a sentence for each operation that ended in an error for every restored hold of a script.
 
-    A client may notice a broken connection only by such an error. So the errors count only if some client has sat out a
-    restart, and got an answer to its next request.
+    A client may notice a broken connection only by such an error. So the errors count only if some client was idle
+    during a restart, and got an answer to its next request.
     """
     restarts = [fault for fault in history.faults if fault.has(Effect.RESTARTS) and fault.end_ns is not None]
 
@@ -158,9 +158,9 @@ def _never_worked_after_restart(history: History, holds: Sequence[Hold]) -> Iter
         if len(errors) < TRIES_MIN or any(call.answer for call in calls):
             continue
         by_client = sorted(history.operations(), key=attrgetter("who"))
-        neighbours = (pair for pair in pairwise(by_client) if pair[0].who == pair[1].who and pair[1].answer)
+        successive = (pair for pair in pairwise(by_client) if pair[0].who == pair[1].who and pair[1].answer)
         if any(
-            later.invocation.f not in ("write", "freeze") and spans_restart(first, later) for first, later in neighbours
+            later.invocation.f not in ("write", "freeze") and spans_restart(first, later) for first, later in successive
         ):
             yield (
                 f"`{f}` never worked for a hold from before a restart, in {len(calls):,} tries; "

@@ -42,8 +42,8 @@ def with_lost_state(history: History, findings: Iterable[Finding]) -> list[Findi
     if not early_ends:
         return findings
 
-    looks = history.operations((*roles.HOLD_CHECKS, LEADER))
-    last_seen = {look.answer.key: look.answer.value for look in looks if look.answer and is_kept(look.answer.key)}
+    reads = history.operations((*roles.HOLD_CHECKS, LEADER))
+    last_seen = {read.answer.key: read.answer.value for read in reads if read.answer and is_kept(read.answer.key)}
     gone = [finding for finding in early_ends if last_seen.get(finding.key) is None and finding.kind != "denied"]
     losses = [finding._replace(kind="lost state", promise=None) for finding in first_of_each(gone, "key")]
     lost_keys = [loss.key for loss in losses]

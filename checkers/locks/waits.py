@@ -41,8 +41,8 @@ class Waits:
             return None
 
         waiter = unknown[0]
-        proof = next((later.grant for later in holds if later.grant.begin_ns >= _ended_ns(waiter)), None)
-        if proof is None or proof.end_ns - _ended_ns(waiter) > SLOW_NS:
+        next_grant = next((later.grant for later in holds if later.grant.begin_ns >= _ended_ns(waiter)), None)
+        if next_grant is None or next_grant.end_ns - _ended_ns(waiter) > SLOW_NS:
             return None
 
         hold = _newest(holds, waiter)
@@ -50,9 +50,11 @@ class Waits:
         end = "had given it back" if hold.released else f"had got it at {granted} for only {hold.ttl_of(hold.grant)}"
         summary = (
             f"{waiter.who} waited for {hold.noun} {show(hold.key)} from {asked} to {gave_up} without an answer, "
-            f"although {hold.who} {end}. Then {proof.who} got it at once"
+            f"although {hold.who} {end}. Then {next_grant.who} got it at once"
         )
-        return Finding("waiter not woken", summary, events_of(hold.grant, waiter, *hold.released[:1], proof), hold.key)
+        return Finding(
+            "waiter not woken", summary, events_of(hold.grant, waiter, *hold.released[:1], next_grant), hold.key
+        )
 
     def in_vain(self, holds: Sequence[LeaseHold], requests: Sequence[Operation]) -> Iterator[str]:
         """Yield a doubt if a key was overdue, and requests for it still timed out or failed."""
@@ -100,19 +102,19 @@ class Waits:
         started_ns = max(_ended_ns(renewal), calm_ns)
         ttl_ns = hold.ttl_ns_of(renewal)
         # Once a hold that expired later has been taken over, the reaper has run, and any lock delay is over.
-        later = (new.since_ns for old, new in self._takeovers if old.until_ns >= started_ns + ttl_ns)
-        seen_ns = min(later, default=NEVER_COMPLETES) + specification.late_ns
-        return min(seen_ns, started_ns + specification.granted_after_ns(ttl_ns))
+        takeovers_ns = (new.since_ns for old, new in self._takeovers if old.until_ns >= started_ns + ttl_ns)
+        reaped_ns = min(takeovers_ns, default=NEVER_COMPLETES) + specification.late_ns
+        return min(reaped_ns, started_ns + specification.granted_after_ns(ttl_ns))
 
 
 def _nap_ns(hold: LeaseHold, waiter: Operation) -> int:
-    """Return for how long a waiter may sleep: for its own time to live, or for that of a hold that ends early."""
-    own_ns = int(asked_ttl_s(waiter) * SECOND_NS)
+    """Return how long a waiter may sleep: its own TTL, or the longer TTL of a hold that was released meanwhile."""
+    waiter_ttl_ns = int(asked_ttl_s(waiter) * SECOND_NS)
     if not hold.released:
-        return own_ns
-    if hold.released[0].end_ns <= waiter.begin_ns:  # it has met no hold
+        return waiter_ttl_ns
+    if hold.released[0].end_ns <= waiter.begin_ns:  # the key was already free
         return 0
-    return own_ns if hold.ttl_ns == UNLIMITED_NS else max(own_ns, hold.ttl_ns)
+    return waiter_ttl_ns if hold.ttl_ns == UNLIMITED_NS else max(waiter_ttl_ns, hold.ttl_ns)
 
 
 def asked_ttl_s(request: Operation) -> float:

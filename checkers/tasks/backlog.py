@@ -51,7 +51,10 @@ class Backlog:
         self._empty = _sampled([op for op in tasks.open_claims if op.found_none and op.begin < crowded_ns])
 
     def refusals(self, log: TaskLog, submitted_ns: int) -> Iterator[AnsweredRequest]:
-        """Yield the empty claims before a task's last claim. Its limits begin again whenever it may be in line."""
+        """Yield the empty claims between a task's submit and its last claim, as refusals of that task.
+
+        The time that the queue has for handing out the task starts again whenever the task may be waiting in line.
+        """
         first = bisect_left(self._empty, submitted_ns, key=attrgetter("begin"))
         last = bisect_left(self._empty, log.grants[-1].begin, key=attrgetter("begin"))
         in_line_ns = 0
@@ -67,7 +70,8 @@ class Backlog:
 
     def _has_backlog(self, empty: TaskOp) -> bool:
         """Return whether several new tasks had long been waiting. A single one is what the checker looks for."""
-        return bisect_left(self._waits_begin_ns, empty.begin) - bisect_left(self._waits_end_ns, empty.begin) >= 2
+        waiting = bisect_left(self._waits_begin_ns, empty.begin) - bisect_left(self._waits_end_ns, empty.begin)
+        return waiting >= 2
 
     def _open_during(self, empty: TaskOp) -> Iterator[_LongClaim]:
         return (claim for claim in self._long_claims if claim.begin_ns <= empty.end and empty.begin <= claim.end_ns)
@@ -85,6 +89,7 @@ def longest_timeout_s(grant: TaskOp, task: Task, usual_s: float) -> float:
 
 
 def _long_claims(log: TaskLog, usual_s: float) -> Iterator[_LongClaim]:
+    """Yield the claims of a task whose timeout is longer than the run's."""
     for grant in log.grants:
         if log.task and longest_timeout_s(grant, log.task, usual_s) > usual_s:
             later = (op for op in (*log.ends, *log.grants) if op.succeeded and op.operation.row > grant.operation.row)
@@ -101,7 +106,10 @@ def _slow_retries(log: TaskLog) -> Iterator[int]:
 
 
 def _may_wait_behind(log: TaskLog, empty: TaskOp, others: Sequence[_LongClaim]) -> bool:
-    """Return whether one of these claims may hold a task back. One beside which it has been claimed does not."""
+    """Return whether a task may be waiting behind one of the other long claims.
+
+    A claim does not count if the task was claimed or ended after that claim began.
+    """
     earlier = (op for op in (*log.grants, *log.ends) if op.succeeded and op.end <= empty.begin)
     claimed_ns = max((op.begin for op in earlier), default=0)
     return any(claim.begin_ns > claimed_ns for claim in others)
