@@ -44,22 +44,22 @@ def forbidden_choices(reading: QueueReading) -> list[Finding]:
 def wrong_choices(history: TaskHistory) -> Iterator[Finding]:
     """Yield a finding for each claim that got a task although one of a greater priority was available, or got none."""
     kinds: dict[tuple[int, tuple[str, ...]], _Kind] = {}
-    waiting = []
+    by_submit = []
     tasks = [task for task in map(_available, history.logs.values()) if task is not None]
     for available in sorted(tasks, key=lambda available: available.submit.end):
         kind_key = -available.task.priority, tuple(sorted(available.task.capabilities))
         if kind_key not in kinds:
             kinds[kind_key] = _Kind(-available.task.priority, frozenset(available.task.capabilities), [])
-        waiting.append((available, kinds[kind_key]))
+        by_submit.append((available, kinds[kind_key]))
     most_urgent_first = [kinds[kind_key] for kind_key in sorted(kinds)]
 
     # Go through the claims in order. Before each one, add the tasks whose submits had returned.
-    submitted = 0
+    added_count = 0
     for claim in sorted(history.open_claims, key=lambda op: op.begin):
-        while submitted < len(waiting) and waiting[submitted][0].submit.end < claim.begin:
-            available, kind = waiting[submitted]
+        while added_count < len(by_submit) and by_submit[added_count][0].submit.end < claim.begin:
+            available, kind = by_submit[added_count]
             kind.tasks.append(available)
-            submitted += 1
+            added_count += 1
         if claim.found_none or claim.claim is not None:
             yield from _better_tasks(history, claim, most_urgent_first)
     yield from _refused(history)
@@ -94,20 +94,20 @@ def _may_get(claim: TaskOp, task: Task) -> bool:
 
 
 def _better_tasks(history: TaskHistory, claim: TaskOp, kinds: Sequence[_Kind]) -> Iterator[Finding]:
-    """Find more available tasks of a greater priority than claims of unknown outcome may have taken."""
-    minus_got_priority = NEVER_COMPLETES  # larger than any other: each task is better than none
+    """Yield a finding if a claim passed over more tasks of a greater priority than unknown claims may have taken."""
+    minus_granted_priority = NEVER_COMPLETES  # larger than any other: each task is better than none
     if claim.claim is not None:
-        got = history.logs[claim.claim.task].task
+        granted_task = history.logs[claim.claim.task].task
         # A queue may rank affinity and preferred workers above priority.
-        if got is None or got.affinity is not None or got.preferred:
+        if granted_task is None or granted_task.affinity is not None or granted_task.preferred:
             return
-        minus_got_priority = -got.priority
+        minus_granted_priority = -granted_task.priority
 
     capabilities = _capabilities(claim)
     unknown_claims = bisect_right(history.unknown_open_claims, claim.end)
     better: list[_Available] = []
     for kind in kinds:
-        if kind.minus_priority >= minus_got_priority or len(better) > unknown_claims:
+        if kind.minus_priority >= minus_granted_priority or len(better) > unknown_claims:
             break
         if kind.tasks and kind.needs <= capabilities:
             # Claims come in order, so a task that is gone now is of no use to a later one either.
@@ -119,7 +119,7 @@ def _better_tasks(history: TaskHistory, claim: TaskOp, kinds: Sequence[_Kind]) -
 
 
 def _refused(history: TaskHistory) -> Iterator[Finding]:
-    """Find claims of one task that were told that it cannot be claimed, although it was available."""
+    """Yield a finding for each claim that named an available task and was refused."""
     for task, claim in history.refused:
         log = history.logs.get(task)
         available = None if log is None else _available(log)

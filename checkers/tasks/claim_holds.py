@@ -92,11 +92,11 @@ class ClaimReader:
         return holds
 
     def _hold_of(self, log: TaskLog, grant: TaskOp) -> ClaimHold:
-        """Return a claim with its least timeout. A queue may take that from the task, or from the claim."""
+        """Return a grant's hold, with the shortest timeout that may apply: the task's, or the claim's."""
         timeout_s = self._timeout_s
         if timeout_s is not None and grant.request and grant.request.timeout_s:
-            own_s = min((op.task.timeout_s for op in log.submits if op.task), default=timeout_s)
-            timeout_s = min(grant.request.timeout_s, own_s)
+            task_timeout_s = min((op.task.timeout_s for op in log.submits if op.task), default=timeout_s)
+            timeout_s = min(grant.request.timeout_s, task_timeout_s)
         elif timeout_s is not None and log.task and is_of_cycle(log.id):
             timeout_s = min(timeout_s, log.task.timeout_s)
         ttl_ns = UNLIMITED_NS if timeout_s is None else int(timeout_s * SECOND_NS)
@@ -148,7 +148,7 @@ class ClaimReader:
 
 
 def _assign_reports(log: TaskLog, holds: list[ClaimHold]) -> None:
-    """Add each report to its claim: that of its epoch, or else its worker's last one."""
+    """Add each report to the claim with the report's epoch, or else to its worker's last claim."""
     by_worker: dict[str, list[ClaimHold]] = defaultdict(list)
     for hold in holds:
         earlier = by_worker[hold.op.new_holder]
@@ -159,10 +159,10 @@ def _assign_reports(log: TaskLog, holds: list[ClaimHold]) -> None:
     by_epoch = {hold.op.epoch: hold for hold in holds if hold.op.epoch > 0}
     for op in sorted([*log.ends, *log.heartbeats], key=lambda op: op.operation.row):
         assert op.request is not None
-        own = (hold for hold in reversed(by_worker[op.request.worker]) if hold.grant.row < op.operation.row)
-        named = (hold for hold in own if hold.op.epoch in (UNNUMBERED, op.ended_epoch))
+        worker_holds = (hold for hold in reversed(by_worker[op.request.worker]) if hold.grant.row < op.operation.row)
+        matching_holds = (hold for hold in worker_holds if hold.op.epoch in (UNNUMBERED, op.ended_epoch))
         # If the worker had no such claim before this report, the epoch alone decides.
-        target = next(named, by_epoch.get(op.ended_epoch))
+        target = next(matching_holds, by_epoch.get(op.ended_epoch))
         if target:
             target.reports.append(op)
 

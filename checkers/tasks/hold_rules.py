@@ -57,14 +57,14 @@ def late_reports(log: TaskLog) -> int:
     They are the evidence that the queue checks who owns a task.
     """
     grants = sorted(log.grants, key=lambda grant: grant.end)
-    late = 0
+    count = 0
     for op in (op for op in (*log.ends, *log.heartbeats) if op.is_refusal):
-        earlier = bisect_left(grants, op.begin, key=lambda grant: grant.end)
-        if not earlier or op.request is None:
+        grants_before = bisect_left(grants, op.begin, key=lambda grant: grant.end)
+        if not grants_before or op.request is None:
             continue
-        if grants[earlier - 1].new_holder != op.request.worker:
-            late += 1
-    return late
+        if grants[grants_before - 1].new_holder != op.request.worker:
+            count += 1
+    return count
 
 
 def _report(op: TaskOp) -> str:
@@ -82,8 +82,10 @@ def former_accepted(reading: TaskReading) -> Iterator[Finding]:
             continue
         # A queue may acknowledge any report about a finished task, and ignore it.
         if op.succeeded and not log.may_be_finished(op):
-            own = [grant for grant in log.grants if grant.new_holder == op.request.worker and grant.end <= op.begin]
-            claims = own[-2:]
+            worker_grants = [
+                grant for grant in log.grants if grant.new_holder == op.request.worker and grant.end <= op.begin
+            ]
+            claims = worker_grants[-2:]
             summary = (
                 f"task {log.id} was {' and '.join(claim.granted for claim in claims)}, but the service still accepted "
                 f"{_report(op)} about the first of these claims"
@@ -97,19 +99,21 @@ def claims_after_completion(reading: TaskReading) -> Iterator[Finding]:
     """Find the claims that were asked for after the task had certainly been completed."""
     log = reading.log
     holds = reading.holds
-    for first in holds:
-        if not first.completion:
+    for completed in holds:
+        if not completed.completion:
             continue
-        second = next(filter(first.completion_before, holds), None)
-        if second is None:
+        later_claim = next(filter(completed.completion_before, holds), None)
+        if later_claim is None:
             continue
 
-        done = first.ends[0]
-        summary = f"the service accepted {_report(done)}, and later task {log.id} was {second.op.granted}"
-        failures = [op for op in log.ends if op.possible and op.f == "fail" and done.begin < op.begin < second.op.end]
+        completion = completed.ends[0]
+        summary = f"the service accepted {_report(completion)}, and later task {log.id} was {later_claim.op.granted}"
+        failures = [
+            op for op in log.ends if op.possible and op.f == "fail" and completion.begin < op.begin < later_claim.op.end
+        ]
         if failures:  # that is the likely cause
             summary += f"; in between it got {_report(failures[0])}"
-        events = events_of(first.op, done, *failures[:1], second.op)
+        events = events_of(completed.op, completion, *failures[:1], later_claim.op)
         yield Finding("claimed after its completion", summary, events, log.id)
 
 
@@ -170,19 +174,19 @@ def _double_claim(log: TaskLog, first: ClaimHold, second: ClaimHold) -> Finding:
     return Finding("double claim", summary, events, log.id, wrong=second.op, holds=(held,), promise=promise)
 
 
-def _stale_report(log: TaskLog, first: ClaimHold, second: ClaimHold, late: TaskOp) -> Finding:
+def _stale_report(log: TaskLog, first: ClaimHold, second: ClaimHold, late_report: TaskOp) -> Finding:
     """Return the anomaly of a report that was accepted although another claim had replaced its own."""
     if first.completion and second.completion:
         kind = "completed twice"
-    elif late.f == "complete":
+    elif late_report.f == "complete":
         kind = "stale completion accepted"
     else:
         kind = "stale claim accepted"
 
     accepted = _accepted_ends(first, second)
-    summary = f"{_both_granted(log, first, second)}, but the service still accepted {_report(late)}"
-    summary += "".join(f", and also {_report(op)}" for op in accepted if op is not late)
-    return Finding(kind, summary, events_of(first.op, second.op, late, *accepted), log.id, wrong=late)
+    summary = f"{_both_granted(log, first, second)}, but the service still accepted {_report(late_report)}"
+    summary += "".join(f", and also {_report(op)}" for op in accepted if op is not late_report)
+    return Finding(kind, summary, events_of(first.op, second.op, late_report, *accepted), log.id, wrong=late_report)
 
 
 def _intruder(log: TaskLog, first: ClaimHold, second: ClaimHold) -> TaskOp | None:
@@ -220,7 +224,8 @@ def ran_twice(reading: TaskReading) -> Iterator[Finding]:
     """Find a task that several workers got from an at-most-once queue. Each reported failure allows one retry."""
     log = reading.log
     claims = [*{op.new_holder: op for op in log.grants if op.f == "claim"}.values()]
-    if len(claims) > 1 + sum(op.possible and op.f == "fail" for op in log.ends):
+    failure_count = sum(op.possible and op.f == "fail" for op in log.ends)
+    if len(claims) > 1 + failure_count:
         summary = f"task {log.id} was {' and '.join(op.granted for op in claims)}, but delivery is at most once"
         yield Finding("job ran twice", summary, events_of(*claims), log.id)
 
@@ -230,8 +235,8 @@ def too_many_retries(reading: TaskReading) -> Iterator[Finding]:
     """Find the claims of a task whose failures had used up its retries. Late failures may not have counted."""
     log = reading.log
     holds = reading.holds
-    ends = [hold.ends[0] for hold in holds if hold.ending and not hold.late]
-    failures = sorted((op for op in ends if op.succeeded and op.f == "fail"), key=lambda op: op.end)
+    timely_ends = [hold.ends[0] for hold in holds if hold.ending and not hold.late]
+    failures = sorted((op for op in timely_ends if op.succeeded and op.f == "fail"), key=lambda op: op.end)
     if log.task and len(failures) > log.task.retries_max:
         retries = log.task.retries_max
         for op in (op for op in log.grants if op.begin > failures[retries].end):
@@ -242,11 +247,11 @@ def too_many_retries(reading: TaskReading) -> Iterator[Finding]:
 
 
 def claimed_by_nobody(reading: TaskReading) -> Iterator[Finding]:
-    """Yield the statuses that show a claim before any was sent that may have taken the task."""
+    """Find the statuses that say "claimed" before any claim that may have taken the task was sent."""
     log = reading.log
-    begins = [*(op.begin for op in (*log.grants, *log.unknown_claims)), *reading.unknown_open_claims[:1]]
+    claim_begins = [*(op.begin for op in (*log.grants, *log.unknown_claims)), *reading.unknown_open_claims[:1]]
     for op in log.statuses:
-        if op.status and op.status.state == "claimed" and all(op.end < begin for begin in begins):
+        if op.status and op.status.state == "claimed" and all(op.end < begin for begin in claim_begins):
             summary = f"a status of task {log.id} ({op.span}) shows the state claimed, but no worker can have got it"
             yield Finding("stale status", summary, events_of(*log.submits, op), log.id, wrong=op)
 

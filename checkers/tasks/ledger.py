@@ -137,8 +137,8 @@ class Ledger:
         if is_repeat and promises.SINGLE_END in self.promised:
             return
         entry = self.entries[task]
-        own = next((attempt for attempt in reversed(entry.attempts) if attempt.worker == worker), None)
-        is_former = own is not None and any(own.granted < attempt.asked for attempt in entry.attempts)
+        reported = next((attempt for attempt in reversed(entry.attempts) if attempt.worker == worker), None)
+        is_former = reported is not None and any(reported.granted < attempt.asked for attempt in entry.attempts)
         # The outcome "fail" means that the request certainly had no effect, unlike the operation `fail`.
         if outcome == "fail":
             return
@@ -151,10 +151,10 @@ class Ledger:
             entry.may_be_completed = True
             if outcome == "ok" and not is_repeat:  # a queue may acknowledge a repeat, and ignore it
                 entry.is_completed = True
-        elif own:
-            own.may_have_failed = True
+        elif reported:
+            reported.may_have_failed = True
             if outcome == "ok":
-                own.is_given_back = True
+                reported.is_given_back = True
 
     def attempts_allowed(self, task: Task) -> float:
         """Return how often the queue must be willing to hand out a task."""
@@ -174,7 +174,7 @@ class Ledger:
         return self.attempts_allowed(task) - used
 
     def longer_s(self, task: Task) -> float:
-        """Return by how much a claim that may still have a task outlasts a usual claim."""
+        """Return how much longer than the usual timeout a claim may still hold the task."""
         is_given_back = all(attempt.is_given_back for attempt in self.entries[task.id].attempts)
         return 0.0 if is_given_back and self._unknown_timeout_s is None else self._longer_if_claimed_s(task)
 
@@ -184,6 +184,7 @@ class Ledger:
         return min(LONGER_MAX_S, max(waits_s, default=0.0))
 
     def _longer_if_claimed_s(self, task: Task) -> float:
+        """Return by how much the longest possible claim of the task exceeds the usual timeout."""
         # Some queues take the timeout from the task, and others from the claim or the heartbeat.
         timeout_s = max(task.timeout_s, self.entries[task.id].timeout_s, self._unknown_timeout_s or 0.0)
         return max(0.0, timeout_s - self._usual_timeout_s)
@@ -243,10 +244,10 @@ class Ledger:
         return Fate.OWED
 
     def _is_too_young_to_die(self, entry: LedgerEntry) -> bool:
-        """Return whether a task that is called failed must still come back. It may be in its back-off.
+        """Return whether a task with the status "failed" must still come back, because it may only be backing off.
 
-        Not so if the queue keeps dead tasks, where "failed" is final; if it declares no back-off, so that no wait is
-        long enough; or if it never delivers twice.
+        The task need not come back if the queue keeps dead tasks, so that "failed" is final; if the queue declares no
+        back-off, so that no wait is long enough; or if the queue never delivers twice.
         """
         if self.keeps_dead_tasks or self._features.redelivery_s is None or promises.SINGLE_DELIVERY in self.promised:
             return False

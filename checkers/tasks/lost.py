@@ -15,7 +15,10 @@ from kingslayer.history.history import Operation
 
 
 def asked_for(wait_s: float, refusals: Sequence[Operation]) -> bool:
-    """Return whether workers asked for this long. A gap counts for a tenth of it at most, so a stall cannot fill it."""
+    """Return whether workers kept asking for `wait_s`.
+
+    A gap between two refusals counts for at most a tenth of `wait_s`, so that a stall cannot fill the wait.
+    """
     gaps_s = ((later.begin_ns - earlier.begin_ns) / 1e9 for earlier, later in pairwise(refusals))
     return sum(min(gap_s, wait_s / 10) for gap_s in gaps_s) >= wait_s
 

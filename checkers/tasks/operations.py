@@ -180,7 +180,7 @@ class TaskLog:
         return promises.LASTING_IDS if is_after_completion else promises.UNIQUE_IDS
 
     def may_be_two_tasks(self, promised: Promised) -> bool:
-        """Return whether a submit of unknown outcome may have come when the completed task had freed its id."""
+        """Return whether a submit of unknown outcome may have reused the id after the first task was completed."""
         frees_ids = promises.UNIQUE_IDS in promised and promises.LASTING_IDS not in promised
         return frees_ids and len(self.submits) > 1 and not all(submit.succeeded for submit in self.submits)
 
@@ -191,9 +191,9 @@ class TaskLog:
         """
         assert report.request is not None
         # For a report about a former claim, the same worker's new claim counts as another worker's.
-        worker = None if report.request.former else report.request.worker
-        others = [op for op in self.ends if op.possible and op.request and op.request.worker != worker]
-        if completions := [op for op in others if op.f == "complete"]:
+        reporter = None if report.request.former else report.request.worker
+        ends_by_others = [op for op in self.ends if op.possible and op.request and op.request.worker != reporter]
+        if completions := [op for op in ends_by_others if op.f == "complete"]:
             if any(op.begin <= report.end for op in completions):
                 return True
             if any(op.succeeded for op in completions):  # it was completed later, so it was still alive
@@ -204,10 +204,10 @@ class TaskLog:
         last = max(self.grants, key=lambda op: op.begin, default=None)
         if last is None or self.task is None:
             return False
-        if last.new_holder == worker and not any(op.status and op.status.state == "failed" for op in self.statuses):
+        if last.new_holder == reporter and not any(op.status and op.status.state == "failed" for op in self.statuses):
             return False
         expiry_ns = last.begin + self.task.timeout_s * (1 - CLOCKS_AGREE) * SECOND_NS
-        return expiry_ns <= report.end or any(last.end <= op.begin <= report.end for op in others)
+        return expiry_ns <= report.end or any(last.end <= op.begin <= report.end for op in ends_by_others)
 
 
 class TaskHistory:

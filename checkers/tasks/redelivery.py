@@ -86,25 +86,25 @@ class Redelivery:
         audit = _Audit(self, history)
         logs = audit.acknowledged
         situations = {"delivered_tasks": sum(bool(log.grants) for log in logs)}
-        others = []
+        other_checks = []
         if self.expires or promises.DISCONNECT in audit.ledger.promised:
             situations["redelivered_tasks"] = sum(len(log.grants) > 1 for log in logs)
         else:
-            others.append(checks.not_applicable("redelivery", "no claim is promised to end during the run"))
+            other_checks.append(checks.not_applicable("redelivery", "no claim is promised to end during the run"))
 
         fates = Counter(audit.fates.values())
         if count := fates[Fate.BACKING_OFF]:
             why = f"retries were not checked (unfinished tasks: {count:,}); give the longest back-off as redelivery_s"
-            others.append(checks.gap(self.name, why))
+            other_checks.append(checks.gap(self.name, why))
         if count := fates[Fate.STILL_CLAIMED]:
             why = f"abandoned claims did not have to end during the run (unfinished tasks: {count:,})"
-            others.append(checks.gap(self.name, why))
+            other_checks.append(checks.gap(self.name, why))
 
         totals = ", ".join(f"{count:,} {fate}" for fate, count in fates.most_common())
         proved = f"Of {len(logs):,} submitted tasks, {totals}." if logs else ""
-        found = [*filter(None, [audit.ended_early()]), *audit.losses()]
+        findings = [*filter(None, [audit.ended_early()]), *audit.losses()]
         # If the losses of one promise are known, or by design, the other missing tasks still need their explanation.
-        reported = {finding.key for finding in found}
+        reported = {finding.key for finding in findings}
         others_missing = [log for log in audit.missing if log.id not in reported]
         symptoms = [audit.symptom(others_missing)] if others_missing else []
         return judged(
@@ -112,8 +112,8 @@ class Redelivery:
             history,
             symptoms,
             situations,
-            found=found,
-            others=others,
+            found=findings,
+            others=other_checks,
             proved=proved,
             one_for_each=["promise"],
         )
@@ -190,7 +190,7 @@ class _Audit:
         return self._checker.wait_s + self.ledger.longer_s(_task_of(log))
 
     def _has_waited(self, wait_s: float) -> bool:
-        """Return whether workers were told for so long that there is no task."""
+        """Return whether the claims at the end of the run found no task for `wait_s`."""
         if wait_s not in self._waited:
             self._waited[wait_s] = asked_for(wait_s, [op.operation for op in self._empty])
         return self._waited[wait_s]
@@ -224,7 +224,11 @@ class _Audit:
         return findings
 
     def _lost_among(self, due: Sequence[TaskLog]) -> list[TaskLog]:
-        """Return the tasks whose status proves a loss; else all, unless claims of unknown outcome explain them."""
+        """Return the lost tasks among `due`.
+
+        If a status proves the loss of some tasks, return only those. Otherwise all tasks are lost, unless claims of
+        unknown outcome explain their absence.
+        """
         if lost_by_status := [log for log in due if self._status_shows_loss(log, self._empty[0].begin)]:
             return lost_by_status
         claims_needed = map(self._unknown_claims_needed, due)
@@ -259,19 +263,19 @@ class _Audit:
     def _is_due(self, log: TaskLog) -> bool:
         """Return whether the wait at the end was long enough for a task.
 
-        A task that was never claimed, or that has vanished, waits for no reaper. Any other needs a prompt one.
+        A task that was never claimed, or that has vanished, waits for no reaper. Other tasks need a prompt reaper.
         """
         if not self._has_waited(self._wait_s(log)):
             return False
         entry = self.ledger.entries[log.id]
-        return not entry.attempts or entry.state == GONE or self._is_prompt
+        return not entry.attempts or entry.state == GONE or self._redelivers_promptly
 
     def _may_last(self, claim: TaskOp) -> bool:
         """Return whether a claim of unknown outcome may still have its task at the end of the run."""
-        return not (self._is_prompt and (self._checker.expires or self._is_disconnected(claim)))
+        return not (self._redelivers_promptly and (self._checker.expires or self._is_disconnected(claim)))
 
     @cached_property
-    def _is_prompt(self) -> bool:
+    def _redelivers_promptly(self) -> bool:
         """Whether abandoned tasks come back within the wait. A reaper may run only once a minute."""
         if self._checker.features.redelivery_s is not None:
             return True
@@ -304,7 +308,9 @@ class _Audit:
             is_untried = not log.ends and len(log.grants) < 2
             return self.ledger.keeps_dead_tasks or (is_untried and self._keeps_completed_tasks)
         overdue_ns = idle_since_ns + int(self._wait_s(log) * SECOND_NS)
-        stays_claimed = _last_state(log, overdue_ns) == "claimed" and self._checker.expires and self._is_prompt
+        stays_claimed = (
+            _last_state(log, overdue_ns) == "claimed" and self._checker.expires and self._redelivers_promptly
+        )
         # A task that waits was not taken. One that is still claimed after the whole wait has outlived any claim.
         return state == "submitted" or stays_claimed
 
@@ -316,16 +322,18 @@ class _Audit:
     def _unknown_claims_needed(self, log: TaskLog) -> float:
         """Return how many claims of unknown outcome, each of which has ended, explain that a task is missing."""
         entry = self.ledger.entries[log.id]
-        left = max(1, self.ledger.attempts_left(_task_of(log)))
+        attempts_left = max(1, self.ledger.attempts_left(_task_of(log)))
         if self._has_long_back_off:  # two claims in all send a task into a back-off that outlasts the run
-            return min(left, max(1, 2 - len(entry.attempts)))
+            return min(attempts_left, max(1, 2 - len(entry.attempts)))
         is_limit_known = self._checker.features.attempts_max or promises.EXACT_RETRIES in self.ledger.promised
         if is_limit_known or not entry.attempts:
-            return left
-        # The queue may have a limit of its own. That is a reason to ask for `attempts_max`, and none to accuse.
-        if entry.state == "failed" and left == math.inf:
+            return attempts_left
+        # The queue may have a limit of its own. So ask for `attempts_max`, and do not accuse the queue.
+        if entry.state == "failed" and attempts_left == math.inf:
             return 0
-        may_be_at_limit = len(entry.attempts) > 1 and left == math.inf and entry.failures not in self._survived
+        may_be_at_limit = (
+            len(entry.attempts) > 1 and attempts_left == math.inf and entry.failures not in self._survived_failures
+        )
         return 0 if may_be_at_limit else 1
 
     @cached_property
@@ -335,25 +343,25 @@ class _Audit:
         return any(not any(entry.failures) for entry in waiting)
 
     @cached_property
-    def _survived(self) -> set[tuple[bool, ...]]:
+    def _survived_failures(self) -> set[tuple[bool, ...]]:
         """The sequences of failures and timeouts after which some task was handed out again."""
         sequences = [entry.failures for entry in self.ledger.entries.values()]
         return {failures[:length] for failures in sequences for length in range(len(failures))}
 
     def _is_declared_loss(self, missing: Sequence[TaskLog]) -> bool:
-        """Return whether the description lets claims of unknown outcome end these tasks, and they may have."""
+        """Return whether claims of unknown outcome may have ended these tasks in a way that the description allows."""
         features = self._checker.features
         # One unseen claim removes a task if the queue never delivers twice, or if claims outlast any wait of a run.
         one_suffices = features.is_at_most_once or "never" in features.endings or (features.ttl_s or 0) > AWAITED_S
         if one_suffices:
-            return _is_plausible(self._history, self._tasks, missing, self._unknown)
+            return _has_unknown_claim_for_each(self._history, self._tasks, missing, self._unknown)
         if features.attempts_max is None:
             return False
         attempts = [log for log in missing for _ in range(int(self._unknown_claims_needed(log)))]
-        return _is_plausible(self._history, self._tasks, attempts, self._unknown)
+        return _has_unknown_claim_for_each(self._history, self._tasks, attempts, self._unknown)
 
     def ended_early(self) -> Finding | None:
-        """Return a finding if tasks have ended that lack more claims than those of unknown outcome can make up for."""
+        """Return a finding if finished tasks were claimed too few times, even counting claims of unknown outcome."""
         unknown_begins = sorted(op.begin for op in self._tasks.open_claims if op.possible and not op.succeeded)
         ended = [log for log in self.acknowledged if _last_state(log) in _FINISHED and not log.unknown_claims]
         lacking = 0
@@ -367,14 +375,15 @@ class _Audit:
             by_s = math.inf if log.grants else status.end / SECOND_NS + self._checker.wait_s
             if self.ledger.may_be_overdue(task, by_s + self._skew_s):
                 continue
-            owed = self._claims_before_the_end(log)
-            lacking += max(0, owed - len(log.grants))
-            unknown = bisect_right(unknown_begins, status.end)
-            if lacking > unknown:
-                got = f"workers got it {len(log.grants)} of {owed} times" if log.grants else "no worker ever got it"
+
+            required = self._claims_before_the_end(log)
+            lacking += max(0, required - len(log.grants))
+            unknown_count = bisect_right(unknown_begins, status.end)
+            if lacking > unknown_count:
+                got = f"workers got it {len(log.grants)} of {required} times" if log.grants else "no worker ever got it"
                 summary = (
                     f"a status of task {log.id} ({status.span}) shows the state {_last_state(log)}, but {got} (claims "
-                    f"that such tasks lack: {lacking}; claims of unknown outcome: {unknown})"
+                    f"that such tasks lack: {lacking}; claims of unknown outcome: {unknown_count})"
                 )
                 events = events_of(*log.submits, *log.grants, status)
                 promise = promises.EXACT_RETRIES if log.grants else None
@@ -382,9 +391,9 @@ class _Audit:
         return None
 
     def _claims_before_the_end(self, log: TaskLog) -> int:
-        """Return how often a finished task must have been claimed: once, or for each attempt if it died of them.
+        """Return how often a finished task must have been claimed: once, or, for a dead task, once per attempt.
 
-        The latter needs a queue that counts attempts exactly, and on which a former worker's failure uses up none.
+        Attempts count only if the queue counts them exactly, and a former worker's failure uses up none.
         """
         promised = self.ledger.promised
         if _last_state(log) == "failed" and promises.EXACT_RETRIES in promised and promises.FENCED_REPORTS in promised:
@@ -500,7 +509,7 @@ def _times_emptied(tasks: TaskHistory) -> list[_Emptied]:
 
 
 def _gone_by_ns(log: TaskLog, emptied: Sequence[_Emptied]) -> int:
-    """Return when a missing task had left the queue: when that was first empty after its submit."""
+    """Return by when a missing task had left the queue: when the queue was first empty after the task's submit."""
     is_constrained = log.task and (log.task.capabilities or log.task.excluded)
     if log.grants or is_constrained:  # claims may rightly find nothing while such a task exists
         return NEVER_COMPLETES
@@ -508,7 +517,9 @@ def _gone_by_ns(log: TaskLog, emptied: Sequence[_Emptied]) -> int:
     return emptied[position].end_ns if position < len(emptied) else NEVER_COMPLETES
 
 
-def _is_plausible(history: History, tasks: TaskHistory, missing: Sequence[TaskLog], unknown: Sequence[TaskOp]) -> bool:
+def _has_unknown_claim_for_each(
+    history: History, tasks: TaskHistory, missing: Sequence[TaskLog], unknown: Sequence[TaskOp]
+) -> bool:
     """Return whether each entry of `missing` has its own claim of unknown outcome from the time in which it waited."""
     quiet = QuietPeriods(history)
     unmatched = _on_serving_nodes(tasks, unknown)
@@ -528,7 +539,11 @@ def _is_plausible(history: History, tasks: TaskHistory, missing: Sequence[TaskLo
 
 
 def _on_serving_nodes(tasks: TaskHistory, unknown: Sequence[TaskOp]) -> list[TaskOp]:
-    """Leave out the errors of nodes that answered no claim within a second of them, such as a follower's status 503."""
+    """Return the claims of unknown outcome that a node may have served.
+
+    A claim that got an error, such as a follower's status 503, is left out if its node answered no claim within a
+    second of the error.
+    """
     answered: dict[str | None, list[int]] = defaultdict(list)
     for op in (op for op in tasks.open_claims if op.succeeded or op.found_none):
         answered[op.events[0].node].append(op.begin)

@@ -47,6 +47,7 @@ def epochs_grow(reading: TaskReading) -> Iterator[Finding]:
     greatest: TaskOp | None = None
     position = 0
     for op in sorted(log.grants, key=lambda op: op.begin):
+        # Of the grants that returned before this one began, find the one with the greatest epoch.
         while returned[position].end < op.begin:
             if greatest is None or returned[position].epoch > greatest.epoch:
                 greatest = returned[position]
@@ -66,7 +67,7 @@ def a_claim_ends_once(reading: TaskReading) -> Iterator[Finding]:
     log = reading.effective
     if len(log.ends) < 2:
         return
-    ended: dict[int, TaskOp] = {}
+    first_end_by_epoch: dict[int, TaskOp] = {}
     completed: TaskOp | None = None
     for op in sorted((op for op in log.ends if op.succeeded), key=lambda op: op.end):
         if op.f == "complete":
@@ -74,14 +75,14 @@ def a_claim_ends_once(reading: TaskReading) -> Iterator[Finding]:
                 summary = f"{_accepted(log, completed)}, and also {_name(log, op)}: a task is completed once"
                 yield Finding("completed twice", summary, events_of(completed, op), log.id)
             completed = op
-        other = ended.setdefault(op.ended_epoch, op)
-        if other is not op and not other.f == op.f == "complete":  # two completions were reported above
-            summary = f"{_accepted(log, other)}, and also {_name(log, op)}: a claim ends once"
-            yield Finding("claim ended twice", summary, events_of(other, op), log.id)
+        first_end = first_end_by_epoch.setdefault(op.ended_epoch, op)
+        if first_end is not op and not first_end.f == op.f == "complete":  # two completions were reported above
+            summary = f"{_accepted(log, first_end)}, and also {_name(log, op)}: a claim ends once"
+            yield Finding("claim ended twice", summary, events_of(first_end, op), log.id)
 
 
 def nothing_stale_is_accepted(reading: TaskReading) -> Iterator[Finding]:
-    """The service refuses what names an old claim, and grants no claim of a completed task.
+    """The service refuses a request about an old claim, and grants no claim of a completed task.
 
     An accepted end is wrong if a newer claim had returned before it was sent, or if it is an offer or a steal that
     skips a claim. A completion is also wrong if it overlaps a newer claim: whichever came first rules out the other.
@@ -95,22 +96,22 @@ def nothing_stale_is_accepted(reading: TaskReading) -> Iterator[Finding]:
             firsts[position] = firsts[position + 1]
 
     for op in log.ends:
-        newer = bisect_right(epochs, op.ended_epoch)
-        if not op.succeeded or newer == len(grants):
+        newer_index = bisect_right(epochs, op.ended_epoch)
+        if not op.succeeded or newer_index == len(grants):
             continue
-        first_newer = firsts[newer]
-        next_newer = grants[newer]
+        first_newer = firsts[newer_index]
+        next_newer = grants[newer_index]
         kind = "stale completion accepted" if op.f == "complete" else "stale claim accepted"
         if first_newer.end < op.begin:
             summary = f"{_accepted(log, op)}, although the task had been {first_newer.granted}"
             # The newer claim's completion is quoted only as further evidence.
-            done = [
+            completions = [
                 end
                 for end in log.ends
                 if end.succeeded and end.f == "complete" and end.ended_epoch == first_newer.epoch
             ]
-            before = [end for end in done if end.end < op.end]
-            yield Finding(kind, summary, events_of(first_newer, *before, op), log.id)
+            earlier_completions = [end for end in completions if end.end < op.end]
+            yield Finding(kind, summary, events_of(first_newer, *earlier_completions, op), log.id)
         elif op.claim is not None and next_newer.epoch < op.epoch:  # an offer or a steal has skipped a claim
             meanwhile = f"although the task had been {next_newer.granted} in between"
             summary = f"{_accepted(log, op)}, which led to epoch {op.epoch}, {meanwhile}"
@@ -125,11 +126,11 @@ def nothing_stale_is_accepted(reading: TaskReading) -> Iterator[Finding]:
 def submitted_first(reading: TaskReading) -> Iterator[Finding]:
     """A task is submitted before anybody sees it."""
     log = reading.effective
-    if log.id.startswith(UNNAMED):  # its submit had no answer, so the history has that under another name
+    if log.id.startswith(UNNAMED):  # its submit had no answer, so the history has the submit under another name
         return
-    begun = min([op.begin for op in log.submits], default=NEVER_COMPLETES)
+    first_submit_ns = min([op.begin for op in log.submits], default=NEVER_COMPLETES)
     for op in (*log.grants, *log.statuses):
-        if op.end < begun and (op.f != "status" or op.status is not None):
+        if op.end < first_submit_ns and (op.f != "status" or op.status is not None):
             seen = f"shown by a status ({op.span})" if op.f == "status" else op.granted
             summary = f"task {log.id} was {seen}, but nobody had submitted it"
             yield Finding("phantom task", summary, op.events, log.id)
@@ -204,20 +205,21 @@ def status_is_true(reading: TaskReading) -> Iterator[Finding]:
     log = reading.effective
     if not log.statuses:
         return
-    accepted = [op for op in log.submits if op.succeeded]
-    done = log.completion
-    by_end = sorted([*log.grants, *log.statuses, *accepted], key=lambda op: op.end)
+    submits = [op for op in log.submits if op.succeeded]
+    completion = log.completion
+    by_end = sorted([*log.grants, *log.statuses, *submits], key=lambda op: op.end)
     newest: TaskOp | None = None
     position = 0
     for op in sorted(log.statuses, key=lambda op: op.begin):
+        # Of the operations that returned before this status began, find the one with the greatest epoch.
         while by_end[position].end < op.begin:
             if newest is None or _epoch_shown(by_end[position]) > _epoch_shown(newest):
                 newest = by_end[position]
             position += 1
         if newest is not None:
             yield from _older_status(log, newest, op)
-        if done is not None and done.end < op.begin:
-            yield from _after_completion(log, done, op)
+        if completion is not None and completion.end < op.begin:
+            yield from _after_completion(log, completion, op)
 
 
 def _epoch_shown(op: TaskOp) -> int:
