@@ -108,8 +108,8 @@ def did(op: Operation, excerpts: Excerpts = _ALONE) -> str:
     """Write what a process did in an operation that took effect, such as "process 3 read 4"."""
     if op.invocation.process == INITIAL:
         value = show(op.invocation.value, excerpts)
-        whole = op.invocation.f in ("write", "put")
-        return f"the initial value was {value}" if whole else f"{value} was there at the start"
+        sets_whole_value = op.invocation.f in ("write", "put")
+        return f"the initial value was {value}" if sets_whole_value else f"{value} was there at the start"
     return f"process {op.invocation.process} {_action(op.invocation, op.completion or op.invocation, excerpts)}"
 
 

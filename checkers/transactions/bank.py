@@ -85,73 +85,87 @@ class Bank:
         Raises:
             HistoryError: a read returned no balances.
         """
-        banks: dict[Any, list[_Read]] = defaultdict(list)
+        reads_by_bank: dict[Any, list[_Read]] = defaultdict(list)
         for operation in history.operations(("read",)):
             if operation.answer:
-                banks[freeze(operation.invocation.key)].append(_read(history, operation))
-        found = [finding for reads in banks.values() for finding in self._findings(reads)]
-        ends = [read.operation.ret for reads in banks.values() for read in reads if read.balances]
-        first = next(
+                reads_by_bank[freeze(operation.invocation.key)].append(_read(history, operation))
+        findings = [finding for reads in reads_by_bank.values() for finding in self._findings(reads)]
+
+        read_ends = [read.operation.ret for reads in reads_by_bank.values() for read in reads if read.balances]
+        first_transfer = next(
             (transfer.invoke for transfer in history.operations(("transfer",)) if transfer.outcome != "fail"), -1
         )
-        if not found and max(ends, default=-1) <= first:
-            reason = f"no operation read the accounts{' after a transfer began' if ends else ''}"
+        if not findings and max(read_ends, default=-1) <= first_transfer:
+            reason = f"no operation read the accounts{' after a transfer began' if read_ends else ''}"
             return Verdict(status="unknown", engine=self.name, reasons=(reason,))
-        if not found and self._total is None and all(len(reads) == 1 for reads in banks.values()):
+        if not findings and self._total is None and all(len(reads) == 1 for reads in reads_by_bank.values()):
             reason = "the total was not checked, because one read has nothing to agree with: give --total-amount"
             if self._allows_negative:
                 return Verdict(status="unknown", engine=self.name, reasons=(reason,))
             proved = "No balance is negative."
             situations = reads_after_writes(history)
             return verdict_of(self.name, (), engine=self.name, proved=proved, reasons=[reason], situations=situations)
+
         total = "the same total" if self._total is None else f"the total {_shown(self._total)}"
         proved = f"All reads saw the same accounts and {total}"
         proved += "." if self._allows_negative else ", and no negative balance."
-        return verdict_of(self.name, found, engine=self.name, proved=proved, situations=reads_after_writes(history))
+        return verdict_of(self.name, findings, engine=self.name, proved=proved, situations=reads_after_writes(history))
 
     def _findings(self, reads: Sequence[_Read]) -> Iterator[Finding]:
-        ((kind, _),) = Counter((frozenset(read.balances), read.total) for read in reads).most_common(1)
-        usual = next(read for read in reads if (frozenset(read.balances), read.total) == kind)
+        """Yield the anomalies of one bank. Each read is compared with the most common accounts and total."""
+        ((most_common, _),) = Counter((frozenset(read.balances), read.total) for read in reads).most_common(1)
+        usual = next(read for read in reads if (frozenset(read.balances), read.total) == most_common)
         for read in reads:
-            own = [read.operation]
+            this_read = [read.operation]
             both = [usual.operation, read.operation]
             who = read.operation.who
             wrong: list[tuple[str, str, list[Operation]]] = []
-            if nil := [account for account, balance in read.balances.items() if balance is None]:
-                wrong.append(("wrong accounts", f"{who} saw nil as the balance of account {nil[0]}", own))
-            elif others := sorted(read.balances.keys() ^ usual.balances.keys()):
-                saw, did = ("saw", "did not") if others[0] in read.balances else ("did not see", "did")
+            if nil_accounts := [account for account, balance in read.balances.items() if balance is None]:
                 wrong.append(
-                    ("wrong accounts", f"{who} {saw} account {others[0]}, but {usual.operation.who} {did}", both)
+                    ("wrong accounts", f"{who} saw nil as the balance of account {nil_accounts[0]}", this_read)
                 )
+            elif differing := sorted(read.balances.keys() ^ usual.balances.keys()):
+                saw, did = ("saw", "did not") if differing[0] in read.balances else ("did not see", "did")
+                wrong.append(
+                    ("wrong accounts", f"{who} {saw} account {differing[0]}, but {usual.operation.who} {did}", both)
+                )
+
             total = f"{who} saw {_shown(read.total)} in all accounts together, but"
             if self._total is not None:
                 if _differ(read.total, self._total, read.slack):
-                    wrong.append(("wrong total", f"{total} the total amount is {_shown(self._total)}", own))
+                    wrong.append(("wrong total", f"{total} the total amount is {_shown(self._total)}", this_read))
             elif _differ(read.total, usual.total, read.slack + usual.slack):
                 wrong.append(("wrong total", f"{total} {usual.operation.who} saw {_shown(usual.total)}", both))
+
             debts = [(name, balance) for name, balance in read.balances.items() if balance and balance + read.slack < 0]
             if debts and not self._allows_negative:
                 summary = f"{who} saw {_shown(debts[0][1])} in account {debts[0][0]}. If the bank allows that, add "
-                wrong.append(("negative balance", f"{summary}--allow-negative-balances", own))
+                wrong.append(("negative balance", f"{summary}--allow-negative-balances", this_read))
+
             for name, summary, operations in wrong:
                 yield Finding(name, summary, events_of(*operations), wrong=read.operation)
 
 
 def _read(history: History, operation: Operation) -> _Read:
+    """Parse the balances that a read returned. In a list, the index is the account."""
     answer = operation.answer
     assert answer is not None
     value = [] if answer.value is None else answer.value
-    told = {str(at): balance for at, balance in enumerate(value)} if isinstance(value, list | tuple) else as_dict(value)
-    if told is None or not all(balance is None or _is_number(balance) for balance in told.values()):
+    raw_balances = (
+        {str(index): balance for index, balance in enumerate(value)}
+        if isinstance(value, list | tuple)
+        else as_dict(value)
+    )
+    if raw_balances is None or not all(balance is None or _is_number(balance) for balance in raw_balances.values()):
         raise history.malformed(
             answer, f"{show(answer.value)} is neither a map from accounts to numbers nor a list of numbers"
         )
-    balances = {account: None if balance is None else _amount(balance) for account, balance in told.items()}
-    inexact = sum(abs(Fraction(balance)) for balance in told.values() if type(balance) is float)
-    return _Read(
-        operation, balances, sum(balance or 0 for balance in balances.values()), inexact and inexact * _ROUNDING
-    )
+
+    balances = {account: None if balance is None else _amount(balance) for account, balance in raw_balances.items()}
+    float_magnitude = sum(abs(Fraction(balance)) for balance in raw_balances.values() if type(balance) is float)
+    total = sum(balance or 0 for balance in balances.values())
+    slack = float_magnitude and float_magnitude * _ROUNDING
+    return _Read(operation, balances, total, slack)
 
 
 def _differ(amount: Amount, other: Amount, slack: Amount) -> bool:
@@ -163,6 +177,7 @@ def _is_number(value: Any) -> bool:
 
 
 def _amount(value: float | str) -> Amount:
+    """Return a balance as an exact number, without EDN's marks: "1.5M" becomes 3/2."""
     return value if type(value) is int else Fraction(str(value).strip("#MN"))
 
 

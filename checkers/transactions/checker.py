@@ -121,7 +121,10 @@ class ListAppend:
         return replace(verdict, anomalies=anomalies, reasons=reasons, situations=_situations(transactions))
 
     def _needed(self) -> list[str]:
-        """Return the levels that no other one implies. Of one that is checked in part, the stronger level counts."""
+        """Return the requested levels that no other requested level implies.
+
+        A level that is checked only in part is dropped only if its `stronger` level is implied.
+        """
         names = [*self._levels]
         for name in [*names][::-1]:
             decided = DECIDED.get(stronger(name), self._levels[name])
@@ -130,22 +133,24 @@ class ListAppend:
         return names
 
     def _verdict(self, transactions: TransactionTable, name: str, effort: Effort) -> Verdict:
+        """Return the verdict for the isolation level `name`."""
         decision = decide(transactions, self._levels[name], effort)
         facts = decision.facts
-        reasons = _strange(transactions, facts)
+        reasons = _unwritten_value_remarks(transactions, facts)
         if decision.status == "invalid":
             transactions = transactions.without([*facts.undecided])
-            found = _findings(transactions, self._levels[name], decision, effort)
-            reasons.append(_ruled_out(transactions, name, found, effort))
-            return verdict_of(self.name, found, engine=_ENGINE, reasons=reasons)
+            findings = _findings(transactions, self._levels[name], decision, effort)
+            reasons.append(_ruled_out(transactions, name, findings, effort))
+            return verdict_of(self.name, findings, engine=_ENGINE, reasons=reasons)
+
         if facts.undecided:
             return Verdict(status="unknown", engine=self.model, reasons=tuple(facts.undecided.values())[:_REASONS_MAX])
         if decision.status == "unknown":
             reasons.append(_open(transactions, self._levels[name], decision))
         elif stronger(name) and decide(transactions, level(stronger(name)), effort).status != "valid":
-            kept = [decided for decided, weaker in DECIDED.items() if self._levels[name].implies(weaker)]
+            implied_levels = [decided for decided, weaker in DECIDED.items() if self._levels[name].implies(weaker)]
             reasons.append(
-                f"{name} is checked only in part: the transactions keep the weaker level {kept[-1]}, "
+                f"{name} is checked only in part: the transactions keep the weaker level {implied_levels[-1]}, "
                 f"but the stronger level {stronger(name)} was not proved"
             )
         else:
@@ -189,19 +194,20 @@ def _unique(items: Sequence[Any]) -> tuple[Any, ...]:
 
 
 def _findings(transactions: TransactionTable, level: Level, decision: LevelDecision, effort: Effort) -> list[Finding]:
+    """Return the anomalies of an invalid decision: from the inferred order of writes, or from keys and known cycles."""
     if decision.near is not None:
         return [explained(transactions, level, decision.near, effort.deadline_s)]
     kinds = {finding.kind for finding in decision.findings}
     return [*decision.findings, *(cycle for cycle in known_cycles(decision.facts, level) if cycle.kind not in kinds)]
 
 
-def _ruled_out(transactions: TransactionTable, name: str, found: Sequence[Finding], effort: Effort) -> str:
+def _ruled_out(transactions: TransactionTable, name: str, findings: Sequence[Finding], effort: Effort) -> str:
     """Write which levels the transactions break. Of a long history, only the witnesses are looked at."""
-    if any(finding.kind == NEVER_WRITTEN for finding in found):
+    if any(finding.kind == NEVER_WRITTEN for finding in findings):
         return "the history rules out every level"
     if len(transactions.rows) > EXACT_MAX:
-        first = {finding.kind: finding for finding in found[::-1]}.values()
-        events = [event for finding in (*first, *found[:MAX_REPORTED]) for event in finding.events]
+        first_of_each_kind = {finding.kind: finding for finding in findings[::-1]}.values()
+        events = [event for finding in (*first_of_each_kind, *findings[:MAX_REPORTED]) for event in finding.events]
         transactions = transactions.only(transactions.numbers_of(events))
     names = ruled_out(transactions, level(name), effort.deadline_s) or [name]
     return f"the history rules out {', '.join(names)} and every stronger level"
@@ -218,7 +224,7 @@ def _situations(transactions: TransactionTable) -> dict[str, int]:
 
 
 def _refuse_initial_by_key(transactions: TransactionTable) -> None:
-    """Refuse an object of keys and their values. As the value of every key, it would make each first read wrong."""
+    """Refuse an --initial that maps keys to values. Every key would start with that whole map, and be read wrongly."""
     initial = transactions.initial
     parts = transactions.parts
     if not isinstance(initial, dict) or freeze(initial) in map(freeze, parts.values):
@@ -230,7 +236,7 @@ def _refuse_initial_by_key(transactions: TransactionTable) -> None:
         )
 
 
-def _strange(transactions: TransactionTable, facts: Facts) -> list[str]:
+def _unwritten_value_remarks(transactions: TransactionTable, facts: Facts) -> list[str]:
     """Return a remark if values that nobody wrote were passed over."""
     values = "1 value was" if facts.strange == 1 else f"{facts.strange} values were"
     remark = f"{values} read that no transaction here had written. Such a read proves nothing; is the history complete?"
@@ -242,7 +248,8 @@ def _open(transactions: TransactionTable, level: Level, decision: LevelDecision)
     assert decision.near is not None
     count = len(transactions.rows)
     what = "whether some order of the writes explains all reads" if level.is_searched else "what reads must see"
-    event = transactions.operation(min(int(np.min(decision.near)), count - 1)).invocation.index
+    nearest = min(int(np.min(decision.near)), count - 1)
+    event = transactions.operation(nearest).invocation.index
     return (
         f"it is undecided {what}: the search ended near event {event}. To search for longer, give --time-limit SECONDS"
     )

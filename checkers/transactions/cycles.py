@@ -42,19 +42,21 @@ _SHOWN_MAX: Final = 8
 
 def known_cycles(facts: Facts, level: Level) -> list[Finding]:
     """Return the cycles of the simplest kind that the level forbids, if there are any."""
+    # Prefer cycles that do not depend on the order of processes or of real time.
     for order in dict.fromkeys((Edge(0), level.order)):
         for stage in level.cycles:
-            if found := [_finding(facts, steps, stage) for steps in facts.graph.cycles(stage, order)]:
-                return found
+            if findings := [_finding(facts, steps, stage) for steps in facts.graph.cycles(stage, order)]:
+                return findings
     return []
 
 
 def kind_of(stage: ForbiddenCycle, cycles: Sequence[Sequence[CycleEdge]], order: Edge) -> str:
-    """Return Elle's name for an anomaly that some cycles prove, with the order of processes or real time or neither."""
+    """Return Elle's name for the anomaly that the cycles prove, such as "read skew (G-single-realtime)"."""
     kind = stage.name
     if stage.apart and any(sum(step.kind is Edge.RW for step in steps) > 1 for steps in cycles):
         kind = "read skew (G-nonadjacent)"
-    return kind.replace(")", {Edge.PROCESS: "-process)", Edge.REALTIME: "-realtime)"}.get(order, ")"))
+    suffix = {Edge.PROCESS: "-process)", Edge.REALTIME: "-realtime)"}.get(order, ")")
+    return kind.replace(")", suffix)
 
 
 def names_of(numbers: Iterable[int]) -> dict[int, str]:
@@ -88,6 +90,7 @@ def _key(facts: Facts, step: CycleEdge) -> str:
 
 
 def _finding(facts: Facts, steps: Sequence[CycleEdge], stage: ForbiddenCycle) -> Finding:
+    """Return the finding for one cycle. Its witness includes the reads that show the order of the appends."""
     names = names_of(step.source for step in steps)
     operations = {number: facts.operation(number) for number in names}
     links = tuple(
@@ -100,18 +103,20 @@ def _finding(facts: Facts, steps: Sequence[CycleEdge], stage: ForbiddenCycle) ->
         for step in steps
     )
     order = next((step.kind for step in steps if step.kind in Edge.PROCESS | Edge.REALTIME), Edge(0))
-    ordered = {step.key for step in steps if step.kind is Edge.WW} & facts.longest_readers.keys()
+    ww_keys = {step.key for step in steps if step.kind is Edge.WW} & facts.longest_readers.keys()
     return Finding(
         kind_of(stage, [steps], order),
         f"{told(facts, steps, names)}. {introduced(facts, names)}",
-        events_of(*operations.values(), *(facts.operation(facts.longest_readers[key]) for key in ordered)),
+        events_of(*operations.values(), *(facts.operation(facts.longest_readers[key]) for key in ww_keys)),
         cycle=links if len(steps) <= _SHOWN_MAX else (),
         wrong=next((operations[step.source] for step in steps if step.kind is Edge.RW), None),
     )
 
 
 def _because(step: CycleEdge, names: Mapping[int, str], operations: Mapping[int, Operation], key: str) -> str:
-    source, other = (f"{names[number]} ({operations[number].who})" for number in (step.source, step.target))
+    """Return the report's sentence on why the source of an edge precedes its target."""
+    source, target = (f"{names[number]} ({operations[number].who})" for number in (step.source, step.target))
     parts = (operations[step.target].answer or operations[step.target].invocation).value
+    # Each part is [f, key, value].
     written = [show(part[2]) for part in parts if part[0] not in READ and key_name(part[1]) == key] or ["value"]
-    return _BECAUSE[step.kind].format(one=source, other=other, key=key, value=written[-1])
+    return _BECAUSE[step.kind].format(one=source, other=target, key=key, value=written[-1])

@@ -43,12 +43,13 @@ def facts_of(transactions: TransactionTable, level: Level) -> Facts:
 
 
 def decide(transactions: TransactionTable, level: Level, effort: Effort) -> LevelDecision:
-    """Look at each key, then for cycles of the known dependencies, and then for an order of the other writes."""
+    """Decide a level: check each key, look for cycles of known dependencies, then search for an order of the writes."""
     facts = facts_of(transactions, level)
     findings = [finding for finding in facts.findings if finding.kind in level.others or finding.kind not in OF_LEVELS]
     findings = [finding for finding in findings if transactions.is_complete or finding.kind != NEVER_WRITTEN]
     if findings or (dag := facts.graph.dag(level.cycles[-1], level.order, facts.end)) is None:
         return LevelDecision("invalid", facts, findings)
+
     if level.is_searched and len(facts.unordered.number):
         order = WriteOrder(facts, dag, with_readers=READ_SKEW in level.cycles)
         status = _searched(order, transactions, level, effort)

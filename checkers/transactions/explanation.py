@@ -53,19 +53,19 @@ class _Proof(NamedTuple):
 
 def ruled_out(transactions: TransactionTable, level: Level, deadline_s: float) -> list[str]:
     """Return the weakest levels that the transactions break, among those that `level` implies."""
-    found: list[str] = []
+    broken: list[str] = []
     for name, decided_level in DECIDED.items():
-        is_open = level.implies(decided_level) and not any(decided_level.implies(DECIDED[other]) for other in found)
+        is_open = level.implies(decided_level) and not any(decided_level.implies(DECIDED[weaker]) for weaker in broken)
         if is_open and (
             decided_level == level
             or decide(transactions, decided_level, Effort(TRY_STEPS, deadline_s)).status == "invalid"
         ):
-            found.append(name)
-    return found
+            broken.append(name)
+    return broken
 
 
 def explained(transactions: TransactionTable, level: Level, near: Numbers, deadline_s: float) -> Finding:
-    """Return the anomaly.
+    """Return the finding of a broken level, with a small witness and, if possible, a step-by-step proof.
 
     Args:
         transactions: the transactions that break the level.
@@ -73,12 +73,13 @@ def explained(transactions: TransactionTable, level: Level, near: Numbers, deadl
         near: some transactions near the anomaly.
         deadline_s: after this time, by time.monotonic, the witness stays as large as it is.
     """
-    few = _shrunk(transactions, level, near, Effort(TRY_STEPS, deadline_s))
-    level = next((DECIDED[name] for name in ruled_out(few, level, deadline_s)), level)
-    facts = facts_of(few, level)
-    count = len(few.rows)
+    witness = _shrunk(transactions, level, near, Effort(TRY_STEPS, deadline_s))
+    level = next((DECIDED[name] for name in ruled_out(witness, level, deadline_s)), level)
+    facts = facts_of(witness, level)
+    count = len(witness.rows)
     stage = level.cycles[-1] if level.is_searched else READ_SKEW
     proof = _shortest_proof(facts, stage, level.order) if count <= _TOLD_MAX and Edge.RW in stage.edges else None
+
     names = names_of(range(count))
     cycles = [*proof.impossible.values(), proof.cycle] if proof else []
     if proof:
@@ -90,6 +91,7 @@ def explained(transactions: TransactionTable, level: Level, near: Numbers, deadl
         why = f"{''.join(sentences)}{'But then ' if sentences else ''}{told(facts, proof.cycle, names)}"
     else:
         why = f"no order of their writes explains what these {count:,} transactions read"
+
     events = events_of(*map(facts.operation, names))
     kind = _KINDS.get(level.sight) or kind_of(stage, cycles, level.order)
     wrong = next(
@@ -99,27 +101,32 @@ def explained(transactions: TransactionTable, level: Level, near: Numbers, deadl
 
 
 def _shrunk(transactions: TransactionTable, level: Level, near: Numbers, effort: Effort) -> TransactionTable:
-    """Return few transactions that break the level: take more and more around `near`, then leave out what can go."""
+    """Return a small subset of the transactions that still breaks the level."""
     numbers = np.arange(len(transactions.rows))
     near = np.unique(near)
-    after = np.minimum(np.searchsorted(near, numbers), len(near) - 1)
-    by_distance = np.argsort(np.minimum(abs(near[after] - numbers), abs(near[after - 1] - numbers)), kind="stable")
+    next_near = np.minimum(np.searchsorted(near, numbers), len(near) - 1)
+    distance = np.minimum(abs(near[next_near] - numbers), abs(near[next_near - 1] - numbers))
+    by_distance = np.argsort(distance, kind="stable")
+
+    # Grow a window around `near` until it breaks the level.
     size = 16
     while size < len(numbers) and not effort.is_late():
-        if decide(some := transactions.only(by_distance[:size]), level, effort).status == "invalid":
-            transactions = some
+        if decide(subset := transactions.only(by_distance[:size]), level, effort).status == "invalid":
+            transactions = subset
             break
         size *= 4
+
+    # Remove ever smaller chunks, as long as the remainder breaks the level.
     work = 0
     size = len(transactions.rows)
     while size > 1:
         size = (size + 1) // 2
         end = len(transactions.rows)
         while end > 0 and work < _WORK_MAX and not effort.is_late():
-            some = transactions.only(np.r_[: max(end - size, 0), end : len(transactions.rows)])
-            if decide(some, level, effort).status == "invalid":
-                transactions = some
-            work = work + len(some.rows) + _WORK_PER_TRY
+            subset = transactions.only(np.r_[: max(end - size, 0), end : len(transactions.rows)])
+            if decide(subset, level, effort).status == "invalid":
+                transactions = subset
+            work = work + len(subset.rows) + _WORK_PER_TRY
             end = end - size
     return transactions
 
@@ -127,8 +134,12 @@ def _shrunk(transactions: TransactionTable, level: Level, near: Numbers, effort:
 def _shortest_proof(facts: Facts, stage: ForbiddenCycle, order: Edge) -> _Proof | None:
     """Return a proof without a needless step; None if it takes more than one assumption at a time."""
     writes = zip(*(column.tolist() for column in facts.writes), strict=True)
-    orders = sorted({_Order(first, other) for (first, key), (other, same) in permutations(writes, 2) if key == same})
+    orders = sorted(
+        {_Order(first, second) for (first, key), (second, other_key) in permutations(writes, 2) if key == other_key}
+    )
     proof = _proof(facts, stage, order, orders)
+
+    # Try to do without each assumption, the last one first.
     for dropped in [*proof.impossible][::-1] if proof else ():
         proof = proof and (_proof(facts, stage, order, [kept for kept in proof.impossible if kept != dropped]) or proof)
     return proof
@@ -145,10 +156,10 @@ def _proof(facts: Facts, stage: ForbiddenCycle, order: Edge, orders: Sequence[_O
                 yield from ((candidate, steps) for steps in _assuming(facts, graph, candidate).cycles(stage, order))
 
     while not (cycle := next(graph.cycles(stage, order), None)):
-        if not (found := next(refuted(), None)):
+        if not (refutation := next(refuted(), None)):
             return None
-        impossible[found[0]] = found[1]
-        graph = _assuming(facts, graph, found[0].opposite)
+        impossible[refutation[0]] = refutation[1]
+        graph = _assuming(facts, graph, refutation[0].opposite)
     return _Proof(impossible, cycle)
 
 
@@ -157,8 +168,8 @@ def _assuming(facts: Facts, graph: Graph, order: _Order) -> Graph:
     key, writer, reader, seen, *_ = facts.versions
     graph = graph.copy()
     numbers, keys = facts.writes
-    both = np.intersect1d(keys[numbers == order.first], keys[numbers == order.second])
-    graph.add(order.first, order.second, Edge.WW, both)
-    is_replaced = (writer[seen] == order.first) & np.isin(key[seen], both)
+    shared_keys = np.intersect1d(keys[numbers == order.first], keys[numbers == order.second])
+    graph.add(order.first, order.second, Edge.WW, shared_keys)
+    is_replaced = (writer[seen] == order.first) & np.isin(key[seen], shared_keys)
     graph.add(reader[is_replaced], order.second, Edge.RW, key[seen[is_replaced]])
     return graph

@@ -112,7 +112,7 @@ class Facts:
         self.findings.append(Finding(kind, summary, events_of(*operations), thaw(self._keys[key]), wrong=operations[0]))
 
     def found_strange(self, count: int, value: str, key: int, reader: int) -> None:
-        """Take note of this many values that nobody wrote, and add a finding for one of them."""
+        """Count `count` values that nobody wrote, and add a finding for `value`, which is one of them."""
         self.strange += count
         summary = f"{self.who(reader)} saw {value} in {self.name(key)}, but no transaction wrote it there"
         self.found(NEVER_WRITTEN, summary, key, reader)
@@ -140,14 +140,16 @@ class Facts:
             self.graph.add(numbers[before], numbers[after], Edge.PROCESS)
         if order & Edge.REALTIME:
             # A joint for each moment after which a transaction began, and before which others had ended.
-            ended = np.sort(end)
-            since = np.searchsorted(ended, begin)  # this many had ended when each one began
-            moments = distinct(since[since > 0])
+            sorted_ends = np.sort(end)
+            ended_before = np.searchsorted(sorted_ends, begin)  # a count for each transaction
+            moments = distinct(ended_before[ended_before > 0])
             joints = np.append(self.graph.joints(len(moments)), -1)
             self.graph.add(joints[:-2], joints[1:-1], Edge.REALTIME)
-            next_moment = np.searchsorted(moments, np.searchsorted(ended, end, "right"))
+
+            # Each transaction precedes the first moment after its end, and follows the last moment before its begin.
+            next_moment = np.searchsorted(moments, np.searchsorted(sorted_ends, end, "right"))
             self.graph.add(numbers, joints[next_moment], Edge.REALTIME)
-            last_moment = np.where(since > 0, np.searchsorted(moments, since), -1)
+            last_moment = np.where(ended_before > 0, np.searchsorted(moments, ended_before), -1)
             self.graph.add(joints[last_moment], numbers, Edge.REALTIME)
 
     def depend(self, versions: Versions, is_update: NDArray[np.bool_]) -> None:
@@ -159,34 +161,38 @@ class Facts:
         key, writer, reader, seen, old, newer = versions
         self.versions = versions
         self.graph.add(writer[seen], reader, Edge.WR, key[seen])
+
+        # A pair (version, transaction) is encoded as version * size + transaction.
         size = len(self.committed)
         updates = np.flatnonzero(is_update)
         updates = updates[np.unique(seen[updates] * size + reader[updates], return_index=True)[1]]
         self._lost_updates(reader[updates], seen[updates])
+
         pairs = distinct(old * size + newer)
         old, newer = np.divmod(pairs, size)
-        first = np.searchsorted(old, np.arange(len(key) + 1))
-        count = np.diff(first)
+        first_newer = np.searchsorted(old, np.arange(len(key) + 1))
+        newer_count = np.diff(first_newer)
         own = seen * size + reader
         replaces = np.append(pairs, -1)[np.searchsorted(pairs, own)] == own
 
-        single = np.flatnonzero(~replaces & (count[seen] == 1))
-        self.graph.add(reader[single], newer[first[seen[single]]], Edge.RW, key[seen[single]])
+        # If a version has one later writer, each reader gets a direct edge to that writer.
+        single = np.flatnonzero(~replaces & (newer_count[seen] == 1))
+        self.graph.add(reader[single], newer[first_newer[seen[single]]], Edge.RW, key[seen[single]])
 
         # Many readers and many writers share a joint, or there would be too many edges.
-        many = np.flatnonzero(~replaces & (count[seen] > 1))
-        read, which = np.unique(seen[many], return_inverse=True)
-        joints = self.graph.joints(len(read))
+        many = np.flatnonzero(~replaces & (newer_count[seen] > 1))
+        shared_versions, which = np.unique(seen[many], return_inverse=True)
+        joints = self.graph.joints(len(shared_versions))
         self.graph.add(reader[many], joints[which], Edge.JOINT, key[seen[many]])
-        which, at = spans(first[read], count[read])
-        self.graph.add(joints[which], newer[at], Edge.RW, key[read[which]])
+        which, newer_index = spans(first_newer[shared_versions], newer_count[shared_versions])
+        self.graph.add(joints[which], newer[newer_index], Edge.RW, key[shared_versions[which]])
 
         # Readers who replaced the version themselves get edges of their own: otherwise they would seem to depend on
         # themselves. Two of them are enough for a cycle.
-        own = updates[(replaces & (count[seen] > 1))[updates]]
+        own = updates[(replaces & (newer_count[seen] > 1))[updates]]
         own = own[np.append(np.ones(min(2, len(own)), np.bool_), seen[own[2:]] != seen[own[:-2]])]
-        which, at = spans(first[seen[own]], count[seen[own]])
-        self.graph.add(reader[own[which]], newer[at], Edge.UPDATE, key[seen[own[which]]])
+        which, newer_index = spans(first_newer[seen[own]], newer_count[seen[own]])
+        self.graph.add(reader[own[which]], newer[newer_index], Edge.UPDATE, key[seen[own[which]]])
 
     def _lost_updates(self, reader: Numbers, seen: Numbers) -> None:
         """Look for two transactions that read the same version of a key and then wrote to it. `seen` is sorted."""

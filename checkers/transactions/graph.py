@@ -98,6 +98,7 @@ class Graph:
 
     @property
     def _edges(self) -> _Edges:
+        """All edges. The batches that were added since the last call are concatenated, and the result is kept."""
         if len(self._added) != 1:
             none = np.empty(0, np.int64)
             self._added = [_Edges(*map(np.concatenate, zip(*self._added, (none, none, none, none), strict=True)))]
@@ -106,7 +107,7 @@ class Graph:
     def copy(self) -> Graph:
         """Return a graph with the same edges, to which others can be added."""
         other = copy(self)
-        self._added = [self._edges]  # a list of its own
+        self._added = [self._edges]  # the shallow copy keeps the old list, so the two graphs share none
         return other
 
     def edges(self, kinds: Edge) -> tuple[Numbers, Numbers]:
@@ -140,10 +141,11 @@ class Graph:
         """
         width, source, target, _ = self._part(stage, order)
         size = width * self._size
-        wanted = np.append(np.argsort(end, kind="stable"), np.arange(self._transactions, self._size))
-        rank = _inverse((width * wanted[:, None] + np.arange(width)[::-1]).ravel())
+        preferred_order = np.append(np.argsort(end, kind="stable"), np.arange(self._transactions, self._size))
+        rank = _inverse((width * preferred_order[:, None] + np.arange(width)[::-1]).ravel())
         # The walk goes backwards from each node in turn, and numbers a node when all before it have their numbers.
         place = components(size, rank[target], rank[source])[rank]
+        # The graph has no cycle if each node is a component of its own.
         return Dag(source, target, _inverse(place), width) if place.max(initial=-1) == size - 1 else None
 
     def cycles(self, stage: ForbiddenCycle, order: Edge) -> Iterator[list[CycleEdge]]:
@@ -155,39 +157,35 @@ class Graph:
         """
         width, source, target, rows = self._part(stage, order)
         component = components(width * self._size, source, target)
-        within = np.flatnonzero(component[source] == component[target])
-        for some in _grouped(component[source[within]], within):
-            cycle = _short_cycle(source[some], target[some], rows[some], self._edges.kind)
+        inner_edges = np.flatnonzero(component[source] == component[target])
+        for edges in _grouped(component[source[inner_edges]], inner_edges):
+            cycle = _short_cycle(source[edges], target[edges], rows[edges], self._edges.kind)
             yield self._steps([row for row in cycle if row >= 0])
 
     def _steps(self, rows: Sequence[int]) -> list[CycleEdge]:
-        """Return a cycle without the nodes that are not transactions.
-
-        Args:
-            rows: its edges.
-        """
+        """Return the cycle of the edges `rows`, with each path through joints merged into one edge."""
         columns = [column[rows].tolist() for column in self._edges]
         edges = [CycleEdge(source, target, Edge(kind), key) for source, target, kind, key in zip(*columns, strict=True)]
         start = next(number for number, edge in enumerate(edges) if edge.source < self._transactions)
         steps: list[CycleEdge] = []
-        begin = edges[start]
-        why = begin
+        first_edge = edges[start]
+        reason_edge = first_edge
         for edge in [*edges[start:], *edges[:start]]:
             if edge.source < self._transactions:
-                begin = edge
-                why = edge
-            elif why.kind == Edge.JOINT:
-                why = edge
+                first_edge = edge
+                reason_edge = edge
+            elif reason_edge.kind == Edge.JOINT:
+                reason_edge = edge
             if edge.target < self._transactions:
-                steps.append(CycleEdge(begin.source, edge.target, why.kind, why.key))
+                steps.append(CycleEdge(first_edge.source, edge.target, reason_edge.kind, reason_edge.key))
         return steps
 
 
 def table(size: int, row: Numbers, item: Numbers) -> tuple[Numbers, Numbers]:
-    """Return where each of `size` rows begins, and where the last one ends; and the items, sorted by row."""
-    first = np.zeros(size + 1, np.int64)
-    np.cumsum(np.bincount(row, minlength=size), out=first[1:])
-    return first, np.sort(row << 32 | item) & 0xFFFFFFFF  # several times as fast as argsort
+    """Group items by row, in compressed sparse row form: return `size` + 1 offsets, and the items sorted by row."""
+    offsets = np.zeros(size + 1, np.int64)
+    np.cumsum(np.bincount(row, minlength=size), out=offsets[1:])
+    return offsets, np.sort(row << 32 | item) & 0xFFFFFFFF  # several times as fast as argsort
 
 
 def components(size: int, source: Numbers, target: Numbers) -> Numbers:
@@ -225,10 +223,10 @@ def _short_cycle(source: Numbers, target: Numbers, rows: Numbers, kind: Numbers)
 
     edges = list(zip(source.tolist(), target.tolist(), rows.tolist(), strict=True))
     graph = nx.DiGraph()
-    for before, other, row in sorted(edges, key=lambda edge: -int(kind[edge[2]])):
-        graph.add_edge(before, other, row=row)  # of several edges between two nodes, the one with the simplest reason
-    chosen = edges[:: max(1, len(edges) // TRIES_MAX)]
-    nodes = min((nx.shortest_path(graph, other, before) for before, other, _ in chosen), key=len)
+    for tail, head, row in sorted(edges, key=lambda edge: -int(kind[edge[2]])):
+        graph.add_edge(tail, head, row=row)  # of several edges between two nodes, the one with the simplest reason
+    sampled_edges = edges[:: max(1, len(edges) // TRIES_MAX)]
+    nodes = min((nx.shortest_path(graph, head, tail) for tail, head, _ in sampled_edges), key=len)
     return [graph.edges[edge]["row"] for edge in zip([nodes[-1], *nodes], nodes, strict=False)]
 
 

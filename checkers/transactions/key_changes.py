@@ -29,11 +29,11 @@ class KeyChanges:
         self._when = when[self._order]
 
     def before(self, key: Numbers, when: Numbers) -> Numbers:
-        """Return for some keys the last change before some times; -1: there was none."""
+        """Return for each key the index of its last change before the time in `when`; -1 if there was none."""
         last = np.searchsorted(self._sorted, key * self._size + when) - 1
-        is_known = (last >= 0) & (np.append(self._key, -1)[last] == key)
-        found: Numbers = np.where(is_known, np.append(self._order, -1)[last], -1)
-        return found
+        is_same_key = (last >= 0) & (np.append(self._key, -1)[last] == key)
+        change: Numbers = np.where(is_same_key, np.append(self._order, -1)[last], -1)
+        return change
 
     def count(self, when: Numbers, first: Numbers, end: Numbers, keys: int) -> Numbers:
         """Return how many keys existed in some ranges at some times.
@@ -45,17 +45,19 @@ class KeyChanges:
         """
         exists = (self.left[self._order] > 0).astype(np.int64)
         is_first = np.diff(self._key, prepend=-1) != 0
-        change = exists - np.where(is_first, 0, np.append(0, exists)[:-1])
-        order = np.flatnonzero(change)
+        # +1 where a change creates its key, and -1 where it removes the key.
+        delta = exists - np.where(is_first, 0, np.append(0, exists)[:-1])
+        order = np.flatnonzero(delta)
         order = order[np.argsort(self._when[order])]
+
         by_time = np.argsort(when)
-        found = np.empty(len(when), np.int64)
+        count_by_time = np.empty(len(when), np.int64)
         count_keys(
-            self._when[order], self._key[order], change[order], when[by_time], first[by_time], end[by_time],
-            np.zeros(keys + 1, np.int64), found,
+            self._when[order], self._key[order], delta[order], when[by_time], first[by_time], end[by_time],
+            np.zeros(keys + 1, np.int64), count_by_time,
         )  # fmt: skip
         count = np.empty(len(when), np.int64)
-        count[by_time] = found
+        count[by_time] = count_by_time
         return count
 
 

@@ -114,39 +114,43 @@ class _Puts(NamedTuple):
 
 def _origins(history: History, told: Told, unknown: Unknown) -> tuple[list[Finding], _Puts]:
     """Look for the put of each key that was seen. Return findings for those that have none, and all puts."""
-    at = np.flatnonzero(told.kind == PUT)
-    keys, values = ([*map(column.__getitem__, at.tolist())] for column in (told.keys, told.others))
-    row = told.transactions.row[told.of[at]]
-    revision = told.transactions.revision[told.of[at]]
-    known = dict(zip(zip(keys, revision.tolist(), strict=True), values, strict=True))
-    if len(known) < len(keys):
-        _refuse_second_puts(history, told, at)
+    put_parts = np.flatnonzero(told.kind == PUT)
+    keys, values = ([*map(column.__getitem__, put_parts.tolist())] for column in (told.keys, told.others))
+    row = told.transactions.row[told.of[put_parts]]
+    revision = told.transactions.revision[told.of[put_parts]]
+    put_values = dict(zip(zip(keys, revision.tolist(), strict=True), values, strict=True))
+    if len(put_values) < len(keys):
+        _refuse_second_puts(history, told, put_parts)
     entries = told.entries
-    names = [*zip(entries.keys, entries.revision.tolist(), strict=True)]
+
+    # A version is named by (key, revision).
+    versions = [*zip(entries.keys, entries.revision.tolist(), strict=True)]
     findings = []
-    seen = []
-    put = map(known.get, names, repeat(_MISSING))
+    seen_unknown_puts = []
+    expected_values = map(put_values.get, versions, repeat(_MISSING))
+    # A cheap comparison first. Only the suspects are compared exactly.
     suspects = [
         index
-        for index, (a, b) in enumerate(zip(put, entries.values, strict=True))
-        if a != b or type(a) is not type(b) or type(b) in _COMPOSITE
+        for index, (expected, actual) in enumerate(zip(expected_values, entries.values, strict=True))
+        if expected != actual or type(expected) is not type(actual) or type(actual) in _COMPOSITE
     ]
     for number in suspects:
-        name = names[number]
+        name = versions[number]
         value = entries.values[number]
-        if name not in known and (writer := unknown.take_put(name[0], value)) is not None:
-            known[name] = value
-            seen.append((writer, *name))
-        if name not in known or freeze(known[name]) != freeze(value):
+        if name not in put_values and (writer := unknown.take_put(name[0], value)) is not None:
+            put_values[name] = value
+            seen_unknown_puts.append((writer, *name))
+        if name not in put_values or freeze(put_values[name]) != freeze(value):
             reader = history.operation(int(told.transactions.row[told.of[entries.part[number]]]))
             summary = (
                 f"{reader.who} saw {name[0]} = {show(value)} of revision {name[1]}, but nobody had put this value "
             )
             findings.append(Finding(NEVER_PUT, f"{summary}there at this revision", reader.events, name[0]))
-    writers, more, revisions = zip(*seen, strict=True) if seen else ((), (), ())
+
+    writers, unknown_keys, revisions = zip(*seen_unknown_puts, strict=True) if seen_unknown_puts else ((), (), ())
     puts = _Puts(
         np.append(row, np.array(writers, np.int64)),
-        [*keys, *more],
+        [*keys, *unknown_keys],
         np.append(revision, np.array(revisions, np.int64)),
         len(keys),
     )
@@ -186,16 +190,18 @@ def _revisions(history: History, told: Committals, puts: _Puts) -> Iterator[Find
     ended = np.flatnonzero(columns.outcome[row] == OK)
     ended = ended[np.argsort(columns.complete[row[ended]])]
     newest = np.maximum.accumulate(revision[ended])  # of the first transactions to end
-    count = np.searchsorted(columns.complete[row[ended]], columns.invoke[row])
-    before = np.append(newest, -1)[count - 1]
-    for at in np.flatnonzero(revision < before + writes).tolist():
-        step = history.operation(int(row[at]))
-        earlier = ended[np.searchsorted(newest, before[at])]
-        first = history.operation(int(row[earlier]))
+    ended_before = np.searchsorted(columns.complete[row[ended]], columns.invoke[row])
+    newest_before = np.append(newest, -1)[ended_before - 1]
+
+    # A read needs at least the newest revision that was returned before it began. A write needs a greater one.
+    for at in np.flatnonzero(revision < newest_before + writes).tolist():
+        operation = history.operation(int(row[at]))
+        earlier = ended[np.searchsorted(newest, newest_before[at])]
+        earlier_operation = history.operation(int(row[earlier]))
         did = "changed keys at" if writes[at] else "saw"
-        summary = f"{step.who} {did} revision {revision[at]}, although {first.who} had seen revision "
+        summary = f"{operation.who} {did} revision {revision[at]}, although {earlier_operation.who} had seen revision "
         summary += f"{revision[earlier]} before that transaction began"
-        yield Finding(WENT_BACK if writes[at] else STALE, summary, events_of(first, step))
+        yield Finding(WENT_BACK if writes[at] else STALE, summary, events_of(earlier_operation, operation))
 
 
 class _KeyReads(NamedTuple):
@@ -224,6 +230,7 @@ class _Replay:
         self._unknown = unknown
         self._puts = puts
         compares = np.flatnonzero(told.kind == IF).tolist()
+        # Number the keys in sorted order, so that a range of keys is a range of numbers.
         codes, names = numbered([*puts.keys, *told.entries.keys, *(told.keys[at] for at in compares)])
         order = sorted(range(len(names)), key=names.__getitem__)
         rank = np.argsort(order)
@@ -234,7 +241,7 @@ class _Replay:
         self._compared = np.array([told.others[at] for at in compares], np.int64)
 
     def findings(self) -> Iterator[Finding]:
-        """Yield what does not fit."""
+        """Yield a finding for each read or comparison that disagrees with the earlier changes."""
         told = self._told
         puts = self._puts
         entries = self._told.entries
@@ -242,6 +249,8 @@ class _Replay:
         moment = 2 * told.transactions.revision + ~told.transactions.writes
         moment = np.append(2 * moment[told.of] + (told.kind != IF), 4 * puts.revision[puts.known :] + 1)
         time = np.argsort(np.argsort(moment, kind="stable"))
+
+        # The changes of keys: all puts, then all deletions.
         put = np.append(np.flatnonzero(told.kind == PUT), np.arange(len(told.kind), len(moment)))
         removed = told.kind[entries.part] == DELETE
         key = np.append(self._put_key, self._entry_key[removed])
@@ -261,7 +270,7 @@ class _Replay:
         missing = self._missing(changes, time, is_right[: len(entries.part)])
         last = np.append(last, changes.before(missing.key, time[missing.part]))
         reads = _KeyReads(*map(np.append, reads, missing))
-        yield from self._explained(reads, changes.left[last], last, np.append(row, -1), time)
+        yield from self._unexplained_reads(reads, changes.left[last], last, np.append(row, -1), time)
         yield from self._misplaced()
 
     @cached_property
@@ -314,21 +323,28 @@ class _Replay:
         readers, first, end = self._ranges
         reader = np.searchsorted(readers, entries.part)
         is_outside = (self._entry_key < first[reader]) | (self._entry_key >= end[reader])
-        names = entries.part * len(self._names) + self._entry_key
-        order = np.argsort(names, kind="stable")
-        is_second = np.zeros(len(names), np.bool_)
-        is_second[order[1:]] = np.diff(names[order]) == 0
-        for at in np.flatnonzero(is_outside | is_second).tolist():
-            who = self._reader(int(entries.part[at]))
-            what = "which is not in the range that it asked for" if is_outside[at] else "and saw it twice in one range"
-            yield Finding(INCONSISTENT, f"{who.who} saw {entries.keys[at]}, {what}", who.events, entries.keys[at])
+        part_and_key = entries.part * len(self._names) + self._entry_key
+        order = np.argsort(part_and_key, kind="stable")
+        is_duplicate = np.zeros(len(part_and_key), np.bool_)
+        is_duplicate[order[1:]] = np.diff(part_and_key[order]) == 0
+        for entry in np.flatnonzero(is_outside | is_duplicate).tolist():
+            operation = self._reader(int(entries.part[entry]))
+            what = (
+                "which is not in the range that it asked for" if is_outside[entry] else "and saw it twice in one range"
+            )
+            yield Finding(
+                INCONSISTENT,
+                f"{operation.who} saw {entries.keys[entry]}, {what}",
+                operation.events,
+                entries.keys[entry],
+            )
 
     def _places(self, bounds: list[str]) -> Numbers:
-        """Return for the bounds of some ranges where they stand among the sorted keys."""
+        """Return the position of each range bound among the sorted keys."""
         codes, names = numbered(bounds)
         return np.array([bisect_left(self._names, name) for name in names], np.int64)[codes]
 
-    def _explained(
+    def _unexplained_reads(
         self, reads: _KeyReads, expected: Numbers, last: Numbers, changed_by: Numbers, time: Numbers
     ) -> Iterator[Finding]:
         """Yield the reads that saw something unexpected, and that nothing of unknown outcome explains.
@@ -342,23 +358,30 @@ class _Replay:
         """
         when = time[reads.part]
         wrong = np.flatnonzero(reads.revision != expected)
-        gone: dict[int, int] = {}  # by the change whose key is gone, when somebody noticed that
-        told: set[tuple[int, int]] = set()
-        for at in wrong[np.argsort(when[wrong])].tolist():
-            name = self._names[reads.key[at]]
-            seen = int(reads.revision[at])
-            part = int(reads.part[at])
-            change = int(last[at])
+        gone_since: dict[int, int] = {}  # by the change whose key is gone, when somebody noticed that
+        reported: set[tuple[int, int]] = set()
+        for read in wrong[np.argsort(when[wrong])].tolist():
+            name = self._names[reads.key[read]]
+            seen = int(reads.revision[read])
+            part = int(reads.part[read])
+            change = int(last[read])
             if seen == 0 and self._may_be_gone(name, part):
-                gone.setdefault(change, int(when[at]))
-            elif not (seen > expected[at] and self._may_be_put(name, seen, part)) and (reads.key[at], seen) not in told:
-                told.add((reads.key[at], seen))  # once is enough
-                yield self._finding(part, name, seen, int(expected[at]), int(changed_by[change]))
-        back = np.flatnonzero((reads.revision == expected) & np.isin(last, [*gone])) if gone else wrong[:0]
-        for at in back.tolist():
-            if when[at] > gone.get(int(last[at]), len(time)):
-                del gone[int(last[at])]
-                yield self._finding(int(reads.part[at]), self._names[reads.key[at]], int(expected[at]), 0, -1)
+                gone_since.setdefault(change, int(when[read]))
+            elif (
+                not (seen > expected[read] and self._may_be_put(name, seen, part))
+                and (reads.key[read], seen) not in reported
+            ):
+                reported.add((reads.key[read], seen))  # once is enough
+                yield self._finding(part, name, seen, int(expected[read]), int(changed_by[change]))
+
+        # A key that was seen to be gone must not come back without a new change.
+        maybe_back = (
+            np.flatnonzero((reads.revision == expected) & np.isin(last, [*gone_since])) if gone_since else wrong[:0]
+        )
+        for read in maybe_back.tolist():
+            if when[read] > gone_since.get(int(last[read]), len(time)):
+                del gone_since[int(last[read])]
+                yield self._finding(int(reads.part[read]), self._names[reads.key[read]], int(expected[read]), 0, -1)
 
     def _reader(self, part: int) -> Operation:
         return self._history.operation(int(self._told.transactions.row[self._told.of[part]]))
@@ -367,12 +390,13 @@ class _Replay:
         """Return whether a key can be gone, although nobody is known to have deleted it."""
         begin = self._history.columns.invoke
         end = self._reader(part).ret
-        return key in self._mortal or any(
+        return key in self._keys_with_ttl or any(
             begin[row] < end and delete.first <= key < delete.end for row, delete in self._unknown.deletes
         )
 
     @cached_property
-    def _mortal(self) -> set[str]:
+    def _keys_with_ttl(self) -> set[str]:
+        """The keys that were put with a time to live. A put is recorded as ["put", key, value, ttl_s]."""
         parts = chain.from_iterable(answer["parts"] for answer in self._told.answers)
         return self._unknown.mortal | {part[1] for part in parts if part[0] == "put" and part[3:] not in ([], [None])}
 
@@ -386,6 +410,7 @@ class _Replay:
 
     @cached_property
     def _known(self) -> set[tuple[str, int]]:
+        """The key and the revision of each put that certainly happened."""
         return {*zip(self._puts.keys, self._puts.revision.tolist(), strict=True)}
 
     def _finding(self, part: int, key: str, seen: int, expected: int, writer: int) -> Finding:
@@ -402,10 +427,14 @@ class _Replay:
         revision = self._told.transactions.revision[self._told.of[part]]
         what = f"{key} {f'was of revision {seen}' if seen else 'did not exist'}"
         what = f"succeeded on the condition that {what}" if is_compare else f"saw that {what}"
-        other = [self._history.operation(writer)] if writer >= 0 else []
-        did = f"{other[0].who} had {f'put it at revision {expected}' if expected else 'deleted it'}" if other else ""
-        summary = f"{reader.who} {what} at revision {revision}, but {did or 'then it was gone, or had never existed'}"
-        return Finding(UNCHECKED if is_compare else INCONSISTENT, summary, events_of(*other, reader), key)
+        writers = [self._history.operation(writer)] if writer >= 0 else []
+        last_change = (
+            f"{writers[0].who} had {f'put it at revision {expected}' if expected else 'deleted it'}" if writers else ""
+        )
+        summary = (
+            f"{reader.who} {what} at revision {revision}, but {last_change or 'then it was gone, or had never existed'}"
+        )
+        return Finding(UNCHECKED if is_compare else INCONSISTENT, summary, events_of(*writers, reader), key)
 
 
 __all__ = ["Keyspace"]

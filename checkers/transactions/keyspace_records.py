@@ -86,24 +86,24 @@ class _WithOld(msgspec.Struct):
 
 
 def told_of(history: History) -> Told:
-    """Return what the service told.
+    """Return the successful transactions and their answers, as columns.
 
     Raises:
         HistoryError: a completion has no Committed.
     """
     rows = _transactions(history, OK)
     events = events_at(history.events, history.columns.complete[rows])
-    old = [
-        (at, read)
-        for at, event in enumerate(events)
+    old_reads = [
+        (index, read)
+        for index, event in enumerate(events)
         if isinstance(event.value, dict) and "old" in event.value
         for read in history.value(event, _WithOld).old
     ]
-    reads = [Committed(read.revision, [Range(read.first, read.end, read.entries)]) for _, read in old]
-    rows = np.append(rows, rows[[at for at, _ in old]])
+    reads = [Committed(read.revision, [Range(read.first, read.end, read.entries)]) for _, read in old_reads]
+    rows = np.append(rows, rows[[index for index, _ in old_reads]])
     try:
         return _flat(rows, [event.value for event in events], reads)
-    except (KeyError, TypeError, ValueError, OverflowError):  # this way is fast, but it does not say what is wrong
+    except (KeyError, TypeError, ValueError, OverflowError):  # validate each answer, to say what is wrong
         return _flat(rows, msgspec.to_builtins([history.value(event, Committed) for event in events]), reads)
 
 
@@ -115,17 +115,22 @@ def _transactions(history: History, outcome: int) -> Numbers:
 
 
 def _flat(rows: Numbers, answers: list[Any], old: list[Committed]) -> Told:
+    """Flatten the answers, followed by the reads at old revisions, into columns."""
     is_old = np.arange(len(rows)) >= len(answers)
     answers = [*answers, *msgspec.json.decode(msgspec.json.encode(old))]
     told, parts_of, kinds, names, others, seen_by, keys, values, revisions = tell(answers, _KINDS, RANGE)
-    of, kind, part, after, seen = (np.array(column, np.int64) for column in (parts_of, kinds, seen_by, told, revisions))
-    if min(after.min(initial=0), seen.min(initial=0)) < 0:
+    transaction, kind, part, revision_after, revision_seen = (
+        np.array(column, np.int64) for column in (parts_of, kinds, seen_by, told, revisions)
+    )
+    if min(revision_after.min(initial=0), revision_seen.min(initial=0)) < 0:
         raise ValueError("a revision is negative")
+
+    # A transaction writes if it has a put, or a delete that found a key.
     writes = np.zeros(len(rows), np.bool_)
-    writes[of[kind == PUT]] = True
-    writes[of[part[kind[part] == DELETE]]] = True
-    entries = Entries(part, keys, values, seen)
-    return Told(Committals(rows, after, writes, is_old), answers, kind, names, others, of, entries)
+    writes[transaction[kind == PUT]] = True
+    writes[transaction[part[kind[part] == DELETE]]] = True
+    entries = Entries(part, keys, values, revision_seen)
+    return Told(Committals(rows, revision_after, writes, is_old), answers, kind, names, others, transaction, entries)
 
 
 class Unknown:
@@ -154,16 +159,16 @@ class Unknown:
                         self.mortal.add(part.key)
 
     def take_put(self, key: str, value: Any) -> int | None:
-        """Return who put a value that somebody saw. It can explain only one revision.
+        """Return the row of the transaction that put a value, and forget that put: it explains only one revision.
 
         Raises:
-            HistoryError: several transactions did.
+            HistoryError: several transactions put this value.
         """
-        found = self.puts.pop((key, freeze(value)), [])
-        if len(found) > 1:
+        rows = self.puts.pop((key, freeze(value)), [])
+        if len(rows) > 1:
             message = f"several transactions of unknown outcome wrote the same value {show(value)} to the key {key}"
             raise HistoryError(message, "kingslayer can check only histories in which each value is written once")
-        return found[0] if found else None
+        return rows[0] if rows else None
 
 
 __all__ = ["COMPACT", "DELETE", "IF", "PUT", "RANGE", "Committals", "Told", "Unknown", "told_of"]

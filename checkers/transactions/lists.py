@@ -99,13 +99,15 @@ def facts_of_lists(transactions: TransactionTable, level: Level) -> Facts:
         reads = _certain(reads, appends, facts)
     reads = _hashable(reads)
     lists = _longest(reads, appends)
-    if wrong := _contradictions(lists, reads, appends, facts):
-        kept = np.flatnonzero(~np.isin(reads.key, [*wrong]))
+
+    if contradictory_keys := _contradictions(lists, reads, appends, facts):
+        kept = np.flatnonzero(~np.isin(reads.key, [*contradictory_keys]))
         versions = [reads.versions[at] for at in kept.tolist()]
         reads = _Reads(reads.number[kept], reads.key[kept], versions, reads.is_update[kept], reads.part[kept])
         lists = _longest(reads, appends)
     if len(lists.key):
         _depend(lists, reads, appends, facts)
+
     is_final = appends.is_last & facts.committed[appends.number]
     facts.writes = appends.number[is_final], appends.key[is_final]
     if level.cycles[-1].apart:  # otherwise any order of the appends that nobody saw will do
@@ -136,26 +138,28 @@ def _of_longest(key: Numbers, lists: list[list[Any]]) -> Numbers:
     """Return the place of the longest list of each key, sorted by key."""
     longest = np.full(int(key.max(initial=-1)) + 1, -1)
     find_longest(key, lists, longest)
-    found: Numbers = longest[longest >= 0]
-    return found
+    places: Numbers = longest[longest >= 0]
+    return places
 
 
 def _appends(parts: MicroOperations, facts: Facts) -> _Appends:
     """Return all appends, and take note of the lists to which an element was appended twice."""
-    at = np.flatnonzero(~parts.is_read)
-    number = parts.number[at]
-    key = parts.key[at]
+    append_parts = np.flatnonzero(~parts.is_read)
+    number = parts.number[append_parts]
+    key = parts.key[append_parts]
     places: list[dict[Any, int]] = [{} for _ in parts.keys]
-    elements = freeze_all([*map(parts.values.__getitem__, at.tolist())])
-    for place, (of, element) in enumerate(zip(key.tolist(), elements, strict=True)):
-        if places[of].setdefault(element, place) != place:
-            why = f"{show(thaw(element))} was appended to {facts.name(of)} twice, so its writer is ambiguous"
-            facts.undecided.setdefault(of, why)
-    order = np.argsort(key, kind="stable")
-    is_last = np.zeros(len(at), np.bool_)
-    is_last[order] = (np.diff(number[order], append=-1) != 0) | (np.diff(key[order], append=-1) != 0)
-    previous = np.full(len(at), -1)
-    previous[order[1:]] = np.where(is_last[order[:-1]], -1, order[:-1])
+    elements = freeze_all([*map(parts.values.__getitem__, append_parts.tolist())])
+    for place, (list_key, element) in enumerate(zip(key.tolist(), elements, strict=True)):
+        if places[list_key].setdefault(element, place) != place:
+            why = f"{show(thaw(element))} was appended to {facts.name(list_key)} twice, so its writer is ambiguous"
+            facts.undecided.setdefault(list_key, why)
+
+    # In this order, the appends of one transaction to one list are adjacent.
+    by_key = np.argsort(key, kind="stable")
+    is_last = np.zeros(len(append_parts), np.bool_)
+    is_last[by_key] = (np.diff(number[by_key], append=-1) != 0) | (np.diff(key[by_key], append=-1) != 0)
+    previous = np.full(len(append_parts), -1)
+    previous[by_key[1:]] = np.where(is_last[by_key[:-1]], -1, by_key[:-1])
     return _Appends(number, key, places, is_last, previous, elements)
 
 
@@ -167,38 +171,44 @@ def _reads(parts: MicroOperations, facts: Facts, level: Level) -> _Reads:
     is_read = parts.is_read[order]
     # A visit has all parts of a transaction on one list.
     begins = np.flatnonzero((np.diff(number, prepend=-1) != 0) | (np.diff(key, prepend=-1) != 0))
-    reads = np.add.reduceat(is_read, begins, dtype=np.int64)
+    read_counts = np.add.reduceat(is_read, begins, dtype=np.int64)
     sizes = np.diff(begins, append=len(order))
-    is_alone = (sizes == 1) & (reads == 1)
-    visits = np.flatnonzero(is_alone)
+
+    # A visit with only one read cannot contradict itself. The other visits with reads are examined one by one.
+    is_single_read = (sizes == 1) & (read_counts == 1)
+    visits = np.flatnonzero(is_single_read)
     versions = [*map(parts.values.__getitem__, order[begins[visits]].tolist())]
-    several = np.flatnonzero((reads > 0) & ~is_alone)
-    more: list[tuple[int, int]] = []
-    for visit, begin, size in zip(several.tolist(), begins[several].tolist(), sizes[several].tolist(), strict=True):
-        told = [(at, bool(parts.is_read[at]), parts.values[at]) for at in order[begin : begin + size].tolist()]
-        seen = _seen(int(number[begin]), int(key[begin]), told, facts, INTERNAL in level.others)
-        more += [(visit, at) for at, _ in seen]
+    mixed_visits = np.flatnonzero((read_counts > 0) & ~is_single_read)
+    mixed_reads: list[tuple[int, int]] = []
+    for visit, begin, size in zip(
+        mixed_visits.tolist(), begins[mixed_visits].tolist(), sizes[mixed_visits].tolist(), strict=True
+    ):
+        visit_parts = [(at, bool(parts.is_read[at]), parts.values[at]) for at in order[begin : begin + size].tolist()]
+        seen = _seen(int(number[begin]), int(key[begin]), visit_parts, facts, INTERNAL in level.others)
+        mixed_reads += [(visit, at) for at, _ in seen]
         versions += [version for _, version in seen]
-    others, part = np.array(more, np.int64).reshape(-1, 2).T
+
+    visit_of_read, part = np.array(mixed_reads, np.int64).reshape(-1, 2).T
     part = np.append(order[begins[visits]], part)
-    is_update = np.append(np.zeros(len(visits), np.bool_), (reads < sizes)[others])
-    visits = np.append(visits, others)
+    is_update = np.append(np.zeros(len(visits), np.bool_), (read_counts < sizes)[visit_of_read])
+    visits = np.append(visits, visit_of_read)
     return _Reads(number[begins[visits]], key[begins[visits]], versions, is_update, part)
 
 
 def _hashable(reads: _Reads) -> _Reads:
-    """Return the same reads. If there are elements such as lists, or true, which looks like 1, all are frozen."""
+    """Return the reads with hashable elements. All are frozen if one needs it: a list, or true, which equals 1."""
     longest = [*chain.from_iterable(reads.versions[at] for at in _of_longest(reads.key, reads.versions).tolist())]
     return reads if freeze_all(longest) == longest else reads._replace(versions=[*map(freeze_all, reads.versions)])
 
 
 def _certain(reads: _Reads, appends: _Appends, facts: Facts) -> _Reads:
     """Return the reads without elements of transactions that did not certainly succeed."""
-    doubtful = [
-        {element for element, at in of.items() if not facts.committed[appends.number[at]]} for of in appends.places
+    uncertain = [
+        {element for element, at in places.items() if not facts.committed[appends.number[at]]}
+        for places in appends.places
     ]
     versions = [
-        [element for element in version if freeze(element) not in doubtful[key]] if doubtful[key] else version
+        [element for element in version if freeze(element) not in uncertain[key]] if uncertain[key] else version
         for key, version in zip(reads.key.tolist(), reads.versions, strict=True)
     ]
     return reads._replace(versions=versions)
@@ -215,43 +225,48 @@ def _seen(
         facts: take the findings.
         is_repeatable: the level lets it see a single version, so only the first one is returned.
     """
-    every = freeze_all([value for _, is_read, value in parts if not is_read])
-    count = 0  # this many of these elements were appended so far
-    known: list[tuple[int, list[Any]]] = []
+    appends = freeze_all([value for _, is_read, value in parts if not is_read])
+    count = 0  # how many of them the transaction has appended so far
+    reads: list[tuple[int, list[Any]]] = []
     for at, is_read, version in parts:
         if not is_read:
             count += 1
             continue
-        frozen = freeze_all(version) if every else version
+        frozen = freeze_all(version) if appends else version
         size = max(len(version) - count, 0)
-        if future := [element for element in every[count:] if element in frozen]:
+        if future := [element for element in appends[count:] if element in frozen]:
             facts.found_future(show(thaw(future[0])), key, number)
             continue
-        ends_well = frozen[size:] == every[:count] and not any(element in frozen[:size] for element in every[:count])
-        before = version[:size] if ends_well else version
-        if not ends_well or (known and freeze_all(before) != freeze_all(known[0][1])):
+        ends_with_own = frozen[size:] == appends[:count] and not any(
+            element in frozen[:size] for element in appends[:count]
+        )
+        without_own = version[:size] if ends_with_own else version
+        if not ends_with_own or (reads and freeze_all(without_own) != freeze_all(reads[0][1])):
             summary = f"{facts.who(number)} read {show(version)} from {facts.name(key)}, which contradicts the rest "
             facts.found(INTERNAL, f"{summary}of its transaction", key, number)
-        if not is_repeatable or (ends_well and not known):
-            known.append((at, before))
-    return known
+        if not is_repeatable or (ends_with_own and not reads):
+            reads.append((at, without_own))
+    return reads
 
 
 def _longest(reads: _Reads, appends: _Appends) -> _Lists:
-    at = _of_longest(reads.key, reads.versions)
-    versions = [reads.versions[place] for place in at.tolist()]
+    """Return the longest version that was read of each list, with the append of each element."""
+    longest_reads = _of_longest(reads.key, reads.versions)
+    versions = [reads.versions[place] for place in longest_reads.tolist()]
     size = np.array([*map(len, versions)], np.int64)
-    key = reads.key[at]
-    found = (
-        map(appends.places[of].get, version, repeat(-1)) for of, version in zip(key.tolist(), versions, strict=True)
+    key = reads.key[longest_reads]
+    append_places = (
+        map(appends.places[list_key].get, version, repeat(-1))
+        for list_key, version in zip(key.tolist(), versions, strict=True)
     )
-    append = np.fromiter(chain.from_iterable(found), np.int64, int(size.sum()))
-    return _Lists(key, reads.number[at], size, versions, append)
+    append = np.fromiter(chain.from_iterable(append_places), np.int64, int(size.sum()))
+    return _Lists(key, reads.number[longest_reads], size, versions, append)
 
 
 def _contradictions(lists: _Lists, reads: _Reads, appends: _Appends, facts: Facts) -> set[int]:
     """Return the lists of which two versions, or the longest one and the appends, contradict each other."""
-    wrong: set[int] = set()
+    bad_keys: set[int] = set()
+    # Each read must be a prefix of the longest version.
     which = np.searchsorted(lists.key, reads.key)
     differs = np.zeros(len(which), np.int64)
     compare(lists.versions, which, reads.versions, differs)
@@ -259,22 +274,24 @@ def _contradictions(lists: _Lists, reads: _Reads, appends: _Appends, facts: Fact
         key = int(reads.key[at])
         reader = int(lists.reader[which[at]])
         other = int(reads.number[at])
-        if key not in wrong:
-            wrong.add(key)  # once is enough
+        if key not in bad_keys:
+            bad_keys.add(key)  # once is enough
             summary = f"{facts.who(other)} read {_shown(reads.versions[at])} from {facts.name(key)}, and "
             summary += f"{facts.who(reader)} read {_shown(lists.versions[which[at]])}, but a list only grows at its end"
             facts.found(ORDERS, summary, key, other, reader)
 
+    # No element may appear twice.
     order = np.argsort(lists.append, kind="stable")
     for at in order[1:][(np.diff(lists.append[order]) == 0) & (lists.append[order[1:]] >= 0)].tolist():
         place, element = lists.element(at)
         key = int(lists.key[place])
         reader = int(lists.reader[place])
-        if key not in wrong:
-            wrong.add(key)
+        if key not in bad_keys:
+            bad_keys.add(key)
             summary = f"{facts.who(reader)} saw {show(thaw(element))} twice in {facts.name(key)}, but it was appended "
             facts.found(DUPLICATE, f"{summary}once", key, reader)
 
+    # The appends of one transaction must appear in their order.
     known = np.flatnonzero(lists.append >= 0)
     shown_at = np.append(np.full(len(appends.number), len(lists.append)), -1)  # of each append; the end if nowhere
     shown_at[lists.append[known]] = known
@@ -284,14 +301,14 @@ def _contradictions(lists: _Lists, reads: _Reads, appends: _Appends, facts: Fact
         key = int(lists.key[place])
         reader = int(lists.reader[place])
         writer = int(appends.number[lists.append[at]])
-        if key not in wrong:
-            wrong.add(key)
+        if key not in bad_keys:
+            bad_keys.add(key)
             summary = (
                 f"{facts.who(reader)} saw {show(thaw(seen_element))} in {facts.name(key)} without {show(thaw(other))} "
             )
             summary += f"before it, but {facts.who(writer)} had appended that first in the same transaction"
             facts.found(ORDERS, summary, key, reader, writer)
-    return wrong
+    return bad_keys
 
 
 def _shown(elements: Sequence[Any]) -> str:
@@ -301,12 +318,12 @@ def _shown(elements: Sequence[Any]) -> str:
 def _writers(lists: _Lists, appends: _Appends, facts: Facts) -> Numbers:
     """Return who appended each element that was read; -1: nobody in this history, or a transaction that had failed."""
     writers = np.append(appends.number, -1)[lists.append]
-    known = writers >= 0
-    if len(strange := np.flatnonzero(~known)):
-        which, element = lists.element(int(strange[0]))
-        facts.found_strange(len(strange), show(thaw(element)), int(lists.key[which]), int(lists.reader[which]))
-    facts.were_seen(writers[known])
-    has_failed = known & facts.failed[writers]
+    has_writer = writers >= 0
+    if len(unwritten := np.flatnonzero(~has_writer)):
+        which, element = lists.element(int(unwritten[0]))
+        facts.found_strange(len(unwritten), show(thaw(element)), int(lists.key[which]), int(lists.reader[which]))
+    facts.were_seen(writers[has_writer])
+    has_failed = has_writer & facts.failed[writers]
     for at in np.flatnonzero(has_failed).tolist():
         which, element = lists.element(at)
         key = int(lists.key[which])
@@ -323,39 +340,40 @@ def _depend(lists: _Lists, reads: _Reads, appends: _Appends, facts: Facts) -> No
 
     A list has a version for each length. The versions of all lists are numbered one after the other.
     """
-    last = np.cumsum(lists.size + 1) - 1  # of each list
+    longest_version = np.cumsum(lists.size + 1) - 1  # of each list
     key = np.repeat(lists.key, lists.size + 1)
     is_empty = np.zeros(len(key), np.bool_)
-    is_empty[last - lists.size] = True
-    own = np.full(len(key), -1)
+    is_empty[longest_version - lists.size] = True
+    appender = np.full(len(key), -1)
     is_last = np.ones(len(key), np.bool_)
-    own[~is_empty] = _writers(lists, appends, facts)
+    appender[~is_empty] = _writers(lists, appends, facts)
     is_last[~is_empty] = np.append(appends.is_last, True)[lists.append]
-    seen = (last - lists.size)[np.searchsorted(lists.key, reads.key)] + np.array([*map(len, reads.versions)], np.int64)
-    _find_intermediate(reads, seen, np.where(is_last, -1, own), facts)
-    facts.is_foreign = (own < 0) & ~is_empty
+    empty_version = (longest_version - lists.size)[np.searchsorted(lists.key, reads.key)]
+    seen = empty_version + np.array([*map(len, reads.versions)], np.int64)
+    _find_intermediate(reads, seen, np.where(is_last, -1, appender), facts)
+    facts.is_foreign = (appender < 0) & ~is_empty
     facts.by_part = np.argsort(reads.part, kind="stable")
 
     # For each version the last known writer up to it, and the next one.
-    known = np.flatnonzero(own >= 0)
+    known = np.flatnonzero(appender >= 0)
     at = np.searchsorted(known, np.arange(len(key)), "right")
     before = np.append(-1, known)[at]
     after = np.append(known, -1)[at]
-    writer = np.where((before >= 0) & (key[before] == key), own[before], -1)
-    following = np.where((after >= 0) & (key[after] == key), own[after], -1)
-    facts.graph.add(writer, following, Edge.WW, key)
+    writer = np.where((before >= 0) & (key[before] == key), appender[before], -1)
+    next_writer = np.where((after >= 0) & (key[after] == key), appender[after], -1)
+    facts.graph.add(writer, next_writer, Edge.WW, key)
 
     # Whoever appended an element that nobody saw did so after the longest version that was read.
     is_unseen = facts.committed[appends.number] & np.isin(appends.key, lists.key)
     is_unseen[lists.append[lists.append >= 0]] = False
-    later = appends.number[is_unseen]
-    longest = last[np.searchsorted(lists.key, appends.key[is_unseen])]
-    facts.graph.add(writer[longest], later, Edge.WW, key[longest])
-    old = np.append(np.flatnonzero(following >= 0), longest)
-    newer = np.append(following[following >= 0], later)
+    unseen_writers = appends.number[is_unseen]
+    longest = longest_version[np.searchsorted(lists.key, appends.key[is_unseen])]
+    facts.graph.add(writer[longest], unseen_writers, Edge.WW, key[longest])
+    old = np.append(np.flatnonzero(next_writer >= 0), longest)
+    newer = np.append(next_writer[next_writer >= 0], unseen_writers)
     facts.depend(Versions(key, writer, reads.number, seen, old, newer), reads.is_update)
     if all(finding.kind != LOST_UPDATE for finding in facts.findings):  # two readers of one version are a shorter proof
-        _find_overwritten(lists, reads, seen, following, facts)
+        _find_overwritten(lists, reads, seen, next_writer, facts)
 
 
 def _find_overwritten(lists: _Lists, reads: _Reads, seen: Numbers, following: Numbers, facts: Facts) -> None:
@@ -368,11 +386,11 @@ def _find_overwritten(lists: _Lists, reads: _Reads, seen: Numbers, following: Nu
         following: int64[versions], who appended the next element; -1: no read shows it.
         facts: take the findings.
     """
-    other = following[seen]
-    lost = np.flatnonzero(reads.is_update & (other >= 0) & (other != reads.number))
+    next_writer = following[seen]
+    lost = np.flatnonzero(reads.is_update & (next_writer >= 0) & (next_writer != reads.number))
     for at in lost[np.unique(reads.key[lost], return_index=True)[1]].tolist():  # once for each list is enough
         reader = int(reads.number[at])
-        writer = int(other[at])
+        writer = int(next_writer[at])
         key = int(reads.key[at])
         summary = f"{facts.who(reader)} read {_shown(reads.versions[at])} from {facts.name(key)} and appended to it, "
         summary += f"but an append of {facts.who(writer)} came between the two"

@@ -51,18 +51,22 @@ class LongFork:
         reads: dict[int, dict[Any, Any]] = defaultdict(dict)  # by transaction, what it read from each key
         for number, key, value in zip(parts.number.tolist(), parts.key.tolist(), parts.values, strict=True):
             reads[number][parts.keys[key]] = value
+        # Only read-only transactions are compared.
         for number in parts.number[~parts.is_read].tolist():
             reads.pop(number, None)
+
+        # Group the reads by the keys that they cover. Each read is reduced to the keys whose write it saw.
         groups: dict[Any, list[tuple[frozenset[Any], Operation]]] = defaultdict(list)
         for number, seen in reads.items():
             keys = frozenset(key for key, value in seen.items() if freeze(value) != self._initial)
             groups[frozenset(seen)].append((keys, history.operation(number)))
-        found = [finding for reads in groups.values() for finding in _forks(reads)]
+
+        findings = [finding for reads in groups.values() for finding in _forks(reads)]
         compared = sum(len(reads) for keys, reads in groups.items() if len(keys) > 1 and len(reads) > 1)
         why = "no two reads cover the same group of two or more keys, so this history cannot show a long fork"
         return verdict_of(
             self.name,
-            found,
+            findings,
             engine=self.name,
             proved="All reads agree on the order of the writes." if compared else "",
             reasons=[] if compared else [why],
@@ -71,11 +75,14 @@ class LongFork:
 
 
 def _forks(reads: list[tuple[frozenset[Any], Operation]]) -> Iterator[Finding]:
-    """Compare each read with the next larger one. If no two of these differ, no others do."""
+    """Yield a finding where each of two reads saw a write that the other missed.
+
+    Comparing neighbours by size is enough: if each read is a subset of the next one, all reads are ordered.
+    """
     for (fewer, first), (more, other) in pairwise(sorted(reads, key=lambda read: len(read[0]))):
         if not fewer <= more:
-            mine, theirs = (show(thaw(min(keys, key=str))) for keys in (fewer - more, more - fewer))
-            summary = f"{first.who} saw the write to {mine} and not that to {theirs}, and {other.who} saw the opposite"
+            seen, missed = (show(thaw(min(keys, key=str))) for keys in (fewer - more, more - fewer))
+            summary = f"{first.who} saw the write to {seen} and not that to {missed}, and {other.who} saw the opposite"
             yield Finding("read skew (G-nonadjacent)", summary, events_of(first, other))
 
 

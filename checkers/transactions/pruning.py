@@ -32,7 +32,7 @@ class Intervals(NamedTuple):
 
 
 def implied(dag: Dag, intervals: Intervals, known: Iterable[Pair]) -> list[Pair]:
-    """Return new pairs of intervals whose order follows from the graph, without those that follow from these.
+    """Return the new pairs of intervals whose order follows from the graph. Transitive pairs are left out.
 
     Args:
         dag: its order must fit the known pairs, too.
@@ -47,30 +47,34 @@ def implied(dag: Dag, intervals: Intervals, known: Iterable[Pair]) -> list[Pair]
     ends: dict[int, list[int]] = defaultdict(list)
     for interval, node in zip(intervals.of.tolist(), intervals.end.tolist(), strict=True):
         ends[interval].append(node)
+
     sources: dict[int, list[int]] = defaultdict(list)
     for source, target in zip(dag.source.tolist(), dag.target.tolist(), strict=True):
         sources[target].append(source)
     before: dict[int, int] = defaultdict(int)  # of each interval, those that are known to come before it
-    for first, other in known:
-        sources[begin[other]] += ends[first]
-        before[other] |= 1 << bit_of[first]
-    begun = [0] * len(dag.order)  # of each node, the intervals that begin no later
+    for first, second in known:
+        sources[begin[second]] += ends[first]
+        before[second] |= 1 << bit_of[first]
+
+    begun_by = [0] * len(dag.order)  # of each node, the intervals that begin no later
     members: dict[int, int] = defaultdict(int)
     for interval, node in enumerate(begin):
-        begun[node] |= 1 << bit_of[interval]
+        begun_by[node] |= 1 << bit_of[interval]
         members[group[interval]] |= 1 << bit_of[interval]
     for node in dag.order.tolist():
         for source in sources[node]:
-            begun[node] |= begun[source]
-    found = []
-    for other, nodes in ends.items():
+            begun_by[node] |= begun_by[source]
+
+    new_pairs = []
+    for second, nodes in ends.items():
         earlier = 0
         for node in nodes:
-            earlier |= begun[node]
-        earlier &= members[group[other]] & ~(1 << bit_of[other])
+            earlier |= begun_by[node]
+        earlier &= members[group[second]] & ~(1 << bit_of[second])
+        # Take the interval that begins last, and drop all intervals that are known to begin before it.
         while earlier:
             first = interval_of[earlier.bit_length() - 1]
-            if not before[other] >> bit_of[first] & 1:
-                found.append((first, other))
-            earlier &= ~begun[begin[first]]
-    return found
+            if not before[second] >> bit_of[first] & 1:
+                new_pairs.append((first, second))
+            earlier &= ~begun_by[begin[first]]
+    return new_pairs

@@ -70,9 +70,9 @@ class TransactionTable(NamedTuple):
 
     def numbers_of(self, events: Iterable[Op]) -> Numbers:
         """Return the transactions that some events invoke."""
-        every = self.history.events
+        all_events = self.history.events
         indexes = {event.index for event in events if event.type == "invoke"}
-        places = [bisect_left(every, index, key=attrgetter("index")) for index in indexes]
+        places = [bisect_left(all_events, index, key=attrgetter("index")) for index in indexes]
         return np.flatnonzero(np.isin(self.history.columns.invoke[self.rows], places))
 
     def without(self, keys: Sequence[int]) -> TransactionTable:
@@ -80,7 +80,7 @@ class TransactionTable(NamedTuple):
         return self._replace(parts=self.parts.chosen(~np.isin(self.parts.key, keys))) if keys else self
 
     def only(self, numbers: Numbers) -> TransactionTable:
-        """Return some of the transactions, with new numbers. If all keep a level, then so do these."""
+        """Return a renumbered subset of the transactions. The subset keeps every level that the whole table keeps."""
         numbers = np.unique(numbers)
         parts = self.parts.chosen(np.isin(self.parts.number, numbers))
         used, key = np.unique(parts.key, return_inverse=True)
@@ -100,13 +100,13 @@ def transactions_of(history: History, write: str) -> TransactionTable:
         HistoryError: an operation is not a valid transaction.
     """
     columns = history.columns
-    is_known = columns.outcome == OK
-    events = events_at(history.events, np.where(is_known, columns.complete, columns.invoke))
+    is_ok = columns.outcome == OK
+    events = events_at(history.events, np.where(is_ok, columns.complete, columns.invoke))
     try:
         parts = _parts([event.value for event in events], write)
     except (KeyError, TypeError, ValueError):
         raise _malformed(history, events, write) from None
-    parts = parts if is_known.all() else parts.chosen(~parts.is_read | is_known[parts.number])
+    parts = parts if is_ok.all() else parts.chosen(~parts.is_read | is_ok[parts.number])
     return TransactionTable(history, parts, np.arange(len(columns)), write == "append")
 
 
@@ -118,12 +118,12 @@ def _parts(transactions: Sequence[Any], write: str) -> MicroOperations:
     values = list[Any]()
     kinds = dict.fromkeys(READ, 1) | dict.fromkeys(_WRITE[write], 0)
     flatten([*transactions], kinds, write == "append", is_read, keys, values)
-    key, known = numbered(freeze_all(keys))
-    return MicroOperations(number, is_read.astype(np.bool_), key, values, known)
+    key, distinct_keys = numbered(freeze_all(keys))
+    return MicroOperations(number, is_read.astype(np.bool_), key, values, distinct_keys)
 
 
 def numbered(names: list[Any]) -> tuple[Numbers, list[Any]]:
-    """Return a number for each name, the same for equal ones, and the names by their numbers."""
+    """Number the distinct names: ["b", "a", "b"] gives the numbers [0, 1, 0] and the names ["b", "a"]."""
     known: dict[Any, int] = {}
     numbers = np.empty(len(names), np.int64)
     number_all(names, known, numbers)

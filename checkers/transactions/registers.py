@@ -70,9 +70,9 @@ def facts_of_registers(transactions: TransactionTable, level: Level) -> Facts:
 def _table(parts: MicroOperations, initial: Any, facts: Facts) -> _Table:
     """Number the versions, and take note of the keys whose writes cannot be told apart."""
     value, values = numbered(freeze_all(parts.values))
-    count = max(len(values), 1)
-    versions, version = np.unique(parts.key * count + value, return_inverse=True)
-    key_of, value_of = np.divmod(versions, count)
+    value_count = max(len(values), 1)
+    versions, version = np.unique(parts.key * value_count + value, return_inverse=True)
+    key_of, value_of = np.divmod(versions, value_count)
     writes = version[~parts.is_read]
     writer = np.full(len(versions), -1)
     writer[writes] = parts.number[~parts.is_read]
@@ -80,9 +80,10 @@ def _table(parts: MicroOperations, initial: Any, facts: Facts) -> _Table:
     order = np.lexsort((parts.key, parts.number))
     columns = (parts.number[order], parts.key[order], parts.is_read[order], version[order])
     table = _Table(*columns, key_of, value_of, values, writer, is_initial, order)
-    for again in np.flatnonzero(np.bincount(writes, minlength=len(versions)) > 1).tolist():
-        key = int(key_of[again])
-        why = f"{table.value(again)} was written to {facts.name(key)} twice, so its writer is ambiguous"
+
+    for duplicate in np.flatnonzero(np.bincount(writes, minlength=len(versions)) > 1).tolist():
+        key = int(key_of[duplicate])
+        why = f"{table.value(duplicate)} was written to {facts.name(key)} twice, so its writer is ambiguous"
         facts.undecided.setdefault(key, why)
     for key in key_of[is_initial & (writer >= 0)].tolist():
         facts.undecided[key] = f"{show(initial)} was written to {facts.name(key)}, and it is also the initial value"
@@ -94,6 +95,7 @@ def _depend(table: _Table, facts: Facts, level: Level) -> None:
     number, key, is_read, version, key_of, *_ = table
     is_first = np.append(True, (number[1:] != number[:-1]) | (key[1:] != key[:-1]))
     visit = np.cumsum(is_first)  # each transaction visits each of its keys once
+
     # The last write of a visit counts, and the reads before its first write.
     writes = np.flatnonzero(~is_read)
     writes = writes[np.diff(visit[writes], append=-1) != 0]
@@ -102,15 +104,18 @@ def _depend(table: _Table, facts: Facts, level: Level) -> None:
     write_of = np.full(int(visit[-1]) + 1, -1)
     write_of[visit[writes]] = writes
     is_written = write_of >= 0
+
     last_write = np.maximum.accumulate(np.where(is_read, -1, np.arange(len(visit))))
-    follows_own = is_read & (last_write >= 0) & (visit[last_write] == visit)
-    before_last = reads[(reads < write_of[visit[reads]]) & np.isin(version[reads], version[writes])]
-    _order_by_reads(table, facts, follows_own, before_last)
-    is_update = is_written[visit[reads]] & ~follows_own[reads]
+    follows_own_write = is_read & (last_write >= 0) & (visit[last_write] == visit)
+    reads_before_write = reads[(reads < write_of[visit[reads]]) & np.isin(version[reads], version[writes])]
+    _order_by_reads(table, facts, follows_own_write, reads_before_write)
+
+    is_update = is_written[visit[reads]] & ~follows_own_write[reads]
     updates = reads[is_update]
     _find_overwritten(table, facts, visit, updates)
     replaced = np.full(len(write_of), -1)
     replaced[visit[updates]] = version[updates]
+
     facts.writes = number[writes], key[writes]
     facts.unordered = CommittedWrites(*facts.writes, version[writes], replaced[visit[writes]])
     facts.is_foreign = (table.writer < 0) & ~table.is_initial
@@ -120,10 +125,10 @@ def _depend(table: _Table, facts: Facts, level: Level) -> None:
     initial = np.full(int(key.max()) + 1, -1)
     initial[key_of[table.is_initial]] = np.flatnonzero(table.is_initial)
     is_written[visit[updates[version[updates] != initial[key[updates]]]]] = False
-    others = writes[is_written[visit[writes]] & (initial[key[writes]] >= 0)]
+    after_initial = writes[is_written[visit[writes]] & (initial[key[writes]] >= 0)]
     before, after = _ordered(number[writes], key[writes], facts, level.order)
-    old = np.concatenate([version[updates], initial[key[others]], version[writes[before]]])
-    newer = np.concatenate([number[updates], number[others], number[writes[after]]])
+    old = np.concatenate([version[updates], initial[key[after_initial]], version[writes[before]]])
+    newer = np.concatenate([number[updates], number[after_initial], number[writes[after]]])
     facts.depend(Versions(key_of, table.writer, number[reads], version[reads], old, newer), is_update)
 
 
@@ -144,8 +149,8 @@ def _find_overwritten(table: _Table, facts: Facts, visit: Numbers, updates: Numb
 def _order_by_reads(table: _Table, facts: Facts, follows_own: NDArray[np.bool_], reads: Numbers) -> None:
     """Add the order of writes that follows from reads of a committed version before the reader's last write.
 
-    That version came before this write. If the reader had written the key before, the version had replaced that write,
-    unless the store keeps a transaction's writes from it until the commit.
+    The version precedes that last write. If the reader also wrote the key before its read, the version follows that
+    earlier write, unless the store buffers a transaction's writes until the commit.
     """
     writer = table.writer[table.version[reads]]
     reader = table.number[reads]
@@ -166,7 +171,7 @@ def _hides_own_writes(table: _Table, facts: Facts, reads: Numbers) -> bool:
 
 
 def _reads(table: _Table, facts: Facts, is_first: NDArray[np.bool_], last: Numbers, level: Level) -> Numbers:
-    """Return the places of the reads that prove something, and look for what is wrong with each by itself.
+    """Return the places of the reads that prove something, and report the reads that are wrong by themselves.
 
     Args:
         facts: take the findings.
@@ -176,20 +181,24 @@ def _reads(table: _Table, facts: Facts, is_first: NDArray[np.bool_], last: Numbe
     """
     number, key, is_read, version = table[:4]
     writer = table.writer
+
+    # Reads that contradict their own transaction.
     written_at = np.full(len(writer), -1)
     written_at[version[~is_read]] = np.flatnonzero(~is_read)
     is_own = writer[version] == number
     is_future = is_own & (written_at[version] > np.arange(len(number)))
-    is_wrong = is_read & ~is_first & (np.append(-1, version[:-1]) != version)
-    for at in np.flatnonzero(is_wrong | is_future).tolist():
+    differs_from_previous = is_read & ~is_first & (np.append(-1, version[:-1]) != version)
+    for at in np.flatnonzero(differs_from_previous | is_future).tolist():
         value = table.value(int(version[at]))
-        of = int(key[at])
-        who = int(number[at])
+        read_key = int(key[at])
+        read_by = int(number[at])
         if is_future[at]:
-            facts.found_future(value, of, who)
+            facts.found_future(value, read_key, read_by)
         else:
-            summary = f"{facts.who(who)} read {value} from {facts.name(of)}, which contradicts the "
-            facts.found(INTERNAL, f"{summary}rest of its transaction", of, who)
+            summary = f"{facts.who(read_by)} read {value} from {facts.name(read_key)}, which contradicts the "
+            facts.found(INTERNAL, f"{summary}rest of its transaction", read_key, read_by)
+
+    # Reads of aborted and intermediate writes.
     reads = np.flatnonzero(is_read & ~is_own & (is_first | (INTERNAL not in level.others)))
     seen, first = np.unique(version[reads], return_index=True)
     writers = writer[seen]
@@ -198,20 +207,26 @@ def _reads(table: _Table, facts: Facts, is_first: NDArray[np.bool_], last: Numbe
     is_last = np.zeros(len(writer), np.bool_)
     is_last[last] = True
     for at in np.flatnonzero((writers >= 0) & (has_failed | ~is_last[seen])).tolist():
-        of = int(table.key_of[seen[at]])
-        who = int(number[reads[first[at]]])
-        by = int(writers[at])
+        read_key = int(table.key_of[seen[at]])
+        read_by = int(number[reads[first[at]]])
+        written_by = int(writers[at])
         why = "wrote it in a transaction that had failed" if has_failed[at] else "replaced it in the same transaction"
-        summary = f"{facts.who(who)} read {table.value(int(seen[at]))} from {facts.name(of)}, but {facts.who(by)} {why}"
-        facts.found(ABORTED_READ if has_failed[at] else INTERMEDIATE_READ, summary, of, who, by)
-    is_strange = (writers < 0) & ~table.is_initial[seen]
-    if len(strange := np.flatnonzero(is_strange)):
-        example = int(seen[strange[0]])
-        reader = int(number[reads[first[strange[0]]]])
-        facts.found_strange(len(strange), table.value(example), int(table.key_of[example]), reader)
-    is_known = np.ones(len(writer), np.bool_)
-    is_known[seen[has_failed]] = False
-    return reads[is_known[version[reads]]]
+        seen_value = table.value(int(seen[at]))
+        summary = (
+            f"{facts.who(read_by)} read {seen_value} from {facts.name(read_key)}, but {facts.who(written_by)} {why}"
+        )
+        facts.found(ABORTED_READ if has_failed[at] else INTERMEDIATE_READ, summary, read_key, read_by, written_by)
+
+    # Reads of values that nobody wrote.
+    is_unwritten = (writers < 0) & ~table.is_initial[seen]
+    if len(unwritten := np.flatnonzero(is_unwritten)):
+        example = int(seen[unwritten[0]])
+        reader = int(number[reads[first[unwritten[0]]]])
+        facts.found_strange(len(unwritten), table.value(example), int(table.key_of[example]), reader)
+
+    is_usable = np.ones(len(writer), np.bool_)
+    is_usable[seen[has_failed]] = False
+    return reads[is_usable[version[reads]]]
 
 
 def _ordered(number: Numbers, key: Numbers, facts: Facts, order: Edge) -> tuple[Numbers, Numbers]:

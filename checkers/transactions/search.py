@@ -60,7 +60,7 @@ class Search:
         self._conflicts: dict[Pair, list[Sequence[Pair]]] = defaultdict(list)  # by each of their statements
 
     def run(self, effort: Effort) -> Status:
-        """Return whether there is such an order. After "unknown", the search can go on with more effort."""
+        """Return whether an order without overlaps exists. After "unknown", the search can go on with more effort."""
         while pair := self._order.overlap():
             if self._steps + self._order.steps > effort.steps or effort.is_late():
                 self.last = pair
@@ -93,14 +93,14 @@ class Search:
 
     def _state(self, pair: Pair, reasons: Sequence[Pair]) -> Sequence[Pair] | None:
         """Add a statement and all that follows from it. Return statements that contradict each other, or None."""
-        holds = self._depth
+        depth = self._depth
         waiting = [(pair, reasons)]
         for pair, reasons in waiting:
-            if pair in holds:
+            if pair in depth:
                 continue
-            if pair[::-1] in holds:
+            if pair[::-1] in depth:
                 return [pair[::-1], *reasons]
-            holds[pair] = len(self._assumed)
+            depth[pair] = len(self._assumed)
             self._reasons[pair] = reasons
             self._trail.append(pair)
             self._steps += _STEPS_PER_PAIR
@@ -108,19 +108,22 @@ class Search:
                 return cycle
             for conflict in self._conflicts.get(pair, ()):
                 self._steps += _STEPS_PER_PAIR
-                missing = [pair for pair in conflict if pair not in holds]
+                missing = [pair for pair in conflict if pair not in depth]
                 if not missing:
                     return conflict
-                if len(missing) == 1 and missing[0][::-1] not in holds:
-                    waiting.append((missing[0][::-1], [pair for pair in conflict if pair in holds]))
+                # Unit propagation: all other statements of this conflict hold, so the opposite of the last must hold.
+                if len(missing) == 1 and missing[0][::-1] not in depth:
+                    waiting.append((missing[0][::-1], [pair for pair in conflict if pair in depth]))
         return None
 
     def _learn(self, conflict: Sequence[Pair]) -> tuple[Pair, Sequence[Pair]]:
-        """Take back assumptions. Return a statement that is wrong, and the remaining ones that it contradicts."""
+        """Learn from a conflict, and backjump. Return a refuted statement, and the statements that refute it."""
         depth = self._depth
         trail = self._trail
         latest: set[Pair] = set()  # those that need the last assumption
         earlier: dict[Pair, int] = {}
+
+        # Replace the newest statement by its reasons, until only one statement needs the last assumption.
         backwards = reversed(trail)
         while True:
             for pair in conflict:
@@ -128,17 +131,18 @@ class Search:
                     latest.add(pair)
                 elif depth[pair]:
                     earlier[pair] = depth[pair]
-            wrong = next(pair for pair in backwards if pair in latest)
-            latest.remove(wrong)
+            refuted = next(pair for pair in backwards if pair in latest)
+            latest.remove(refuted)
             if not latest:
                 break
-            conflict = self._reasons[wrong]
+            conflict = self._reasons[refuted]
+
         if earlier:
-            learned = (wrong, *earlier)
+            learned = (refuted, *earlier)
             for pair in learned:
                 self._conflicts[pair].append(learned)
         self._take_back(max(earlier.values(), default=0))
-        return wrong, [*earlier]
+        return refuted, [*earlier]
 
     def _take_back(self, kept: int) -> None:
         """Remove all but this many assumptions, and the statements that came after them."""

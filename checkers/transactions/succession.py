@@ -38,15 +38,18 @@ def successions(group: Numbers, begin: Numbers, end: Numbers) -> tuple[Numbers, 
     """
     if not len(group):
         return group, group
+
+    # Replace times by their ranks, and give each group a range of its own, so that one sort serves all groups.
     moments = np.sort(np.concatenate([begin, end]))
     size = len(moments) + 1
     begins, ends = (group * size + np.searchsorted(moments, times) for times in (begin, end))
     order = np.argsort(begins)
     begins = begins[order]
-    earliest = np.minimum.accumulate(ends[order][::-1])[::-1]
+
+    earliest_end = np.minimum.accumulate(ends[order][::-1])[::-1]
     first = np.searchsorted(begins, ends[order], "right")  # the first period that begins after each one's end
     # A period follows at once if it begins before any such period has ended.
-    until = np.append(earliest, 0)[first]
+    until = np.append(earliest_end, 0)[first]
     until = np.minimum(until, (group[order] + 1) * size)  # not in the next group
     count = np.maximum(np.searchsorted(begins, until) - first, 0)
     before, after = spans(first, count)

@@ -36,17 +36,18 @@ def check_sight(facts: Facts, dag: Dag, level: Level, effort: Effort) -> tuple[S
     """
     places = _Places(facts, dag, level)
     pairs: list[tuple[int, int]] = []
-    for low in range(0, len(dag.order), BLOCK):
+    for block_start in range(0, len(dag.order), BLOCK):
         if effort.is_late():
-            return "unknown", dag.order[low : low + 1]
-        for reader, known, writer in places.orders(low):
+            return "unknown", dag.order[block_start : block_start + 1]
+        for reader, known_writer, writer in places.orders(block_start):
             if writer < 0:  # nothing comes before the initial version
-                return "invalid", dag.order[[reader, known]]
-            pairs.append((known, writer))
+                return "invalid", dag.order[[reader, known_writer]]
+            pairs.append((known_writer, writer))
+
     earlier, later = dag.order[np.array(pairs, np.int64).reshape(-1, 2).T]
     component = components(len(dag.order), np.append(dag.source, earlier), np.append(dag.target, later))
-    wrong = np.flatnonzero(component[earlier] == component[later])[:1]
-    return "invalid" if len(wrong) else "valid", np.append(earlier[wrong], later[wrong])
+    on_cycle = np.flatnonzero(component[earlier] == component[later])[:1]
+    return "invalid" if len(on_cycle) else "valid", np.append(earlier[on_cycle], later[on_cycle])
 
 
 class _Places:
@@ -59,35 +60,42 @@ class _Places:
         kept = facts.by_part[~facts.is_foreign[seen[facts.by_part]]]
         self._reads: list[list[tuple[int, int]]] = [[] for _ in dag.order]  # keys and writers, in the order of parts
         columns = place[reader[kept]].tolist(), key[seen[kept]].tolist(), place[writer[seen[kept]]].tolist()
-        for who, of, by in zip(*columns, strict=True):
-            if by != who:
-                self._reads[who].append((of, by))
+        for reader_place, read_key, writer_place in zip(*columns, strict=True):
+            if writer_place != reader_place:
+                self._reads[reader_place].append((read_key, writer_place))
+
         self._before: list[list[int]] = [[] for _ in dag.order]  # predecessors other than by a read
         source, target = facts.graph.edges(level.order | (Edge.WW if level.sight is Sight.DEPENDENCIES else 0))
-        for before, other in zip(place[source].tolist(), place[target].tolist(), strict=True):
-            self._before[other].append(before)
+        for before, after in zip(place[source].tolist(), place[target].tolist(), strict=True):
+            self._before[after].append(before)
         self._writer = place[facts.writes[0]]
         self._key = facts.writes[1]
 
     def orders(self, low: int) -> Iterator[tuple[int, int, int]]:
-        """Yield a reader, a writer of one block that it knows of, and the writer that it read that key from."""
+        """Yield (reader, known writer, source): the reader knows of a writer of a key, and read that key from source.
+
+        Only the known writers in the block that begins at `low` are yielded.
+        """
         writers: dict[int, int] = defaultdict(int)  # by key
-        is_near = (self._writer >= low) & (self._writer < low + BLOCK)
-        for who, key in zip(self._writer[is_near].tolist(), self._key[is_near].tolist(), strict=True):
-            writers[key] |= 1 << who - low
+        is_in_block = (self._writer >= low) & (self._writer < low + BLOCK)
+        for place, key in zip(self._writer[is_in_block].tolist(), self._key[is_in_block].tolist(), strict=True):
+            writers[key] |= 1 << place - low
+
         past: dict[int, int] = defaultdict(int)  # whom the readers of each transaction know of
-        done: dict[tuple[int, int], int] = {}  # by version, the writers that are known to be no later
-        for who in range(low, len(self._reads)):
-            reads = self._reads[who]
+        ordered: dict[tuple[int, int], int] = {}  # by version, the writers that are known to be no later
+        for place in range(low, len(self._reads)):
+            reads = self._reads[place]
             known = 0
-            for other in self._before[who] + [by for _, by in reads if self._sight is not Sight.EARLIER]:
-                known |= past[other]
-            for key, by in reads:
-                known |= past[by]
-                if fresh := known & writers[key] & ~done.setdefault((key, by), past[by]):
-                    done[key, by] |= fresh
+            sources = [source for _, source in reads if self._sight is not Sight.EARLIER]
+            for predecessor in self._before[place] + sources:
+                known |= past[predecessor]
+            for key, source in reads:
+                known |= past[source]
+                if fresh := known & writers[key] & ~ordered.setdefault((key, source), past[source]):
+                    ordered[key, source] |= fresh
                 while fresh:
                     last = low + fresh.bit_length() - 1
-                    yield who, last, by
+                    yield place, last, source
                     fresh &= ~past[last]
-            past[who] = (known if self._sight >= Sight.CAUSES else 0) | (1 << who - low if who < low + BLOCK else 0)
+            own_bit = 1 << (place - low) if place < low + BLOCK else 0
+            past[place] = (known if self._sight >= Sight.CAUSES else 0) | own_bit

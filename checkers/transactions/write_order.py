@@ -37,14 +37,18 @@ class WriteOrder:
     def __init__(self, facts: Facts, dag: Dag, *, with_readers: bool) -> None:
         self._dag = dag
         self._intervals = _intervals(facts, dag, with_readers)
-        begin, group, of, end = self._intervals
-        size = len(dag.order)
-        count = len(begin)
-        tables = table(count, of, end), table(size, begin, np.arange(count)), table(size, end, of)
-        self._search = Search(Order(dag.order, table(size, dag.source, dag.target), begin, group, *tables))
+        begin, group, interval_of_end, end = self._intervals
+        node_count = len(dag.order)
+        interval_count = len(begin)
+        tables = (
+            table(interval_count, interval_of_end, end),
+            table(node_count, begin, np.arange(interval_count)),
+            table(node_count, end, interval_of_end),
+        )
+        self._search = Search(Order(dag.order, table(node_count, dag.source, dag.target), begin, group, *tables))
 
     def search(self, effort: Effort) -> Status:
-        """Return whether there is such an order. After "unknown", the search can go on with more effort."""
+        """Return whether an order of the writes explains the reads. After "unknown", the search can go on."""
         return self._search.run(effort)
 
     def prune(self, effort: Effort) -> bool:
@@ -59,8 +63,10 @@ class WriteOrder:
 
     def near(self) -> Numbers:
         """Return the transactions at which the search ended without an order."""
-        begin, _, of, end = self._intervals
-        return np.append(begin[[*self._search.last]], end[np.isin(of, self._search.last)]) // self._dag.width
+        begin, _, interval_of_end, end = self._intervals
+        return (
+            np.append(begin[[*self._search.last]], end[np.isin(interval_of_end, self._search.last)]) // self._dag.width
+        )
 
 
 def _intervals(facts: Facts, dag: Dag, with_readers: bool) -> Intervals:
@@ -73,11 +79,13 @@ def _intervals(facts: Facts, dag: Dag, with_readers: bool) -> Intervals:
     written = np.full(len(facts.versions.key) + 1, -1)  # of each version, the place of its write
     written[version] = np.arange(len(number))
     written[-1] = -1
+
     # Link each write to the write that it replaced, and follow the links to the head of its chain.
     before = written[replaced]
     head = np.where(before < 0, np.arange(len(number)), before)
     while np.any(head != (further := head[head])):
         head = further
+
     # A tail is a write that nothing replaced. The extra last entry serves the index -1, which means "no write".
     is_tail = np.ones(len(number) + 1, np.bool_)
     is_tail[before] = False
@@ -86,16 +94,23 @@ def _intervals(facts: Facts, dag: Dag, with_readers: bool) -> Intervals:
     first = number[head[tails]]
     last = number[tails]
     group = np.unique(key[tails], return_inverse=True)[1]
-    # Pair each chain (`of`) with each node at which it ends (`end`).
+
+    # Pair each chain with each node at which it ends.
     read = written[facts.versions.seen]
     is_of_tail = is_tail[read] & with_readers
     chains = np.arange(len(tails))
-    of = np.append(chains, (np.cumsum(is_tail) - 1)[read[is_of_tail]])
+    chain_of_end = np.append(chains, (np.cumsum(is_tail) - 1)[read[is_of_tail]])
     end = np.append(dag.commit(last), dag.start(facts.versions.reader[is_of_tail]))
     if dag.width == 1:
-        return Intervals(first, group, of, end)
+        return Intervals(first, group, chain_of_end, end)
+
     # At snapshot isolation, each chain gets a second interval, from its first start to its last commit. These intervals
     # form groups of their own.
     begin = np.append(dag.commit(first), dag.start(first))
-    more = len(tails)
-    return Intervals(begin, np.append(group, group + more), np.append(of, chains + more), np.append(end, end[:more]))
+    chain_count = len(tails)
+    return Intervals(
+        begin,
+        np.append(group, group + chain_count),
+        np.append(chain_of_end, chains + chain_count),
+        np.append(end, end[:chain_count]),
+    )

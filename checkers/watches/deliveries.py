@@ -91,6 +91,7 @@ class Deliveries:
     def disordered(self) -> Column:
         """The watches with a change that is not greater than the one before it, by revision and key."""
         wrong = self.code[1:] <= self.code[:-1]
+        # The first delivery of a watch is not compared with the last delivery of the previous watch.
         wrong[self.begins[1:] - 1] = False
         return np.unique(self.watch[1:][wrong])
 
@@ -103,9 +104,9 @@ class Deliveries:
 
     def count(self, chosen: NDArray[np.bool_]) -> Column:
         """Return how many deliveries of each watch are chosen."""
-        sums = np.concatenate(([0], np.cumsum(chosen)))
-        found: Column = sums[self.begins + self.counts] - sums[self.begins]
-        return found
+        prefix_sums = np.concatenate(([0], np.cumsum(chosen)))
+        counts: Column = prefix_sums[self.begins + self.counts] - prefix_sums[self.begins]
+        return counts
 
     @cached_property
     def firsts(self) -> Column:
@@ -126,6 +127,7 @@ class Deliveries:
         high = int(self.newest.max())
         if (high - low + 1) * len(self.keys) < _CODES_MAX:
             return (self.revision - low) * len(self.keys) + self.key
+        # The codes could overflow, so use the ranks of the revisions.
         rank = np.unique(self.revision, return_inverse=True)[1]
         return rank * len(self.keys) + self.key
 
@@ -135,12 +137,13 @@ class Deliveries:
         if len(self.code) and self.code.min() >= 0 and self.code.max() < _TABLE * len(self.code):
             first = np.full(self.code.max() + 1, -1)
             first[self.code[::-1]] = np.arange(len(self.code))[::-1]  # of equal codes, the last one written remains
-            there = first >= 0
-            return first[there], (np.cumsum(there) - 1)[self.code]
+            is_present = first >= 0
+            return first[is_present], (np.cumsum(is_present) - 1)[self.code]
+
         order = np.argsort(self.code, kind="stable")
         code = self.code[order]
-        new = np.ones(len(order), bool)
-        new[1:] = code[1:] != code[:-1]
+        is_new_code = np.ones(len(order), bool)
+        is_new_code[1:] = code[1:] != code[:-1]
         change = np.empty(len(order), np.int64)
-        change[order] = np.cumsum(new) - 1
-        return order[new], change  # the order is stable, so the first of equal codes was delivered first
+        change[order] = np.cumsum(is_new_code) - 1
+        return order[is_new_code], change  # the order is stable, so the first of equal codes was delivered first

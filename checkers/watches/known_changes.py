@@ -47,11 +47,13 @@ class KnownChanges:
         deliveries = self._history.deliveries
         rank = {key: number for number, key in enumerate(deliveries.keys)}
         delivered = deliveries.firsts[self._explained_firsts]
-        silent = [change for change in self.acknowledged if change not in self.delivered]
+        undelivered = [change for change in self.acknowledged if change not in self.delivered]
         revision = np.concatenate(
-            (deliveries.revision[delivered], np.array([change[0] for change in silent], np.int64))
+            (deliveries.revision[delivered], np.array([change[0] for change in undelivered], np.int64))
         )
-        key = np.concatenate((deliveries.key[delivered], np.array([rank[change[1]] for change in silent], np.int64)))
+        key = np.concatenate(
+            (deliveries.key[delivered], np.array([rank[change[1]] for change in undelivered], np.int64))
+        )
         order = np.lexsort((key, revision))
         return revision[order], key[order]
 
@@ -62,12 +64,14 @@ class KnownChanges:
 
     @cached_property
     def _explained_firsts(self) -> NDArray[np.bool_]:
+        """Whether each change is explained, in the order of Deliveries.firsts."""
         firsts = self._history.deliveries.firsts
         explained = np.empty(len(firsts), bool)
         explained[np.argsort(firsts)] = [change in self.explained for change in self.delivered]
         return explained
 
     def _acknowledge(self) -> None:
+        """Collect the acknowledged changes, and report two writes of one key at the same revision."""
         for write in self._history.writes:
             if write.revision is None:
                 continue
@@ -79,47 +83,52 @@ class KnownChanges:
         self.explained.update(self.acknowledged)
 
     def _deliver(self) -> None:
+        """Collect the first delivery of each change, and report each watch that delivered a different value."""
         deliveries = self._history.deliveries
         for watch, change in self._changes(np.sort(deliveries.firsts)):
             self.delivered[change[0], change[1]] = watch, self._history.name(change)
-        different = np.flatnonzero(deliveries.name != deliveries.name[deliveries.firsts][deliveries.change])
-        _, ats = np.unique(deliveries.watch[different], return_index=True)
-        for watch, change in self._changes(different[ats]):
-            revision, key = change[:2]
-            first, known = self.delivered[revision, key]
-            other = f"{watching(watch)} delivered {_value(self._history.name(change))}"
-            summary = f"{_delivered(first, (revision, key), known)}, but {other}"
-            self.findings.append(Finding("watches disagree", summary, events_of(first.operation, watch.operation), key))
 
-    def _changes(self, ats: NDArray[np.int64]) -> Iterator[tuple[RecordedWatch, list[Any]]]:
+        first_names = deliveries.name[deliveries.firsts][deliveries.change]
+        different = np.flatnonzero(deliveries.name != first_names)
+        _, first_per_watch = np.unique(deliveries.watch[different], return_index=True)
+        for watch, change in self._changes(different[first_per_watch]):
+            revision, key = change[:2]
+            first_watch, first_name = self.delivered[revision, key]
+            other = f"{watching(watch)} delivered {_value(self._history.name(change))}"
+            summary = f"{_delivered(first_watch, (revision, key), first_name)}, but {other}"
+            self.findings.append(
+                Finding("watches disagree", summary, events_of(first_watch.operation, watch.operation), key)
+            )
+
+    def _changes(self, rows: NDArray[np.int64]) -> Iterator[tuple[RecordedWatch, list[Any]]]:
         """Yield the watch and the change of each of these deliveries."""
-        numbers = self._history.deliveries.watch[ats]
-        places = ats - self._history.deliveries.begins[numbers]
-        for number, place in zip(numbers.tolist(), places.tolist(), strict=True):
+        watch_numbers = self._history.deliveries.watch[rows]
+        places = rows - self._history.deliveries.begins[watch_numbers]
+        for number, place in zip(watch_numbers.tolist(), places.tolist(), strict=True):
             watch = self._history.watches[number]
             yield watch, watch.changes[place]
 
     def _explain(self) -> None:
         """Find a write for each change that was delivered."""
-        unknown: defaultdict[tuple[str, Any], list[WatchedWrite]] = defaultdict(list)
+        unknown_writes: defaultdict[tuple[str, Any], list[WatchedWrite]] = defaultdict(list)
         for write in self._history.writes:
             if write.revision is None:
-                unknown[write.key, write.name].append(write)
+                unknown_writes[write.key, write.name].append(write)
         used: defaultdict[tuple[str, Any], int] = defaultdict(int)
         for change, (watch, name) in self.delivered.items():
             revision, key = change
-            known = self.acknowledged.get(change)
-            if known is not None:
-                if known.name != name:
-                    summary = f"{_delivered(watch, change, name)}, but that change is {wrote(known)}"
-                    events = events_of(watch.operation, known.operation)
+            acknowledged = self.acknowledged.get(change)
+            if acknowledged is not None:
+                if acknowledged.name != name:
+                    summary = f"{_delivered(watch, change, name)}, but that change is {wrote(acknowledged)}"
+                    events = events_of(watch.operation, acknowledged.operation)
                     self.findings.append(Finding("wrong value", summary, events, key, wrong=watch.operation))
-                elif known.operation.invoke > watch.operation.ret:
-                    self._never_made(watch, change, name, f"{wrote(known)} began only later")
+                elif acknowledged.operation.invoke > watch.operation.ret:
+                    self._never_made(watch, change, name, f"{wrote(acknowledged)} began only later")
                 continue
             # Deliveries are in the order of their completions, writes in that of their invocations. So if any choice of
             # distinct writes explains all deliveries, then this one does: the first delivery gets the first write.
-            writes = unknown[key, name]
+            writes = unknown_writes[key, name]
             number = used[key, name]
             used[key, name] += 1
             if number < len(writes) and writes[number].operation.invoke < watch.operation.ret:
@@ -129,21 +138,21 @@ class KnownChanges:
                 continue
             self._never_made(watch, change, name, self._why_never(key, name, number, bool(writes)))
 
-    def _why_never(self, key: str, name: Any, number: int, tried: bool) -> str:
+    def _why_never(self, key: str, name: Any, number: int, has_unknown_write: bool) -> str:
         """Return why no write explains a delivery.
 
         Args:
             key, name: what was delivered.
-            number: this many deliveries of the same had writes of unknown outcome before.
-            tried: whether there is any write of unknown outcome.
+            number: how many earlier deliveries of this key and value needed a write of unknown outcome.
+            has_unknown_write: whether any write of this key and value has an unknown outcome.
         """
-        same = (write for write in self._history.writes if (write.key, write.name) == (key, name))
-        elsewhere = next((write for write in same if write.revision is not None), None)
+        same_writes = (write for write in self._history.writes if (write.key, write.name) == (key, name))
+        elsewhere = next((write for write in same_writes if write.revision is not None), None)
         if name is not None and elsewhere is not None and self._history.with_values:
             return f"{wrote(elsewhere)} was acknowledged at revision {elsewhere.revision}"
         if number:
             return "every write of it had already been delivered at another revision"
-        if tried:
+        if has_unknown_write:
             return "no write of it had begun by then"
         return "no write of it can have happened at that revision"
 

@@ -119,42 +119,43 @@ def read(history: History) -> WatchHistory:
     Raises:
         HistoryError: an operation's value is not as WatchChecker says, or the history's events do not pair.
     """
-    found = WatchHistory(Deliveries.of((), (), (), ()))
+    parsed = WatchHistory(Deliveries.of((), (), (), ()))
     for operation in history.operations(_READERS):
         try:
-            _READERS[operation.invocation.f](found, operation)
+            _READERS[operation.invocation.f](parsed, operation)
         except (LookupError, TypeError, ValueError, AttributeError) as error:
             raise history.malformed(operation.events[-1]) from error
-    found.compactions.extend(_compactions_by_faults(history))
-    found.watches.sort(key=lambda watch: watch.operation.ret)
-    found.refused.sort(key=lambda watch: watch.operation.ret)
-    return _with_deliveries(history, found)
+    parsed.compactions.extend(_compactions_by_faults(history))
+    parsed.watches.sort(key=lambda watch: watch.operation.ret)
+    parsed.refused.sort(key=lambda watch: watch.operation.ret)
+    return _with_deliveries(history, parsed)
 
 
 def _compactions_by_faults(history: History) -> Iterator[tuple[int, int]]:
-    """Yield the compactions by faults. If a fault was not verified, it may have compacted anything."""
+    """Yield (event index, revision) for each compaction by a fault. An unverified fault may have compacted anything."""
     faults = {fault.fault: fault.params for fault in history.faults if fault.has(Effect.COMPACTS)}
     for op in history.non_client_events if faults else ():
         if (op.f, op.type) == (INJECT, "invoke") and op.key in faults:
             yield op.index, faults[op.key].get("evidence", {}).get("compacted", sys.maxsize)
 
 
-def _with_deliveries(history: History, found: WatchHistory) -> WatchHistory:
+def _with_deliveries(history: History, parsed: WatchHistory) -> WatchHistory:
     """Put what the watches delivered into columns. If a watch delivers no values, drop those of the writes."""
-    lists = [watch.changes for watch in found.watches]
-    counts = [len(changes) for changes in lists]
-    keys = {key: number for number, key in enumerate({write.key: None for write in found.writes})}
+    change_lists = [watch.changes for watch in parsed.watches]
+    counts = [len(changes) for changes in change_lists]
+    keys = {key: number for number, key in enumerate({write.key: None for write in parsed.writes})}
     names = {None: kernel.DELETED, SET: kernel.UNTOLD}
     revision, key, name = (np.empty(sum(counts), np.int64) for _ in range(3))
-    code = kernel.flatten(lists, keys, names, name_of, revision, key, name)
-    if code != kernel.FITS:
-        raise history.malformed(found.watches[code - kernel.MALFORMED].operation.events[-1])
+    result = kernel.flatten(change_lists, keys, names, name_of, revision, key, name)
+    if result != kernel.FITS:
+        raise history.malformed(parsed.watches[result - kernel.MALFORMED].operation.events[-1])
     with_values = not (name == kernel.UNTOLD).any()
     if not with_values:
+        # Keep only whether a change is a deletion.
         name = np.minimum(name, kernel.UNTOLD)
-    writes = found.writes if with_values else [_without_value(write) for write in found.writes]
+    writes = parsed.writes if with_values else [_without_value(write) for write in parsed.writes]
     delivered = Deliveries.of(counts, list(keys), (revision, key), name)
-    return replace(found, with_values=with_values, writes=writes, deliveries=delivered)
+    return replace(parsed, with_values=with_values, writes=writes, deliveries=delivered)
 
 
 def _without_value(write: WatchedWrite) -> WatchedWrite:
@@ -178,7 +179,7 @@ def _revision(value: Any) -> int:
     return value
 
 
-def _put(found: WatchHistory, operation: Operation) -> None:
+def _put(parsed: WatchHistory, operation: Operation) -> None:
     invocation = operation.invocation
     answer = operation.answer
     if operation.outcome == "fail":
@@ -186,30 +187,31 @@ def _put(found: WatchHistory, operation: Operation) -> None:
     if invocation.value is None:
         raise ValueError("a put cannot write null, because null stands for a deletion")
     revision = None if answer is None else _revision(answer.value["revision"])
-    found.writes.append(WatchedWrite(operation, _text(invocation.key), name_of(invocation.value), revision))
+    parsed.writes.append(WatchedWrite(operation, _text(invocation.key), name_of(invocation.value), revision))
 
 
-def _delete(found: WatchHistory, operation: Operation) -> None:
+def _delete(parsed: WatchHistory, operation: Operation) -> None:
     answer = operation.answer
     revision = None if answer is None else answer.value["revision"]
     if operation.outcome == "fail" or (answer is not None and revision is None):  # there was nothing to delete
         return
     if revision is not None:
         _revision(revision)
-    found.writes.append(WatchedWrite(operation, _text(operation.invocation.key), None, revision))
+    parsed.writes.append(WatchedWrite(operation, _text(operation.invocation.key), None, revision))
 
 
-def _look(found: WatchHistory, operation: Operation) -> None:
+def _look(parsed: WatchHistory, operation: Operation) -> None:
     if operation.answer is not None:
-        found.looks.append((operation, _revision(operation.answer.value)))
+        parsed.looks.append((operation, _revision(operation.answer.value)))
 
 
-def _compact(found: WatchHistory, operation: Operation) -> None:
+def _compact(parsed: WatchHistory, operation: Operation) -> None:
     if operation.outcome != "fail":
-        found.compactions.append((operation.invoke, _revision(operation.invocation.value)))
+        parsed.compactions.append((operation.invoke, _revision(operation.invocation.value)))
 
 
-def _watch(found: WatchHistory, operation: Operation) -> None:
+def _watch(parsed: WatchHistory, operation: Operation) -> None:
+    """Validate a watch, and add it to the lists that fit its outcome."""
     completion = operation.completion
     if completion is None or completion.type == "info":
         return
@@ -218,12 +220,13 @@ def _watch(found: WatchHistory, operation: Operation) -> None:
     start = None if start is None else _revision(start)
     if completion.type == "fail":
         if completion.observed == FROM_NOW:
-            found.from_now.append(operation)
+            parsed.from_now.append(operation)
         elif isinstance(completion.observed, dict) and "from" in completion.observed:
-            found.expired.append(operation)
+            parsed.expired.append(operation)
         elif type(completion.observed) is int:
-            found.refused.append(RecordedWatch(operation, prefix, start, [], []))
+            parsed.refused.append(RecordedWatch(operation, prefix, start, [], []))
         return
+
     changes = completion.value["changes"]
     late = completion.value.get("late", [])
     if not isinstance(changes, list) or not isinstance(late, list):
@@ -236,13 +239,14 @@ def _watch(found: WatchHistory, operation: Operation) -> None:
     progress = [(_revision(count), _revision(revision)) for count, revision in completion.value.get("progress", ())]
     if not all(0 <= count <= len(changes) for count, _ in progress):
         raise ValueError(progress)
+
     watch = RecordedWatch(operation, prefix, start, changes, late, progress)
     if progress:
-        found.notified.append(watch)
+        parsed.notified.append(watch)
     if changes:
-        found.watches.append(watch)
+        parsed.watches.append(watch)
     if late:
-        found.late.append(watch)
+        parsed.late.append(watch)
 
 
 _READERS: Final[dict[str, Callable[[WatchHistory, Operation], None]]] = {

@@ -73,25 +73,30 @@ def without_gaps(history: WatchHistory, known: KnownChanges) -> Iterator[Finding
     if not watches:
         return
     starts = np.where(history.starts == BEFORE_ALL, deliveries.oldest, history.starts)
-    given = deliveries.count(known.explained_deliveries & (deliveries.revision < deliveries.spread(deliveries.newest)))
-    given[[*deliveries.disordered, *history.misdelivering_watches]] = _UNCOUNTED
+    is_before_last = deliveries.revision < deliveries.spread(deliveries.newest)
+    delivered_counts = deliveries.count(known.explained_deliveries & is_before_last)
+    delivered_counts[[*deliveries.disordered, *history.misdelivering_watches]] = _UNCOUNTED
+
     prefixes = np.array([watch.prefix for watch in watches], object)
     revisions, keys = known.explained_columns
     for prefix in dict.fromkeys(prefixes.tolist()):
         low, high = deliveries.keys_of(prefix)
-        due = np.flatnonzero((low <= keys) & (keys < high))
-        chosen = np.flatnonzero(prefixes == prefix)
-        begins, ends = (np.searchsorted(revisions[due], column[chosen]) for column in (starts, deliveries.newest))
-        doubtful = np.maximum(0, ends - begins) != given[chosen]
-        columns = (column[doubtful].tolist() for column in (chosen, begins, ends))
-        for at, begin, end in zip(*columns, strict=True):
-            watch = watches[at]
-            changes = zip(revisions[due[begin:end]].tolist(), keys[due[begin:end]].tolist(), strict=True)
+        of_prefix = np.flatnonzero((low <= keys) & (keys < high))
+        prefix_watches = np.flatnonzero(prefixes == prefix)
+        begins, ends = (
+            np.searchsorted(revisions[of_prefix], column[prefix_watches]) for column in (starts, deliveries.newest)
+        )
+        has_wrong_count = np.maximum(0, ends - begins) != delivered_counts[prefix_watches]
+
+        columns = (column[has_wrong_count].tolist() for column in (prefix_watches, begins, ends))
+        for index, begin, end in zip(*columns, strict=True):
+            watch = watches[index]
+            changes = zip(revisions[of_prefix[begin:end]].tolist(), keys[of_prefix[begin:end]].tolist(), strict=True)
             owed = {(revision, deliveries.keys[key]) for revision, key in changes}
             missed = owed.difference((revision, key) for revision, key, *_ in watch.changes)
             if missed:
                 yield _missed(
-                    known, watch, min(missed), f"delivered changes up to revision {deliveries.newest[at]}, but not"
+                    known, watch, min(missed), f"delivered changes up to revision {deliveries.newest[index]}, but not"
                 )
 
 
@@ -116,7 +121,9 @@ def _missed(known: KnownChanges, watch: RecordedWatch, change: Change, but: str)
 def true_progress(history: WatchHistory, known: KnownChanges) -> Iterator[Finding]:
     """When a watch notifies of its progress, it has delivered every change up to that revision."""
     prefixes = {watch.prefix for watch in history.notified}
-    due = {prefix: sorted(change for change in known.explained if change[1].startswith(prefix)) for prefix in prefixes}
+    by_prefix = {
+        prefix: sorted(change for change in known.explained if change[1].startswith(prefix)) for prefix in prefixes
+    }
     for watch in history.notified:
         if finding := _after_progress(watch):
             yield finding
@@ -124,23 +131,23 @@ def true_progress(history: WatchHistory, known: KnownChanges) -> Iterator[Findin
         # `without_gaps` judges what lies before the last change
         delivered = {(revision, key) for revision, key, *_ in watch.changes}
         if bounds := [*(revision for revision, _ in delivered), *([] if watch.start is None else [watch.start])]:
-            told = max(revision for _, revision in watch.progress)
-            changes = due[watch.prefix]
-            owed = changes[bisect_left(changes, (max(bounds), "")) : bisect_left(changes, (told + 1, ""))]
+            progress = max(revision for _, revision in watch.progress)
+            changes = by_prefix[watch.prefix]
+            owed = changes[bisect_left(changes, (max(bounds), "")) : bisect_left(changes, (progress + 1, ""))]
             if missed := next((change for change in owed if change not in delivered), None):
-                yield _missed(known, watch, missed, f"reported progress to revision {told}, but had not delivered")
+                yield _missed(known, watch, missed, f"reported progress to revision {progress}, but had not delivered")
 
 
 def _after_progress(watch: RecordedWatch) -> Finding | None:
     """Return the finding of the first change that came after a progress notification that covers it."""
     notifications = sorted(watch.progress, reverse=True)
-    told = BEFORE_ALL
+    progress = BEFORE_ALL
     for count, (revision, key, *_) in enumerate(watch.changes):
         while notifications and notifications[-1][0] <= count:
-            told = max(told, notifications.pop()[1])
-        if revision <= told:
+            progress = max(progress, notifications.pop()[1])
+        if revision <= progress:
             delivered = f"{watching(watch)} delivered the change of {key} at revision {revision}"
-            summary = f"{delivered} after it had reported progress to revision {told}"
+            summary = f"{delivered} after it had reported progress to revision {progress}"
             return Finding("out of order", summary, watch.operation.events, watch.prefix)
     return None
 
@@ -148,16 +155,18 @@ def _after_progress(watch: RecordedWatch) -> Finding | None:
 def refused_for_a_reason(history: WatchHistory) -> Iterator[Finding]:
     """The service refuses a start as compacted only if somebody has asked for a compaction beyond it."""
     compactions = sorted(history.compactions)
-    asked = 0
-    at = 0
+    compacted_to = 0
+    position = 0
     for watch in history.refused:
-        while at < len(compactions) and compactions[at][0] < watch.operation.ret:
-            asked = max(asked, compactions[at][1])
-            at += 1
-        if asked and (watch.start is None or watch.start < asked):
+        while position < len(compactions) and compactions[position][0] < watch.operation.ret:
+            compacted_to = max(compacted_to, compactions[position][1])
+            position += 1
+        if compacted_to and (watch.start is None or watch.start < compacted_to):
             continue  # on a node that is behind, "now" may be a compacted revision
         why = (
-            f"the latest compaction keeps revision {asked} and later ones" if asked else "nobody asked for a compaction"
+            f"the latest compaction keeps revision {compacted_to} and later ones"
+            if compacted_to
+            else "nobody asked for a compaction"
         )
         summary = f"the service refused {watching(watch)} because its start was compacted, but {why}"
         yield Finding("refused without compaction", summary, watch.operation.events, watch.prefix)
@@ -182,15 +191,16 @@ def revisions_grow(history: WatchHistory, known: KnownChanges) -> Iterator[Findi
     steps = sorted(_steps(history, known), key=lambda step: step.invoke)
     told_at, told, tellers = _told(history, known, steps)
     greatest = np.maximum.accumulate(np.concatenate(([BEFORE_ALL], told)))
-    newest = greatest[np.searchsorted(told_at, _column(steps, "invoke"))]
+    newest_before = greatest[np.searchsorted(told_at, _column(steps, "invoke"))]
     revision = _column(steps, "revision")
     grows = _column(steps, "grows")
-    for at in np.flatnonzero((revision < newest) | ((revision == newest) & (grows > 0))).tolist():
-        teller = int(np.searchsorted(greatest, newest[at])) - 1  # who told it first
-        yield _went_back(known, steps[at], int(newest[at]), tellers[teller])
+    for index in np.flatnonzero((revision < newest_before) | ((revision == newest_before) & (grows > 0))).tolist():
+        teller = int(np.searchsorted(greatest, newest_before[index])) - 1  # who told it first
+        yield _went_back(known, steps[index], int(newest_before[index]), tellers[teller])
 
 
 def _steps(history: WatchHistory, known: KnownChanges) -> Iterator[_Step]:
+    """Yield the writes whose revision is known, and the reads of the newest revision."""
     writes = [(write, write.revision) for write in history.writes if write.revision is not None]
     for write, revision in (*writes, *known.inferred):
         yield _Step(
@@ -203,19 +213,19 @@ def _steps(history: WatchHistory, known: KnownChanges) -> Iterator[_Step]:
 def _told(
     history: WatchHistory, known: KnownChanges, steps: Sequence[_Step]
 ) -> tuple[NDArray[np.int64], NDArray[np.int64], list[Operation]]:
-    """Return when a client was told of which revision, in that order: places of completions, revisions, operations."""
-    certain = [step for step in steps if step.ret != NEVER_COMPLETES]
-    ret = _column(certain, "ret")
-    revision = _column(certain, "revision")
-    operations = [step.operation for step in certain]
+    """Return the answers that revealed a revision, sorted by completion: event indexes, revisions and operations."""
+    completed = [step for step in steps if step.ret != NEVER_COMPLETES]
+    ret = _column(completed, "ret")
+    revision = _column(completed, "revision")
+    operations = [step.operation for step in completed]
     if history.watches:
         deliveries = history.deliveries
         explained = np.where(known.explained_deliveries, deliveries.revision, BEFORE_ALL)
         newest = np.maximum.reduceat(explained, deliveries.begins)
-        some = np.flatnonzero(newest != BEFORE_ALL)
-        watches = [history.watches[at].operation for at in some.tolist()]
+        with_explained = np.flatnonzero(newest != BEFORE_ALL)
+        watches = [history.watches[at].operation for at in with_explained.tolist()]
         ret = np.concatenate((ret, _column(watches, "ret")))
-        revision = np.concatenate((revision, newest[some]))
+        revision = np.concatenate((revision, newest[with_explained]))
         operations += watches
     order = np.argsort(ret)
     return ret[order], revision[order], [operations[at] for at in order.tolist()]
