@@ -49,10 +49,12 @@ class Architecture(NamedTuple):
 
 
 def _jump_x86_64(distance: int) -> bytes:
+    """Encode `jmp rel32`, whose distance counts from the end of its 5 bytes."""
     return b"\xe9" + struct.pack("<i", distance - 5)
 
 
 def _jump_aarch64(distance: int) -> bytes:
+    """Encode the branch `b`, whose low 26 bits hold the distance in 4-byte words."""
     return struct.pack("<I", 0x14000000 | distance >> 2 & 0x3FFFFFF)
 
 
@@ -122,9 +124,9 @@ def own() -> Architecture:
     Raises:
         AgentRefusal: it is neither x86_64 nor aarch64, or this Python is a 32-bit program.
     """
-    found = {"x86_64": X86_64, "aarch64": AARCH64}.get(platform.machine())
-    if found is None or struct.calcsize("P") != 8:
+    architecture = {"x86_64": X86_64, "aarch64": AARCH64}.get(platform.machine())
+    if architecture is None or struct.calcsize("P") != 8:
         raise AgentRefusal(
             f"this fault needs 64-bit programs on x86_64 or aarch64, but this node's CPU is {platform.machine()}"
         )
-    return found
+    return architecture

@@ -97,13 +97,13 @@ class Breakpoints:
         self.attached = False
         self._write(self.wanted, self.originals.__getitem__)
         deadline = time.monotonic() + TIMEOUT_S
-        while ours := list(filter(self._is_ours, self._threads())):
+        while traced := list(filter(self._is_ours, self._threads())):
             if time.monotonic() > deadline:
                 raise AgentRefusal(
                     f"a server thread did not stop for ptrace within {TIMEOUT_S:g} s: "
                     "it hangs in the kernel, or is frozen"
                 )
-            for tid in ours:
+            for tid in traced:
                 with contextlib.suppress(ProcessLookupError):
                     ptrace(INTERRUPT, tid)
             time.sleep(PAUSE_S)
@@ -114,7 +114,7 @@ class Breakpoints:
 
     def stopped(self, tid: int, status: int) -> None:
         """Handle the stop of a thread, as waitpid reports it."""
-        number = os.WSTOPSIG(status)
+        stop_signal = os.WSTOPSIG(status)
         event = status >> 16
         with contextlib.suppress(ProcessLookupError):  # it was killed meanwhile
             if event == EVENT_EXEC:
@@ -122,18 +122,19 @@ class Breakpoints:
                 self.originals = {}
             if event == EVENT_STOP and self._has_trapped(tid):  # without a tracer, that signal would end the process
                 ptrace(CONT, tid)
-            elif event == EVENT_STOP and number != signal.SIGTRAP and self.attached:  # the process is paused
+            elif event == EVENT_STOP and stop_signal != signal.SIGTRAP and self.attached:  # the process is paused
                 ptrace(LISTEN, tid)
             elif event:
                 self.resume(tid)
-            elif number != signal.SIGTRAP or (place := self._trap_of(tid)) not in self.originals:
-                self.resume(tid, number)
+            elif stop_signal != signal.SIGTRAP or (address := self._trap_of(tid)) not in self.originals:
+                self.resume(tid, stop_signal)
             else:
-                self.wanted.discard(place)
+                # The thread has reached a breakpoint: rewind it, and restore the original instruction.
+                self.wanted.discard(address)
                 if self.cpu.trap_advances:
-                    ptrace(POKE_USER, tid, 8 * self.cpu.pc, place)
-                self._write([place], self.originals.__getitem__)
-                if not (self.attached and self.reached(place, tid)):
+                    ptrace(POKE_USER, tid, 8 * self.cpu.pc, address)
+                self._write([address], self.originals.__getitem__)
+                if not (self.attached and self.reached(address, tid)):
                     self.resume(tid)
 
     def resume(self, tid: int, number: int = 0) -> None:
@@ -148,15 +149,15 @@ class Breakpoints:
     def _write(self, places: Iterable[int], instruction: Callable[[int], bytes]) -> None:
         """Change bytes of the code, page by page: there may be many thousands. The bytes in between stay the same."""
         with contextlib.suppress(ProcessLookupError):
-            for _, group in itertools.groupby(sorted(places), lambda place: place // PAGE_BYTES):
-                near = list(group)
+            for _, group in itertools.groupby(sorted(places), lambda address: address // PAGE_BYTES):
+                on_page = list(group)
                 size = len(self.cpu.trap)
-                code = bytearray(peek(self.memory, near[-1] + size - near[0], near[0]))
-                for place in near:
-                    at = slice(place - near[0], place - near[0] + size)
-                    self.originals.setdefault(place, bytes(code[at]))
-                    code[at] = instruction(place)
-                poke(self.memory, bytes(code), near[0])
+                code = bytearray(peek(self.memory, on_page[-1] + size - on_page[0], on_page[0]))
+                for address in on_page:
+                    span = slice(address - on_page[0], address - on_page[0] + size)
+                    self.originals.setdefault(address, bytes(code[span]))
+                    code[span] = instruction(address)
+                poke(self.memory, bytes(code), on_page[0])
 
     def _threads(self) -> set[int]:
         with contextlib.suppress(FileNotFoundError, ProcessLookupError):
@@ -164,11 +165,14 @@ class Breakpoints:
         return set()
 
     def _status(self, tid: int, name: str) -> str:
-        found = (line.split()[1] for line in lines(f"/proc/{self.pid}/task/{tid}/status") if line.startswith(name))
-        return next(found, "0")
+        """Return a field of a thread's status in /proc; "0" if the thread has ended."""
+        values = (line.split()[1] for line in lines(f"/proc/{self.pid}/task/{tid}/status") if line.startswith(name))
+        return next(values, "0")
 
     def _is_ours(self, tid: int) -> bool:
         return int(self._status(tid, "TracerPid:")) == os.getpid()
 
     def _has_trapped(self, tid: int) -> bool:
-        return bool(int(self._status(tid, "SigPnd:"), 16) >> signal.SIGTRAP - 1 & 1)
+        """Return whether a SIGTRAP is pending for the thread."""
+        pending_mask = int(self._status(tid, "SigPnd:"), 16)
+        return bool(pending_mask >> (signal.SIGTRAP - 1) & 1)

@@ -52,22 +52,23 @@ class Clock(Part):
             raise AgentRefusal(f"the clock skew was not in effect for the whole fault: {trouble}")
 
     def do_read(self) -> list[dict[str, Any]]:
+        """Measure the clocks in each process of the server: the offset, its error bound, and the intended offset."""
         image = self.image or VdsoImage.own()
         self.image = image
         targets = self._targets(image)
 
         def look(target: SkewedProcess) -> dict[str, Any]:
             readings = {}
-            for name, (told, before, after) in target.clocks().items():
+            for name, (seen_ns, before, after) in target.clocks().items():
                 skew = self.skews.get(name, Skew())
-                now = (before + after) // 2
-                drift = max(abs(skew.at(when) - skew.at(now)) for when in (before, after))
-                error_ns = after - now + drift
-                readings[name] = {"offset_ns": told - now, "error_ns": error_ns, "wanted_ns": skew.at(now)}
+                midpoint = (before + after) // 2
+                drift = max(abs(skew.at(when) - skew.at(midpoint)) for when in (before, after))
+                error_ns = after - midpoint + drift
+                readings[name] = {"offset_ns": seen_ns - midpoint, "error_ns": error_ns, "wanted_ns": skew.at(midpoint)}
             return {"pid": target.pid, "intact": target.intact(), "readings": readings}
 
-        looks: list[dict[str, Any]] = self._tracing(lambda: for_each(targets, look)) if targets else []
-        return looks
+        measurements: list[dict[str, Any]] = self._tracing(lambda: for_each(targets, look)) if targets else []
+        return measurements
 
     def restore(self) -> str:
         """Restore the clocks of every process; return what went wrong since the skew began, or nothing."""
@@ -122,10 +123,12 @@ class Clock(Part):
         return {"clocks": [f"{len(skewed)} processes that see a skewed time"] if skewed else []}
 
     def _tracing(self, function: Callable[[], Any]) -> Any:
+        """Run a function that uses ptrace in a child process, while the agent itself does not trace the server."""
         with self.machine.untraced():
             return ptrace.in_child(function)
 
     def _targets(self, image: VdsoImage) -> list[SkewedProcess]:
+        """Return the server's processes. If no skew is active, also forget the last skews."""
         if not self.steps:
             self.skews = {}
         targets = []
@@ -138,8 +141,10 @@ class Clock(Part):
         seconds, offset_ns, rate = self.steps[step]
         self.step = step
         self.next_step_s = now_s + seconds
-        fraction = round(rate * 2**32)
-        self.skews = {name: Skew(offset_ns, fraction, time.clock_gettime_ns(CLOCKS[name])) for name in self.clocks}
+        fixed_point_rate = round(rate * 2**32)
+        self.skews = {
+            name: Skew(offset_ns, fixed_point_rate, time.clock_gettime_ns(CLOCKS[name])) for name in self.clocks
+        }
 
 
 def for_each(targets: Iterable[SkewedProcess], action: Callable[[SkewedProcess], Any]) -> list[Any]:

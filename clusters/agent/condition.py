@@ -22,13 +22,13 @@ def network() -> dict[str, list[str]]:
 
 
 def mounts() -> dict[str, str]:
-    """Return the place of every mount, by its description (place, options, root, type)."""
-    found = {}
+    """Return each mount point, by the mount's description (point, options, root, type)."""
+    points = {}
     for line in lines("/proc/self/mountinfo"):
-        place, _, kind = line.partition(" - ")
-        root, point, options = place.split()[3:6]
-        found[f"{point} {options} of {root} on {kind}"] = point
-    return found
+        fields, _, file_system = line.partition(" - ")
+        root, point, options = fields.split()[3:6]
+        points[f"{point} {options} of {root} on {file_system}"] = point
+    return points
 
 
 def own_mounts(folder: str, inherited: Collection[str]) -> list[str]:
@@ -36,8 +36,12 @@ def own_mounts(folder: str, inherited: Collection[str]) -> list[str]:
 
     A namespace starts with copies of the host's mounts. They may go at any time, when the host removes their places.
     """
-    found = mounts().items()
-    return sorted(told for told, point in found if f"{point}/".startswith(f"{folder}/") or told not in inherited)
+    all_mounts = mounts().items()
+    return sorted(
+        description
+        for description, point in all_mounts
+        if f"{point}/".startswith(f"{folder}/") or description not in inherited
+    )
 
 
 def limits(pid: int) -> list[str]:
@@ -47,9 +51,9 @@ def limits(pid: int) -> list[str]:
 
 def held(pids: Collection[int]) -> list[str]:
     """Return a line for each process of the server that is stopped or traced."""
-    ways = ["a process of the server is stopped" for pid in pids if "T" in thread_states(pid)]
-    traced = [line for pid in pids for line in lines(f"/proc/{pid}/status") if line.startswith("TracerPid:")]
-    return ways + ["a process of the server is traced" for line in traced if line.split()[1] != "0"]
+    stopped = ["a process of the server is stopped" for pid in pids if "T" in thread_states(pid)]
+    tracer_lines = [line for pid in pids for line in lines(f"/proc/{pid}/status") if line.startswith("TracerPid:")]
+    return stopped + ["a process of the server is traced" for line in tracer_lines if line.split()[1] != "0"]
 
 
 def names(pids: Collection[int]) -> list[str]:

@@ -34,7 +34,8 @@ class ServerSockets:
         key = self.process_of(thread), descriptor
         if key not in self._first or self._first[key][0] != name:
             self._first[key] = name, now_s
-        self.until_s[key] = now_s + min(TRUST_S_MAX, TRUST_SHARE * (now_s - self._first[key][1]))
+        age_s = now_s - self._first[key][1]
+        self.until_s[key] = now_s + min(TRUST_S_MAX, TRUST_SHARE * age_s)
 
 
 def process_of(thread: int) -> int:

@@ -44,6 +44,7 @@ class Cpu(Part):
         return self.stops
 
     def do_pending(self, signal: int) -> bool:
+        """Return whether the signal is pending for any process of the server."""
         for pid in self.machine.family():
             with contextlib.suppress(OSError), open(f"/proc/{pid}/status") as file:
                 masks = [int(line.split()[1], 16) for line in file if line.startswith(("SigPnd:", "ShdPnd:"))]

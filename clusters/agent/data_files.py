@@ -13,7 +13,7 @@ Acting = Callable[[str], contextlib.AbstractContextManager[object]]
 
 
 def files_below(folder: str, acting: Acting) -> Iterator[tuple[str, os.stat_result]]:
-    """Yield each regular file below a folder, with its status. Files that are gone or closed are left out."""
+    """Yield each regular file below a folder, with its status. Deleted and inaccessible files are left out."""
     folders = [folder]
     for parent in folders:
         entries = []
@@ -27,12 +27,12 @@ def files_below(folder: str, acting: Acting) -> Iterator[tuple[str, os.stat_resu
 
 def data_files(folder: str, acting: Acting = contextlib.nullcontext) -> list[tuple[str, int, int]]:
     """Return each regular file below a folder: its relative path, its size, and where the hole at its end begins."""
-    found = []
+    files = []
     for path, status in files_below(folder, acting):
         with contextlib.suppress(OSError, UnicodeError), acting(path):  # it is gone, or JSON cannot hold its name
             path.encode()
-            found.append((os.path.relpath(path, folder), status.st_size, _used_bytes(path)))
-    return sorted(found)
+            files.append((os.path.relpath(path, folder), status.st_size, _used_bytes(path)))
+    return sorted(files)
 
 
 def _used_bytes(path: str) -> int:
@@ -45,6 +45,7 @@ def _used_bytes(path: str) -> int:
         while True:
             end = os.lseek(descriptor, os.lseek(descriptor, end, os.SEEK_DATA), os.SEEK_HOLE)
     except OSError as error:
+        # ENXIO means that no data follows.
         return end if error.errno == errno.ENXIO else os.fstat(descriptor).st_size
     finally:
         os.close(descriptor)

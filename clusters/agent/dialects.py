@@ -69,24 +69,24 @@ class Dialect:
     def requests(self, data: bytes) -> list[DatabaseRequest]:
         """Return the requests that these bytes from the replica complete."""
         self.unsent += data
-        found = []
+        requests = []
         try:
             while self.is_parsed and self.unsent and (request := self._next_request()):
                 del self.unsent[: len(request.data)]
-                found.append(request)
+                requests.append(request)
         except ValueError:
             self.is_parsed = False
 
         if not self.is_parsed:
-            found.append(DatabaseRequest(_take(self.unsent, len(self.unsent))))
-        return found
+            requests.append(DatabaseRequest(_take(self.unsent, len(self.unsent))))
+        return requests
 
     def answers(self, data: bytes) -> bytes:
         """Return what the replica gets for these bytes from the database."""
         return data
 
     def _next_request(self) -> DatabaseRequest | None:
-        """Return the request at the start of `unsent`, or None if it is incomplete. Raises ValueError if it is none."""
+        """Return the request at the start of `unsent`, or None if it is incomplete. Raises ValueError if malformed."""
         raise ValueError("unknown protocol")
 
     def _placed(self, statement: str, *, commits: bool) -> str:
@@ -101,6 +101,7 @@ class Dialect:
 
 def dialect_of(first: bytes) -> Dialect:
     """Return the parser for a connection on which the replica has sent these bytes first."""
+    # A length, followed by PostgreSQL's protocol version 3 or by the code of a special request, such as SSLRequest.
     if re.match(rb"\0\0..(\0\x03\0|\x04\xd2\x16).", first, re.DOTALL):
         return Postgres()
     return RedisDialect() if re.match(rb"\*\d+\r\n", first) else Dialect()
@@ -221,6 +222,7 @@ def _with_rollback(request: DatabaseRequest) -> DatabaseRequest:
         return request._replace(refusal=message(b"Q", b"ROLLBACK; SELECT %s\0" % INVALID), hidden_answers=1)
 
     name = b"kingslayer_rollback\0"
+    # Parse, Bind, Execute and Close a ROLLBACK. Each message gets one answer.
     rollback = [
         message(b"P", name + b"ROLLBACK\0" + bytes(2)),
         message(b"B", name + name + bytes(6)),
@@ -260,28 +262,30 @@ class Postgres(Dialect):
             self._conflicts = Conflicts(data)
             return DatabaseRequest(data)
 
+        # Q is Query, E Execute, S Sync, F FunctionCall, P Parse, B Bind, and C Close.
         kind = data[:1]
-        first, _, rest = data[5:SQL_BYTES_MAX].partition(b"\0")
-        second = rest.partition(b"\0")[0]
+        first_field, _, rest = data[5:SQL_BYTES_MAX].partition(b"\0")
+        second_field = rest.partition(b"\0")[0]
         if kind == b"Q":
-            query = self._execution(data, first, message(b"Q", INVALID + b"\0"))
+            query = self._execution(data, first_field, message(b"Q", INVALID + b"\0"))
             self._round_trips_sent += 1
             return query
         if kind == b"E":
             # Only the first Execute of a portal runs its statement. Later ones fetch more rows.
-            return self._execution(data, self._portals.pop(first, b""), message(b"E", INVALID + bytes(5)))
+            return self._execution(data, self._portals.pop(first_field, b""), message(b"E", INVALID + bytes(5)))
 
         if kind in (b"S", b"F"):
             self._round_trips_sent += 1
         elif kind == b"P":
-            self._prepared[first] = second
+            self._prepared[first_field] = second_field
         elif kind == b"B":
-            self._portals[first] = self._prepared.get(second, b"")
-        elif kind == b"C" and first.startswith(b"S"):
-            self._prepared.pop(first[1:], None)
+            self._portals[first_field] = self._prepared.get(second_field, b"")
+        elif kind == b"C" and first_field.startswith(b"S"):
+            self._prepared.pop(first_field[1:], None)
         return DatabaseRequest(data)
 
     def _execution(self, data: bytes, sql: bytes, refusal: bytes) -> DatabaseRequest:
+        """Return the request for a message that runs `sql`, with the refusals that a fault may send in its place."""
         statement = sql_name(sql)
         conflict_error = self._conflicts.error_at(_outline(sql))
         if self._is_aborted or not statement:
@@ -300,6 +304,7 @@ class Postgres(Dialect):
         return request
 
     def _end_round_trip(self, answer: bytes) -> None:
+        """Handle a ReadyForQuery. Its last byte is "E" in a failed transaction, and "I" outside of any transaction."""
         self._is_aborted = answer.endswith(b"E")
         self._round_trips_answered += 1
         if answer.endswith(b"I") and self._round_trips_answered == self._round_trips_sent:
@@ -314,6 +319,7 @@ class Postgres(Dialect):
         if self._asks_for_encryption:
             self._asks_for_encryption = False
             passed.append(_take(self.unanswered, 1))
+            # "N" declines encryption. An encrypted connection cannot be parsed.
             self.is_parsed &= passed == [b"N"]
 
         try:
@@ -332,22 +338,23 @@ class Postgres(Dialect):
         kind = answer[:1]
         if kind in b"ANS":  # notifications, notices and settings may come at any time
             return [answer]
+        # Withhold answers until the next ErrorResponse (E) or ReadyForQuery (Z): the last ones may be the refusal's.
         if refusing and refusing.hidden_answers and kind not in b"EZ":
             self._withheld.append(answer)
             return []
 
-        earlier = self._withheld
+        withheld = self._withheld
         self._withheld = []
         if kind == b"Z":
             self._end_round_trip(answer)
         elif refusing and kind == b"E" and INVALID in answer:
-            del earlier[len(earlier) - refusing.hidden_answers :]
+            del withheld[len(withheld) - refusing.hidden_answers :]
             answer = message(b"E", refusing.error)
             if refusing.is_fatal:
                 self.unanswered.clear()
             self.refusing = None
             self.was_skipped = False
-        return [*earlier, answer]
+        return [*withheld, answer]
 
 
 # --- Redis -----------------------------------------------------------------------------------------------------------

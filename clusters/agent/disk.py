@@ -65,22 +65,24 @@ class Disk(Part):
         self.lay_canary()
 
     def do_cut_power(self) -> dict[str, int]:
+        """Kill the server and cut the disk's power. Return how many flushed and unflushed test bytes survived."""
         self.require_healthy()
-        fresh = os.urandom(CANARY_BYTES)
+        unflushed = os.urandom(CANARY_BYTES)
         self.machine.kill_all()
         self.fault = "power"  # until all of this has succeeded
         with as_server(self.canary), open(self.canary, "ab", buffering=0) as canary:
-            canary.write(fresh)
+            canary.write(unflushed)
         self.volume.cut()
-        found = b""
+
+        content = b""
         with contextlib.suppress(FileNotFoundError), as_server(self.canary), open(self.canary, "rb") as canary:
-            found = canary.read()
+            content = canary.read()
         self.fault = ""
         result = {
             "flushed": CANARY_BYTES,
-            "kept": CANARY_BYTES if found.startswith(self.flushed) else 0,
+            "kept": CANARY_BYTES if content.startswith(self.flushed) else 0,
             "unflushed": CANARY_BYTES,
-            "survived": CANARY_BYTES if fresh in found else 0,
+            "survived": CANARY_BYTES if unflushed in content else 0,
         }
         self.lay_canary()
         return result

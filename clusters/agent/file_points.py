@@ -93,13 +93,17 @@ class FilePoints(Points):
             path = path_of(call)
         except OSError:  # the call will fail by itself, or its thread has ended
             return False
+
+        # A socket or a pipe.
         if path[0] != "/":
             if call.name in BY_DESCRIPTOR:
                 call.listener.connections.note(call.thread, call.arguments[argument], path, time.monotonic())
             return False
+
         site = site_of(name, path, self.folder)
         if not site or (site not in self.visits and len(self.visits) >= SITES_MAX):
             return False
+
         if self._is_after():
             return "sync" not in name  # the files stay as the call has left them, until the server is killed
         if call.thread != self.thread:
@@ -108,6 +112,7 @@ class FilePoints(Points):
             self.calls += 1
             if self.visits[site] <= RARE_VISITS_MAX and self.calls > START_CALLS:
                 self.rhythms.note(site, time.monotonic())
+
         if call.thread != self.thread or self.hit is None or site != self.hit["site"] or self._is_after():
             return False
         self.held = call  # for the first time, or again after a signal
@@ -118,7 +123,10 @@ class FilePoints(Points):
         return bool(self.thread and self.hit and self.hit["action"].endswith(AFTER))
 
     def fits(self, action: str) -> bool:
-        """Only a write that reaches into a second sector can be torn. A disk's error never fails io_submit itself."""
+        """Return whether the action can be applied to the current call.
+
+        Only a write that reaches into a second sector can be torn. A disk's error never fails io_submit itself.
+        """
         if action == "fail":
             return self.call.name not in AIO.values()
         if action != "tear":
@@ -148,6 +156,7 @@ class FilePoints(Points):
             with contextlib.suppress(OSError), contextlib.closing(self.torn):
                 self.hit["torn"] = (self.torn.tear(), len(self.torn.data))
             self.torn = None
+        # If no byte was written, the fault was only a kill.
         if action == "tear" and not self.hit.get("torn", (0,))[0]:
             self.hit["action"] = "kill"
 
@@ -161,17 +170,17 @@ class FilePoints(Points):
 
 def requests_in(call: SystemCall) -> list[SystemCall]:
     """Return the requests in an io_submit that change a file, up to the first one that cannot be read."""
-    _, count, place, *_ = call.arguments
-    found = []
+    _, count, address, *_ = call.arguments
+    requests = []
     with contextlib.suppress(OSError), open(f"/proc/{call.thread}/mem", "rb", buffering=0) as file:
-        pointers = peek(file.fileno(), 8 * min(count, AIO_REQUESTS_MAX), place & ADDRESS_BITS)
+        pointers = peek(file.fileno(), 8 * min(count, AIO_REQUESTS_MAX), address & ADDRESS_BITS)
         for (pointer,) in struct.iter_unpack("Q", pointers):
             flags, opcode, *arguments = AIO_REQUEST.unpack(
                 peek(file.fileno(), AIO_REQUEST.size, pointer & ADDRESS_BITS)
             )
             if opcode in AIO:
-                found.append(SystemCall(call.listener, call.id, call.thread, AIO[opcode], (*arguments, 0, flags)))
-    return found
+                requests.append(SystemCall(call.listener, call.id, call.thread, AIO[opcode], (*arguments, 0, flags)))
+    return requests
 
 
 def path_of(call: SystemCall) -> str:
@@ -187,22 +196,23 @@ def path_of(call: SystemCall) -> str:
         return os.readlink(f"{process}/fd/{value}")
     if call.name == "msync":
         return mapped_at(process, value)
+
     folder = CURRENT_FOLDER if call.name in BY_PATH else call.arguments[argument - 1] & 0xFFFFFFFF
     with open(f"{process}/mem", "rb", buffering=0) as memory:
         path = os.fsdecode(os.pread(memory.fileno(), PATH_BYTES_MAX, value & ADDRESS_BITS).partition(b"\0")[0])
     if path.startswith("/"):
-        start = "root"
+        base = "root"
     elif folder == CURRENT_FOLDER:
-        start = "cwd"
+        base = "cwd"
     else:
-        start = f"fd/{folder}"
-    path = f"{process}/{start}/{path}"
+        base = f"fd/{folder}"
+    path = f"{process}/{base}/{path}"
     if name not in CREATING:
         return resolved(path)
     if os.path.lexists(path):
         raise FileExistsError
-    parent, new = os.path.split(path.rstrip("/"))
-    return os.path.join(resolved(f"{parent}/"), new)
+    parent, new_name = os.path.split(path.rstrip("/"))
+    return os.path.join(resolved(f"{parent}/"), new_name)
 
 
 def resolved(path: str) -> str:
@@ -217,10 +227,10 @@ def resolved(path: str) -> str:
 def mapped_at(process: str, place: int) -> str:
     """Return the file that a process has mapped at an address. Raises OSError if there is none."""
     with open(f"{process}/maps", errors="replace") as maps:
-        for span, *rest in (line.rstrip("\n").split(None, 5) for line in maps):
+        for span, *fields in (line.rstrip("\n").split(None, 5) for line in maps):
             start, end = (int(bound, 16) for bound in span.split("-"))
             if start <= place < end:
-                return rest[-1]
+                return fields[-1]
     raise FileNotFoundError
 
 

@@ -29,6 +29,7 @@ class Files(Part):
             return self.folder.damage(how, patterns, share)
 
     def _as_owner(self, patterns: list[str]) -> AbstractContextManager[None]:
+        """Return a context in which the agent acts as the owner of the first matching file."""
         return as_server(next(iter(self.folder.matching(patterns)), ""))
 
     def heal(self) -> None:

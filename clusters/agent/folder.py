@@ -38,17 +38,17 @@ class Folder:
         path = max(paths, key=os.path.getmtime)
         before = content(path)
         if how == "old":
-            at = self.put_copies_back(paths)
+            offset = self.put_copies_back(paths)
         elif how in ("flip", "truncate"):
-            at = damage(path, before, how, share)
+            offset = damage(path, before, how, share)
         else:
-            at = replace_chunk(path, before, self.wrong_content(how, path, before), share)
+            offset = replace_chunk(path, before, self.wrong_content(how, path, before), share)
         after = content(path) if os.path.exists(path) else b""
         if after == before:
             raise AgentRefusal(f"the attempt to damage {os.path.basename(path)} did not change its content")
         return {
             "file": os.path.relpath(path, self.path()),
-            "at": at,
+            "at": offset,
             "bytes": [len(before), len(after)],
             "sha256": [hashlib.sha256(data).hexdigest() for data in (before, after)],
         }
@@ -89,13 +89,14 @@ def damage(path: str, before: bytes, how: str, share: float) -> int:
         how: flip or truncate.
         share: the position, as a share of the content without the zeros at its end.
     """
-    used = len(before.rstrip(b"\0"))
-    if not used:
+    used_bytes = len(before.rstrip(b"\0"))
+    if not used_bytes:
         raise AgentRefusal(f"there is no data to damage in {os.path.basename(path)}")
-    at = min(int(used * share), used - 1)
-    flipped = before[:at] + bytes([before[at] ^ 1 << at % 8]) + before[at + 1 :]
-    write(path, flipped if how == "flip" else before[:at])
-    return at
+    offset = min(int(used_bytes * share), used_bytes - 1)
+    flipped_byte = before[offset] ^ (1 << (offset % 8))
+    flipped = before[:offset] + bytes([flipped_byte]) + before[offset + 1 :]
+    write(path, flipped if how == "flip" else before[:offset])
+    return offset
 
 
 def replace_chunk(path: str, before: bytes, wrong: bytes, share: float) -> int:

@@ -43,10 +43,12 @@ class ForeignLinks(Part):
 
     def do_shape(self, sources: list[str] | None, effects: dict[str, float]) -> None:
         """Apply effects to the packets from these addresses; with None, to all packets that come or go."""
-        places = {IN: "! -i lo", OUT: "! -o lo"} if sources is None else {IN: f"-s {','.join(map(address, sources))}"}
-        self.queues.shape(dict.fromkeys(places, effects), outgoing=[OUT])
+        matches = {IN: "! -i lo", OUT: "! -o lo"} if sources is None else {IN: f"-s {','.join(map(address, sources))}"}
+        self.queues.shape(dict.fromkeys(matches, effects), outgoing=[OUT])
         links = self.queues.links
-        change("mangle", [f"-A {chain} {rule}" for chain in links for rule in shape_rules(places[chain], links[chain])])
+        change(
+            "mangle", [f"-A {chain} {rule}" for chain in links for rule in shape_rules(matches[chain], links[chain])]
+        )
 
     def do_restore(self) -> None:
         """End the effects. Test packets still pass the container's firewall."""

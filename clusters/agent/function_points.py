@@ -33,6 +33,7 @@ class FunctionPoints(Points):
         self.breakpoints: Breakpoints | None = None
 
     def do_count(self, pattern: str) -> int | None:
+        """Return how many of the server's functions match; None if the server runs no Go program."""
         found = self._find(pattern)
         return None if found is None else len(found[1])
 
@@ -79,11 +80,12 @@ class FunctionPoints(Points):
                 for file, spans in programs_of(pid).items():
                     if program := self.programs.get(file) or self._read(pid, file, spans):
                         matches = re.compile(pattern or program.own).search
-                        first = spans[0][0]
-                        return pid, {first + at: name for at, name in program.functions.items() if matches(name)}
+                        base = spans[0][0]
+                        return pid, {base + offset: name for offset, name in program.functions.items() if matches(name)}
         return None
 
     def _read(self, pid: int, file: str, spans: list[tuple[int, int]]) -> GoProgram | None:
+        """Read a Go program from a process's memory, and cache it; None if the mapped file is no Go program."""
         with open(f"/proc/{pid}/mem", "rb", buffering=0) as opened:
             memory = [(start, os.pread(opened.fileno(), end - start, start)) for start, end in spans]
         if program := read_program(memory):
@@ -91,6 +93,7 @@ class FunctionPoints(Points):
         return program
 
     def _reached(self, place: int, thread: int) -> bool:
+        """Count a visit of a breakpoint, and return whether the thread must stay stopped there."""
         self.visit(self.names[place], thread)
         return self.thread == thread
 

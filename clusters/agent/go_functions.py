@@ -45,27 +45,27 @@ def programs_of(pid: int) -> dict[str, list[tuple[int, int]]]:
     Adjacent parts are joined: in a position-independent program, the table ends in the mapping after its own.
     """
     spans: dict[str, list[tuple[int, int]]] = defaultdict(list)
-    code = set()
+    executable_files = set()
     with open(f"/proc/{pid}/maps", errors="replace") as maps:
-        for span, rights, _, device, inode, *path in map(str.split, maps):
-            if inode != "0" and "r" in rights:
+        for span, permissions, _, device, inode, *path in map(str.split, maps):
+            if inode != "0" and "r" in permissions:
                 file = " ".join((device, inode, *path))
                 start, end = (int(bound, 16) for bound in span.split("-"))
                 if spans[file] and spans[file][-1][1] == start:
                     start, _ = spans[file].pop()
                 spans[file].append((start, end))
-                code |= {file} if "x" in rights else set()
-    return {file: ranges for file, ranges in spans.items() if file in code}
+                executable_files |= {file} if "x" in permissions else set()
+    return {file: ranges for file, ranges in spans.items() if file in executable_files}
 
 
 def read_program(memory: Memory) -> GoProgram | None:
     """Return the Go program in these pieces of memory; None if there is none."""
     for address, data in memory:
-        for found in HEADER.finditer(data, 1):
+        for header in HEADER.finditer(data, 1):
             with contextlib.suppress(struct.error, ValueError, StopIteration):  # other data that begin alike
-                functions = read_table(memory, address, data, found.start() - 1)
-                entry = next(at for at, name in functions.items() if name == "runtime.main")
-                if any(0 <= entry - start < len(piece) for start, piece in memory):  # else it is not relocated yet
+                functions = read_table(memory, address, data, header.start() - 1)
+                main_entry = next(at for at, name in functions.items() if name == "runtime.main")
+                if any(0 <= main_entry - start < len(piece) for start, piece in memory):  # else it is not relocated yet
                     safe = {at - memory[0][0]: name for at, name in functions.items() if not UNSAFE.match(name)}
                     return GoProgram(safe, own_functions(memory))
     return None
@@ -73,32 +73,37 @@ def read_program(memory: Memory) -> GoProgram | None:
 
 def read_table(memory: Memory, address: int, data: bytes, table: int) -> dict[int, str]:
     """Return the names of functions by address, from the table at an offset in a piece of memory."""
-    words = struct.unpack_from("<8Q", data, table + 8)
+    header = struct.unpack_from("<8Q", data, table + 8)
     if data[table] == GO_1_2:
-        row = "Q"
-        text = 0
-        names = table
-        rows = table + 16
-        records = table
+        field_format = "Q"
+        text_start = 0
+        names_offset = table
+        rows_offset = table + 16
+        records_offset = table
     elif data[table] == GO_1_16:
-        row = "Q"
-        text = 0
-        names = table + words[2]
-        rows = table + words[6]
-        records = table + words[6]
+        field_format = "Q"
+        text_start = 0
+        names_offset = table + header[2]
+        rows_offset = table + header[6]
+        records_offset = table + header[6]
     elif data[table] in (GO_1_18, GO_1_20):
-        row = "I"
-        names = table + words[3]
-        rows = table + words[7]
-        records = table + words[7]
-        text = words[2] or start_of_text(memory, address + table, address + names)
+        field_format = "I"
+        names_offset = table + header[3]
+        rows_offset = table + header[7]
+        records_offset = table + header[7]
+        text_start = header[2] or start_of_text(memory, address + table, address + names_offset)
     else:
         raise ValueError("the Go binary's function table has an unknown format")
-    size = struct.calcsize(row)
+
+    # header[0] is the number of rows. A row has a function's entry and the offset of its record. The record's second
+    # field is the offset of the name.
+    field_size = struct.calcsize(field_format)
     functions = {}
-    for entry, record in struct.iter_unpack(f"<2{row}", data[rows : rows + 2 * size * words[0]]):
-        name = names + struct.unpack_from("<i", data, min(records + record + size, len(data)))[0]
-        functions[text + entry] = data[name : data.index(0, name)].decode(errors="replace")
+    rows = data[rows_offset : rows_offset + 2 * field_size * header[0]]
+    for entry, record in struct.iter_unpack(f"<2{field_format}", rows):
+        name_field = min(records_offset + record + field_size, len(data))
+        name_offset = names_offset + struct.unpack_from("<i", data, name_field)[0]
+        functions[text_start + entry] = data[name_offset : data.index(0, name_offset)].decode(errors="replace")
     return functions
 
 
@@ -112,6 +117,6 @@ def start_of_text(memory: Memory, table: int, names: int) -> int:
 def own_functions(memory: Memory) -> str:
     """Return a pattern for the project's own functions; if they are unknown, for all outside the standard library."""
     for _, data in memory:
-        if (found := MAIN_PACKAGE.search(data)) and found[1] != b"command-line-arguments":
-            return rf"^(main\.|{re.escape(found[1].decode())}[/.])"
+        if (package := MAIN_PACKAGE.search(data)) and package[1] != b"command-line-arguments":
+            return rf"^(main\.|{re.escape(package[1].decode())}[/.])"
     return r"^(main\.|[^/.]+\.[^/]+/)"

@@ -25,24 +25,24 @@ def show(sources: Mapping[str, str], wanted: Iterable[str] = ()) -> None:
         sources: where each of them is on the host, by the path at which the server needs it.
         wanted: further paths of the host. They may have been deleted meanwhile.
     """
-    held = {}
+    descriptors = {}
     for path in filter(to_cover, wanted):
         with contextlib.suppress(OSError):
-            held[path] = os.open(path, os.O_PATH)
-    held |= {path: os.open(source, os.O_PATH) for path, source in sources.items()}
+            descriptors[path] = os.open(path, os.O_PATH)
+    descriptors |= {path: os.open(source, os.O_PATH) for path, source in sources.items()}
 
-    covered = _cover(held, set())
-    for path, descriptor in held.items():
+    covered = _cover(descriptors, set())
+    for path, descriptor in descriptors.items():
         if sources.get(path, path) != path or _is_below(path, covered):
             bind(f"/proc/self/fd/{descriptor}", path)
 
     # A folder that is shown may bring a closed one along, such as kingslayer's cache inside a project.
-    while covers := _cover(held, covered):
-        covered |= covers
-        for path, descriptor in held.items():
-            if _is_below(path, covers):
+    while newly_covered := _cover(descriptors, covered):
+        covered |= newly_covered
+        for path, descriptor in descriptors.items():
+            if _is_below(path, newly_covered):
                 bind(f"/proc/self/fd/{descriptor}", path)
-    for descriptor in held.values():
+    for descriptor in descriptors.values():
         os.close(descriptor)
 
 
@@ -78,6 +78,7 @@ def name_user() -> None:
 
 
 def _has_name() -> bool:
+    """Return whether the server's user has a passwd entry."""
     if server_user() == os.getuid():  # it has none in a container that was started with --user
         import pwd  # late: the harness imports this file on Windows, too
 
@@ -111,14 +112,14 @@ def make_point(path: str, *, is_folder: bool) -> None:
 @as_server()
 def to_cover(path: str) -> str:
     """Return the folder that must be covered so that the server can use a path there; "" if there is none."""
-    above = "/"
+    parent = "/"
     for name in path.split("/")[1:]:
-        at = os.path.join(above, name)
+        current = os.path.join(parent, name)
         try:
-            os.stat(at if at == path else f"{at}/.")
+            os.stat(current if current == path else f"{current}/.")
         except PermissionError:
-            return at
+            return current
         except FileNotFoundError:
-            return above
-        above = at
+            return parent
+        parent = current
     return ""

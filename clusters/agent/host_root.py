@@ -34,6 +34,7 @@ def prepare(inodes: dict[str, int]) -> None:
     with open("/proc/self/mountinfo", "rb") as file:
         writable = [fields[4] for fields in map(bytes.split, file) if fields[5].startswith(b"rw")]
     for escaped in writable:
+        # mountinfo escapes some characters in octal, such as \040 for a space.
         point = os.fsdecode(re.sub(rb"\\(\d{3})", lambda octal: bytes([int(octal[1], 8)]), escaped))
         if point.startswith(f"{HOST}/"):
             try:
@@ -53,11 +54,11 @@ def enter(machine: Machine, wanted: list[str]) -> None:
     call("mount", None, b"/", None, PRIVATE_ALL, None)
     for path in sorted({*OF_THE_NODE, machine.folder, machine.logs}):
         bind(path, HOST + path)
-    of_network = {path: os.open(path, os.O_PATH) for path in _OF_THE_NETWORK}
+    network_files = {path: os.open(path, os.O_PATH) for path in _OF_THE_NETWORK}
 
     os.chroot(HOST)
     os.chdir(machine.folder)
-    for path, descriptor in of_network.items():
+    for path, descriptor in network_files.items():
         with contextlib.suppress(OSError):  # the user's machine may lack the file
             call("mount", f"/proc/self/fd/{descriptor}".encode(), path.encode(), None, BIND_ALL, None)
     name_user()

@@ -59,26 +59,27 @@ def spawn_in(
     Raises:
         AgentRefusal: the image cannot be entered.
     """
-    ours, theirs = socket.socketpair()
+    reader, writer = socket.socketpair()
 
     def first() -> None:
+        """In the child: enter the image, and send the agent descriptors of the new root and mount namespace."""
         try:
             enter(root, users, machine)
         except OSError as error:  # subprocess would hide the reason
-            theirs.send(str(error).encode())
+            writer.send(str(error).encode())
             raise
-        socket.send_fds(theirs, [b"ok"], [os.open("/", os.O_PATH), os.open("/proc/self/ns/mnt", os.O_RDONLY)])
+        socket.send_fds(writer, [b"ok"], [os.open("/", os.O_PATH), os.open("/proc/self/ns/mnt", os.O_RDONLY)])
 
     machine.release_image()
-    with ours, theirs:
-        ours.setblocking(False)
+    with reader, writer:
+        reader.setblocking(False)
         try:
             process = machine.spawn(argv, machine.folder, first=first, **options)
         except subprocess.SubprocessError:
             raise AgentRefusal(
-                f"cannot start the server inside its image's file system: {ours.recv(1000).decode(errors='replace')}"
+                f"cannot start the server inside its image's file system: {reader.recv(1000).decode(errors='replace')}"
             ) from None
-        machine.image = socket.recv_fds(ours, 2, 2)[1]
+        machine.image = socket.recv_fds(reader, 2, 2)[1]
     return process
 
 
@@ -91,15 +92,20 @@ def enter(root: dict[str, Any], users: Users, machine: Machine) -> None:
     folder = machine.folder
     workdir = root["workdir"] or machine.folder
     changes = own_folder(folder, CHANGES)
-    is_new = not os.path.exists(f"{changes}/started")
+    is_first_start = not os.path.exists(f"{changes}/started")
+
+    # Open everything that will be mounted, while the node's paths can still be reached.
     views = {path: path for path in (*OF_THE_NODE, folder, machine.logs)}
     for inside, source in root["mounts"].items():
-        own = own_folder(changes, _name_of(inside))
+        mount_changes = own_folder(changes, _name_of(inside))
         gets_files = any(f"{path}/".startswith(f"{inside}/") for path in root["prepared"])
-        views[inside] = view_of_mount(source, own, users, is_read_only=inside in root["read_only"] and not gets_files)
-    held = {inside: os.open(view, os.O_PATH) for inside, view in views.items()}
+        views[inside] = view_of_mount(
+            source, mount_changes, users, is_read_only=inside in root["read_only"] and not gets_files
+        )
+    descriptors = {inside: os.open(view, os.O_PATH) for inside, view in views.items()}
     files = {inside for inside, view in views.items() if not os.path.isdir(view)}
     proc = os.open("/proc", os.O_RDONLY)
+
     os.chdir(view_of_image(root["folder"], changes, f"{folder}.layers", users))
     os.chroot(".")  # from here on, no link of the image leads out of it
     _prepare_files(root, users, workdir)
@@ -109,27 +115,28 @@ def enter(root: dict[str, Any], users: Users, machine: Machine) -> None:
         name_user(folder)
     for path in (*root["volumes"], *root["tmpfs"]):
         if any(path.startswith(f"{inside}/") for inside in root["mounts"]):  # that mount would hide it
-            held[path] = os.open(path, os.O_PATH)
+            descriptors[path] = os.open(path, os.O_PATH)
     os.fchdir(proc)  # the only name that the outer /proc still has is "."
 
     def bind(inside: str) -> None:
-        call("mount", f"self/fd/{held[inside]}".encode(), inside.encode(), None, BIND_ALL, None)
+        call("mount", f"self/fd/{descriptors[inside]}".encode(), inside.encode(), None, BIND_ALL, None)
 
-    last = [inside for inside in sorted(held) if f"/{inside.split('/')[1]}" in OF_THE_NODE]
-    for inside in sorted(held.keys() - last):
+    node_mounts = [inside for inside in sorted(descriptors) if f"/{inside.split('/')[1]}" in OF_THE_NODE]
+    for inside in sorted(descriptors.keys() - node_mounts):
         _make(inside, users, (0, 0), is_file=inside in files)
         bind(inside)
-    if is_new:
+    if is_first_start:
         restore(root["prepared"], users)
-    for path, (text, *owner) in root["texts"].items() if is_new else ():
+    for path, (text, *owner) in root["texts"].items() if is_first_start else ():
         _make(os.path.dirname(path), users, (0, 0))
         write_text(text, owner, path, users)
     _make(workdir, users, users.server)
-    for inside in last:  # a link could lead the steps above into them
+
+    for inside in node_mounts:  # a link could lead the steps above into them
         bind(inside)
     for inside in root["read_only"]:
         make_read_only(inside)
-    if is_new:
+    if is_first_start:
         os.close(os.open(f"{changes}/started", os.O_CREAT | os.O_NOFOLLOW, 0o644))
         if users.are_many and not users.server[0]:  # the server may become any user
             for path in (folder, machine.logs):
@@ -149,6 +156,7 @@ def written(folder: str, inside: str) -> list[str]:
 
 
 def _name_of(inside: str) -> str:
+    """Return the name of the folder that keeps the server's changes to the mount at `inside`."""
     return f"mount-{hashlib.sha256(inside.encode()).hexdigest()[:12]}"
 
 
@@ -194,13 +202,14 @@ def give_folders(top: str) -> None:
 
 def name_user(home: str) -> None:
     """Add the server's user and group to the image's lists, unless they have a name there."""
-    number = server_user()
-    for path, rest in (("/etc/passwd", f"{number}::{home}:/bin/sh"), ("/etc/group", "")):
+    uid = server_user()
+    for path, other_fields in (("/etc/passwd", f"{uid}::{home}:/bin/sh"), ("/etc/group", "")):
         with open(path, "ab+") as file:
             file.seek(0)
-            known = file.read()
-            if not any(line.split(b":")[2:3] == [b"%d" % number] for line in known.splitlines()):
-                file.write((b"\n" if known[-1:].strip() else b"") + os.fsencode(f"{USER}:x:{number}:{rest}\n"))
+            entries = file.read()
+            if not any(line.split(b":")[2:3] == [b"%d" % uid] for line in entries.splitlines()):
+                separator = b"\n" if entries[-1:].strip() else b""
+                file.write(separator + os.fsencode(f"{USER}:x:{uid}:{other_fields}\n"))
                 file.flush()
                 os.fsync(file.fileno())  # a power failure must not leave half a line
 

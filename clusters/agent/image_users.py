@@ -61,23 +61,26 @@ class Users:
 
     def knows(self, uid: int, gid: int) -> bool:
         """Return whether a user and a group have numbers of their own on the node."""
-        return self.are_many and all(it == own or _is_mapped(it) for it, own in ((uid, self._uid), (gid, self._gid)))
+        return self.are_many and all(
+            number == server_number or _is_mapped(number)
+            for number, server_number in ((uid, self._uid), (gid, self._gid))
+        )
 
     def outside(self, uid: int, gid: int) -> tuple[int, int]:
         """Return the node's numbers for a user and a group of the image."""
-        own = server_user(), server_user() if server_user() != os.getuid() else os.getgid()
+        server_ids = server_user(), server_user() if server_user() != os.getuid() else os.getgid()
         if not self.are_many:
-            return own
+            return server_ids
         user = _on_node(uid)
         group = _on_node(gid)
-        return own[0] if uid == self._uid else user, own[1] if gid == self._gid else group
+        return server_ids[0] if uid == self._uid else user, server_ids[1] if gid == self._gid else group
 
     def give(self, path: str, uid: int, gid: int, mode: int | None = None) -> None:
         """Give a file its owner in the image, and its mode. A server that owns all files can always change them."""
         os.lchown(path, *self.outside(uid, gid))
         if mode is not None and not os.path.islink(path):
-            own, kept = (0o700, 0o7777) if os.path.isdir(path) else (0o600, 0o777)
-            os.chmod(path, (mode if self.are_many else mode | own) & kept)
+            owner_bits, allowed_bits = (0o700, 0o7777) if os.path.isdir(path) else (0o600, 0o777)
+            os.chmod(path, (mode if self.are_many else mode | owner_bits) & allowed_bits)
 
     @property
     def server(self) -> tuple[int, int]:
@@ -92,8 +95,8 @@ class Users:
         if not self.are_many and server_user() != os.getuid():
             os.setgroups([])
         call("setns", self.namespace, NEW_USERS)
-        for number in set(range(64)).difference(OF_ROOT):
-            LIBC.prctl(PR_CAPBSET_DROP, number, 0, 0, 0)
+        for capability in set(range(64)).difference(OF_ROOT):
+            LIBC.prctl(PR_CAPBSET_DROP, capability, 0, 0, 0)
         if self.are_many:
             os.setgroups(self._groups)
         os.setgid(self._gid)

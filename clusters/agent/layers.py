@@ -55,6 +55,7 @@ def view_of_image(image: str, changes: str, layers: str, users: Users) -> str:
 
     with _mapped(image, changes, _all_to(image, users.outside(0, 0))) as (lower, has_owner):
         try:
+            # Build a layer with the right owners and modes once. Later starts reuse it.
             if not os.path.exists(f"{layers}/{key}"):
                 os.makedirs(f"{layers}/{key}.partial", exist_ok=True)
                 top = _overlay([lower], f"{layers}/{key}.partial", users)
@@ -74,10 +75,10 @@ def view_of_image(image: str, changes: str, layers: str, users: Users) -> str:
 
 def view_of_mount(source: str, changes: str, users: Users, *, is_read_only: bool) -> str:
     """Return the path of a copy of a file or folder of the host, with its content, owners and modes."""
-    found = os.stat(source)
-    if stat.S_ISDIR(found.st_mode) and not os.path.exists(f"{changes}/copy"):
-        is_known = users.knows(found.st_uid, found.st_gid)
-        namespace = users.namespace if is_known else _all_to(source, users.outside(*users.server))
+    status = os.stat(source)
+    if stat.S_ISDIR(status.st_mode) and not os.path.exists(f"{changes}/copy"):
+        is_owner_mapped = users.knows(status.st_uid, status.st_gid)
+        namespace = users.namespace if is_owner_mapped else _all_to(source, users.outside(*users.server))
         with _mapped(source, changes, namespace) as (lower, has_owner):
             is_usable = has_owner or (is_read_only and not users.are_many)
             try:
@@ -109,17 +110,17 @@ def write_text(text: str, owner: Sequence[int], path: str, users: Users) -> None
 def written_in(changes: str) -> list[str]:
     """Return the files that the server has written in the copy of a mount, relative to that mount."""
     since_ns = os.stat(changes).st_mtime_ns
-    found = []
+    written = []
     for top in (f"{changes}/upper", f"{changes}/copy"):
         for path in _paths(top) if os.path.isdir(top) else [top]:
             with contextlib.suppress(FileNotFoundError):
                 if stat.S_ISREG((status := os.lstat(path)).st_mode) and status.st_mtime_ns > since_ns:
-                    found.append(os.path.relpath(path, top))
-    return sorted(found)
+                    written.append(os.path.relpath(path, top))
+    return sorted(written)
 
 
 def own_folder(parent: str, name: str) -> str:
-    """Create a folder of the server. Return a path to it which the server cannot turn elsewhere by a link."""
+    """Create a folder that the server owns. Return a path to it that the server cannot redirect with a symlink."""
     with contextlib.suppress(FileExistsError):
         os.mkdir(f"{parent}/{name}")
         os.lchown(f"{parent}/{name}", server_user(), -1)
@@ -127,7 +128,10 @@ def own_folder(parent: str, name: str) -> str:
 
 
 def _listed(image: str, users: Users) -> list[tuple[str, int, int, int]]:
-    """Return the files whose owner or mode the unpacked image does not show. One user needs only the private ones."""
+    """Return (name, uid, gid, mode) of the files whose owner or mode the unpacked image does not show.
+
+    If the server is the only user, only the files that the group or others cannot read are returned.
+    """
     with contextlib.suppress(FileNotFoundError), open(f"{image}/{OWNERS}") as file:
         return [entry for entry in json.load(file) if users.are_many or entry[3] & 0o044 != 0o044]
     return []
@@ -135,10 +139,10 @@ def _listed(image: str, users: Users) -> list[tuple[str, int, int, int]]:
 
 def _all_to(folder: str, owner: tuple[int, int]) -> int:
     """Return a user namespace that maps the owner of a folder to `owner`; -1 if this node cannot have one."""
-    found = os.stat(folder)
+    status = os.stat(folder)
     with contextlib.suppress(OSError):
         if server_user() != os.getuid():
-            return user_namespace(f"{found.st_uid} {owner[0]} 1", f"{found.st_gid} {owner[1]} 1")
+            return user_namespace(f"{status.st_uid} {owner[0]} 1", f"{status.st_gid} {owner[1]} 1")
     return -1
 
 
@@ -171,8 +175,8 @@ def _overlay(lowers: Sequence[str], changes: str, users: Users) -> str:
         top = os.stat(lowers[0])
         os.chown(upper, *((top.st_uid, top.st_gid) if users.are_many else users.outside(0, 0)))
         os.chmod(upper, stat.S_IMODE(top.st_mode) | (0 if users.are_many else 0o700))
-    held = [f"/proc/self/fd/{os.open(lower, os.O_PATH)}" for lower in lowers]  # their paths may have commas
-    options = f"lowerdir={':'.join(held)},upperdir={upper},workdir={work}"
+    lower_paths = [f"/proc/self/fd/{os.open(lower, os.O_PATH)}" for lower in lowers]  # their paths may have commas
+    options = f"lowerdir={':'.join(lower_paths)},upperdir={upper},workdir={work}"
     if server_user() == os.getuid():  # a user namespace
         options += ",userxattr"
     elif users.are_many:  # a new owner copies no data
@@ -209,22 +213,24 @@ def _copy(source: str, copy: str, users: Users) -> None:
     """Copy a file or a folder with its owners, modes, times and links. Sockets and devices are left out."""
     import shutil
 
-    home = os.stat(os.path.dirname(copy))
-    is_known = users.knows(*os.stat(source)[4:6])
+    target_parent = os.stat(os.path.dirname(copy))
+    uid_and_gid = os.stat(source)[4:6]
+    is_owner_mapped = users.knows(*uid_and_gid)
 
     def visit(old: str, new: str) -> None:
-        found = os.lstat(old)
-        if stat.S_ISDIR(found.st_mode) and not os.path.samestat(found, home):  # the source may contain the copy
+        status = os.lstat(old)
+        # The source may contain the copy.
+        if stat.S_ISDIR(status.st_mode) and not os.path.samestat(status, target_parent):
             os.mkdir(new)
             for name in os.listdir(old):
                 visit(f"{old}/{name}", f"{new}/{name}")
-        elif stat.S_ISREG(found.st_mode) or stat.S_ISLNK(found.st_mode):
+        elif stat.S_ISREG(status.st_mode) or stat.S_ISLNK(status.st_mode):
             shutil.copyfile(old, new, follow_symlinks=False)
         else:
             return
-        uid, gid = (found.st_uid, found.st_gid) if is_known else users.server
-        users.give(new, uid, gid, found.st_mode)
-        os.utime(new, ns=(found.st_atime_ns, found.st_mtime_ns), follow_symlinks=False)
+        uid, gid = (status.st_uid, status.st_gid) if is_owner_mapped else users.server
+        users.give(new, uid, gid, status.st_mode)
+        os.utime(new, ns=(status.st_atime_ns, status.st_mtime_ns), follow_symlinks=False)
 
     visit(source, copy)
 

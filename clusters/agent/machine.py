@@ -91,9 +91,9 @@ class Machine:
         """Return the server's process and all processes below it; empty if the server is dead."""
         self.reap()
         if self.foreign:
-            table = parents()
-            theirs = table.keys() - {os.getpid()} - descendants(os.getpid(), table)
-            return sorted(pid for pid in theirs if not is_runtime(pid))
+            parent_of = parents()
+            foreign_pids = parent_of.keys() - {os.getpid()} - descendants(os.getpid(), parent_of)
+            return sorted(pid for pid in foreign_pids if not is_runtime(pid))
         return [self.server.pid, *descendants(self.server.pid, parents())] if self.server else []
 
     def reap(self) -> None:
@@ -111,7 +111,9 @@ class Machine:
                     self.server = None
                     if self.output:
                         self.output.flush()
-                    if not (-code in self.sent if code < 0 else self.sent - {signal.SIGSTOP, signal.SIGCONT}):
+                    # The server died of a signal that the harness sent, or exited after a signal other than a pause.
+                    ended_by_harness = -code in self.sent if code < 0 else self.sent - {signal.SIGSTOP, signal.SIGCONT}
+                    if not ended_by_harness:
                         self.note_end(code)
                 elif (message := self.jobs.finish(pid, os.waitstatus_to_exitcode(status))) is not None:
                     self.reply(message)
@@ -119,14 +121,14 @@ class Machine:
     def note_end(self, code: int) -> None:
         """Add the last server to `ends`."""
         now_ns = time.monotonic_ns()
-        last = b""
+        tail = b""
         assert self.output is not None
         path = self.output.path
         with contextlib.suppress(OSError), as_server(path), open(os.open(path, os.O_NONBLOCK), "rb") as file:
             file.seek(max(self.output.start, file.seek(0, os.SEEK_END) - OUTPUT_BYTES))
-            last = file.read(OUTPUT_BYTES)
-        text = last.decode(errors="replace")
-        end = {"code": code, "lived_ns": now_ns - self.born_ns, "output": text, "is_cut": len(last) == OUTPUT_BYTES}
+            tail = file.read(OUTPUT_BYTES)
+        text = tail.decode(errors="replace")
+        end = {"code": code, "lived_ns": now_ns - self.born_ns, "output": text, "is_cut": len(tail) == OUTPUT_BYTES}
         self.ends.append((now_ns, end))
 
     def close_output(self) -> None:
@@ -143,12 +145,12 @@ class Machine:
     def kill(self, find: Callable[[], set[int]]) -> None:
         """Kill the processes that `find` returns, until it returns none."""
         deadline = time.monotonic() + KILL_TIMEOUT_S
-        while found := find():
-            for pid in found:
+        while pids := find():
+            for pid in pids:
                 with contextlib.suppress(ProcessLookupError):
                     os.kill(pid, signal.SIGKILL)
             if time.monotonic() > deadline:
-                raise AgentRefusal(f"the processes {sorted(found)} are still running after SIGKILL")
+                raise AgentRefusal(f"the processes {sorted(pids)} are still running after SIGKILL")
             time.sleep(0.001)
             self.reap()
 
@@ -159,9 +161,9 @@ class Machine:
 
     def strays(self) -> set[int]:
         """Return the processes that earlier servers have left running."""
-        others = {*self.jobs.running, *self.family()}
+        expected = {*self.jobs.running, *self.family()}
         table = parents()
-        return descendants(os.getpid(), table).difference(others, *(descendants(pid, table) for pid in others))
+        return descendants(os.getpid(), table).difference(expected, *(descendants(pid, table) for pid in expected))
 
 
 class Part:

@@ -83,30 +83,32 @@ class NodeAgent:
 
     def serve(self) -> None:
         """Answer requests, and let every part do what is due, until the end."""
-        wake, waker = os.pipe()
-        for descriptor in (wake, waker, 0):
+        wakeup_read, wakeup_write = os.pipe()
+        for descriptor in (wakeup_read, wakeup_write, 0):
             os.set_blocking(descriptor, False)
-        signal.set_wakeup_fd(waker, warn_on_full_buffer=False)
+        signal.set_wakeup_fd(wakeup_write, warn_on_full_buffer=False)
         signal.signal(signal.SIGCHLD, lambda *_: None)
         for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
             signal.signal(number, self.end)
         adopt_orphans()
+
         selector = self.machine.selector
         selector.register(0, selectors.EVENT_READ, self.take_requests)
-        selector.register(wake, selectors.EVENT_READ, lambda: os.read(wake, 4096))
+        selector.register(wakeup_read, selectors.EVENT_READ, lambda: os.read(wakeup_read, 4096))
         self.reply({"hello": {"pid": os.getpid(), "python": sys.version.split()[0]}})
+
         with contextlib.ExitStack() as at_the_end:  # every step runs, even if others fail
             at_the_end.callback(self.close_parts)
             at_the_end.callback(self.machine.close_output)
             at_the_end.callback(self.machine.kill_all)  # runs first: nothing may send packets once the rules are gone
-            idle_ns = time.monotonic_ns()  # since when there is nothing to answer
+            idle_since_ns = time.monotonic_ns()
             while not self.ending:
                 ready = self.machine.select(self.tick())
-                if (now_ns := time.monotonic_ns()) - idle_ns > STALL_NS:
-                    self.machine.stalls.append((idle_ns, now_ns))
+                if (now_ns := time.monotonic_ns()) - idle_since_ns > STALL_NS:
+                    self.machine.stalls.append((idle_since_ns, now_ns))
                 for key, _ in ready:
                     key.data()
-                idle_ns = time.monotonic_ns()
+                idle_since_ns = time.monotonic_ns()
                 self.machine.reap()
 
     def tick(self) -> float:
@@ -135,19 +137,19 @@ class NodeAgent:
 
     def answer(self, line: bytes) -> None:
         """Carry out one request and reply to it."""
-        number = 0
+        request_id = 0
         self.machine.jobs.request = 0
         try:
             request = json.loads(line)
-            number = request["id"]
-            self.machine.jobs.request = number
+            request_id = request["id"]
+            self.machine.jobs.request = request_id
             result = self.command(request["cmd"])(**request.get("args", {}))
         except Exception as error:  # any error is sent to the harness, and the agent goes on
             text = str(error) if isinstance(error, (AgentRefusal, OSError)) else f"{type(error).__name__}: {error}"
-            self.reply({"id": number, "error": text, "errno": getattr(error, "errno", None)})
+            self.reply({"id": request_id, "error": text, "errno": getattr(error, "errno", None)})
         else:
             if result is not LATER:
-                self.reply({"id": number, "ok": result})
+                self.reply({"id": request_id, "ok": result})
 
     def command(self, name: str) -> Callable[..., object]:
         """Return the method for a command, such as "start" or "clock.skew"."""
@@ -267,12 +269,14 @@ class NodeAgent:
         machine.sent.clear()
         if self.has_host_files:
             name_user()
-        usual = {"PATH": os.environ["PATH"], "HOME": machine.folder, "LANG": "C.UTF-8"}
+
+        default_env = {"PATH": os.environ["PATH"], "HOME": machine.folder, "LANG": "C.UTF-8"}
         if self.search_path and root is None:
-            usual["PATH"] = f"{self.search_path}:{usual['PATH']}"
+            default_env["PATH"] = f"{self.search_path}:{default_env['PATH']}"
         if root and root["user"]:  # Docker sets none, and the image may lack that locale
-            del usual["LANG"]
-        env = {**usual, "ANTITHESIS_SDK_LOCAL_OUTPUT": os.path.join(machine.logs, assertions), **env}
+            del default_env["LANG"]
+        env = {**default_env, "ANTITHESIS_SDK_LOCAL_OUTPUT": os.path.join(machine.logs, assertions), **env}
+
         machine.close_output()
         machine.born_ns = time.monotonic_ns()
         arrivals = self.arrivals.setdefault(log, LineArrivals())
@@ -282,8 +286,8 @@ class NodeAgent:
         try:
             users = Users(root["user"] if root else None)
             self.server_users = users
-            is_raw = self.has_raw_sockets and not users.has_account
-            options["become"] = become_server_with_raw_sockets if is_raw else users.become
+            keeps_raw_sockets = self.has_raw_sockets and not users.has_account
+            options["become"] = become_server_with_raw_sockets if keeps_raw_sockets else users.become
             if root is None:
                 machine.server = machine.spawn(argv, machine.folder, first=self.enter_host, **options)
             else:
@@ -292,6 +296,7 @@ class NodeAgent:
                 self.server_workdir = root["workdir"] or machine.folder
         finally:
             output.started()
+
         wait_until_loaded(machine.server.pid)
         for part in self.parts.values():
             part.server_started()
@@ -374,25 +379,25 @@ class NodeAgent:
     def do_condition(self) -> dict[str, list[str]]:
         """Return the state of everything that faults may change; see `Node.condition`."""
         family = self.machine.family()
-        found = {
+        by_topic = {
             **condition.network(),
             "mounts": condition.own_mounts(self.machine.folder, self.inherited),
             "held": condition.held(family),
             "strays": condition.names(self.machine.strays()),
         }
         for part in self.parts.values():
-            found.update(part.condition())
-        return found | {"limits": condition.limits(family[0])} if family else found
+            by_topic.update(part.condition())
+        return by_topic | {"limits": condition.limits(family[0])} if family else by_topic
 
 
 def main() -> None:
     """Serve the harness that sent these files."""
     os.environ["PATH"] = os.environ.get("PATH", "") + ":/usr/local/sbin:/usr/sbin:/sbin:/usr/local/bin:/usr/bin:/bin"
     os.umask(0o022)
-    with contextlib.suppress(
-        ValueError, OSError
-    ):  # SSH and Docker Engine 29 begin with 1,024, too few for many clients
-        resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+    # SSH and Docker Engine 29 begin with 1,024 open files, too few for many clients.
+    with contextlib.suppress(ValueError, OSError):
+        hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+        resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit,) * 2)
     if server_user() != os.getuid():
         os.setgroups([])  # `as_server` would keep them
     NodeAgent().serve()

@@ -46,13 +46,13 @@ class Memory(Part):
         self.before = {}
 
     def do_usage(self) -> list[dict[str, int | None]]:
-        found = []
+        usages = []
         for pid in self.machine.family():
             with contextlib.suppress(ProcessLookupError, FileNotFoundError):
                 soft, _ = data_limits(pid)
                 limit = None if soft == resource.RLIM_INFINITY else soft
-                found.append({"used_bytes": used_bytes(pid), "limit_bytes": limit})
-        return found
+                usages.append({"used_bytes": used_bytes(pid), "limit_bytes": limit})
+        return usages
 
     def heal(self) -> None:
         self.do_unlimit()

@@ -61,7 +61,7 @@ class Output:
             pipes = {name: os.pipe() for name in ("stderr", "stdout")}
         self.path = path
         self.start = self._log.tell()
-        self._is_in_line = bool(self.start) and os.pread(self._log.fileno(), 1, self.start - 1) != b"\n"
+        self._log_ends_mid_line = bool(self.start) and os.pread(self._log.fileno(), 1, self.start - 1) != b"\n"
         self.streams = {name: write for name, (_, write) in pipes.items()}
         self._half_lines = {read: b"" for read, _ in pipes.values()}
         for pipe in self._half_lines:
@@ -103,6 +103,7 @@ class Output:
         self._log.close()
 
     def _copy(self, pipe: int) -> None:
+        """Read from a pipe, write the complete lines to the log, and keep the unfinished line."""
         if pipe not in self._half_lines:  # `close` was called in this round of the agent's loop
             return
         try:
@@ -118,12 +119,13 @@ class Output:
         self._write(text[:end])
 
     def _write(self, text: bytes) -> None:
+        """Append text to the log, starting on a new line. An error is kept for `sync` to report."""
         if not text:
             return
-        ends_in_line = not text.endswith(b"\n")
-        if self._is_in_line:
+        ends_mid_line = not text.endswith(b"\n")
+        if self._log_ends_mid_line:
             text = b"\n" + text
-        self._is_in_line = ends_in_line
+        self._log_ends_mid_line = ends_mid_line
         try:
             self._arrivals.note(self._log.seek(0, os.SEEK_END), time.monotonic_ns())
             while text:

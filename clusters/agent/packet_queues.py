@@ -228,57 +228,64 @@ class PacketQueues:
 
     def _messages(self, data: bytes) -> list[int]:
         """Handle every packet in `data`; return the error codes of the answers in it."""
-        answers = []
-        at = 0
-        while at + 16 <= len(data):
-            length, kind = struct.unpack_from("=IH", data, at)
+        error_codes = []
+        offset = 0
+        # A message has a netlink header of 16 bytes. A packet then has 4 bytes that end with its queue's number.
+        while offset + 16 <= len(data):
+            length, kind = struct.unpack_from("=IH", data, offset)
             if kind == ERROR:
-                answers.append(-struct.unpack_from("=i", data, at + 16)[0])
+                error_codes.append(-struct.unpack_from("=i", data, offset + 16)[0])
             elif kind == PACKET:
-                (queue,) = struct.unpack_from(">H", data, at + 18)
-                self._packet(queue, dict(attributes(data[at + 20 : at + length])))
-            at += length + 3 & ~3
-        return answers
+                (queue,) = struct.unpack_from(">H", data, offset + 18)
+                self._packet(queue, dict(attributes(data[offset + 20 : offset + length])))
+            offset += (length + 3) & ~3  # messages are aligned to 4 bytes
+        return error_codes
 
     def _packet(self, queue: int, fields: dict[int, bytes]) -> None:
         """Decide what happens to one packet."""
         link = self.by_queue.get(queue)
-        (identity,) = struct.unpack_from(">I", fields[PACKET_HEADER])
+        (packet_id,) = struct.unpack_from(">I", fields[PACKET_HEADER])
         if link is None:
-            self._verdict(queue, identity, ACCEPT, b"")
+            self._verdict(queue, packet_id, ACCEPT, b"")
             return
+
         payload = fields.get(PAYLOAD, b"")
         size = struct.unpack(">I", fields[WHOLE_LENGTH])[0] if WHOLE_LENGTH in fields else len(payload)
         link.counts["seen"] += 1
         if link.loses and link.happens("loss"):
             link.counts["lost"] += 1
-            self._verdict(queue, identity, DROP, b"")
+            self._verdict(queue, packet_id, DROP, b"")
             return
         due = link.due(time.monotonic_ns(), size)
         if due is None:
             link.counts["overflowed"] += 1
-            self._verdict(queue, identity, DROP, b"")
+            self._verdict(queue, packet_id, DROP, b"")
             return
+
         damaged = b""
         if link.happens("corrupt") and (damaged := flipped(payload)):
             link.counts["corrupted"] += 1
-        twice = link.happens("duplicate")
-        link.counts["duplicated"] += twice
+        is_duplicated = link.happens("duplicate")
+        link.counts["duplicated"] += is_duplicated
         link.counts["held"] += 1
         self.number += 1
-        heapq.heappush(self.heap, (due, self.number, queue, identity, damaged or (payload if twice else b""), twice))
+        kept_payload = damaged or (payload if is_duplicated else b"")
+        heapq.heappush(self.heap, (due, self.number, queue, packet_id, kept_payload, is_duplicated))
 
     def _release(self, item: tuple[int, int, int, int, bytes, bool]) -> None:
-        _, _, queue, identity, payload, twice = item
-        self._verdict(queue, identity, ACCEPT, payload)
-        if twice and self.sender is not None:
+        """Let a held packet pass, and send its duplicate, if any."""
+        _, _, queue, packet_id, payload, is_duplicated = item
+        self._verdict(queue, packet_id, ACCEPT, payload)
+        if is_duplicated and self.sender is not None:
             with contextlib.suppress(OSError):  # the buffer is full: there is no duplicate then
-                # It comes in by the loopback, or goes out with our mark. The rules leave both alone.
-                self.sender.sendto(payload, (socket.inet_ntoa(payload[16:20]), 0))
+                # The duplicate comes in by the loopback, or goes out with our mark. The rules leave both alone.
+                destination = socket.inet_ntoa(payload[16:20])
+                self.sender.sendto(payload, (destination, 0))
 
-    def _verdict(self, queue: int, identity: int, verdict: int, payload: bytes) -> None:
+    def _verdict(self, queue: int, packet_id: int, verdict: int, payload: bytes) -> None:
+        """Tell the kernel to accept or drop a packet. A non-empty payload replaces the packet's content."""
         assert self.socket is not None
-        fields = attribute(VERDICT_HEADER, struct.pack(">II", verdict, identity))
+        fields = attribute(VERDICT_HEADER, struct.pack(">II", verdict, packet_id))
         if payload:
             fields += attribute(PAYLOAD, payload)
         with contextlib.suppress(FileNotFoundError):  # the kernel has dropped the packet by now
@@ -290,12 +297,13 @@ def flipped(packet: bytes) -> bytes:
 
     The checksum of TCP or UDP is wrong then, so the receiver's kernel drops the packet like any damaged one.
     """
-    start = (packet[0] & 15) * 4
-    content = start + ((packet[start + 12] >> 4) * 4 if packet[9] == socket.IPPROTO_TCP else 8)
-    if content >= len(packet):
+    ip_header_bytes = (packet[0] & 15) * 4
+    transport_header_bytes = (packet[ip_header_bytes + 12] >> 4) * 4 if packet[9] == socket.IPPROTO_TCP else 8
+    content_start = ip_header_bytes + transport_header_bytes
+    if content_start >= len(packet):
         return b""
     damaged = bytearray(packet)
-    damaged[random.randrange(content, len(packet))] ^= 1 << random.randrange(8)  # noqa: S311
+    damaged[random.randrange(content_start, len(packet))] ^= 1 << random.randrange(8)  # noqa: S311
     return bytes(damaged)
 
 
@@ -312,10 +320,10 @@ def attribute(kind: int, data: bytes) -> bytes:
 
 def attributes(data: bytes) -> Iterator[tuple[int, bytes]]:
     """Yield kind and content of each netlink attribute."""
-    at = 0
-    while at + 4 <= len(data):
-        length, kind = struct.unpack_from("=HH", data, at)
+    offset = 0
+    while offset + 4 <= len(data):
+        length, kind = struct.unpack_from("=HH", data, offset)
         if length < 4:
             return
-        yield kind & 0x3FFF, data[at + 4 : at + length]
-        at += length + 3 & ~3
+        yield kind & 0x3FFF, data[offset + 4 : offset + length]  # the top two bits of the kind are flags
+        offset += (length + 3) & ~3  # attributes are aligned to 4 bytes

@@ -37,6 +37,7 @@ class Trap:
         self.counted = set[str]()  # those since the last unusual one
 
     def is_set_at(self, site: str) -> bool:
+        """Return whether a site is armed. If no site was named, all are armed except those in `but`."""
         return self.site in (site, ALL_SITES) if self.site else site not in self.but
 
     def note(self, site: str) -> None:
@@ -132,7 +133,7 @@ class Points(Part):
         """Finish an action when the server is gone."""
 
     def tick(self) -> float | None:
-        """End the hold when it is due, and see the action through."""
+        """End the hold when it is due, and carry out the action. A kill takes several ticks."""
         if not self.thread or self.hit is None:
             return None
         now = time.monotonic()

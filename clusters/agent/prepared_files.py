@@ -28,11 +28,11 @@ def collect(image: int, users: Users, top: str, since_ns: int) -> dict[str, tupl
     Raises:
         AgentRefusal: they are too large, or cannot be read.
     """
-    ours, theirs = os.pipe()
+    read_end, write_end = os.pipe()
     child = os.fork()
     if child == 0:
         try:
-            with open(theirs, "wb") as pipe:
+            with open(write_end, "wb") as pipe:
                 try:
                     os.fchdir(image)
                     os.chroot(".")
@@ -43,22 +43,23 @@ def collect(image: int, users: Users, top: str, since_ns: int) -> dict[str, tupl
         finally:
             os._exit(0)
 
-    os.close(theirs)
-    with open(ours, "rb") as reply:
-        found = json.load(reply)
+    os.close(write_end)
+    with open(read_end, "rb") as reply:
+        files_or_error = json.load(reply)
     os.waitpid(child, 0)
-    if isinstance(found, dict):
-        return found
-    raise AgentRefusal(f"the files in {top} cannot be passed on: {found}")
+    if isinstance(files_or_error, dict):
+        return files_or_error
+    raise AgentRefusal(f"the files in {top} cannot be passed on: {files_or_error}")
 
 
 def _read_all(top: str, since_ns: int) -> dict[str, tuple[str, int, int, int]]:
+    """Read the files, links and folders at and below `top` that have changed since `since_ns`."""
     top = os.path.realpath(top)
     paths = [top]
     for folder, folders, names in os.walk(top):
         paths += [os.path.join(folder, name) for name in (*folders, *names)]
 
-    found = {}
+    files = {}
     total_bytes = 0
     for path in paths:
         status = os.lstat(path)
@@ -77,8 +78,8 @@ def _read_all(top: str, since_ns: int) -> dict[str, tuple[str, int, int, int]]:
         else:
             continue
         text = base64.b64encode(content).decode()
-        found[os.path.relpath(path, top)] = text, status.st_uid, status.st_gid, status.st_mode
-    return found
+        files[os.path.relpath(path, top)] = text, status.st_uid, status.st_gid, status.st_mode
+    return files
 
 
 def restore(files: Mapping[str, tuple[str, int, int, int]], users: Users) -> None:

@@ -54,29 +54,30 @@ class ProbeSocket:
         """Read the packets that have arrived."""
         with contextlib.suppress(BlockingIOError):
             while True:
-                packet, told, _, (source, _) = self.socket.recvmsg(2048, 64)
+                packet, ancillary, _, (source, _) = self.socket.recvmsg(2048, 64)
                 if packet.startswith(MARK):
                     number, sent_ns = FIELDS.unpack_from(packet, len(MARK))
-                    self.arrived.setdefault(source, []).append((number, (arrival_ns(told) - sent_ns) / 1e6))
+                    delay_ms = (arrival_ns(ancillary) - sent_ns) / 1e6
+                    self.arrived.setdefault(source, []).append((number, delay_ms))
 
     def received(self) -> dict[str, dict[str, Any]]:
         """Return the packets since the last call, by source; see kingslayer.api.parts.Arrivals."""
         self.take()
-        found = {}
+        by_source = {}
         for source, packets in self.arrived.items():
             numbers = [number for number, _ in packets]
             distinct = len(set(numbers))
             delays = sorted(delay for _, delay in packets)
-            found[source] = {
+            by_source[source] = {
                 "arrived": distinct,
                 "duplicates": len(numbers) - distinct,
-                "reordered": sum(number < numbers[at] for at, number in enumerate(numbers[1:])),
+                "reordered": sum(number < numbers[previous] for previous, number in enumerate(numbers[1:])),
                 "delay_ms_min": delays[0],
                 "delay_ms_median": delays[len(delays) // 2],
                 "delay_ms_max": delays[-1],
             }
         self.arrived.clear()
-        return found
+        return by_source
 
 
 class Probes(Part):

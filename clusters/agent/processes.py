@@ -45,11 +45,11 @@ def parse_stat(line: str) -> tuple[int, str]:
 
 def parents() -> dict[int, int]:
     """Return the parent of every process, by pid."""
-    found = {}
+    parent_of = {}
     for name in filter(str.isdigit, os.listdir("/proc")):
         with contextlib.suppress(OSError), open(f"/proc/{name}/stat") as file:  # it may end while we look
-            found[int(name)] = parse_stat(file.read())[0]
-    return found
+            parent_of[int(name)] = parse_stat(file.read())[0]
+    return parent_of
 
 
 def is_runtime(pid: int) -> bool:
@@ -78,31 +78,31 @@ def wait_until_loaded(pid: int) -> None:
 
 def descendants(root: int, parent_of: dict[int, int]) -> set[int]:
     """Return the pids below `root` in a {pid: parent} table."""
-    found = {root}
+    tree = {root}
     grew = True
     while grew:
-        children = {pid for pid, parent in parent_of.items() if parent in found}
-        grew = not children <= found
-        found |= children
-    return found - {root}
+        children = {pid for pid, parent in parent_of.items() if parent in tree}
+        grew = not children <= tree
+        tree |= children
+    return tree - {root}
 
 
 def below(root: int) -> list[int]:
     """Return the pids of all processes below `root`, each after its parent."""
     parent_of = None if os.path.exists("/proc/thread-self/children") else parents()  # that reads every process
-    found = [root]
-    for pid in found:
-        found += _children(pid) if parent_of is None else [child for child in parent_of if parent_of[child] == pid]
-    return found[1:]
+    pids = [root]
+    for pid in pids:  # breadth first: the list grows during the loop
+        pids += _children(pid) if parent_of is None else [child for child in parent_of if parent_of[child] == pid]
+    return pids[1:]
 
 
 def _children(pid: int) -> list[int]:
-    found: list[int] = []
+    children: list[int] = []
     with contextlib.suppress(OSError):  # the process, or one of its threads, may end while we look
         for task in os.listdir(f"/proc/{pid}/task"):
             with contextlib.suppress(OSError), open(f"/proc/{pid}/task/{task}/children") as file:
-                found += map(int, file.read().split())
-    return found
+                children += map(int, file.read().split())
+    return children
 
 
 def signal_all(find: Callable[[], list[int]], number: int, spared: Collection[int] = ()) -> set[int]:
@@ -112,11 +112,11 @@ def signal_all(find: Callable[[], list[int]], number: int, spared: Collection[in
     processes that are started meanwhile.
     """
     sent: set[int] = set()
-    while found := [pid for pid in find() if pid not in sent and pid not in spared]:
-        for pid in found:
+    while pids := [pid for pid in find() if pid not in sent and pid not in spared]:
+        for pid in pids:
             with contextlib.suppress(ProcessLookupError, PermissionError):
                 os.kill(pid, number)
-        sent.update(found)
+        sent.update(pids)
         if number not in (signal.SIGSTOP, signal.SIGKILL):
             break
     return sent

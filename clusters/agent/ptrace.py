@@ -101,8 +101,9 @@ def registers_of(tid: int, architecture: Architecture) -> Any:
 
 
 def _exchange(request: int, tid: int, values: Any) -> None:
-    vector = (ctypes.c_size_t * 2)(ctypes.addressof(values), ctypes.sizeof(values))
-    ptrace(request, tid, NT_PRSTATUS, ctypes.addressof(vector))
+    """Read (GETREGSET) or write (SETREGSET) a thread's general registers, through the array `values`."""
+    iovec = (ctypes.c_size_t * 2)(ctypes.addressof(values), ctypes.sizeof(values))
+    ptrace(request, tid, NT_PRSTATUS, ctypes.addressof(iovec))
 
 
 def peek(memory: int, size: int, place: int) -> bytes:
@@ -247,52 +248,53 @@ class StoppedThreads:
             The call's first argument, and the 16 bytes to which its second one points.
         """
         tid = self.tids[0]
-        before = self.registers(tid)
+        saved = self.registers(tid)
         pc = self.architecture.pc
         sp = self.architecture.sp
-        work = type(before)(*before)
-        if before[ORIG_RAX] != NO_SYSCALL and before[RAX] in RESTARTS:  # as the kernel would resume it
-            work[RAX] = RESTARTS[before[RAX]] or before[ORIG_RAX]
-            work[pc] -= len(X86_64.syscall)
-        work[ORIG_RAX] = NO_SYSCALL
-        work[sp] -= RED_ZONE_BYTES + 8
-        back = work[pc]
-        work[pc] = place
-        low = work[sp] - 2048
-        stack = peek(self.memory, before[sp] - low, low)
-        replaced = peek(self.memory, len(code), place)
-        poke(self.memory, back.to_bytes(8, sys.byteorder), work[sp])
+        registers = type(saved)(*saved)
+        if saved[ORIG_RAX] != NO_SYSCALL and saved[RAX] in RESTARTS:  # as the kernel would resume it
+            registers[RAX] = RESTARTS[saved[RAX]] or saved[ORIG_RAX]
+            registers[pc] -= len(X86_64.syscall)
+        registers[ORIG_RAX] = NO_SYSCALL
+        registers[sp] -= RED_ZONE_BYTES + 8
+        return_address = registers[pc]
+        registers[pc] = place
+
+        stack_start = registers[sp] - 2048
+        saved_stack = peek(self.memory, saved[sp] - stack_start, stack_start)
+        saved_code = peek(self.memory, len(code), place)
+        poke(self.memory, return_address.to_bytes(8, sys.byteorder), registers[sp])
         poke(self.memory, code, place)
         try:
-            self.set_registers(tid, work)
+            self.set_registers(tid, registers)
             self._go_on(tid, SYSCALL, SYSCALL_STOP)
-            while (shown := self.registers(tid))[ORIG_RAX] != marker:
+            while (at_syscall := self.registers(tid))[ORIG_RAX] != marker:
                 self._go_on(tid, SYSCALL, SYSCALL_STOP)
-            result = shown[RDI], peek(self.memory, 16, shown[RSI])
+            result = at_syscall[RDI], peek(self.memory, 16, at_syscall[RSI])
         finally:
-            # Stop it as the first time: only then does an interrupted system call go on with the registers set here.
+            # Stop it as at first: only then does an interrupted system call go on with the registers set here.
             ptrace(INTERRUPT, tid)
             ptrace(CONT, tid)
             self._wait(tid)
-            self.set_registers(tid, before)
-            poke(self.memory, replaced, place)
-            poke(self.memory, stack, low)
+            self.set_registers(tid, saved)
+            poke(self.memory, saved_code, place)
+            poke(self.memory, saved_stack, stack_start)
         return result
 
-    def _go_on(self, tid: int, how: int, wanted: int) -> None:
+    def _go_on(self, tid: int, request: int, stop_signal: int) -> None:
         """Let one thread run until it stops for a certain reason. Signals that come in between are sent again later.
 
         Args:
             tid: the thread.
-            how: the ptrace request.
-            wanted: the signal number of that stop.
+            request: how the thread runs, such as SINGLESTEP.
+            stop_signal: the signal number of that stop.
         """
         for _ in range(STOPS_MAX):
-            ptrace(how, tid)
+            ptrace(request, tid)
             _, status = os.waitpid(tid, WAIT_ALL)
             if not os.WIFSTOPPED(status):
                 raise AgentRefusal(f"thread {tid} ended while it was traced")
-            if os.WSTOPSIG(status) == wanted and status >> 16 != EVENT_STOP:
+            if os.WSTOPSIG(status) == stop_signal and status >> 16 != EVENT_STOP:
                 return
             if status >> 16 != EVENT_STOP:  # a paused process reports this stop once more
                 self.signals.add((tid, os.WSTOPSIG(status)))
@@ -308,10 +310,11 @@ class StoppedThreads:
         """
         registers = self.registers(tid)
         stack = os.pread(self.memory, FRAME_BYTES, registers[self.architecture.sp] & ~7)
-        found = [registers[self.architecture.pc]]
-        if any(bound.to_bytes(8, sys.byteorder)[2:] in stack for bound in (start, end)):  # all but the last 16 bits
-            found += memoryview(stack[: len(stack) & ~7]).cast("Q")
-        return [place for place in found if start <= place < end]
+        candidates = [registers[self.architecture.pc]]
+        # Scan the stack word by word only if it contains the upper 48 bits of a bound.
+        if any(bound.to_bytes(8, sys.byteorder)[2:] in stack for bound in (start, end)):
+            candidates += memoryview(stack[: len(stack) & ~7]).cast("Q")
+        return [place for place in candidates if start <= place < end]
 
 
 @contextlib.contextmanager
@@ -342,7 +345,7 @@ def in_child(function: Callable[[], Any]) -> Any:
         AgentRefusal: the function raised it, or took longer than TIMEOUT_S, or the child was killed.
         OSError: the function raised it.
     """
-    ours, theirs = os.pipe()
+    read_end, write_end = os.pipe()
     agent_pid = os.getpid()
     child = os.fork()
     if not child:
@@ -352,25 +355,27 @@ def in_child(function: Callable[[], Any]) -> Any:
                 signal.signal(number, signal.SIG_DFL)
             die_with(agent_pid)
             with limit():
-                os.write(theirs, json.dumps({"ok": function()}).encode())
+                os.write(write_end, json.dumps({"ok": function()}).encode())
         except OSError as error:
-            os.write(theirs, json.dumps({"error": error.strerror or str(error), "errno": error.errno}).encode())
+            os.write(write_end, json.dumps({"error": error.strerror or str(error), "errno": error.errno}).encode())
         except BaseException as error:
             text = str(error) if isinstance(error, AgentRefusal) else f"{type(error).__name__}: {error}"
-            os.write(theirs, json.dumps({"error": text}).encode())
+            os.write(write_end, json.dumps({"error": text}).encode())
         finally:
             os._exit(0)
-    os.close(theirs)
-    with open(ours, "rb") as pipe:
-        waiting = select.poll()
-        waiting.register(pipe)
-        if not waiting.poll(1.5 * TIMEOUT_S * 1000):  # the child's own alarm does not end a ptrace() that hangs
+
+    os.close(write_end)
+    with open(read_end, "rb") as pipe:
+        poller = select.poll()
+        poller.register(pipe)
+        if not poller.poll(1.5 * TIMEOUT_S * 1000):  # the child's own alarm does not end a ptrace() that hangs
             os.kill(child, signal.SIGKILL)
-        said = pipe.read()
+        reply = pipe.read()
     os.waitpid(child, 0)
-    if not said:
+
+    if not reply:
         raise AgentRefusal("the helper process that attaches to the server with ptrace was killed, or hung")
-    answer = json.loads(said)
+    answer = json.loads(reply)
     if "ok" in answer:
         return answer["ok"]
     if answer.get("errno"):
@@ -382,12 +387,12 @@ def in_child(function: Callable[[], Any]) -> Any:
 def limit() -> Iterator[None]:
     """Raise AgentRefusal in the `with` block after TIMEOUT_S."""
 
-    def late(*_: object) -> None:
+    def on_alarm(*_: object) -> None:
         raise AgentRefusal(
             f"a server thread did not stop for ptrace within {TIMEOUT_S:g} s: it hangs in the kernel, or is frozen"
         )
 
-    signal.signal(signal.SIGALRM, late)
+    signal.signal(signal.SIGALRM, on_alarm)
     signal.setitimer(signal.ITIMER_REAL, TIMEOUT_S)
     try:
         yield

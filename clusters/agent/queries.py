@@ -52,11 +52,12 @@ class TcpSegment(NamedTuple):
     @classmethod
     def of(cls, packet: bytes) -> TcpSegment:
         """Read the start of an IPv4 packet. Raises struct.error if it is too short."""
-        first, size, source, target = struct.unpack_from(">BxH8x4s4s", packet)
-        start = (first & 15) * 4
-        source_port, target_port, sequence, acknowledged, offset = struct.unpack_from(">HHIIB", packet, start)
-        ends = socket.inet_ntoa(source), socket.inet_ntoa(target)
-        return cls(*ends, source_port, target_port, sequence, acknowledged, size > start + (offset >> 4) * 4)
+        version_and_length, size, source, target = struct.unpack_from(">BxH8x4s4s", packet)
+        tcp_start = (version_and_length & 15) * 4
+        source_port, target_port, sequence, acknowledged, data_offset = struct.unpack_from(">HHIIB", packet, tcp_start)
+        addresses = socket.inet_ntoa(source), socket.inet_ntoa(target)
+        has_data = size > tcp_start + (data_offset >> 4) * 4
+        return cls(*addresses, source_port, target_port, sequence, acknowledged, has_data)
 
     def reply(self) -> TcpSegment:
         """Return the headers that the sender expects next from the other end."""
@@ -65,11 +66,13 @@ class TcpSegment(NamedTuple):
 
     def reset(self) -> bytes:
         """Return a packet that takes the place of this one, and resets the connection at its receiver."""
-        ends = socket.inet_aton(self.source) + socket.inet_aton(self.target)
+        addresses = socket.inet_aton(self.source) + socket.inet_aton(self.target)
         tcp = struct.pack(">HHIIBBH", self.source_port, self.target_port, self.sequence, 0, 5 << 4, RST, 0)
-        tcp += checksum(ends + struct.pack(">HH", socket.IPPROTO_TCP, 20) + tcp) + bytes(2)
+        pseudo_header = addresses + struct.pack(">HH", socket.IPPROTO_TCP, 20)
+        tcp += checksum(pseudo_header + tcp) + bytes(2)
+        # IPv4 with a header of 20 bytes, a total length of 40, and a TTL of 64.
         ip = struct.pack(">BxH4xBB", 0x45, 40, 64, socket.IPPROTO_TCP)
-        return ip + checksum(ip + ends) + ends + tcp
+        return ip + checksum(ip + addresses) + addresses + tcp
 
 
 def checksum(data: bytes) -> bytes:
@@ -93,7 +96,7 @@ def _has_open_port() -> bool:
         return False
 
     sockets = (line.split() for table in ("tcp", "tcp6") for line in lines(f"/proc/net/{table}"))
-    listening = (fields[1].partition(":")[0] for fields in sockets if fields[3] == "0A")
+    listening = (fields[1].partition(":")[0] for fields in sockets if fields[3] == "0A")  # the state LISTEN
     return any(not ip.endswith("7F") and int(ip, 16) != 1 << 24 for ip in listening)  # not 127.0.0.0/8 or ::1
 
 
@@ -234,6 +237,7 @@ class Queries(Part):
         self.heal()
 
     def _arm(self, services: list[str], share: float, any_query_s: float | None) -> None:
+        """Queue the services' traffic: to reset answers if `any_query_s` is None, and otherwise to hold queries."""
         self.heal()
         self.services = [*map(address, services)]
         self.share = share
@@ -243,16 +247,17 @@ class Queries(Part):
         self.struck = set()
         self.counts = {"answers": 0, "hits": 0} | ({} if any_query_s is None else {"within_request": 0})
         self.queue.open()
-        rest = f"-p tcp -j NFQUEUE --queue-num {QUEUE} --queue-bypass"
-        sent = [f"-d {service}/32" for service in self.services] if any_query_s is None else ["! -o lo"]
+        to_queue = f"-p tcp -j NFQUEUE --queue-num {QUEUE} --queue-bypass"
+        outgoing_matches = [f"-d {service}/32" for service in self.services] if any_query_s is None else ["! -o lo"]
         self.machine.firewall.set(
             {
-                QUERIES: [f"{match} {rest}" for match in sent],
-                ANSWERS: [f"-s {service}/32 {rest}" for service in self.services],
+                QUERIES: [f"{match} {to_queue}" for match in outgoing_matches],
+                ANSWERS: [f"-s {service}/32 {to_queue}" for service in self.services],
             }
         )
 
     def _decide(self, segment: TcpSegment) -> bytes | None:
+        """Return the packet that replaces a segment, b"" to let the segment pass, or None to hold it."""
         if not segment.has_data:
             return b""
         if segment.source in self.services:
@@ -263,6 +268,7 @@ class Queries(Part):
         return b""
 
     def _answer(self, segment: TcpSegment) -> bytes:
+        """Count a service's answer. Return a TCP reset in its place if the fault hits it, and otherwise b""."""
         if (connection := (segment.source, segment.target_port)) not in self.asked:
             return b""  # a greeting, or the rest of an answer
         self.asked.remove(connection)
@@ -277,6 +283,7 @@ class Queries(Part):
         return segment.reset()
 
     def _holds(self, connection: tuple[str, int]) -> bool:
+        """Note a query, and return whether to hold it. After one hit, all queries of that connection are held."""
         self.asked.add(connection)
         if self.any_query_s is None or connection in self.struck:
             return connection in self.struck
@@ -284,6 +291,7 @@ class Queries(Part):
         follows = now_s - max(self.answered_s.values(), default=0.0) < FOLLOWS_S  # a pool may change the connection
         if now_s < self.any_query_s and not (follows and random.random() < self.share):  # noqa: S311
             return False
+
         if not self.struck:
             self.pause_s = now_s + GATHER_S
         self.answered_s.clear()

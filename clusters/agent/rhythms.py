@@ -16,9 +16,11 @@ class Rhythms:
         self._visits: dict[str, tuple[int, int]] = {}  # in the previous piece of work, and in the latest one
 
     def note(self, site: str, now_s: float) -> None:
-        """Note a visit."""
+        """Note a visit. After a gap of at least GAP_S_MIN it begins a new burst, and that gap becomes the period."""
         last_s, period_s = self._seen.get(site, (now_s, 0.0))
-        self._seen[site] = now_s, now_s - last_s if now_s - last_s >= GAP_S_MIN else period_s
+        new_period_s = now_s - last_s if now_s - last_s >= GAP_S_MIN else period_s
+        self._seen[site] = now_s, new_period_s
+
         previous, latest = self._visits.get(site, (0, 0))
         self._visits[site] = (latest, 1) if now_s - last_s >= GAP_S_MIN else (previous, latest + 1)
 

@@ -68,6 +68,7 @@ def has_others() -> bool:
 
 
 def _exist(lowest: int, highest: int) -> bool:
+    """Return whether one range of this user namespace maps all user ids from `lowest` to `highest`."""
     with open("/proc/self/uid_map") as file:
         ranges = [(int(line.split()[0]), int(line.split()[2])) for line in file]
     return any(first <= lowest and highest < first + count for first, count in ranges)
@@ -138,7 +139,7 @@ def keep_only(capabilities: Sequence[int], *, is_inherited: bool = False) -> Non
     """In a child: give up all other capabilities for good. The numbers must be below 32."""
     mask = sum(1 << number for number in capabilities)
     header = (ctypes.c_uint32 * 2)(CAPABILITY_VERSION_3, 0)
-    sets = (ctypes.c_uint32 * 6)(mask, mask, mask if is_inherited else 0)
+    sets = (ctypes.c_uint32 * 6)(mask, mask, mask if is_inherited else 0)  # effective, permitted, inheritable
     if LIBC.capset(header, sets) or LIBC.prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0):
         raise OSError(ctypes.get_errno(), "cannot drop Linux capabilities before starting the server")
 
@@ -160,21 +161,22 @@ def as_server(path: str = "") -> Iterator[None]:
     The agent uses all files in the server's folder in this way. So if the server puts a link there, the agent can reach
     only what the server can reach itself.
     """
-    agent = os.geteuid(), os.getegid()
-    if agent[0] != os.getuid() or server_user() == agent[0]:
+    agent_ids = os.geteuid(), os.getegid()
+    # Nothing changes inside another such block, or if the server has the agent's user.
+    if agent_ids[0] != os.getuid() or server_user() == agent_ids[0]:
         yield
         return
     user = owner_of(path)
-    signal = ctypes.c_int()  # ends the agent with its parent; the kernel forgets it when the user changes
-    LIBC.prctl(PR_GET_PDEATHSIG, ctypes.byref(signal), 0, 0, 0)
+    death_signal = ctypes.c_int()  # ends the agent with its parent; the kernel forgets it when the user changes
+    LIBC.prctl(PR_GET_PDEATHSIG, ctypes.byref(death_signal), 0, 0, 0)
     os.setegid(server_user())
     os.seteuid(user)
     try:
         yield
     finally:
-        os.seteuid(agent[0])
-        os.setegid(agent[1])
-        LIBC.prctl(PR_SET_PDEATHSIG, signal.value, 0, 0, 0)
+        os.seteuid(agent_ids[0])
+        os.setegid(agent_ids[1])
+        LIBC.prctl(PR_SET_PDEATHSIG, death_signal.value, 0, 0, 0)
 
 
 def make_folder(path: str) -> None:

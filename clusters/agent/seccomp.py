@@ -136,25 +136,27 @@ class Seccomp:
 
     def spawn(self, argv: list[str], folder: str, **options: Any) -> subprocess.Popen[bytes]:
         """Start a child as `rights.spawn` does, and listen to its calls."""
-        ours, theirs = socket.socketpair()
-        ours.setblocking(False)
+        agent_end, child_end = socket.socketpair()
+        agent_end.setblocking(False)
         listeners: list[Listener] = []
 
         def listen() -> None:
+            """Register the child's listener, if the child has sent it by now."""
             with contextlib.suppress(BlockingIOError):
-                listeners.extend(Listener(descriptor, self.names) for descriptor in socket.recv_fds(ours, 1, 1)[1])
+                listeners.extend(Listener(descriptor, self.names) for descriptor in socket.recv_fds(agent_end, 1, 1)[1])
                 self.selector.register(listeners[0].descriptor, selectors.EVENT_READ, lambda: self._take(listeners[0]))
                 self.listeners[listeners[0].descriptor, select.POLLIN] = listeners[0]
 
         def serve() -> None:
+            """Handle one call of the child while it is still starting."""
             listen()
             if listeners and listeners[0].descriptor >= 0:
                 self._take(listeners[0])
 
-        with ours, theirs:
+        with agent_end, child_end:
             # If the program cannot be started, the child says so by a write, for which it needs our answer.
             with meanwhile(serve) if "write" in self.takers else contextlib.nullcontext():
-                process = spawn(argv, folder, last=lambda: install_filter(self.names, theirs), **options)
+                process = spawn(argv, folder, last=lambda: install_filter(self.names, child_end), **options)
             listen()
         return process
 
@@ -206,15 +208,15 @@ class Listener:
         """Return the next call; None if it was interrupted, or if it writes to a known connection and has gone on."""
         try:
             data = fcntl.ioctl(self.descriptor, RECEIVE, NO_CALL)
-            identity, thread, number, first = CALL.unpack(data)
+            call_id, thread, number, fd = CALL.unpack(data)
             name = self.names[number]
-            known = self.connections
-            if name in STREAMED and time.monotonic() < known.until_s.get((known.process_of(thread), first), 0.0):
-                fcntl.ioctl(self.descriptor, SEND, ANSWER.pack(identity, 0, 0, GO_ON))
+            sockets = self.connections
+            if name in STREAMED and time.monotonic() < sockets.until_s.get((sockets.process_of(thread), fd), 0.0):
+                fcntl.ioctl(self.descriptor, SEND, ANSWER.pack(call_id, 0, 0, GO_ON))
                 return None
         except (FileNotFoundError, InterruptedError):
             return None
-        return SystemCall(self, identity, thread, name, ARGUMENTS.unpack(data))
+        return SystemCall(self, call_id, thread, name, ARGUMENTS.unpack(data))
 
     def close(self) -> None:
         os.close(self.descriptor)
@@ -229,14 +231,14 @@ def meanwhile(function: Callable[[], None]) -> Iterator[None]:
         function()
         signal.setitimer(signal.ITIMER_REAL, LOOK_S)
 
-    before = signal.signal(signal.SIGALRM, ring)
+    previous_handler = signal.signal(signal.SIGALRM, ring)
     signal.setitimer(signal.ITIMER_REAL, LOOK_S)
     try:
         yield
     finally:
         signal.signal(signal.SIGALRM, signal.SIG_IGN)
         signal.setitimer(signal.ITIMER_REAL, 0)
-        signal.signal(signal.SIGALRM, before)
+        signal.signal(signal.SIGALRM, previous_handler)
 
 
 def obstacle() -> str:

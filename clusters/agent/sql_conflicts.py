@@ -46,6 +46,7 @@ class Conflicts:
         return errors[0] if len(errors) == 1 else b""
 
     def _step(self, sql: str) -> bytes:
+        """Update the session's state for one statement, and return the conflict error that it may get, or b""."""
         if _OF_SESSION.match(sql):
             # A rollback would undo a setting that is made inside a transaction.
             self._default = "" if self._is_open else _level_in(sql)
@@ -64,6 +65,7 @@ class Conflicts:
         return b""
 
     def _use_table(self, sql: str) -> bytes:
+        """Note a statement's locks and writes, and return the conflict error that it may get, or b""."""
         locks_rows = bool(_LOCKS_ROWS.search(sql))
         may_deadlock = self._has_locks and locks_rows and not _NEVER_WAITS.search(sql)
         if self._is_open:

@@ -250,12 +250,13 @@ class DatabaseSession:
         self.advance()
 
     def _forward(self, request: DatabaseRequest, dialect: Dialect) -> None:
+        """Pass one request on to the database, or apply the armed fault to it."""
         relay = self._relay
         if self._is_doomed:
             return
-        is_struck = self.pending or dialect.refusing or self.until_s is not None
-        is_due = relay.visit(self.source, request) and not is_struck
-        action = relay.aim.action if is_due else ""
+        is_already_hit = self.pending or dialect.refusing or self.until_s is not None
+        should_hit = relay.visit(self.source, request) and not is_already_hit
+        action = relay.aim.action if should_hit else ""
 
         if action in ("refuse", "conflict", "start"):
             refused = request.conflict if action == "conflict" and request.conflict else request
@@ -279,6 +280,7 @@ class DatabaseSession:
             self._held += request.data
 
     def _take_answers(self) -> None:
+        """Pass the database's answers on to the replica, and let a pending hit take effect."""
         if self.is_silent:
             return
         data = self._database.receive()
@@ -434,40 +436,41 @@ class StatementRelay:
         if statement not in self.statements and len(self.statements) >= STATEMENTS_MAX:
             self.has_unparsed = True
             return False
-        known = self._note(source, request)
+        stats = self._note(source, request)
 
         turns = self._turns[source]
         is_armed = aim.action and (aim.statements is None or statement in aim.statements)
         is_possible = aim.action != "conflict" or request.conflict
-        is_free = turns.visit(statement, known.seen_s)
-        known.spared = 0 if is_free else known.spared + 1
+        is_free = turns.visit(statement, stats.seen_s)
+        stats.spared = 0 if is_free else stats.spared + 1
         if not (is_free and is_armed and is_possible):
             return False
         if aim.action == "silence":  # another replica would hide a background job that hangs
             return not turns.hits[statement]
-        if known.struck_s == -math.inf:
+        if stats.struck_s == -math.inf:
             return len(self._delayed()) < FIRST_DELAYS_MAX
         # A replica takes long to start again, so it vanishes only once at each statement.
-        return aim.action != "vanish" and known.seen_s - known.struck_s >= REST_S
+        return aim.action != "vanish" and stats.seen_s - stats.struck_s >= REST_S
 
     def _note(self, source: str, request: DatabaseRequest) -> Statement:
+        """Record that a replica has sent a statement, and return that statement's statistics."""
         now_s = time.monotonic()
-        known = self.statements.setdefault(request.statement, Statement(now_s))
-        known.gap_s = max(known.gap_s, now_s - known.seen_s)
-        known.seen_s = now_s
-        known.sent_s[source] = now_s
-        known.can_conflict |= request.conflict is not None
-        return known
+        stats = self.statements.setdefault(request.statement, Statement(now_s))
+        stats.gap_s = max(stats.gap_s, now_s - stats.seen_s)
+        stats.seen_s = now_s
+        stats.sent_s[source] = now_s
+        stats.can_conflict |= request.conflict is not None
+        return stats
 
     def _fails_start(self, source: str, step: str) -> bool:
-        """Return whether this step of a start fails. Each start has one error, and each time another one."""
+        """Return whether this step of a replica's start fails. Each start fails at one step that was not hit before."""
         aim = self.aim
         is_armed = source in aim.sources and source not in self._have_failed_start
         is_wanted = step and step not in aim.spared and (aim.statements is None or step in aim.statements)
         return bool(is_armed and is_wanted and not self._turns[source].hits[step])
 
     def strike(self, source: str, statement: str, held_s: float = 0.0) -> RelayHit:
-        """Begin a statement's turn and its rest. Return the hit, which counts once it has taken effect."""
+        """Begin a statement's turn and its REST_S. Return the hit, which counts once it has taken effect."""
         now_s = time.monotonic()
         self._turns[source].begin(statement, now_s, held_s)
         if self.aim.action == "start":
@@ -522,6 +525,7 @@ class StatementRelay:
         return [session.delayed for session in self.sessions if session.delayed]
 
     def _accept(self) -> None:
+        """Accept a replica's connection. A fault on the replica's start may reset it at once."""
         with contextlib.suppress(OSError):
             client, (source, _) = self._listener.accept()
             session = DatabaseSession(self, client, source, self._target_of(client))

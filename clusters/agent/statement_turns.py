@@ -68,6 +68,7 @@ class Turns:
         self._turns.append(_Turn(statement, begin_s, begin_s + (TURN_S_MIN if held_s else TURN_S_MAX)))
 
     def _spare(self, statement: str, turn: _Turn) -> None:
+        """Note that a statement passes during a turn. If it is the turn's own statement, the turn ends early."""
         if statement == turn.statement:
             turn.end_s = turn.begin_s + TURN_S_MIN
         elif self.hits[statement] < self.hits[turn.statement] and statement not in turn.outranked:

@@ -39,15 +39,16 @@ class HeldWrite:
     """
 
     def __init__(self, call: SystemCall) -> None:
-        descriptor, place, count, offset, _, flags = call.arguments
+        descriptor, address, count, offset, _, flags = call.arguments
+        # None means the file's current position. pwritev2 asks for that with the offset -1.
         self.offset = offset if call.name not in ("write", "writev") and offset < 1 << 63 else None
         self.appends = call.name in WITH_FLAGS and bool(flags & APPENDS)
         self.data = b""
         with open(f"/proc/{call.thread}/mem", "rb", buffering=0) as file:
             memory = file.fileno()
-            pieces = [(place, count)]
-            if "v" in call.name:
-                pieces = list(struct.iter_unpack("qQ", peek(memory, 16 * min(count, PIECES_MAX), place)))
+            pieces = [(address, count)]
+            if "v" in call.name:  # writev and its variants take an array of struct iovec
+                pieces = list(struct.iter_unpack("qQ", peek(memory, 16 * min(count, PIECES_MAX), address)))
             for start, size in pieces:
                 self.data += peek(memory, min(size, BYTES_MAX - len(self.data)), start & ~(1 << 63))
         self.descriptor = copy_descriptor(call.thread, descriptor)
@@ -76,11 +77,11 @@ def copy_descriptor(thread: int, descriptor: int) -> int:
     """Return a descriptor of our own for a file that a thread has open. Both share the position in the file."""
     with open(f"/proc/{thread}/status", "rb") as status:
         pid = next(int(line.split()[1]) for line in status if line.startswith(b"Tgid:"))
-    process = LIBC.syscall(PIDFD_OPEN, pid, 0)
-    copy = int(LIBC.syscall(PIDFD_GETFD, process, descriptor, 0)) if process >= 0 else -1
-    number = ctypes.get_errno()
-    if process >= 0:
-        os.close(process)
+    pidfd = LIBC.syscall(PIDFD_OPEN, pid, 0)
+    copy = int(LIBC.syscall(PIDFD_GETFD, pidfd, descriptor, 0)) if pidfd >= 0 else -1
+    error_code = ctypes.get_errno()
+    if pidfd >= 0:
+        os.close(pidfd)
     if copy < 0:
-        raise OSError(number, os.strerror(number))
+        raise OSError(error_code, os.strerror(error_code))
     return copy

@@ -76,18 +76,18 @@ class VdsoImage:
         self.original = original
         functions = symbols(original)
         self.entries = {name: functions[architecture.prefix + name] for name in architecture.stubs}
-        figures = COUNT_BYTES + BANK_COUNT * BANK_BYTES
-        room = len(architecture.code) + figures + len(architecture.probe)
+        data_bytes = COUNT_BYTES + BANK_COUNT * BANK_BYTES
+        patch_bytes = len(architecture.code) + data_bytes + len(architecture.probe)
         # The patch goes into the unused bytes behind the image, or else over its section headers, which only debuggers
         # read. Its start is rounded up to a multiple of 64 bytes.
         ends = len(original.rstrip(b"\0")), loaded_bytes(original)
-        places = [place for place in (end + 63 & ~63 for end in ends) if place + room <= len(original)]
+        places = [place for place in (end + 63 & ~63 for end in ends) if place + patch_bytes <= len(original)]
         if not places:
             raise AgentRefusal("this kernel's vDSO has no room for the code that skews clocks")
         self.payload = places[0]
         self.count = self.payload + len(architecture.code)
         self.banks = self.count + COUNT_BYTES
-        self.probe = self.count + figures
+        self.probe = self.count + data_bytes
 
     @classmethod
     def own(cls) -> VdsoImage:
@@ -116,6 +116,7 @@ class VdsoImage:
         return [(start, start + self.architecture.jump_bytes) for start in starts]
 
     def _landing_bytes(self, entry: int) -> int:
+        """Return the size of the instruction that must stay at a function's entry; 0 if there is none."""
         return next(
             (len(landing) for landing in self.architecture.landings if self.original.startswith(landing, entry)), 0
         )
@@ -130,19 +131,19 @@ class VdsoImage:
 
     def known(self, image: bytes) -> bool:
         """Return whether an image differs from the original only in the places of our patch, in any version."""
-        rest = bytearray(image)
-        ours = bytearray(self.original)
-        for content in (rest, ours):
-            for first, last in self.jumps():
-                content[first:last] = bytes(last - first)
+        actual = bytearray(image)
+        expected = bytearray(self.original)
+        for content in (actual, expected):
+            for start, end in self.jumps():
+                content[start:end] = bytes(end - start)
             del content[self.payload :]
-        return rest == ours
+        return actual == expected
 
 
 def segments(image: bytes) -> list[tuple[int, ...]]:
     """Return the program headers of an ELF image: type, flags, offset, address, physical address, size."""
-    (start,) = struct.unpack_from("<Q", image, 32)
-    size, count = struct.unpack_from("<HH", image, 54)
+    (start,) = struct.unpack_from("<Q", image, 32)  # e_phoff
+    size, count = struct.unpack_from("<HH", image, 54)  # e_phentsize, e_phnum
     return [struct.unpack_from("<IIQQQQ", image, start + size * at) for at in range(count)]
 
 
@@ -157,14 +158,14 @@ def symbols(image: bytes) -> dict[str, int]:
     base = next(address for kind, _, _, address, _, _ in headers if kind == LOAD)
     dynamic, length = next((offset, length) for kind, _, offset, _, _, length in headers if kind == DYNAMIC)
     tags = dict(struct.iter_unpack("<qQ", image[dynamic : dynamic + length]))
-    table = tags[SYMBOL_TABLE] - base
-    names = tags[STRING_TABLE] - base
-    found = {}
-    for at in range(table, names - 23, 24):
-        name, _, _, value, _ = struct.unpack_from("<IBxHQQ", image, at)
-        start = names + name
-        found[image[start : image.index(b"\0", start)].decode()] = value - base
-    return found
+    symbol_table = tags[SYMBOL_TABLE] - base
+    string_table = tags[STRING_TABLE] - base
+    offsets = {}
+    for entry in range(symbol_table, string_table - 23, 24):  # an Elf64_Sym has 24 bytes
+        name, _, _, value, _ = struct.unpack_from("<IBxHQQ", image, entry)
+        start = string_table + name
+        offsets[image[start : image.index(b"\0", start)].decode()] = value - base
+    return offsets
 
 
 def mapping(pid: int | str) -> tuple[int, int]:
@@ -181,15 +182,16 @@ def mapping(pid: int | str) -> tuple[int, int]:
     raise ProcessLookupError(3, "the process has ended, or has no vDSO")
 
 
-def _sharpest(look: Callable[[int], tuple[int, int, int]]) -> dict[str, tuple[int, int, int]]:
+def _sharpest(read_clock: Callable[[int], tuple[int, int, int]]) -> dict[str, tuple[int, int, int]]:
     """Read each clock, retry slow readings, and return the fastest one: it has the smallest error."""
-    read = {}
-    for name, number in CLOCKS.items():
-        tries = [look(number)]
-        while tries[-1][2] - tries[-1][1] > SHARP_NS and len(tries) < LOOKS_MAX:
-            tries.append(look(number))
-        read[name] = min(tries, key=lambda reading: reading[2] - reading[1])
-    return read
+    fastest = {}
+    for name, clock_id in CLOCKS.items():
+        # A reading is (the process's time, our time before, our time after).
+        readings = [read_clock(clock_id)]
+        while readings[-1][2] - readings[-1][1] > SHARP_NS and len(readings) < LOOKS_MAX:
+            readings.append(read_clock(clock_id))
+        fastest[name] = min(readings, key=lambda reading: reading[2] - reading[1])
+    return fastest
 
 
 class SkewedProcess:
@@ -228,12 +230,14 @@ class SkewedProcess:
         try:
             if not self.image.holds_patch(peek(memory, self.size, self.start)):
                 raise ProcessLookupError(3, "the process has called exec")  # so its vDSO has another address
-            count = self.start + self.image.count
-            (number,) = struct.unpack("<I", peek(memory, 4, count))
-            number = number + 1 & 0xFFFFFFFF
-            bank = self.start + self.image.banks + number % BANK_COUNT * BANK_BYTES
+
+            # Fill the next bank first, and then make it valid by advancing the counter.
+            counter_address = self.start + self.image.count
+            (counter,) = struct.unpack("<I", peek(memory, 4, counter_address))
+            counter = (counter + 1) & 0xFFFFFFFF
+            bank = self.start + self.image.banks + counter % BANK_COUNT * BANK_BYTES
             poke(memory, struct.pack("<3q8x3q8x", *realtime, *monotonic), bank)
-            poke(memory, struct.pack("<I", number), count)
+            poke(memory, struct.pack("<I", counter), counter_address)
         finally:
             os.close(memory)
 
@@ -248,9 +252,11 @@ class SkewedProcess:
         jumps = self.image.jumps()
         if self.read() != self.image.original:
             self.restore()
-        left = self.read()[self.image.payload : self.image.count]
+
+        # `restore` may leave old code behind. Threads must stay out of it only if it is another version of ours.
+        present_code = self.read()[self.image.payload : self.image.count]
         is_harmless = any(
-            left == content[self.image.payload : self.image.count] for content in (image, self.image.original)
+            present_code == content[self.image.payload : self.image.count] for content in (image, self.image.original)
         )
         if not self._replace(image, [code, *jumps], jumps if is_harmless else [code, *jumps]):
             raise AgentRefusal(
@@ -283,16 +289,17 @@ class SkewedProcess:
         with StoppedThreads(self.pid, self.image.architecture) as stopped:
             return _sharpest(lambda number: self._look(stopped, number))
 
-    def _look_in_copy(self, number: int) -> tuple[int, int, int]:
-        theirs = self.read()
+    def _look_in_copy(self, clock_id: int) -> tuple[int, int, int]:
+        """Read a clock while the process's vDSO replaces our own. Return its time, and our time before and after."""
+        their_image = self.read()
         start, _ = mapping("self")
-        self._require_known(theirs)
+        self._require_known(their_image)
         with open("/proc/self/mem", "r+b", buffering=0) as memory:
-            before = time.clock_gettime_ns(number)
-            poke(memory.fileno(), theirs, start)
-            told = time.clock_gettime_ns(number)
+            before = time.clock_gettime_ns(clock_id)
+            poke(memory.fileno(), their_image, start)
+            their_ns = time.clock_gettime_ns(clock_id)
             poke(memory.fileno(), self.image.original, start)
-            return told, before, time.clock_gettime_ns(number)
+            return their_ns, before, time.clock_gettime_ns(clock_id)
 
     def _require_known(self, image: bytes) -> None:
         if not self.image.known(image):
@@ -301,16 +308,17 @@ class SkewedProcess:
                 "or another tool has changed it"
             )
 
-    def _look(self, stopped: StoppedThreads, number: int) -> tuple[int, int, int]:
-        slots = struct.pack("<QQ", number, self.start + self.image.entries["clock_gettime"])
-        code = self.image.architecture.probe[: self.image.architecture.which] + slots
-        before = time.clock_gettime_ns(number)
+    def _look(self, stopped: StoppedThreads, clock_id: int) -> tuple[int, int, int]:
+        """Let a thread of the process read a clock. Return its time, and our time before and after."""
+        arguments = struct.pack("<QQ", clock_id, self.start + self.image.entries["clock_gettime"])
+        code = self.image.architecture.probe[: self.image.architecture.which] + arguments
+        before = time.clock_gettime_ns(clock_id)
         failed, timespec = stopped.visit(code, self.start + self.image.probe, GETPID)
-        after = time.clock_gettime_ns(number)
+        after = time.clock_gettime_ns(clock_id)
         if failed:
             raise AgentRefusal(f"clock_gettime failed in process {self.pid}")
-        seconds, rest = struct.unpack("<qq", timespec)
-        return seconds * 10**9 + rest, before, after
+        seconds, nanoseconds = struct.unpack("<qq", timespec)
+        return seconds * 10**9 + nanoseconds, before, after
 
     def _replace(self, image: bytes, pieces: Sequence[tuple[int, int]], busy: Sequence[tuple[int, int]]) -> bool:
         """Copy pieces of an image into the process, at a moment when no thread is in a place that changes.
@@ -332,16 +340,17 @@ class SkewedProcess:
 
         def in_the_way(place: int) -> bool:
             offset = place - self.start
+            # The first byte of a jump does not count.
             return any(first + ((first, last) in jumps) <= offset < last for first, last in busy)
 
-        for left in reversed(range(TRIES)):
+        for tries_left in reversed(range(TRIES)):
             with StoppedThreads(self.pid, self.image.architecture) as stopped:
                 self._require_known(peek(stopped.memory, self.size, self.start))
 
                 def is_out(tid: int, stopped: StoppedThreads = stopped) -> bool:
                     return not any(map(in_the_way, stopped.places(tid, self.start, self.start + self.size)))
 
-                if not left:
+                if not tries_left:
                     for tid in stopped.tids:
                         stopped.step(tid, is_out)
                 if all(map(is_out, stopped.tids)):

@@ -107,17 +107,18 @@ class Volume:
             self._fill(os.open(os.path.join(self.folder, BALLAST), os.O_RDWR | os.O_CREAT, 0o600))
 
     def _fill(self, descriptor: int) -> None:
+        """Grow the file in ever smaller steps until no block is free, and close it."""
         try:
-            at = os.fstat(descriptor).st_size
-            size = BYTES
-            while size >= BLOCK_BYTES:
+            end = os.fstat(descriptor).st_size
+            step_bytes = BYTES
+            while step_bytes >= BLOCK_BYTES:
                 try:
-                    os.posix_fallocate(descriptor, at, size)
-                    at += size
+                    os.posix_fallocate(descriptor, end, step_bytes)
+                    end += step_bytes
                 except OSError as error:
                     if error.errno != errno.ENOSPC:
                         raise
-                    size //= 2
+                    step_bytes //= 2
         finally:
             os.close(descriptor)
         self.left = min(self.room(), LEFT_MAX)
