@@ -97,8 +97,8 @@ class AgentConnection:
         try:
             program = await start([*prefix, python, "-ISuc", loader])
         except OSError as error:
-            said = f"{who}: {prefix[0]} cannot be started: {error.strerror}"
-            raise ClusterError(said, HINTS.get(error.errno or 0, "")) from error
+            message = f"{who}: {prefix[0]} cannot be started: {error.strerror}"
+            raise ClusterError(message, HINTS.get(error.errno or 0, "")) from error
         connection = cls(who, program)
         try:
             program.write(sources)
@@ -174,9 +174,9 @@ class AgentConnection:
                     answer.set_result(message)
         except ValueError as error:
             reason = f"kingslayer's agent on the node sent output that is not a valid reply: {error}"
-        words = self.program.last_words()
-        said = f"{self.who}: {reason}: {words}" if words else f"{self.who}: {reason}"
-        self._gone = AgentGone(said, LOST)
+        last_output = self.program.last_words()
+        description = f"{self.who}: {reason}: {last_output}" if last_output else f"{self.who}: {reason}"
+        self._gone = AgentGone(description, LOST)
         for answer in [self._hello, *self._waiting.values()]:
             if not answer.done():
                 answer.set_exception(self._gone)

@@ -44,14 +44,14 @@ def find_backend(name: str) -> BackendFactory:
     if name in BACKENDS and name != SIMULATED and not IS_POSIX:  # Windows cannot even import it
         require_linux(f"the backend {name}")
     try:
-        found: BackendFactory = resolve_name(BACKENDS[backend_name(name)])
+        factory: BackendFactory = resolve_name(BACKENDS[backend_name(name)])
     except ModuleNotFoundError as error:
         raise UsageError(
             f"the backend {name} needs the Python package {error.name}", f"pip install {error.name}"
         ) from error
     except KeyError:
         raise UsageError(f"unknown backend {name!r}", f"choose one of {', '.join(BACKENDS)}") from None
-    return found
+    return factory
 
 
 def choose_backend(wanted: str, system: System, run_id: str, hosts: str = "") -> Backend:
@@ -76,22 +76,25 @@ def choose_backend(wanted: str, system: System, run_id: str, hosts: str = "") ->
     for asked in names:
         name = backend_name(asked)
         if name not in supported:
-            find_backend(name)
+            find_backend(name)  # an unknown backend gets its own error
             hint = f"choose one of the `backends` that the system supports: {', '.join(supported)}"
             raise UsageError(f"{system.name} does not run on the backend {name}", hint)
         if name != SIMULATED and not IS_LINUX:
             if asked == names[-1] or SIMULATED not in map(backend_name, names):
                 require_linux(f"the backend {wanted}" if wanted else f"a real cluster of {system.name}")
             continue
-        is_plain = name == SIMULATED and not info_of(system).has_programs
-        make: BackendFactory = resolve_name(_WITHOUT_PROGRAMS) if is_plain else find_backend(name)
-        backend = make(run_id, *{SSH: [hosts], SIMULATED: [asked]}.get(name, []))
+
+        is_in_memory = name == SIMULATED and not info_of(system).has_programs
+        factory: BackendFactory = resolve_name(_WITHOUT_PROGRAMS) if is_in_memory else find_backend(name)
+        extra_arguments = {SSH: [hosts], SIMULATED: [asked]}.get(name, [])
+        backend = factory(run_id, *extra_arguments)
         unavailable = backend.probe()
         if unavailable is None:
             return backend
         reasons.append((name, unavailable))
+
     if wanted:
         raise ClusterError(f"the backend {wanted} cannot be used: {reasons[0][1].reason}", reasons[0][1].remedy)
-    what = "; ".join(f"{name}: {unavailable.reason}" for name, unavailable in reasons)
+    summary = "; ".join(f"{name}: {unavailable.reason}" for name, unavailable in reasons)
     hint = "; or ".join(unavailable.remedy for _, unavailable in reasons)
-    raise ClusterError(f"no backend works on this machine ({what})", hint)
+    raise ClusterError(f"no backend works on this machine ({summary})", hint)

@@ -69,9 +69,9 @@ class DockerBackend(RemoteBackend):
         self._begun: set[asyncio.Future[Any]] = set()
 
     def probe(self) -> Unavailable | None:
-        found = engine.look()
-        if not isinstance(found, str):
-            return found
+        version_or_problem = engine.look()
+        if not isinstance(version_or_problem, str):
+            return version_or_problem
         if unreachable := engine_runs.why_apart():
             return unreachable
         return None if subnets.free(subnets.routed()) else Unavailable(subnets.NONE_FREE, subnets.NONE_FREE_HINT)
@@ -124,10 +124,10 @@ class DockerBackend(RemoteBackend):
 
         That holds for threads, and for `docker run`: the engine goes on creating a container whose command was killed.
         """
-        begun = asyncio.ensure_future(work)
-        self._begun.add(begun)
-        begun.add_done_callback(self._begun.discard)
-        return await asyncio.shield(begun)
+        future = asyncio.ensure_future(work)
+        self._begun.add(future)
+        future.add_done_callback(self._begun.discard)
+        return await asyncio.shield(future)
 
     # the methods below block
 

@@ -65,8 +65,8 @@ def why_apart() -> Unavailable | None:
         return reason
     if not IS_LINUX:
         return engine.unreachable("runs in a virtual machine")
-    is_usual = not os.environ.get("DOCKER_HOST") and engine.fact("Context") in ("", "default")
-    if (is_usual and _has_link("docker0")) or not engine.fact("DockerRootDir"):  # Podman has other names
+    is_default_engine = not os.environ.get("DOCKER_HOST") and engine.fact("Context") in ("", "default")
+    if (is_default_engine and _has_link("docker0")) or not engine.fact("DockerRootDir"):  # Podman has other names
         return None
     return None if _shows_its_bridges(engine.fact("ID")) else engine.unreachable("has a network namespace of its own")
 
@@ -91,18 +91,18 @@ def _has_link(name: str) -> bool:
 
 def resources() -> list[Resource]:
     """Return the containers and networks of all runs."""
-    ours = {"label": LABEL}
+    label_filter = {"label": LABEL}
     with connect() as client:
-        containers = client.api.containers(all=True, filters=ours)
-        networks = client.api.networks(filters=ours)
-    found = []
+        containers = client.api.containers(all=True, filters=label_filter)
+        networks = client.api.networks(filters=label_filter)
+    listed = []
     for row in containers:
         name = (row["Names"] or [row["Id"]])[0].lstrip("/")  # it has lost its name if it is being removed
-        found.append(Resource(row["Labels"][LABEL], f"container {name}", row["Created"], row["State"] not in IDLE))
+        listed.append(Resource(row["Labels"][LABEL], f"container {name}", row["Created"], row["State"] not in IDLE))
     for row in networks:
         created_s = datetime.fromisoformat(row["Created"]).timestamp()
-        found.append(Resource(row["Labels"][LABEL], f"network {row['Name']}", created_s, running=False))
-    return found
+        listed.append(Resource(row["Labels"][LABEL], f"network {row['Name']}", created_s, running=False))
+    return listed
 
 
 def remove(run_id: str) -> None:
@@ -113,16 +113,16 @@ def remove(run_id: str) -> None:
     Raises:
         ClusterError: they cannot be removed.
     """
-    mine = {"label": f"{LABEL}={run_id}"}
+    label_filter = {"label": f"{LABEL}={run_id}"}
     deadline = time.monotonic() + REMOVAL_LIMIT_S
     while True:
         try:
             with connect() as client:
-                for container in client.api.containers(all=True, filters=mine):
+                for container in client.api.containers(all=True, filters=label_filter):
                     client.api.remove_container(container["Id"], force=True, v=True)
-                for volume in client.api.volumes(filters=mine)["Volumes"] or ():
+                for volume in client.api.volumes(filters=label_filter)["Volumes"] or ():
                     client.api.remove_volume(volume["Name"])
-                for network in client.api.networks(filters=mine):  # last: it shows that something is left
+                for network in client.api.networks(filters=label_filter):  # last: it shows that something is left
                     client.api.remove_network(network["Id"])
         except ClusterError:
             if time.monotonic() > deadline:

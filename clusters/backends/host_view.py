@@ -48,11 +48,12 @@ class HostView:
 
         on_path = [Path(name) for name in self._search_path.split(os.pathsep) if os.path.isabs(name)]
         needed = [*filter(os.path.isdir, Path("/").iterdir()), *on_path, *self._wanted, project.folder, cache_folder()]
+        # For each needed path, mount its topmost ancestor that may be shown as a whole.
         self._sources: set[Path] = set()
         for path in filter(os.path.exists, needed):
             for name in (path, path.resolve()):
-                steps = [step for step in (name, *name.parents) if step not in _NOT_WHOLE]
-                self._sources.update(steps[-1:])
+                ancestors = [ancestor for ancestor in (name, *name.parents) if ancestor not in _NOT_WHOLE]
+                self._sources.update(ancestors[-1:])
 
     def options(self) -> list[str]:
         """Return the options of `docker run`. Unlike --volume, --mount creates no source that the engine lacks."""

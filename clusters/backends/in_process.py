@@ -211,9 +211,9 @@ class MemoryLinks:
                 receiver.receive(self._node.ip, count)
 
     async def received(self) -> Mapping[str, Arrivals]:
-        found = {source: Arrivals(count) for source, count in self._received.items()}
+        arrivals = {source: Arrivals(count) for source, count in self._received.items()}
         self._received.clear()
-        return found
+        return arrivals
 
     def receive(self, source: str, count: int) -> None:
         """Take test packets, or drop them if their source is cut off."""

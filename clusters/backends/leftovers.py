@@ -43,27 +43,28 @@ def clean() -> Cleaned:
     Raises:
         ClusterError: something cannot be removed.
     """
-    found = engine.look()
-    docker = isinstance(found, str)
-    if not isinstance(found, str):
-        _log.info("looking only for folders, not for containers: %s", found.reason)
-    before = look(docker=docker).keys()
-    left = _sweep(docker, before)
-    if doubtful := [name for name, wait_s in left.items() if wait_s]:
-        _log.info("waiting for up to %.0f s: active runs may use %s", max(left.values()), ", ".join(doubtful))
+    version_or_problem = engine.look()
+    has_docker = isinstance(version_or_problem, str)
+    if not isinstance(version_or_problem, str):
+        _log.info("looking only for folders, not for containers: %s", version_or_problem.reason)
+    before = look(docker=has_docker).keys()
+    remaining = _sweep(has_docker, before)
+    if doubtful := [name for name, wait_s in remaining.items() if wait_s]:
+        _log.info("waiting for up to %.0f s: active runs may use %s", max(remaining.values()), ", ".join(doubtful))
     changed_s = time.monotonic()
-    while any(time.monotonic() - changed_s < wait_s for wait_s in left.values()):
+    while any(time.monotonic() - changed_s < wait_s for wait_s in remaining.values()):
         time.sleep(RETRY_S)
-        now = _sweep(docker, before)
-        if now != left:
-            left = now
+        still_remaining = _sweep(has_docker, before)
+        if still_remaining != remaining:
+            remaining = still_remaining
             changed_s = time.monotonic()
-    if stuck := [name for name, wait_s in left.items() if wait_s == UNUSED_S]:
+
+    if stuck := [name for name, wait_s in remaining.items() if wait_s == UNUSED_S]:
         raise ClusterError(
             f"these leftovers of earlier runs cannot be removed: {', '.join(stuck)}",
             "see the engine's log (journalctl -u docker)",
         )
-    return Cleaned(sorted(before - left.keys()), sorted(left))
+    return Cleaned(sorted(before - remaining.keys()), sorted(remaining))
 
 
 def _sweep(docker: bool, names: Collection[str]) -> dict[str, float]:
@@ -98,7 +99,9 @@ def sweep(*, docker: bool) -> None:
     runs = known_runs()
     ended = {run_id for run_id, active in runs.items() if not active}
     resources = engine_runs.resources() if docker else []
-    for run_id in {resource.run_id for resource in resources} & ended | (_unused(resources) - runs.keys()):
+    ended_in_engine = {resource.run_id for resource in resources} & ended
+    unknown_and_unused = _unused(resources) - runs.keys()
+    for run_id in ended_in_engine | unknown_and_unused:
         engine_runs.remove(run_id)
     for run_id in ended:
         shutil.rmtree(folder_of(run_id), ignore_errors=True)

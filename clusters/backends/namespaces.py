@@ -125,14 +125,14 @@ def unshare(flags: int, what: str) -> None:
     """Call unshare(2)."""
     if LIBC.unshare(flags) == 0:
         return
-    number = ctypes.get_errno()
+    error_code = ctypes.get_errno()
     remedy = {
         errno.ENOSPC: "sudo sysctl user.max_user_namespaces=10000 user.max_net_namespaces=10000, or use Docker",
         errno.EPERM: "sudo sysctl kernel.unprivileged_userns_clone=1, or run as root; in a container, give it "
         "--cap-add SYS_ADMIN --cap-add NET_ADMIN --cap-add SYS_PTRACE and an unconfined seccomp and apparmor profile",
         errno.EINVAL: "without root, netns needs a process that has no threads yet: start yours later, or use Docker",
-    }.get(number, "run as root, or use Docker")
-    raise StepFailed(f"the kernel refuses to create {what}: {os.strerror(number)}", remedy)
+    }.get(error_code, "run as root, or use Docker")
+    raise StepFailed(f"the kernel refuses to create {what}: {os.strerror(error_code)}", remedy)
 
 
 def write_maps(uid: int, gid: int) -> None:
@@ -158,7 +158,8 @@ def keep_capabilities() -> None:
             data[effective] = data[permitted]
         if LIBC.capset(header, data) == 0:
             for capability in range(64):
-                if (data[4] << 32 | data[1]) >> capability & 1:
+                permitted_mask = data[4] << 32 | data[1]
+                if permitted_mask >> capability & 1:
                     LIBC.prctl(PR_CAP_AMBIENT, PR_CAP_AMBIENT_RAISE, capability, 0, 0)
             return
     raise StepFailed(

@@ -87,11 +87,12 @@ class NetnsBackend(RemoteBackend):
         check_cluster(names, paths)
         if "disk" in parts and "disk" in self.lacks:
             raise ClusterError(f"nodes cannot have disks of their own: {NO_DISK}", "run as root, or use Docker")
+
         leftovers.sweep_files()
         self._run = ActiveRun(self.run_id)
         folder = self._run.nodes
         harness, addresses = subnets.split(subnets.pick(subnets.routed()), len(names))
-        shared = {str(path): str(path) for path in (*paths, folder, sys.prefix, sys.base_prefix)}
+        sources = {str(path): str(path) for path in (*paths, folder, sys.prefix, sys.base_prefix)}
         wanted = [str(path) for path in self.project.visible_paths()] if self.project else []
         search_path = self.project.search_path() if self.project else ""
 
@@ -100,9 +101,9 @@ class NetnsBackend(RemoteBackend):
             pid = agent.program.pid
             port = self.port_of(ip)
             link(f"link add {port} type veth peer name eth0 netns {pid}\nlink set {port} master {self._bridge} up\n")
-            inside = f"link set lo up\naddress add {ip}/24 dev eth0\nlink set eth0 up\n"
-            link(inside, "nsenter", f"--net=/proc/{pid}/ns/net")
-            await agent.call("show", sources=shared, wanted=wanted, search_path=search_path)
+            node_commands = f"link set lo up\naddress add {ip}/24 dev eth0\nlink set eth0 up\n"
+            link(node_commands, "nsenter", f"--net=/proc/{pid}/ns/net")
+            await agent.call("show", sources=sources, wanted=wanted, search_path=search_path)
             return await RemoteNode(name, ip, str(folder / name), agent).setup(addresses, parts)
 
         bridge = self._bridge

@@ -89,7 +89,7 @@ class LocalProgram:
             await self._process.wait()
         with contextlib.suppress(BrokenPipeError, ConnectionResetError):
             await self._process.stdin.wait_closed()
-        self.last_words()
+        self.last_words()  # saves them before their file is closed
         self._errors.close()
 
     def last_words(self) -> str:

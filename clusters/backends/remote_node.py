@@ -164,18 +164,19 @@ class RemoteNode:
 
         # A negative offset counts from the end of the file.
         offset = offset if tail_bytes is None else -tail_bytes
+        # Read a margin on both sides, so that a secret that crosses an edge is masked, too.
         margin = margin_bytes()
-        first = offset - margin if offset < 0 else max(0, offset - margin)
-        piece = await self.agent.call("read", path=path, offset=first, size=PIECE_BYTES)
+        padded_offset = offset - margin if offset < 0 else max(0, offset - margin)
+        piece = await self.agent.call("read", path=path, offset=padded_offset, size=PIECE_BYTES)
         begin = piece["offset"]
-        skipped = (max(0, piece["size"] + offset) if offset < 0 else offset) - begin
+        leading_bytes = (max(0, piece["size"] + offset) if offset < 0 else offset) - begin
 
         data = bytearray(base64.b64decode(piece["data"]))
-        wanted = math.inf if size is None else skipped + size + margin
-        while piece["data"] and len(data) < min(wanted, piece["size"] - begin):
+        wanted_bytes = math.inf if size is None else leading_bytes + size + margin
+        while piece["data"] and len(data) < min(wanted_bytes, piece["size"] - begin):
             piece = await self.agent.call("read", path=path, offset=begin + len(data), size=PIECE_BYTES)
             data += base64.b64decode(piece["data"])
-        return masked_bytes(bytes(data))[skipped:][:size]
+        return masked_bytes(bytes(data))[leading_bytes:][:size]
 
     async def size(self, path: str) -> int:
         size: int = (await self.agent.call("read", path=path, offset=0, size=0))["size"]
@@ -212,16 +213,17 @@ class RemotePart:
         self._agent = agent
 
     def __getattr__(self, method: str) -> Callable[..., Awaitable[Any]]:
+        """Return a coroutine function that calls `method` on the agent. It is built once, and then kept."""
         declared = getattr(PARTS[self._name], method)
         signature = inspect.signature(declared)
-        result = get_type_hints(declared)["return"]
+        result_type = get_type_hints(declared)["return"]
 
         async def request(*args: Any, **named: Any) -> Any:
-            given = signature.bind(self, *args, **named)
-            given.apply_defaults()
-            arguments = {name: value for name, value in given.arguments.items() if name != "self"}
+            bound = signature.bind(self, *args, **named)
+            bound.apply_defaults()
+            arguments = {name: value for name, value in bound.arguments.items() if name != "self"}
             reply = await self._agent.call(f"{self._name}.{method}", timeout_s=PART_TIMEOUT_S, **arguments)
-            return msgspec.convert(reply, result)
+            return msgspec.convert(reply, result_type)
 
         self.__dict__[method] = request
         return request

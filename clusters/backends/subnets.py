@@ -21,14 +21,14 @@ NONE_FREE_HINT = "disconnect the VPN, or use --backend netns, whose network is i
 
 
 def free(taken: Iterable[IPv4Network]) -> list[IPv4Network]:
-    """Return the parts of the first of RANGES that overlap none of `taken` and have room for a /24."""
-    taken = [other for other in taken if other.prefixlen > DEFAULT_BITS_MAX]
+    """Return the free networks with room for a /24, from the first group of RANGES that has any."""
+    taken = [used for used in taken if used.prefixlen > DEFAULT_BITS_MAX]
     for group in RANGES:
-        left = [IPv4Network(subnet) for subnet in group]
-        for other in taken:
-            left = [rest for part in left for rest in _without(part, other) if rest.prefixlen <= 24]
-        if left:
-            return left
+        remaining = [IPv4Network(subnet) for subnet in group]
+        for used in taken:
+            remaining = [piece for part in remaining for piece in _without(part, used) if piece.prefixlen <= 24]
+        if remaining:
+            return remaining
     return []
 
 
@@ -65,8 +65,9 @@ def routed() -> list[IPv4Network]:
 def parse_routes(table: str) -> list[IPv4Network]:
     """Return the networks in the table /proc/net/route. Its numbers are hexadecimal and little-endian."""
     rows = [line.split() for line in table.splitlines()[1:]]
+    # The columns Destination and Mask.
     pairs = [(_number(row[1]), _number(row[7])) for row in rows]
-    return [IPv4Network(f"{IPv4Address(to)}/{IPv4Address(mask)}") for to, mask in pairs if mask]
+    return [IPv4Network(f"{IPv4Address(destination)}/{IPv4Address(mask)}") for destination, mask in pairs if mask]
 
 
 def _number(text: str) -> int:

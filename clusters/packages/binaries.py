@@ -72,6 +72,7 @@ def copy_binary(path: Path, library_folders: Sequence[str] = ()) -> Installed:
 
     files = copy_once(content_name("binary", [path, *libraries.values()]), path, fill)
     program = str(files / "bin" / path.name)
+    # If the program has a dynamic loader, the copy of that loader starts it.
     for loader in (name for name in libraries if name.startswith(("ld-", "ld64"))):
         return Installed((files,), (str(files / "lib" / loader), "--library-path", str(files / "lib"), program))
     return Installed((files,), (program,))
@@ -105,4 +106,4 @@ def _libraries(path: Path, folders: Sequence[str]) -> dict[str, Path]:
     if missing := _MISSING.findall(done.stdout):
         what = f"{path} needs shared libraries that are missing on this machine: {', '.join(missing)}"
         raise UsageError(what, "install them, or set LD_LIBRARY_PATH to the folder that contains them")
-    return {Path(found["name"] or found["path"]).name: Path(found["path"]) for found in LIBRARY.finditer(done.stdout)}
+    return {Path(match["name"] or match["path"]).name: Path(match["path"]) for match in LIBRARY.finditer(done.stdout)}

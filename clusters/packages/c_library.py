@@ -16,18 +16,18 @@ _LIBRARY = Server("glibc", ".".join(map(str, GLIBC)), [Packages("bookworm", ["li
 
 
 def with_libraries(files: Path, program: Path) -> Installed:
-    """Return a program that uses the libraries among its files. Debian's loader starts it where they need that.
+    """Return a program that uses the libraries among its files. If the host's glibc is too old, it gets Debian's.
 
     Raises:
         ClusterError: the C library cannot be fetched.
     """
-    own = libraries(files)
-    if not own or not _is_older_here():  # a package of conda-forge finds its own, and runs on old systems
-        return Installed((files,), (str(program),), {"LD_LIBRARY_PATH": own})
-    library = ensure(_LIBRARY)
-    loader = find(library, "lib/*-linux-gnu/ld-linux-*.so.*")
-    command = (str(loader), "--library-path", f"{libraries(library)}:{own}", str(program))
-    return Installed((files, library), command)
+    library_path = libraries(files)
+    if not library_path or not _is_older_here():  # a package of conda-forge finds its own, and runs on old systems
+        return Installed((files,), (str(program),), {"LD_LIBRARY_PATH": library_path})
+    glibc = ensure(_LIBRARY)
+    loader = find(glibc, "lib/*-linux-gnu/ld-linux-*.so.*")
+    command = (str(loader), "--library-path", f"{libraries(glibc)}:{library_path}", str(program))
+    return Installed((files, glibc), command)
 
 
 @answered_by_caller

@@ -48,6 +48,7 @@ def find_mirror(etc: Path = Path("/etc/apt")) -> Mirror | None:
     paths = [etc / "sources.list", *sorted(folder.glob("*.list")), *sorted(folder.glob("*.sources"))]
     texts = ((path.name, path.read_text(errors="replace")) for path in paths if path.is_file())
     mirrors = [mirror for name, text in texts for mirror in _mirrors(name, text)]
+    # Prefer a mirror whose URI ends with /debian.
     return min(mirrors, key=lambda mirror: not mirror.uri.rstrip("/").endswith("/debian"), default=None)
 
 
@@ -192,6 +193,7 @@ class Packages(NamedTuple):
             try:
                 env = self._update(apt, mirror)
             except SourceError as error:
+                # The mirror may have dropped an ended suite, which Debian's archive still has.
                 if "does not have a Release file" not in str(error) or not (uri := mirrored(ENDED_SUITES)):
                     raise
                 env = self._update(apt, mirror._replace(uri=uri))
@@ -256,8 +258,8 @@ class Packages(NamedTuple):
         }
         if self.architecture:
             settings |= dict.fromkeys(("APT::Architecture", "APT::Architectures"), self.architecture)
-        host = run(self, [*prefix, "apt-config", "dump", "--no-empty"], cwd=folder).splitlines()
-        lines = [line for line in host if line.startswith("Acquire::") and "::IndexTargets" not in line]
+        host_settings = run(self, [*prefix, "apt-config", "dump", "--no-empty"], cwd=folder).splitlines()
+        lines = [line for line in host_settings if line.startswith("Acquire::") and "::IndexTargets" not in line]
         lines += [f'{name} "{value}";' for name, value in settings.items()]
         path = folder / "apt.conf"
         path.write_text("\n".join(lines) + "\n")

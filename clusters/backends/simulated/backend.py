@@ -149,7 +149,7 @@ class SimulatedNode(MemoryNode):
         super().log(self._repeatable(line))
 
     def _repeatable(self, text: str) -> str:
-        """Return text without what differs in each run, since the history may quote it: the folder, and addresses."""
+        """Remove the folder's path and memory addresses from text. They vary by run, and the history may quote them."""
         return _ADDRESS.sub("", text.replace(self.folder, self.name))
 
     def ended(self, code: int, exception: str = "") -> None:

@@ -42,6 +42,7 @@ COLLECT_EVERY: Final = 50_000
 
 
 def _calendars() -> Iterator[tuple[Any, str, Replacement]]:
+    """Yield replacements for the functions of `time` that default to now, so that they use the simulated clock."""
     for name in ("localtime", "gmtime", "ctime"):
         yield time, name, lambda _, real, at=None: real(time.time() if at is None else at)
     yield time, "strftime", lambda _, real, form, at=None: real(form, at or time.localtime())
@@ -94,6 +95,8 @@ _OF_PROCESSES: Final[list[tuple[Any, str, Replacement]]] = [
 
 
 def _in_processes(real: Callable[..., Any], replacement: Replacement) -> Callable[..., Any]:
+    """Return a function that calls `replacement` inside a simulated process, and `real` everywhere else."""
+
     def call(*args: Any, **options: Any) -> Any:
         process = PROCESS.get()
         return real(*args, **options) if process is None else replacement(process, real, *args, **options)
@@ -101,15 +104,16 @@ def _in_processes(real: Callable[..., Any], replacement: Replacement) -> Callabl
     return call
 
 
-def _clock(name: str, real: Callable[..., Any], of_harness: Callable[[], float] | None) -> Callable[..., float]:
+def _clock(name: str, real: Callable[..., Any], harness_clock: Callable[[], float] | None) -> Callable[..., float]:
     """Return what replaces a clock of the module `time`. The harness's other threads keep the real one."""
-    thread = get_ident()
+    harness_thread = get_ident()
     is_ns = name.endswith("_ns")
 
-    def read(*number: int) -> float:
+    def read(*clock_id: int) -> float:
         if (process := PROCESS.get()) is None:
-            return of_harness() if of_harness and get_ident() == thread else real(*number)
-        is_realtime = number == (_REALTIME,) if number else name.startswith("time")
+            return harness_clock() if harness_clock and get_ident() == harness_thread else real(*clock_id)
+        # Only clock_gettime has an argument. The other functions name their clock.
+        is_realtime = clock_id == (_REALTIME,) if clock_id else name.startswith("time")
         shown_s = process.clock.show_s("realtime" if is_realtime else "monotonic")
         return round(shown_s * 1e9) if is_ns else shown_s
 
@@ -156,9 +160,8 @@ def simulated_calls(loop: Agenda, zero_s: float, seed: object) -> Iterator[None]
                 stack.callback(setattr, module, name, getattr(module, name))
                 setattr(module, name, wrap(getattr(module, name), *args))
 
-        if not hasattr(
-            socket, "TCP_USER_TIMEOUT"
-        ):  # simulated TCP has it, so that a seed means the same run everywhere
+        # Simulated TCP has this option on every platform, so that a seed means the same run everywhere.
+        if not hasattr(socket, "TCP_USER_TIMEOUT"):
             vars(socket)["TCP_USER_TIMEOUT"] = tcp.USER_TIMEOUT
             stack.callback(delattr, socket, "TCP_USER_TIMEOUT")
 
@@ -181,7 +184,8 @@ def _refuse_once() -> None:
 
 
 def _refuse(event: str, args: tuple[Any, ...]) -> None:
+    """As an audit hook, refuse the FORBIDDEN calls of simulated processes."""
     if event in FORBIDDEN and (process := PROCESS.get()) is not None:
         if event == "mmap.__new__" and (args[0] == -1 or args[2] in (mmap.ACCESS_READ, mmap.ACCESS_COPY)):
-            return  # it changes no file
+            return  # an anonymous, read-only or private mapping changes no file
         process.refuse(event, FORBIDDEN[event])

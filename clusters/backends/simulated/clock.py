@@ -56,14 +56,15 @@ class Clock:
         return [ProcessClocks(1, not self._skewed, readings)]
 
     def _offset_ns(self, name: str) -> int:
+        """Return a clock's present skew. Several steps repeat in a cycle; a single step lasts for ever."""
         if name not in self._skewed:
             return 0
-        passed_s = self._loop.now_s - self._since_s
+        elapsed_s = self._loop.now_s - self._since_s
         if len(self._steps) > 1:
-            passed_s %= sum(length_s for length_s, _, _ in self._steps)
-        at = 0
-        while at + 1 < len(self._steps) and passed_s >= self._steps[at][0]:
-            passed_s -= self._steps[at][0]
-            at += 1
-        _, offset_ns, drift = self._steps[at]
-        return offset_ns + round(drift * passed_s * 1e9)
+            elapsed_s %= sum(length_s for length_s, _, _ in self._steps)
+        step = 0
+        while step + 1 < len(self._steps) and elapsed_s >= self._steps[step][0]:
+            elapsed_s -= self._steps[step][0]
+            step += 1
+        _, offset_ns, drift = self._steps[step]
+        return offset_ns + round(drift * elapsed_s * 1e9)

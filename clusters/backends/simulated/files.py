@@ -47,6 +47,7 @@ def _open_object(
     process: SimulatedProcess, real: Any, file: Any, mode: str = "r", buffering: int = -1, encoding: str | None = None,
     errors: str | None = None, newline: str | None = None, closefd: bool = True, opener: Any = None,
 ) -> Any:  # fmt: skip
+    """Replace the built-in `open`. A writable file is built on a _RawFile, so that the Storage sees its writes."""
     if not set(mode) & set("wax+"):
         process.handles.add(opened := real(file, mode, buffering, encoding, errors, newline, closefd, opener))
         process.files.pop(opened.fileno(), None)  # the object closes it without os.close
@@ -59,6 +60,7 @@ def _open_object(
     process.opened[raw] = None
     if "w" in mode and not isinstance(file, int):
         process.storage.flush(File(raw.fileno()))  # it is empty now, and a power cut leaves it so
+
     if not buffering:
         return raw
     buffered = io.BufferedRandom(raw) if "+" in mode else io.BufferedWriter(raw)
@@ -86,11 +88,13 @@ def _close(process: SimulatedProcess, real: Any, descriptor: int) -> None:
 
 
 def _duplicate(process: SimulatedProcess, real: Any, fd: int, fd2: int, inheritable: bool = True) -> int:
+    """Replace `os.dup2`, which closes the file that `fd2` had."""
     process.files.pop(fd2, None)
     return int(real(fd, fd2, inheritable))
 
 
 def _connect(process: SimulatedProcess, real: Any, database: Any, *args: Any, **options: Any) -> Any:
+    """Replace `sqlite3.connect`: check the path, and let the connection close when the process ends."""
     _require_alive(process)
     if database not in ("", ":memory:") and not options.get("uri"):
         _require_own(process, "sqlite3.connect", database)
@@ -100,13 +104,14 @@ def _connect(process: SimulatedProcess, real: Any, database: Any, *args: Any, **
     return connection
 
 
-def _write(process: SimulatedProcess, real: Any, descriptor: int, data: Any, *at: int) -> int:
+def _write(process: SimulatedProcess, real: Any, descriptor: int, data: Any, *offset: int) -> int:
+    """Replace `os.write` and `os.pwrite`. Stdout and stderr go to the log; the Storage can undo other writes."""
     if descriptor in (1, 2):
         process.log(bytes(data).decode(errors="replace"))
         return len(data)
     _require_alive(process)
-    process.storage.will_write(process.files.get(descriptor) or File(descriptor), memoryview(data).nbytes, *at)
-    return int(real(descriptor, data, *at))
+    process.storage.will_write(process.files.get(descriptor) or File(descriptor), memoryview(data).nbytes, *offset)
+    return int(real(descriptor, data, *offset))
 
 
 def _truncate(process: SimulatedProcess, real: Any, descriptor: int, size: int) -> None:
@@ -123,6 +128,7 @@ def _flush(process: SimulatedProcess, _: Any, file: Any) -> None:
 
 
 def _change_names(process: SimulatedProcess, real: Any, *args: Any, **options: Any) -> None:
+    """Replace `os.rename`, `os.remove` and similar calls. Their paths must be in the node's folder."""
     _require_alive(process)
     if all(value is None for name, value in options.items() if name.endswith("dir_fd")):
         for path in args[:2]:

@@ -145,6 +145,7 @@ def _do(
     args: Any,
     place: FrameSummary | None,
 ) -> None:
+    """Run an executor job as if in another thread, and pass its outcome to the future `done`."""
     process.is_in_thread = True
     process.thread_place = place
     try:

@@ -37,26 +37,30 @@ class OwnModules:
         sys.path.remove(str(self._program.parent))
 
     def _swap(self) -> None:
+        """Exchange the user's modules and the logging state with the copies that were set aside."""
         modules = sys.modules
         if len(modules) - len(self._names & modules.keys()) != self._shared_count:  # something was imported
-            tops = {name for name, module in [*modules.items()] if "." not in name and self._is_own(name, module)}
-            self._names |= {name for name in modules if name.partition(".")[0] in tops}
-        taken = {name: modules.pop(name) for name in self._names if name in modules}
+            own_packages = {
+                name for name, module in [*modules.items()] if "." not in name and self._is_own(name, module)
+            }
+            self._names |= {name for name in modules if name.partition(".")[0] in own_packages}
+        swapped_out = {name: modules.pop(name) for name in self._names if name in modules}
         self._shared_count = len(modules)
         modules.update(self._aside)
-        self._aside = taken
+        self._aside = swapped_out
         self._swap_logging()
 
     def _swap_logging(self) -> None:
         root = logging.root
         manager = logging.root.manager
-        taken = root.level, root.handlers, root.filters, manager.loggerDict, manager.disable
+        swapped_out = root.level, root.handlers, root.filters, manager.loggerDict, manager.disable
         root.setLevel(self._logging[0])  # it clears what the loggers remember about levels
         _, root.handlers, root.filters, manager.loggerDict, manager.disable = self._logging
         root.setLevel(root.level)  # the same for the other loggers
-        self._logging = taken
+        self._logging = swapped_out
 
     def _is_own(self, name: str, module: ModuleType) -> bool:
+        """Return whether a top-level module lies beside the program. In site-packages, only the program counts."""
         if name in ("__main__", "kingslayer") or name in sys.stdlib_module_names:
             return False
         if (place := place_of(getattr(module, "__spec__", None))) is None:

@@ -59,10 +59,10 @@ class PacketLink:
 
     def tcp_arrival_s(self, now_s: float, size: int) -> float:
         """Return when data of a connection arrive. TCP repeats what is lost, and drops what comes twice."""
-        lost_s = 0.0
-        while not (found := self.arrivals_s(now_s, size)):
-            lost_s += AGAIN_S
-        return found[0] + lost_s
+        retransmit_delay_s = 0.0
+        while not (arrivals_s := self.arrivals_s(now_s, size)):
+            retransmit_delay_s += AGAIN_S
+        return arrivals_s[0] + retransmit_delay_s
 
     def _happens(self, effect: str) -> bool:
         happens = effect in self.effects and self._random.random() < self.effects[effect]
@@ -125,18 +125,19 @@ class Interface:
                 loop.call_at(at_s, link.probes.append, (number, at_s - loop.time()))
 
     async def received(self) -> Mapping[str, Arrivals]:
-        found = {}
+        by_source = {}
         for (source, target), link in self._links.items():
             if target == self.ip and link.probes:
                 delays_ms = {number: round(delay_s * 1e3, 3) for number, delay_s in link.probes}
-                late = sum(earlier > other for earlier, other in pairwise(delays_ms))
+                reordered = sum(earlier > later for earlier, later in pairwise(delays_ms))
                 times = delays_ms.values()
-                twice = len(link.probes) - len(times)
-                found[source] = Arrivals(len(times), twice, late, min(times), median(times), max(times))
+                duplicates = len(link.probes) - len(times)
+                by_source[source] = Arrivals(len(times), duplicates, reordered, min(times), median(times), max(times))
                 link.probes.clear()
-        return found
+        return by_source
 
     def _from_nodes(self, also: Sequence[str] = ()) -> dict[str, PacketLink]:
+        """Return the links from other nodes to this one, by source. Missing links from `also` are created."""
         known = [source for source, target in self._links if target == self.ip and source != CLIENTS]
         return {source: self._links[source, self.ip] for source in sorted({*known, *also})}
 

@@ -155,7 +155,7 @@ class SimulatedProcess(Gate):
             self._loop.shift_s = 0.0
 
     def _watch(self, call: Call) -> None:
-        """Make a call, and refuse what calls.py cannot see."""
+        """Make a call, and refuse the misuse that calls.py cannot see: busy loops, and the C functions in _REAL."""
         now_s = self._loop.now_s
         self._busy_calls = self._busy_calls + 1 if now_s == self._busy_s else 0
         self._busy_s = now_s
@@ -164,18 +164,18 @@ class SimulatedProcess(Gate):
             self._machine.misused(what, "asyncio.sleep with a time above 0")
             self._machine.ended(FAILED)
         elif self._busy_calls > 2 * BUSY_CALLS_MAX:
-            return  # it ignores its end
+            return  # the program keeps looping although it was ended
 
-        def look(frame: FrameType, event: str, function: Any) -> None:
+        def refuse_real_calls(frame: FrameType, event: str, function: Any) -> None:
             if event == "c_call" and function in _REAL:
                 self.refuse(f"{function.__qualname__}()", _REAL[function])
 
-        before = sys.getprofile()
-        sys.setprofile(look)
+        previous_profiler = sys.getprofile()
+        sys.setprofile(refuse_real_calls)
         try:
             call.make()
         finally:
-            sys.setprofile(before)
+            sys.setprofile(previous_profiler)
 
     def refuse(self, call: str, instead: str) -> NoReturn:
         """End the run because of a call that would leave the simulation, even if the program catches the error.

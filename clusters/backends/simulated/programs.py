@@ -42,29 +42,32 @@ def program_of(argv: Sequence[str]) -> tuple[Program, Sequence[str], OwnModules 
     if not Path(argv[0]).name.startswith("python") or len(words) <= is_module:
         hint = "start it as `python3 FILE` or `python3 -m MODULE`, or use another --backend"
         raise ContractError(f"{argv[0]} cannot be simulated: this command does not start a Python program", hint)
-    name, *arguments = words[is_module:]
+
+    name, *arguments = words[is_module:]  # skips "-m"
     if not is_module and Path(name).is_dir():
         name = str(Path(name, "__main__.py"))
     place = place_of(importlib.util.find_spec(name.partition(".")[0])) if is_module else Path(name)
     if place is None or not place.exists():
         hint = "give the full path of a file, or a module that kingslayer can import"
         raise ContractError(f"{name} cannot be simulated: there is no such program", hint)
+
     modules = None if name.startswith("kingslayer.") else OwnModules(place)
     try:
         with modules or nullcontext(), redirect_stdout(sys.stderr):  # stdout is for the verdict
-            module = _import_main(name) if is_module else _import_script(name)
+            module_globals = _import_main(name) if is_module else _import_script(name)
     except SyntaxError as error:
         where = f"{error.filename}:{error.lineno}"
         raise ContractError(f"{name} cannot be simulated: {error.msg} at {where}", "correct that line") from None
-    if ENTRY not in module:
+
+    if ENTRY not in module_globals:
         message = f"{name} cannot be simulated: it has no coroutine {ENTRY}(arguments, environment)"
         raise ContractError(message, "`kingslayer docs how-to-simulate` shows an example")
     try:
-        inspect.signature(module[ENTRY]).bind(arguments, {})
+        inspect.signature(module_globals[ENTRY]).bind(arguments, {})
     except TypeError:
         hint = f"define it as `async def {ENTRY}(arguments, environment)`"
         raise ContractError(f"{name} cannot be simulated: {ENTRY} does not take two arguments", hint) from None
-    return cast(Program, module[ENTRY]), arguments, modules
+    return cast(Program, module_globals[ENTRY]), arguments, modules
 
 
 def _import_main(name: str) -> Mapping[str, Any]:

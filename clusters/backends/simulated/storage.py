@@ -30,11 +30,11 @@ class File:
     """
 
     def __init__(self, descriptor: int, flags: int = 0) -> None:
-        found = os.fstat(descriptor)
+        status = os.fstat(descriptor)
         self.descriptor = descriptor
-        self.identity = (found.st_dev, found.st_ino)
+        self.identity = (status.st_dev, status.st_ino)
         self.appends, self.is_synchronous = how_written(descriptor, flags)
-        self.is_regular = stat.S_ISREG(found.st_mode)
+        self.is_regular = stat.S_ISREG(status.st_mode)
 
     def close(self) -> None:
         """Close it, if it is still open. Its process may have closed it, and its number may belong to another file."""
@@ -79,57 +79,61 @@ class Storage:
         if file.is_synchronous:
             self.flush(file)
             return
-        if not (known := self._unflushed.get(file.identity) or self._open(file)):
+        if not (tracked := self._unflushed.get(file.identity) or self._open(file)):
             return
-        own, writes = known
+
+        descriptor, undo_log = tracked
         if at is None:
-            at = _size(own) if file.appends else os.lseek(file.descriptor, 0, os.SEEK_CUR)
-        wanted = _size(own) if count is None else count
-        os.lseek(own, at, os.SEEK_SET)
-        before = os.read(own, wanted)
-        writes.append((at, before, None if len(before) == count else _size(own)))
+            at = _size(descriptor) if file.appends else os.lseek(file.descriptor, 0, os.SEEK_CUR)
+        replaced_bytes = _size(descriptor) if count is None else count
+        os.lseek(descriptor, at, os.SEEK_SET)
+        before = os.read(descriptor, replaced_bytes)
+        old_size = None if len(before) == count else _size(descriptor)
+        undo_log.append((at, before, old_size))
 
     def flush(self, file: File) -> None:
         """Make the content of a file durable."""
-        if known := self._unflushed.get(file.identity):
-            known[1].clear()  # it stays open, because the next write is likely to go there, too
+        if tracked := self._unflushed.get(file.identity):
+            tracked[1].clear()  # it stays open, because the next write is likely to go there, too
 
     def flush_all(self) -> None:
         """Make all files durable."""
         while self._unflushed:
-            close(self._unflushed.popitem()[1][0])
+            descriptor = self._unflushed.popitem()[1][0]
+            close(descriptor)
 
     def lose_unflushed(self) -> None:
         """Give each file the content that it had at its last flush."""
-        for own, writes in self._unflushed.values():
-            for at, data, size in reversed(writes):
-                os.lseek(own, at, os.SEEK_SET)
-                write(own, data)
+        for descriptor, undo_log in self._unflushed.values():
+            for offset, data, size in reversed(undo_log):
+                os.lseek(descriptor, offset, os.SEEK_SET)
+                write(descriptor, data)
                 if size is not None:
-                    ftruncate(own, size)
+                    ftruncate(descriptor, size)
         self.flush_all()
 
     @contextmanager
     def changing_names(self) -> Iterator[None]:
         """Inside the block, files can be renamed and removed. Windows allows that only while nobody has them open."""
-        closed = {} if IS_POSIX else {identity: writes for identity, (_, writes) in self._unflushed.items()}
+        closed = {} if IS_POSIX else {identity: undo_log for identity, (_, undo_log) in self._unflushed.items()}
         if closed:
             self.flush_all()
         try:
             yield
         finally:
-            for identity, writes in closed.items():
-                if (own := open_inode(identity, self._folder)) is not None:
-                    self._unflushed[identity] = own, writes
+            for identity, undo_log in closed.items():
+                if (descriptor := open_inode(identity, self._folder)) is not None:
+                    self._unflushed[identity] = descriptor, undo_log
 
     def _open(self, file: File) -> tuple[int, list[_Before]] | None:
         """Open a file a second time, because its writes must be undone even if the process has closed it."""
-        for flushed in [other for other, (_, writes) in self._unflushed.items() if not writes]:
+        # First close the files that have nothing to undo.
+        for flushed in [identity for identity, (_, undo_log) in self._unflushed.items() if not undo_log]:
             close(self._unflushed.pop(flushed)[0])
-        if (own := reopen(file.descriptor, self._folder)) is not None:
-            self._unflushed[file.identity] = own, []
+        if (descriptor := reopen(file.descriptor, self._folder)) is not None:
+            self._unflushed[file.identity] = descriptor, []
         return self._unflushed.get(file.identity)
 
 
-def _size(own: int) -> int:
-    return os.lseek(own, 0, os.SEEK_END)
+def _size(descriptor: int) -> int:
+    return os.lseek(descriptor, 0, os.SEEK_END)

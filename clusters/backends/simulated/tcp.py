@@ -33,6 +33,7 @@ class SimulatedLinks(Protocol):
 
 
 def _pipe(loop: Agenda, links: SimulatedLinks, source: str, target: str, reader: SimulatedProcess | None) -> Pipe:
+    """Return one direction of a connection. When a cut link opens again, it retransmits within AGAIN_S."""
     link = links.links[source, target]
 
     def when_open(send_again: Callable[[], None]) -> None:
@@ -224,6 +225,7 @@ class TcpEnd(asyncio.Transport):
         self._protocol.buffer_updated(count)
 
     def _check_arrival(self, sent: int) -> None:
+        """Time the connection out, unless its first `sent` bytes have arrived and can be acknowledged."""
         if self._is_lost or not self._silence_s:
             return
         if self._out.arrived < sent or self._in.is_cut:
@@ -323,24 +325,26 @@ async def connect(
         ConnectionRefusedError: nothing listens there.
     """
     process = PROCESS.get()
-    own = CLIENTS if process is None else process.ip
-    ip = own if ip in LOOPBACK else ip
+    source_ip = CLIENTS if process is None else process.ip
+    ip = source_ip if ip in LOOPBACK else ip
     await asyncio.sleep(loop.soon_after(loop.now_s) - loop.now_s)
-    while links.links[own, ip].is_cut or links.links[ip, own].is_cut:
+    while links.links[source_ip, ip].is_cut or links.links[ip, source_ip].is_cut:
         changed = asyncio.Event()
         links.when_changed(changed.set)
         await changed.wait()
         await asyncio.sleep(links.random.uniform(0, AGAIN_S))
+
     server = links.processes.get(ip)
     listener = None if server is None else server.listening.get(port)
-    if listener is None or not listener.accepts(own) or (process is not None and not process.is_alive):
+    if listener is None or not listener.accepts(source_ip) or (process is not None and not process.is_alive):
         raise ConnectionRefusedError(111, f"Connect call failed ({ip!r}, {port})")
-    here = (own, next(links.ports))
-    there = (ip, port)
-    up = _pipe(loop, links, own, ip, server)
-    down = _pipe(loop, links, ip, own, process)
-    client_end = TcpEnd(loop, process, (here, there), up, down)
-    server_end = TcpEnd(loop, server, (there, here), down, up)
+
+    client_address = (source_ip, next(links.ports))
+    server_address = (ip, port)
+    to_server = _pipe(loop, links, source_ip, ip, server)
+    to_client = _pipe(loop, links, ip, source_ip, process)
+    client_end = TcpEnd(loop, process, (client_address, server_address), to_server, to_client)
+    server_end = TcpEnd(loop, server, (server_address, client_address), to_client, to_server)
     loop.in_process(server, lambda: server_end.begin(listener.factory()))
     protocol = factory()
     client_end.begin(protocol)

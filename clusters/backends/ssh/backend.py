@@ -58,19 +58,21 @@ class SshBackend(RemoteBackend):
                 machine.connection.close()
             hints = dict.fromkeys(error.hint for error in errors)
             return Unavailable("; ".join(error.message for error in errors), "; ".join(hints))
-        at = {machine.ip: machine for machine in machines}
+
+        by_ip = {machine.ip: machine for machine in machines}
         for machine in machines:
-            if (other := at[machine.ip]) is not machine:
-                same = f"{machine.name} and {other.name} have the same address, {machine.ip}"
-                return Unavailable(same, "each node needs a host of its own")
+            if (other := by_ip[machine.ip]) is not machine:
+                message = f"{machine.name} and {other.name} have the same address, {machine.ip}"
+                return Unavailable(message, "each node needs a host of its own")
         self._machines = machines
+
         reasons: dict[str, dict[str, list[str]]] = {}
         for machine in machines:
             for part, reason in machine.can.lacks.items():
                 reasons.setdefault(part, {}).setdefault(reason, []).append(machine.name)
         self.lacks = {
-            part: "; ".join(f"{reason} on {', '.join(names)}" for reason, names in found.items())
-            for part, found in reasons.items()
+            part: "; ".join(f"{reason} on {', '.join(names)}" for reason, names in hosts_by_reason.items())
+            for part, hosts_by_reason in reasons.items()
         }
         return None
 
@@ -111,8 +113,9 @@ class SshBackend(RemoteBackend):
         nodes = await self.start_nodes(map(start, names, machines))
         self._clocks_ms = await asyncio.gather(*(clock_ahead_ms(node.agent) for node in nodes))
         self._renewals = [asyncio.create_task(renew(node.agent)) for node in nodes]
-        if (own := own_address(addresses)) == machines[0].can.spared[0]:
-            self.harness = HarnessEndpoint(own)
+        # The harness is an endpoint only if the first host sees the SSH connection come from this address.
+        if (harness_ip := own_address(addresses)) == machines[0].can.spared[0]:
+            self.harness = HarnessEndpoint(harness_ip)
         return list[Node](nodes)
 
     async def down(self) -> None:
@@ -124,7 +127,7 @@ class SshBackend(RemoteBackend):
 
 
 def _build_of(project: Project, named: Sequence[Path]) -> list[Path]:
-    """Return the files that the hosts get, and say what they lack."""
+    """Return the project's files that are sent to the hosts, and log what is left out."""
     shipment = Shipment(project)
     # A system in Python has no key for hidden files. It lists a folder by returning it from `install`.
     paths = shipment.of_named(named) if project.description else [*named]
@@ -155,9 +158,11 @@ async def clock_ahead_ms(agent: AgentConnection) -> float:
     answers = []
     for _ in range(CLOCK_LOOKS):
         before_ns = time.time_ns()
-        there_ns: int = await agent.call("guest.stay", seconds=SILENCE_S)
+        node_ns: int = await agent.call("guest.stay", seconds=SILENCE_S)
         after_ns = time.time_ns()
-        answers.append((after_ns - before_ns, there_ns - (before_ns + after_ns) // 2))
+        round_trip_ns = after_ns - before_ns
+        ahead_ns = node_ns - (before_ns + after_ns) // 2
+        answers.append((round_trip_ns, ahead_ns))
     return min(answers)[1] / 1e6
 
 
@@ -165,5 +170,5 @@ def own_address(addresses: Sequence[str]) -> str:
     """Return this machine's own address on the way to the nodes."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
         probe.connect((addresses[0], 9))
-        found: str = probe.getsockname()[0]
-    return found
+        address: str = probe.getsockname()[0]
+    return address

@@ -113,7 +113,7 @@ class RemoteProgram(LocalProgram):
     _is_cut = False
 
     async def close(self, timeout_s: float) -> None:
-        """See Program. A program that does not end takes the connection with it, which holds its output."""
+        """See Program. If the program does not end, close the whole connection, which keeps its output open."""
         assert self._process.stdin is not None
         self._process.stdin.close()
         try:
@@ -129,7 +129,7 @@ class RemoteProgram(LocalProgram):
 
 
 def _end(master: subprocess.Popen[bytes], socket: Path, owner_pid: int) -> None:
-    """End a connection, with those to the hosts that it goes through."""
+    """Kill the master `ssh` and its connections to jump hosts. A fork of the owner leaves them running."""
     if os.getpid() != owner_pid:
         return
     with master:

@@ -75,30 +75,33 @@ def abilities(name: str, output: str) -> Abilities:
     Raises:
         ClusterError: no node can run on this host.
     """
-    found = {word: rest for word, _, rest in (line.partition(" ") for line in output.splitlines())}
-    version = tuple(map(int, found.get("python", "").split()))
+    facts = {word: value for word, _, value in (line.partition(" ") for line in output.splitlines())}
+    version = tuple(map(int, facts.get("python", "").split()))
     if version < PYTHON_MIN:
-        has = f"Python {'.'.join(map(str, version))}" if version else "no Python"
-        raise ClusterError(f"the host {name} has {has}", "install python3, version 3.9 or later, on that host")
+        python = f"Python {'.'.join(map(str, version))}" if version else "no Python"
+        raise ClusterError(f"the host {name} has {python}", "install python3, version 3.9 or later, on that host")
     for tool, package in (("unshare", "util-linux"), ("flock", "util-linux"), ("tar", "tar")):
-        if tool not in found:
+        if tool not in facts:
             raise ClusterError(
                 f"the command {tool} is not installed on the host {name}", f"install the package {package} there"
             )
-    if int(found["disk"].split()[3]) < ROOM_KB_MIN:
+    free_kb = int(facts["disk"].split()[3])
+    if free_kb < ROOM_KB_MIN:
         raise ClusterError(
             f"{name}: the disk with /var/lib is full", f"free at least {ROOM_KB_MIN // 1000} MB on that disk"
         )
-    rights = {"yes": "root", "sudo": "sudo"}.get(found.get("root", ""), "user")
-    if rights == "user" and "namespaces" not in found:
+
+    rights = {"yes": "root", "sudo": "sudo"}.get(facts.get("root", ""), "user")
+    if rights == "user" and "namespaces" not in facts:
         raise ClusterError(
             f"{name}: the SSH user has {MISSING['root']}", "log in as root, or allow this user sudo without a password"
         )
-    usable = set(found) - ({"root"} if rights == "user" else set())
+
+    usable = set(facts) - ({"root"} if rights == "user" else set())
     lacks = {
         part: MISSING[missing]
         for part, needs in NEEDS.items()
         if (missing := next((need for need in needs if need not in usable), ""))
     }
-    client, client_port, ip, port = found["connection"].split()
-    return Abilities(ip, (client, int(client_port), int(port)), found["machine"], found["home"], rights, lacks)
+    client, client_port, ip, port = facts["connection"].split()
+    return Abilities(ip, (client, int(client_port), int(port)), facts["machine"], facts["home"], rights, lacks)

@@ -101,7 +101,8 @@ class ProbedHost:
             raise ClusterError(message, "run kingslayer on a machine with the same CPU architecture as the hosts")
         key = digest(paths)
         folder = f"{self.base}/systems/{key}"
-        if self.connection.run(shlex.join(self.script('test -d "$1/systems/$2"', key)))[0]:
+        is_missing = self.connection.run(shlex.join(self.script('test -d "$1/systems/$2"', key)))[0]
+        if is_missing:
             code, output = self.connection.run(shlex.join(self.script(RECEIVE, key)), paths)
             if code:
                 raise ClusterError(
@@ -133,9 +134,9 @@ def look_at(hosts: Sequence[Host]) -> tuple[list[ProbedHost], list[ClusterError]
             return error
 
     with ThreadPoolExecutor(len(hosts)) as pool:
-        found = list(pool.map(look, hosts))
-    machines = [result for result in found if isinstance(result, ProbedHost)]
-    return machines, [result for result in found if isinstance(result, ClusterError)]
+        results = list(pool.map(look, hosts))
+    machines = [result for result in results if isinstance(result, ProbedHost)]
+    return machines, [result for result in results if isinstance(result, ClusterError)]
 
 
 def clean(hosts: Sequence[Host]) -> tuple[list[str], list[str]]:
@@ -166,7 +167,7 @@ def digest(paths: Sequence[Path]) -> str:
     def parts() -> Iterator[str]:
         for number, path in enumerate(paths):
             for entry in sorted([path, *path.rglob("*")]):
-                found = entry.lstat()
-                yield f"{number} {entry.relative_to(path)} {found.st_mode} {found.st_size} {found.st_mtime_ns}"
+                status = entry.lstat()
+                yield f"{number} {entry.relative_to(path)} {status.st_mode} {status.st_size} {status.st_mtime_ns}"
 
     return hashlib.sha256("\n".join(parts()).encode()).hexdigest()[:16]
