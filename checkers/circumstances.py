@@ -54,18 +54,23 @@ class CircumstanceReader:
         first_ns = min(times_ns)
         last_ns = max(times_ns)
 
-        earlier = [fault for fault in reversed(self._faults) if fault.inject_ns <= last_ns]
-        near = [fault for fault in earlier if (fault.end_ns or NEVER_COMPLETES) >= first_ns - RECOVERY_NS]
+        earlier_faults = [fault for fault in reversed(self._faults) if fault.inject_ns <= last_ns]
+        recent_faults = [
+            fault for fault in earlier_faults if (fault.end_ns or NEVER_COMPLETES) >= first_ns - RECOVERY_NS
+        ]
         circumstances = Circumstances(
             life_cycles=self._life_cycles(anomaly, first_ns, last_ns),
-            faults=_distinct(fault.kind for fault in near),
-            earlier_faults=_distinct(fault.kind for fault in earlier),
+            faults=_distinct(fault.kind for fault in recent_faults),
+            earlier_faults=_distinct(fault.kind for fault in earlier_faults),
             requests=self._requests(anomaly, first_ns, last_ns),
         )
         return replace(anomaly, circumstances=circumstances)
 
     def _requests(self, anomaly: Anomaly, first_ns: int, last_ns: int) -> tuple[str, ...]:
-        """Name what the holders of a key sent during a proof. The rightful call that ends it has only seen the harm."""
+        """Return the names of the requests that the holders of a key sent during an anomaly's proof.
+
+        Late calls get the prefix LATE. A timely call that ends the proof is left out: it only observed the damage.
+        """
         key = anomaly.key
         late_rows = {late.call.row for late in self._late_calls.get(freeze(key), ()) if not late.is_timely}
         late_rows.update(self._overtaken_rows(anomaly))
@@ -80,15 +85,15 @@ class CircumstanceReader:
         return tuple(sorted(names))
 
     def _overtaken_rows(self, anomaly: Anomaly) -> Iterator[int]:
-        """Yield the calls of earlier holders that may have met the first hold of a proof.
+        """Yield the rows of earlier holders' calls that ended after the first hold in the witness had begun.
 
         The victim of an earlier anomaly is in time by its own clock, but its call is late for the service.
         """
         holds = self._holds.get(freeze(anomaly.key), [])
-        for position, first in enumerate(holds):
-            if any(own.invocation.index in anomaly.witness for own in (first.grant, *first.calls)):
+        for position, hold in enumerate(holds):
+            if any(op.invocation.index in anomaly.witness for op in (hold.grant, *hold.calls)):
                 calls = (call for earlier in holds[:position] for call in earlier.calls)
-                yield from (call.row for call in calls if call.events[-1].time > first.since_ns)
+                yield from (call.row for call in calls if call.events[-1].time > hold.since_ns)
                 return
 
     def _life_cycles(self, anomaly: Anomaly, first_ns: int, last_ns: int) -> tuple[str, ...]:
@@ -103,9 +108,9 @@ class CircumstanceReader:
 
 
 def _belongs_to_proof(call: Operation, key: Any, first_ns: int, last_ns: int) -> bool:
-    """Return whether a call lies within a proof. A task, or a script's key, has one short story that counts whole."""
-    is_one_story = is_of_cycle(key) or call.invocation.f in REPORTS
-    return call.begin_ns <= last_ns and (is_one_story or call.events[-1].time >= first_ns)
+    """Return whether a call overlaps the time span of a proof. On a task or a script's key, earlier calls count too."""
+    counts_earlier_calls = is_of_cycle(key) or call.invocation.f in REPORTS
+    return call.begin_ns <= last_ns and (counts_earlier_calls or call.events[-1].time >= first_ns)
 
 
 def with_circumstances(verdict: Verdict, history: History, checkers: Sequence[Checker]) -> tuple[Anomaly, ...]:

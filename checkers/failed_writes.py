@@ -24,17 +24,19 @@ def failed_write(history: History, row: int) -> Operation | None:
     """
     columns = history.columns
     reader = history.operation(row)
-    shows = _value_matcher(reader)
+    is_shown = _value_matcher(reader)
 
     # These are masks over all operations. In the columns, a value is a code that indexes `columns.values`.
-    before = (columns.key == columns.key[row]) & (columns.invoke < reader.ret)
-    before[row] = False
+    earlier_on_key = (columns.key == columns.key[row]) & (columns.invoke < reader.ret)
+    earlier_on_key[row] = False
     written = np.where(columns.new == ABSENT, columns.value, columns.new)  # a cas writes the second of two values
-    failed = before & (columns.outcome == FAIL) & (written != NULL) & (columns.observed == ABSENT)
-    possible = before & (columns.outcome != FAIL)
-    explained_values = {*columns.value[possible].tolist(), *written[possible].tolist()}
-    for value in dict.fromkeys(written[failed][::-1].tolist()):
-        if value not in explained_values and shows(columns.values[value]):
+    failed = earlier_on_key & (columns.outcome == FAIL) & (written != NULL) & (columns.observed == ABSENT)
+    maybe_applied = earlier_on_key & (columns.outcome != FAIL)
+    explained_values = {*columns.value[maybe_applied].tolist(), *written[maybe_applied].tolist()}
+
+    latest_first = written[failed][::-1].tolist()
+    for value in dict.fromkeys(latest_first):
+        if value not in explained_values and is_shown(columns.values[value]):
             return history.operation(int(np.flatnonzero(failed & (written == value))[-1]))
     return None
 

@@ -28,11 +28,12 @@ class GivenScripts:
     def check(self, history: History) -> Verdict:
         """Return one check for each script."""
         plays = played_scripts(history).values()
-        missed = [fault.why for fault in history.missed] + [fault.why_harmless for fault in history.faults]
-        why_no_fault = next(filter(None, missed), "")
+        fault_gaps = [fault.why for fault in history.missed] + [fault.why_harmless for fault in history.faults]
+        why_no_fault = next(filter(None, fault_gaps), "")
 
         results = []
         for lines in self.scripts:
+            # Each play has one entry, which is empty if the play reached its end.
             gaps = [played.gap or why_no_fault for played in plays if played.lines == lines]
             if "" in gaps:
                 results.append(checks.passed(self.name, copies=gaps.count("")))

@@ -202,11 +202,12 @@ def by_key(holds: Iterable[H]) -> Iterable[list[H]]:
 
 
 def _late_returns(holds: Iterable[Hold]) -> list[str]:
-    """Return a note if no abandoned hold came back within twice its time to live. A server may ignore that time."""
+    """Return a note if no abandoned hold came back within twice its TTL: the server may ignore the TTL."""
     pairs = (pair for of_key in by_key(holds) for pair in pairwise(of_key))
     returns = [
         (new.grant.end_ns - old.grant.begin_ns, old.ttl_ns) for old, new in pairs if not (old.released or old.renewed)
     ]
+    # Take the hold that came back soonest, relative to its time to live.
     took_ns, ttl_ns = min(returns, key=lambda times_ns: times_ns[0] / times_ns[1], default=(0, 0))
     note = (
         f"an abandoned hold came back only after {took_ns / 1e9:.1f} s, although its time to live was "

@@ -129,7 +129,7 @@ class Freedoms:
         skewed_ns = min((fault.inject_ns for fault in skews), default=NEVER_COMPLETES)
 
         def calm_since_ns(step: AnsweredRequest) -> int:
-            if step.end_ns >= skewed_ns:  # so is each unknown outcome
+            if step.end_ns >= skewed_ns:  # also true for every unknown outcome
                 return NEVER_COMPLETES
             if (step.request, step.answer) == (take, NO):
                 return self.grants_since_ns(step.operation)

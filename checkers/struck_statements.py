@@ -78,11 +78,11 @@ def with_statements(anomalies: Sequence[Anomaly], unreported: Sequence[Anomaly],
     suspects = [_suspects(anomaly, hits, by_key, history) for anomaly in (*anomalies, *unreported)]
 
     # Among equal suspects, prefer the one that explains most anomalies, and then the one that was rarely hit.
-    votes = Counter(cause for found in suspects for cause in {hit.cause for hit in found})
+    votes = Counter(cause for candidates in suspects for cause in {hit.cause for hit in candidates})
     totals = Counter(hit.cause for hit in hits)
     named = []
-    for anomaly, found in zip(anomalies, suspects, strict=False):
-        hit = max(found, key=lambda hit: (votes[hit.cause], -totals[hit.cause]), default=None)
+    for anomaly, candidates in zip(anomalies, suspects, strict=False):
+        hit = max(candidates, key=lambda hit: (votes[hit.cause], -totals[hit.cause]), default=None)
         named.append(replace(anomaly, summary=f"{anomaly.summary}. {_sentence(hit)}") if hit else anomaly)
     return named
 
@@ -100,14 +100,14 @@ def _match(hits: Sequence[_Hit], operations: Sequence[Operation]) -> None:
     for hit in hits:
         if hit.struck.action != "start":
             by_statement[hit.struck.statement].append(hit)
-    for same in by_statement.values():
-        during = [hit for hit in same if hit.open]
-        if len(during) < OWN_SHARE * len(same):
+    for statement_hits in by_statement.values():
+        during_operations = [hit for hit in statement_hits if hit.open]
+        if len(during_operations) < OWN_SHARE * len(statement_hits):
             continue
         # Older operations may be waiting for a lock, or for another delayed statement. So the youngest ones vote.
-        usual = Counter(hit.open[-1].invocation.f for hit in during)
-        for hit in during:
-            plausible = [op for op in hit.open if 4 * usual[op.invocation.f] >= max(usual.values())]
+        votes = Counter(hit.open[-1].invocation.f for hit in during_operations)
+        for hit in during_operations:
+            plausible = [op for op in hit.open if 4 * votes[op.invocation.f] >= max(votes.values())]
             hit.operation = (plausible or hit.open)[-1]
 
 
@@ -122,7 +122,7 @@ def _key_of(operation: Operation) -> Any:
 def _suspects(
     anomaly: Anomaly, hits: Sequence[_Hit], by_key: dict[Any, list[Operation]], history: History
 ) -> list[_Hit]:
-    """Return the hits with the most signs of having caused an anomaly, the earliest first."""
+    """Score each hit as a cause of an anomaly. Return the hits with the best score, the earliest first."""
     witness = [history.events[index] for index in anomaly.witness if 0 <= index < len(history.events)]
     if not witness:
         return []
@@ -137,7 +137,7 @@ def _suspects(
 
     # Each restart repairs the start before it, so only a node's last one can have done lasting harm.
     last_starts = {hit.node: hit for hit in hits if hit.struck.action == "start" and hit.effect_ns <= last_ns}
-    signs: dict[_Hit, float] = dict.fromkeys(last_starts.values(), 1)
+    scores: dict[_Hit, float] = dict.fromkeys(last_starts.values(), 1)
     for hit in hits:
         if hit.effect_ns > last_ns or hit.struck.action == "start":
             continue
@@ -150,21 +150,21 @@ def _suspects(
             # A replica that reports the error has done nothing wrong yet.
             hides_error = operation.outcome != "info" and hit.struck.action != "delay"
             is_late = hit.struck.time_ns < since_ns or hit.struck.held_ns >= NEAR_NS
-            signs[hit] = _ON_KEY + is_in_proof + 2 * (hides_error or is_late)
+            scores[hit] = _ON_KEY + is_in_proof + 2 * (hides_error or is_late)
         elif not has_key and (since_ns <= hit.effect_ns or hit.struck.action == "silence"):
-            signs[hit] = 1 + (operation is None and hit.effect_ns < since_ns + NEAR_NS)
+            scores[hit] = 1 + (operation is None and hit.effect_ns < since_ns + NEAR_NS)
 
     # Clients keep asking for a stuck key, so the statement that asks is hit again and again. Its refusal does nothing.
-    on_key = [hit for hit, count in signs.items() if count == _ON_KEY]
+    on_key = [hit for hit, score in scores.items() if score == _ON_KEY]
     repeats = Counter(hit.struck.statement for hit in on_key)
     for hit in on_key:
         if repeats[hit.struck.statement] == 1:
-            signs[hit] += 0.5
+            scores[hit] += 0.5
         elif hit.struck.action not in ("refuse", "conflict"):
-            signs[hit] += 0.25
+            scores[hit] += 0.25
 
-    most = max(signs.values(), default=0)
-    return [hit for hit, count in signs.items() if count == most]
+    best_score = max(scores.values(), default=0)
+    return [hit for hit, score in scores.items() if score == best_score]
 
 
 def _sentence(hit: _Hit) -> str:

@@ -144,16 +144,17 @@ class Availability:
         if not (outages or tested):
             why = "while a majority was alone, the clients tried too few changes to show an outage"
             return verdict_of(self.name, (), checks=[checks.gap(self.name, why)])
-        first = sorted(outages, key=lambda outage: bool(outage.doubt))[:1]
+        proved_first = sorted(outages, key=lambda outage: bool(outage.doubt))
+        first = proved_first[:1]
         return judged(self.name, history, first, {"periods": tested})
 
     def _periods(self, history: History) -> Iterator[_Period]:
         """Yield the times in which the same crashes and clean partitions were active, each with its majority."""
         faults = history.faults
-        changes = sorted(
+        edges_ns = sorted(
             {ns for fault in faults for ns in (fault.inject_ns, fault.active_ns, fault.heal_ns, fault.end_ns) if ns}
         )
-        for begin_ns, end_ns in pairwise(changes):
+        for begin_ns, end_ns in pairwise(edges_ns):
             if end_ns - begin_ns < OUTAGE_MIN_S * SECOND_NS:
                 continue
             begun = [fault for fault in faults if fault.inject_ns <= begin_ns]
@@ -161,10 +162,12 @@ class Availability:
             if not active or not all(fault.verified for fault in begun):
                 continue
 
-            # After its end, an earlier fault gets as long again as it has lasted.
-            calm_ns = [2 * fault.end_ns - fault.inject_ns for fault in begun if fault.end_ns and fault not in active]
+            # After an earlier fault, the cluster gets as much time to recover as that fault lasted.
+            recovered_ns = [
+                2 * fault.end_ns - fault.inject_ns for fault in begun if fault.end_ns and fault not in active
+            ]
             if majority := self._majority(active):
-                yield _Period(max([begin_ns, *calm_ns]), end_ns, majority)
+                yield _Period(max([begin_ns, *recovered_ns]), end_ns, majority)
 
     def _majority(self, active: Sequence[FaultWindow]) -> list[str]:
         """Return the nodes that hear each other and nobody else, if they are a majority; else nothing."""

@@ -72,8 +72,8 @@ class Divergence:
     def _coverage(self, history: History) -> tuple[list[checks.Check], list[Symptom]]:
         """Return the checks that say which replicas were compared, and a symptom for each one that should have been."""
         events = [op for op in history.non_client_events if op.f == DIGEST and op.key is None]
-        last = {op.node or "": op for op in events if op.type != "invoke"}
-        nodes = sorted({*self._nodes, *last})
+        last_answers = {op.node or "": op for op in events if op.type != "invoke"}
+        nodes = sorted({*self._nodes, *last_answers})
         if len(nodes) < 2:
             return [checks.not_applicable(self.name, "there are no replicas that report digests")], []
 
@@ -94,22 +94,22 @@ class Divergence:
                 )
                 return [checks.not_checked(self.name, why)], []
 
-        left_out = {node: f"{node} {_why_left_out(last.get(node))}" for node in nodes if node not in compared}
+        left_out = {node: f"{node} {_why_left_out(last_answers.get(node))}" for node in nodes if node not in compared}
         listed = "; ".join(left_out.values())
         if not compared:
             # Before 0.4.0, a run did not say whether its system has digests of all states.
-            is_required = not self._is_sparse and (self._nodes or all(op.type == "ok" for op in last.values()))
+            is_required = not self._is_sparse and (self._nodes or all(op.type == "ok" for op in last_answers.values()))
             why = f"no two replicas reported a digest of the same state, so none were compared: {listed}"
             check = checks.not_checked(self.name, why) if is_required else checks.gap(self.name, why)
             return [check], []
 
-        early = {"digests_during_the_run": sum(agreements.values())} if agreements else {}
-        passed = checks.passed(self.name, replicas=len(compared), **early)
+        extra_counts = {"digests_during_the_run": sum(agreements.values())} if agreements else {}
+        passed = checks.passed(self.name, replicas=len(compared), **extra_counts)
         answering = {op.node for op in events if op.type == "ok"}  # if one of these lags, `catch-up` judges that
-        mute = sorted(left_out.keys() - answering)
+        silent_nodes = sorted(left_out.keys() - answering)
         must_answer = self._nodes and not self._is_sparse
-        if must_answer and mute:
-            return [passed], [_uncompared(history, node, left_out[node]) for node in mute]
+        if must_answer and silent_nodes:
+            return [passed], [_uncompared(history, node, left_out[node]) for node in silent_nodes]
         if listed:
             return [passed, checks.gap(self.name, f"not all replicas were compared: {listed}")], []
         return [passed], []
@@ -117,20 +117,22 @@ class Divergence:
 
 def _by_state(history: History) -> list[list[Op]]:
     """Group the last digest of each node by state: first those during the run, then the final ones."""
-    last: dict[str, Op] = {}
-    during: dict[Any, dict[str | None, Op]] = defaultdict(dict)
+    final_by_node: dict[str, Op] = {}
+    during_run: dict[Any, dict[str | None, Op]] = defaultdict(dict)
     for op in (op for op in history.non_client_events if (op.f, op.type) == (DIGEST, "ok")):
         history.value(op, NodeDigest)  # raises if the event is malformed
         if op.key is None:
-            last[op.node or ""] = op
+            final_by_node[op.node or ""] = op
         else:
-            during[freeze([op.key, op.value["at"]])][op.node] = op
+            during_run[freeze([op.key, op.value["at"]])][op.node] = op
 
-    states: dict[Any, list[Op]] = defaultdict(list)
-    for op in last.values():
-        states[freeze(op.value["at"])].append(op)
-    groups = sorted(([*by_node.values()] for by_node in during.values()), key=lambda digests: _earliness(digests[0]))
-    return [*groups, *states.values()]
+    final_by_state: dict[Any, list[Op]] = defaultdict(list)
+    for op in final_by_node.values():
+        final_by_state[freeze(op.value["at"])].append(op)
+    groups = sorted(
+        ([*by_node.values()] for by_node in during_run.values()), key=lambda digests: _earliness(digests[0])
+    )
+    return [*groups, *final_by_state.values()]
 
 
 def _uncompared(history: History, node: str, why: str) -> Symptom:

@@ -148,7 +148,7 @@ def verdict_on_restarts(history: History, lost: Sequence[Finding], outcomes: Seq
 
 
 def _states_after(history: History, fault: FaultWindow, outcomes: Sequence[StateSeen]) -> set[Seen]:
-    """Return what was seen after a fault of the state from before it."""
+    """Return the results of reading back, after a fault, the state that was stored before that fault."""
     end_ns = fault.end_ns or history.events[-1].time
     return {seen for stored_ns, read_ns, seen in outcomes if stored_ns <= fault.inject_ns and end_ns <= read_ns}
 

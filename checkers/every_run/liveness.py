@@ -101,25 +101,25 @@ class Liveness:
 
     def check(self, history: History) -> Verdict:
         """Look at the run's last phase."""
-        marks = [op for op in history.non_client_events if op.process == RUN and op.f == FINAL]
-        if [op.type for op in marks] != ["invoke", "ok"] or not isinstance(marks[0].value, dict):
+        phase_events = [op for op in history.non_client_events if op.process == RUN and op.f == FINAL]
+        if [op.type for op in phase_events] != ["invoke", "ok"] or not isinstance(phase_events[0].value, dict):
             # A run that lacks its last phase is unknown. An imported history never had one.
             is_run = any(op.process == RUN for op in history.non_client_events)
             absent = checks.not_checked if is_run else checks.not_applicable
             return verdict_of(self.name, (), checks=[absent(self.name, "the final operations were not done")])
 
-        begin, end = marks
+        begin, end = phase_events
         self._bound_ns = int((self.bound_s + history.value(begin, _Phase).delay_s) * SECOND_NS)
-        tries, answered, maybe_held = self._read_last_phase(history, begin)
+        tries, last_success, maybe_held = self._read_last_phase(history, begin)
 
         # Failed tries are no symptom if clients stopped because of a later answer, such as that a task is done.
         symptoms = [
             self._symptom(history, begin, tried, may_be_held=bool(maybe_held & {key, None}))
             for (_, key), tried in tries.items()
             if not any(op.answer for op in tried)
-            and (answered.get(key, -1) < tried[-1].invoke or self._is_unsettled(history, tried))
+            and (last_success.get(key, -1) < tried[-1].invoke or self._is_unsettled(history, tried))
         ]
-        served = checks.passed(self.name, keys_served_after_the_faults=len(answered))
+        served = checks.passed(self.name, keys_served_after_the_faults=len(last_success))
         if end.value:  # the phase was cut off
             served = checks.not_checked(self.name, "the time for the final operations ran out before all were done")
         return judged(self.name, history, symptoms, others=[] if symptoms else [served])
@@ -166,12 +166,12 @@ class Liveness:
             return Symptom(seen, doubt="an operation of unknown outcome may have taken it")
 
         # The tries must span the bound, also without those that a stall or a short timeout may have spoilt.
-        calm_ns = max((stall.end_ns for stall in stalls(history)), default=0)
-        calm = [op for op in tried if op.begin_ns >= calm_ns]
-        patient = [op for op in calm if not _is_impatient(op)]
+        last_stall_end_ns = max((stall.end_ns for stall in stalls(history)), default=0)
+        after_stalls = [op for op in tried if op.begin_ns >= last_stall_end_ns]
+        patient = [op for op in after_stalls if not _is_impatient(op)]
         for counted, why, cause in (
             (tried, f"they took less than {self._bound_ns / SECOND_NS:g} s", Cause.UNDECIDED),
-            (calm, "the machine stalled meanwhile", Cause.TOO_SLOW),
+            (after_stalls, "the machine stalled meanwhile", Cause.TOO_SLOW),
             (
                 patient,
                 f"clients waited for less than {PATIENCE_NS / SECOND_NS:g} s (raise --op-timeout)",
@@ -181,22 +181,22 @@ class Liveness:
             if not counted or _lasted_ns(counted[0], counted[-1]) < self._bound_ns:
                 return Symptom(seen, doubt=why, cause=cause)
 
-        if _asks_too_much(history, patient):
+        if _asks_for_ungranted_ttl(history, patient):
             return Symptom(seen, doubt="the service never granted this time to live (change ttl_s)")
         if why := _why_no_baseline(history, begin, last.f):
             return Symptom(seen, doubt=why)
-        able = {op.invocation.node for op in history.operations((last.f,)) if op.answer}
-        if not self._is_refused_by_cluster(begin, patient, able):
+        nodes_with_success = {op.invocation.node for op in history.operations((last.f,)) if op.answer}
+        if not self._is_refused_by_cluster(begin, patient, nodes_with_success):
             return Symptom(seen, doubt="not every node was asked, and perhaps only the leader serves")
         works_elsewhere = any(other.answer and other.begin_ns >= begin.time for other in history.operations([last.f]))
         return Symptom(seen, _stuck(begin, patient)._replace(promise=self._expiry if works_elsewhere else None))
 
-    def _is_refused_by_cluster(self, begin: Op, tried: list[Operation], able: set[str | None]) -> bool:
-        """Return whether enough nodes failed these tries to blame the cluster. `able` nodes have had a success."""
+    def _is_refused_by_cluster(self, begin: Op, tried: list[Operation], nodes_with_success: set[str | None]) -> bool:
+        """Return whether enough nodes failed these tries to blame the cluster."""
         first = tried[0]
         asked = {op.invocation.node for op in tried}
-        if len(asked) == 1 and not _is_generous(begin):  # in old runs, clients never left their node
-            return asked <= able
+        if len(asked) == 1 and not _has_own_timeout(begin):  # in old runs, clients never left their node
+            return asked <= nodes_with_success
         asked_after_bound = {op.invocation.node for op in tried if op.begin_ns - first.begin_ns >= self._bound_ns}
         return len(asked_after_bound) >= int(begin.value.get("nodes", 1))
 
@@ -226,7 +226,7 @@ def _was_settled_elsewhere(history: History, tried: list[Operation]) -> bool:
     return any(call.index > last.index and call.key == last.key and call.node not in asked for call in calls)
 
 
-def _asks_too_much(history: History, tried: list[Operation]) -> bool:
+def _asks_for_ungranted_ttl(history: History, tried: list[Operation]) -> bool:
     """Return whether the tries ask for a time to live that was never granted, and no refusal names a holder.
 
     The service may then reject that time to live as too long or too short, which is no sign of a stuck key.
@@ -260,7 +260,7 @@ def _stuck(begin: Op, tried: list[Operation]) -> Finding:
     return Finding("stuck", summary, events_of(first, last), first.invocation.key)
 
 
-def _is_generous(begin: Op) -> bool:
+def _has_own_timeout(begin: Op) -> bool:
     """Return whether the last phase had its own timeout and took the load off, as it does from 0.4.0 on."""
     return "timeout_s" in begin.value
 
@@ -272,25 +272,27 @@ def _why_unhealthy(history: History, begin: Op) -> str:
         return "not every fault was seen to be gone"
 
     # One unfinished change of members may keep its own node from serving, and no other.
-    late = begin.value.get("late")
+    late_nodes = begin.value.get("late")
     is_majority_up = (
-        isinstance(late, list)
-        and len(late) <= len(unverified)
-        and all(map(unverified[0].may_hit, late) if unverified else ())
+        isinstance(late_nodes, list)
+        and len(late_nodes) <= len(unverified)
+        and all(map(unverified[0].may_hit, late_nodes) if unverified else ())
     )
     return "" if is_majority_up else "not every node served"
 
 
 def _why_no_baseline(history: History, begin: Op, f: str) -> str:
     """Return why an operation is not known to work on the healthy cluster; empty if it is."""
-    first_ns = min((fault.inject_ns for fault in history.faults), default=math.inf)
-    early = list(takewhile(lambda op: op.begin_ns < first_ns, history.operations((f,))))
-    if not any(op.answer for op in early):
+    first_fault_ns = min((fault.inject_ns for fault in history.faults), default=math.inf)
+    before_faults = list(takewhile(lambda op: op.begin_ns < first_fault_ns, history.operations((f,))))
+    if not any(op.answer for op in before_faults):
         return (
-            "it never succeeded before either" if first_ns == math.inf else "it did not work before the faults either"
+            "it never succeeded before either"
+            if first_fault_ns == math.inf
+            else "it did not work before the faults either"
         )
-    timeouts = sum(op.completion is not None and op.completion.error == TIMED_OUT for op in early)
+    timeouts = sum(op.completion is not None and op.completion.error == TIMED_OUT for op in before_faults)
     # If most tries timed out even on the healthy cluster, later timeouts prove nothing, unless the last phase had
     # easier conditions.
-    is_overloaded = history.faults and 2 * timeouts > len(early) and not _is_generous(begin)
+    is_overloaded = history.faults and 2 * timeouts > len(before_faults) and not _has_own_timeout(begin)
     return "it timed out before the faults, too; the machine may be overloaded" if is_overloaded else ""

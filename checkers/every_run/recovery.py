@@ -139,8 +139,8 @@ def _symptom(history: History, served: Op | None, op: Op, silent_nodes: int) -> 
     return Symptom(seen, _never_recovered(served or op, op, silence), doubt, cause, kinds, (node,), op.time, op.time)
 
 
-def _doubt(history: History, node: str, silence: Silence, silent_nodes: int) -> str:
-    """Return why the silence of a node proves nothing; empty if it does. `silent_nodes` counts all such nodes."""
+def _doubt(history: History, node: str, silence: Silence, silent_count: int) -> str:
+    """Return why the silence of a node is no proof of a bug; empty if it is a proof."""
     faults = history.faults
     if silence.excuse:
         return f"the machine may be the cause: {silence.excuse}"
@@ -155,7 +155,7 @@ def _doubt(history: History, node: str, silence: Silence, silent_nodes: int) -> 
     conditions = (other for other in history.non_client_events if other.f == CONDITION)
     unhealed = [fault for fault in faults if not fault.gone]
     is_only_stuck_change = len(unhealed) == 1 and unhealed[0].is_stuck_change
-    if is_only_stuck_change and silent_nodes > 1 and silence.state == "running":
+    if is_only_stuck_change and silent_count > 1 and silence.state == "running":
         # An unfinished change of members explains the silence of its own node, but not that of the others.
         faults = tuple(fault for fault in faults if fault.gone)
         unhealed = [fault for fault in unhealed if fault.active_ns is not None and fault.may_hit(node)]
@@ -166,13 +166,16 @@ def _doubt(history: History, node: str, silence: Silence, silent_nodes: int) -> 
     return f"it had only {silence.waited_s:.0f} s" if silence.waited_s < BOUND_S + longest_ns / SECOND_NS else ""
 
 
-def _has_answered(history: History, since: Op) -> bool:
-    """Return whether a silent node answered a client afterwards. A mistake in `ready` is reported all the same."""
-    if mistakes(history)(since.error or ""):
+def _has_answered(history: History, failed_ready: Op) -> bool:
+    """Return whether a node answered a client after its `ready` check had failed.
+
+    Return False if a mistake in the code of `ready` caused the failure, so that the mistake is still reported.
+    """
+    if mistakes(history)(failed_ready.error or ""):
         return False
     # UNANSWERED operations, such as a disconnect, can succeed without any answer from the server.
     calls = (op.invocation for op in history.operations() if op.answer and op.answer.f not in UNANSWERED)
-    return any(call.index > since.index and call.node == since.node for call in calls)
+    return any(call.index > failed_ready.index and call.node == failed_ready.node for call in calls)
 
 
 def _never_recovered(served: Op, op: Op, silence: Silence) -> Finding:

@@ -78,22 +78,22 @@ class SingleLeader:
 def _went_back(answers: Sequence[Status]) -> Iterator[Symptom]:
     """Yield a symptom each time that the term of a node decreased."""
     highest: dict[tuple[str, object], Status] = {}
-    led: dict[tuple[str, object], Status] = {}
-    has_voters = len({status.node for status in answers}) > 1  # a single node may lead before its term is on disk
+    last_as_leader: dict[tuple[str, object], Status] = {}
+    has_peers = len({status.node for status in answers}) > 1  # a single node may lead before its term is on disk
     for status in answers:
         # Statuses from imported logs may have a key that names their Raft group. Each group counts its own terms.
-        source = status.node, freeze(status.events[-1].key)
-        reign = led.get(source)
+        member = status.node, freeze(status.events[-1].key)
+        reign = last_as_leader.get(member)
         # A server may report the term 0 until it has read its disk, or has heard from its database.
         if reign and 0 < (status.term or 0) < (reign.term or 0) and reign.end_ns < status.begin_ns:
-            yield _forgotten(led.pop(source), status)._replace(bug=source)
-            highest[source] = status
-        elif status.role == "leader" and has_voters:
-            led[source] = status
+            yield _forgotten(last_as_leader.pop(member), status)._replace(bug=member)
+            highest[member] = status
+        elif status.role == "leader" and has_peers:
+            last_as_leader[member] = status
 
-        earlier = highest.setdefault(source, status)
+        earlier = highest.setdefault(member, status)
         if (status.term or 0) >= (earlier.term or 0):
-            highest[source] = status
+            highest[member] = status
             continue
         if status.begin_ns <= earlier.end_ns:  # the two questions overlap, so either may have been answered first
             continue
@@ -108,13 +108,14 @@ def _went_back(answers: Sequence[Status]) -> Iterator[Symptom]:
             nodes=(status.node,),
             begin_ns=earlier.begin_ns,
             end_ns=status.end_ns,
-            bug=source,
+            bug=member,
         )
         # Go on from the lower term, so that one restart does not also excuse a later decrease.
-        highest[source] = status
+        highest[member] = status
 
 
 def _forgotten(reign: Status, status: Status) -> Symptom:
+    """Return the symptom of a node that reports a term below one in which it was the leader."""
     before, after = seconds(reign.end_ns, status.end_ns)
     seen = f"{status.node} led term {reign.term} at {before}, and reported term {status.term} at {after}"
     summary = f"{seen}: a node must have stored a term in which it led"

@@ -50,27 +50,27 @@ class StatementCoverage:
 
     def check(self, history: History) -> Verdict:
         """Return a valid verdict with the counts and the gaps."""
-        numbers = {fault.fault for fault in history.faults if fault.kind == "statement"}
+        fault_numbers = {fault.fault for fault in history.faults if fault.kind == "statement"}
         injections = (op for op in history.non_client_events if (op.f, op.type) == (INJECT, "ok"))
-        faults = [history.value(op, _Injected) for op in injections if op.key in numbers]
+        faults = [history.value(op, _Injected) for op in injections if op.key in fault_numbers]
         seen = {name for fault in faults for name in fault.seen}
-        usual = {name for fault in faults if fault.action != "start" for name in fault.seen}
-        fitting: dict[str, set[str]] = defaultdict(set)
+        seen_after_start = {name for fault in faults if fault.action != "start" for name in fault.seen}
+        eligible: dict[str, set[str]] = defaultdict(set)
         hit: dict[str, set[str]] = defaultdict(set)
         for fault in faults:
-            fitting[fault.action].update(fault.seen if fault.action in ("conflict", "start") else usual)
+            eligible[fault.action].update(fault.seen if fault.action in ("conflict", "start") else seen_after_start)
             hit[fault.action].update(fault.hits)
-        missed = {action: sorted(fitting[action] - names) for action, names in hit.items()}
+        missed = {action: sorted(eligible[action] - names) for action, names in hit.items()}
 
         results = []
         if seen:
             counts = {SEEN: len(seen), HIT: len(seen.difference(*missed.values()))}
             counts |= {HIT_BY + action: len(names) for action, names in hit.items()}
             results.append(checks.passed(self.name, **counts))
-        for action, spared in missed.items():
-            if spared:
-                examples = "; ".join(spared[:NAMED_MAX])
-                why = f"`{action}` missed {len(spared)} of {len(fitting[action])} statements, such as {examples}"
+        for action, missed_names in missed.items():
+            if missed_names:
+                examples = "; ".join(missed_names[:NAMED_MAX])
+                why = f"`{action}` missed {len(missed_names)} of {len(eligible[action])} statements, such as {examples}"
                 results.append(checks.gap(f"statement action {action}", why))
         if not all(fault.is_complete for fault in faults):
             why = "the restarts ended before each step of a start had failed once"

@@ -70,18 +70,21 @@ def errors_without_fault(history: History) -> tuple[str, ...]:
 def unread(history: History) -> str:
     """Return why the successes of a history say nothing about the data: nobody read it. Empty if they say something."""
     columns = history.columns
-    rows = np.flatnonzero((columns.outcome == OK) & (columns.process != INITIAL))
+    ok_rows = np.flatnonzero((columns.outcome == OK) & (columns.process != INITIAL))
     # GIVES are the operations that only write. A transaction reads unless all its parts are writes.
-    may_read = rows[~np.isin(columns.f[rows], [code for code, f in enumerate(columns.fs) if f in GIVES])]
+    write_only_codes = [code for code, f in enumerate(columns.fs) if f in GIVES]
+    may_read = ok_rows[~np.isin(columns.f[ok_rows], write_only_codes)]
     latest_first = may_read[np.argsort(-columns.complete[may_read])]
     last_read = next((row for row in latest_first if not all(_writes(history, row))), None)
     if last_read is None:
-        names = " and ".join(f for code, f in enumerate(columns.fs) if np.any(columns.f[rows] == code))
+        names = " and ".join(f for code, f in enumerate(columns.fs) if np.any(columns.f[ok_rows] == code))
         reason = f"only {names} operations succeeded, and none that reads: nothing checked what became of the values"
-        return reason if len(rows) else ""
+        return reason if len(ok_rows) else ""
 
-    writers = [code for code, f in enumerate(columns.fs) if f in (*GIVES, "txn", "cas")]
-    may_write = np.flatnonzero((columns.outcome != FAIL) & np.isin(columns.f, writers) & (columns.process != INITIAL))
+    write_codes = [code for code, f in enumerate(columns.fs) if f in (*GIVES, "txn", "cas")]
+    may_write = np.flatnonzero(
+        (columns.outcome != FAIL) & np.isin(columns.f, write_codes) & (columns.process != INITIAL)
+    )
     first_write = next(
         (row for row in may_write if columns.fs[columns.f[row]] != "txn" or any(_writes(history, row))), None
     )
@@ -121,7 +124,10 @@ def _reads_only_other_keys(history: History) -> bool:
 
 
 def _writes(history: History, row: SupportsInt) -> list[bool]:
-    """Return for each part of a transaction whether it only writes, as ["w", "x", 1] does. Others are one part."""
+    """Return for each part of a transaction whether it only writes, as ["w", "x", 1] does.
+
+    An operation that is no transaction gives [False].
+    """
     operation = history.operation(int(row))
     invocation = operation.invocation
     parts = (operation.answer or invocation).value if invocation.f == "txn" else None

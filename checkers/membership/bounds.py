@@ -105,7 +105,7 @@ class ViewBounds:
         self._shown = shown
         self._contents = contents
         self._nodes = nodes
-        self._itself = (low, high)
+        self._first_bounds = (low, high)
         self._low = low.copy()
         self._high = high.copy()
         self._reasons = [ITSELF]
@@ -123,16 +123,16 @@ class ViewBounds:
             self._narrowed = False
             for member in members:
                 self._bound_views(member)
-                if found := self._contradiction():
-                    return found
+                if contradiction := self._contradiction():
+                    return contradiction
                 self._bound_member(member)
                 self._bound_by_absence(member)
                 for node in self._nodes:
                     self._left_before(member, *node)
             for node in self._nodes:
                 self._never_back(*node)
-            if found := self._contradiction():
-                return found
+            if contradiction := self._contradiction():
+                return contradiction
             if not self._narrowed:
                 return None
         return None
@@ -171,68 +171,72 @@ class ViewBounds:
         old.
         """
         shows = self._contents[member.id][self._shown[views]]
-        first = _first(shows, ret)
-        if first is None or shows.all():
+        first_shown = _first(shows, ret)
+        if first_shown is None or shows.all():
             return
-        gone = ~shows & (invoke > ret[first])
+        gone = ~shows & (invoke > ret[first_shown])
         if not gone.any():
             return
+
         which = np.zeros(len(self._rows), np.bool_)
         which[views[gone]] = True
-        rows = frozenset((int(self._rows[views[first]]),))
+        rows = frozenset((int(self._rows[views[first_shown]]),))
         self._after(which, member.left.low, Reason("same node", member.id, rows | member.left.low_rows))
         self._happened_before(member.left, which, rows)
-        end = _first(gone, ret)
-        again = shows & (invoke > ret[end])
-        if again.any():
+
+        first_gone = _first(gone, ret)
+        shown_again = shows & (invoke > ret[first_gone])
+        if shown_again.any():
             which[:] = False
-            which[views[again]] = True
-            self._after(which, FOREVER, Reason("same node", member.id, rows | {int(self._rows[views[end]])}))
+            which[views[shown_again]] = True
+            self._after(which, FOREVER, Reason("same node", member.id, rows | {int(self._rows[views[first_gone]])}))
 
     def _never_back(self, views: Places, invoke: Places, ret: Places) -> None:
         """A node's own list was true no earlier than any list that the node had shown before."""
+        # The source of a list has the highest lower bound among the lists that returned before its invocation.
         order = np.argsort(ret)
         low = self._low[views][order]
-        running = np.maximum.accumulate(low)
-        newest = np.maximum.accumulate(np.where(low == running, np.arange(len(low)), 0))
-        before = np.searchsorted(ret[order], invoke) - 1
-        sources = views[order[newest[np.maximum(before, 0)]]]
-        for at in np.flatnonzero((before >= 0) & (self._low[sources] > self._low[views])).tolist():
+        low_so_far = np.maximum.accumulate(low)
+        highest_at = np.maximum.accumulate(np.where(low == low_so_far, np.arange(len(low)), 0))
+        last_returned = np.searchsorted(ret[order], invoke) - 1
+        sources = views[order[highest_at[np.maximum(last_returned, 0)]]]
+
+        for at in np.flatnonzero((last_returned >= 0) & (self._low[sources] > self._low[views])).tolist():
             reason = self._reason(self._low_reason, int(sources[at]))
             self._low_reason[views[at]] = self._add(reason._replace(kind="same node"))
             self._low[views[at]] = self._low[sources[at]]
             self._narrowed = True
 
     def _after(self, which: Chosen, low: int, reason: Reason, *, with_low: bool = False) -> None:
-        """These lists were true after `low`; `with_low`: that also follows from their own lower bounds."""
+        """Raise the lower bounds of the chosen lists. With `with_low`, the new reason includes the old one."""
         which = which & (self._low < low)
         for at, number in self._explain(which, reason, self._low_reason if with_low else None):
             self._low_reason[at] = number
         self._low[which] = low
 
     def _before(self, which: Chosen, high: int, reason: Reason, *, with_high: bool = False) -> None:
-        """These lists were true before `high`; `with_high`: that also follows from their own upper bounds."""
+        """Lower the upper bounds of the chosen lists. With `with_high`, the new reason includes the old one."""
         which = which & (self._high > high)
         for at, number in self._explain(which, reason, self._high_reason if with_high else None):
             self._high_reason[at] = number
         self._high[which] = high
 
-    def _explain(self, which: Chosen, reason: Reason, also: Places | None) -> Iterator[tuple[Any, int]]:
-        """Yield which lists now have which reason: `reason`, joined with each list's own of `also`."""
+    def _explain(self, which: Chosen, reason: Reason, old_reasons: Places | None) -> Iterator[tuple[Any, int]]:
+        """Store `reason`, joined with each list's old reason if given. Yield (mask of lists, number of reason)."""
         if not which.any():
             return
         self._narrowed = True
-        if also is None:
+        if old_reasons is None:
             yield which, self._add(reason)
             return
-        own = also.copy()
-        for number in np.unique(own[which]).tolist():
-            yield which & (own == number), self._add(reason._replace(rows=reason.rows | self._reasons[number].rows))
+        numbers = old_reasons.copy()
+        for number in np.unique(numbers[which]).tolist():
+            yield which & (numbers == number), self._add(reason._replace(rows=reason.rows | self._reasons[number].rows))
 
     def _happened_before(
         self, bounds: Bounds, which: Chosen, rows: frozenset[int] = frozenset(), *, with_low: bool = False
     ) -> None:
-        """It had happened by the earliest upper bound of these lists."""
+        """Lower the upper bound of a join or a leave to the earliest upper bound of the chosen lists."""
         at = int(np.argmin(np.where(which, self._high, np.iinfo(np.int64).max)))
         if self._high[at] < bounds.high:
             also = self._reason(self._low_reason, at).rows if with_low else frozenset()
@@ -243,7 +247,7 @@ class ViewBounds:
     def _happened_after(
         self, bounds: Bounds, which: Chosen, rows: frozenset[int] = frozenset(), *, with_high: bool = False
     ) -> None:
-        """It had not happened yet at the latest lower bound of these lists."""
+        """Raise the lower bound of a join or a leave to the latest lower bound of the chosen lists."""
         at = int(np.argmax(np.where(which, self._low, np.iinfo(np.int64).min)))
         if self._low[at] > bounds.low:
             also = self._reason(self._high_reason, at).rows if with_high else frozenset()
@@ -269,8 +273,8 @@ class ViewBounds:
         low = self._reason(self._low_reason, at)
         high = self._reason(self._high_reason, at)
         itself = ITSELF._replace(rows=frozenset((int(self._rows[at]),)))
-        if self._itself[0][at] >= self._high[at]:  # one reason is enough
+        if self._first_bounds[0][at] >= self._high[at]:  # one reason is enough
             low = itself
-        elif self._low[at] >= self._itself[1][at]:
+        elif self._low[at] >= self._first_bounds[1][at]:
             high = itself
         return Contradiction(at, low, high)

@@ -61,11 +61,11 @@ class MemberViews:
             HistoryError: an operation's value is not as described, or the history's events do not pair.
         """
         members = read(history)
-        found = [*_twice(members), *_removed_before_added(members), *_running(members), *impossible_lists(members)]
+        findings = [*_twice(members), *_removed_before_added(members), *_running(members), *impossible_lists(members)]
         proved = "Every list of members that a client read was true at some moment during the read."
         changes = sum(op.answer is not None for op in history.operations(("join", "leave")))
         situations = {"member_lists": len(members.views), "changes_of_members": changes}
-        return verdict_of(self.name, found, engine=ENGINE, proved=proved, situations=situations)
+        return verdict_of(self.name, findings, engine=ENGINE, proved=proved, situations=situations)
 
 
 def _twice(members: MemberHistory) -> Iterator[Finding]:
@@ -84,6 +84,7 @@ def _twice(members: MemberHistory) -> Iterator[Finding]:
                 calls = f"{call_of(history, other.row)} and {call_of(history, change.row)}"
                 summary = f"{calls} both {did} {show(members.ids[change.id])}, but ids are unique"
                 yield Finding(kind, summary, proof(history, other.row, change.row))
+
     doubled = {number for number, content in enumerate(members.contents) if len(set(content)) < len(content)}
     view = next((view for view in members.views if view.shown in doubled), None)
     if view is not None:
@@ -113,11 +114,11 @@ def _running(members: MemberHistory) -> Iterator[Finding]:
     history = members.history
     joins = by_name(members.joins)
     added = {join.id: join for join in members.joins if join.id is not None}
-    told: set[str] = set()
+    reported: set[str] = set()
     for answer in members.running:
         join = added.get(answer.id) if answer.id is not None else joins.get(answer.name, [None])[0]
-        if join is not None and answer.name not in told:
-            told.add(answer.name)
+        if join is not None and answer.name not in reported:
+            reported.add(answer.name)
             summary = (
                 f"{call_of(history, answer.row)} says that {show(answer.name)} is {answer.what}, but that member has "
                 f"no server: {call_of(history, join.row)} added only its name"

@@ -29,17 +29,22 @@ def impossible_lists(members: MemberHistory) -> Iterator[Finding]:
     bounded = [view for view in members.views if view.node is None or view.ret < alive_until[view.node]]
     lists = _Lists(members, bounded)
     first_bounds = _FirstBounds(members, lists)
-    rest = list(range(len(members.ids)))
-    while rest:
-        found = lists.bounds().narrow([first_bounds.of(number) for number in rest])
-        if found is None:
+
+    remaining = list(range(len(members.ids)))
+    while remaining:
+        conflict = lists.bounds().narrow([first_bounds.of(number) for number in remaining])
+        if conflict is None:
             break
-        yield _finding(members, bounded[found.view], found)
-        rest = [number for number in rest if number not in (found.low.id, found.high.id)]
-    others = [view for view in members.views if view.node is not None and view.ret >= alive_until[view.node]]
-    for number in rest:
+        yield _finding(members, bounded[conflict.view], conflict)
+        remaining = [number for number in remaining if number not in (conflict.low.id, conflict.high.id)]
+
+    # After a restart, a node's own list may go back. It is wrong only if it shows a member that was not added yet.
+    after_restart = [view for view in members.views if view.node is not None and view.ret >= alive_until[view.node]]
+    for number in remaining:
         joined = first_bounds.of(number).joined
-        view = next((view for view in others if lists.shown[number, view.shown] and view.ret <= joined.low), None)
+        view = next(
+            (view for view in after_restart if lists.shown[number, view.shown] and view.ret <= joined.low), None
+        )
         if view is not None:
             itself = Reason("itself", None, frozenset((view.row,)))
             yield _finding(members, view, Contradiction(0, Reason("shown", number, joined.low_rows), itself))
@@ -68,8 +73,8 @@ class _Lists:
         for at, view in enumerate(views):
             if view.node is not None:
                 of_node[view.node].append(at)
-        places = [np.array(found, np.int64) for found in of_node.values()]
-        self._nodes = [(found, self._invoke[found], self._ret[found]) for found in places]
+        places = [np.array(positions, np.int64) for positions in of_node.values()]
+        self._nodes = [(positions, self._invoke[positions], self._ret[positions]) for positions in places]
 
     def bounds(self) -> ViewBounds:
         """Return the first bounds. A node's own list may be old, so it has no lower one."""
@@ -112,6 +117,7 @@ class _FirstBounds:
         return MemberBounds(number, self._joined(number, names, by_fault), self._left(number, names, by_fault))
 
     def _joined(self, number: int, names: set[str], by_fault: bool) -> Bounds:
+        """Return the bounds on when a member joined. By default, it was a member before the first event."""
         joins = [join for name in names for join in self._joins.get(name, ())]
         certain = next((join for join in joins if join.id == number), None)
         if certain is not None:
@@ -130,6 +136,7 @@ class _FirstBounds:
         return Bounds(_BEFORE - 1, _BEFORE)
 
     def _left(self, number: int, names: set[str], by_fault: bool) -> Bounds:
+        """Return the bounds on when a member left, which may be never."""
         leaves = [leave for name in names for leave in self._leaves.get(name, ())]
         certain = next((leave for leave in leaves if leave.id == number), None)
         if certain is not None:
@@ -157,14 +164,14 @@ def _alive_until(members: MemberHistory) -> dict[str, int]:
     return {node: place(history, min(times)) if times else FOREVER for node, times in begins.items()}
 
 
-def _finding(members: MemberHistory, view: View, found: Contradiction) -> Finding:
+def _finding(members: MemberHistory, view: View, contradiction: Contradiction) -> Finding:
     """Return the finding of a list that was never true."""
     history = members.history
-    low = found.low
-    high = found.high
+    low = contradiction.low
+    high = contradiction.high
     number = high.id if high.id is not None else low.id
     assert number is not None, "a list's own bounds leave it a moment"
-    kind, why = _kind(found, name_of(members, number))
+    kind, why = _kind(contradiction, name_of(members, number))
     others = sorted((low.rows | high.rows) - {view.row})
     known = [call_of(history, row) for row in others[:MAX_NAMED]]
     more = [f"{len(others) - MAX_NAMED} more"] if len(others) > MAX_NAMED else []
@@ -175,15 +182,15 @@ def _finding(members: MemberHistory, view: View, found: Contradiction) -> Findin
     return Finding(kind, summary, proof(history, *others, view.row), wrong=history.operation(view.row))
 
 
-def _kind(found: Contradiction, name: str) -> tuple[str, str]:
+def _kind(conflict: Contradiction, name: str) -> tuple[str, str]:
     """Return the kind of a contradiction, and why the list cannot be true."""
-    kinds = (found.low.kind, found.high.kind)
+    kinds = (conflict.low.kind, conflict.high.kind)
     if "same node" in kinds:
         return "view went back", "this node had returned a newer list before"
     if kinds == ("itself", "shown"):
         return "member that had left", f"{name} had left before"
     if kinds == ("shown", "itself"):
         return "member never added", f"nobody had added {name}"
-    if "itself" in kinds or (kinds == ("not shown", "not shown") and found.low.id == found.high.id):
+    if "itself" in kinds or (kinds == ("not shown", "not shown") and conflict.low.id == conflict.high.id):
         return "missing member", f"{name} was a member at that time"
     return "lists disagree", "no order of the changes explains this list together with the others"

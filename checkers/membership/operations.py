@@ -87,19 +87,19 @@ class MemberHistory:
         """Return the number of the member with an id, and note its name."""
         if type(name) is not str or member is None:
             raise TypeError(name)
-        found = self._numbers.setdefault(freeze(member), len(self.ids))
-        if found == len(self.ids):
+        number = self._numbers.setdefault(freeze(member), len(self.ids))
+        if number == len(self.ids):
             self.ids.append(member)
             self.names.append(set())
-        self.names[found].add(name)
-        return found
+        self.names[number].add(name)
+        return number
 
     def content(self, result: int, pairs: Callable[[Any], Iterable[tuple[Any, Any]]]) -> int:
         """Return the number of the list in a value of History.columns. Each different value is read once."""
         if result not in self._shown:
-            found = [self.number(*pair) for pair in pairs(self.history.columns.values[result])]
+            numbers = [self.number(*pair) for pair in pairs(self.history.columns.values[result])]
             self._shown[result] = len(self.contents)
-            self.contents.append(tuple(found))
+            self.contents.append(tuple(numbers))
         return self._shown[result]
 
 
@@ -110,17 +110,17 @@ def read(history: History) -> MemberHistory:
         HistoryError: an operation's value is not as MemberViews says, or the history's events do not pair.
     """
     nodes = _nodes(history)
-    found = MemberHistory(history, {node for node in nodes.values() if node is not None})
+    members = MemberHistory(history, {node for node in nodes.values() if node is not None})
     columns = history.columns
     for f, reader in _READERS.items():
         if f not in columns.fs:
             continue
         for row in np.flatnonzero((columns.f == columns.fs.index(f)) & (columns.outcome != FAIL)).tolist():
             try:
-                reader(found, row, nodes[int(columns.process[row])])
+                reader(members, row, nodes[int(columns.process[row])])
             except (LookupError, TypeError, ValueError, AttributeError) as error:
                 raise history.malformed(history.operation(row).events[-1]) from error
-    return found
+    return members
 
 
 def place(history: History, time_ns: int) -> int:
@@ -135,8 +135,8 @@ def _nodes(history: History) -> dict[int, str | None]:
     return {process: history.invocation(row).node for process, row in rows}
 
 
-def _change(found: MemberHistory, row: int) -> MembershipChange:
-    columns = found.history.columns
+def _change(members: MemberHistory, row: int) -> MembershipChange:
+    columns = members.history.columns
     name = columns.keys[columns.key[row]]
     invoke = int(columns.invoke[row])
     if type(name) is not str:
@@ -144,55 +144,55 @@ def _change(found: MemberHistory, row: int) -> MembershipChange:
     if columns.outcome[row] == INFO:
         return MembershipChange(row, name, None, invoke, FOREVER)
     member = columns.values[columns.result[row]]["id"]
-    return MembershipChange(row, name, found.number(member, name), invoke, int(columns.complete[row]))
+    return MembershipChange(row, name, members.number(member, name), invoke, int(columns.complete[row]))
 
 
-def _join(found: MemberHistory, row: int, node: str | None) -> None:
-    found.joins.append(_change(found, row))
+def _join(members: MemberHistory, row: int, node: str | None) -> None:
+    members.joins.append(_change(members, row))
 
 
-def _leave(found: MemberHistory, row: int, node: str | None) -> None:
-    found.leaves.append(_change(found, row))
+def _leave(members: MemberHistory, row: int, node: str | None) -> None:
+    members.leaves.append(_change(members, row))
 
 
 def _view(
-    found: MemberHistory, row: int, pairs: Callable[[Any], Iterable[tuple[Any, Any]]], node: str | None
+    members: MemberHistory, row: int, pairs: Callable[[Any], Iterable[tuple[Any, Any]]], node: str | None
 ) -> int | None:
     """Add a list, and return the number of its value in History.columns; None for an unknown outcome."""
-    columns = found.history.columns
+    columns = members.history.columns
     if columns.outcome[row] == INFO:
         return None
     result = int(columns.result[row])
-    shown = found.content(result, pairs)
-    found.views.append(View(row, shown, int(columns.invoke[row]), int(columns.complete[row]), node))
+    shown = members.content(result, pairs)
+    members.views.append(View(row, shown, int(columns.invoke[row]), int(columns.complete[row]), node))
     return result
 
 
-def _members(found: MemberHistory, row: int, node: str | None) -> None:
-    _view(found, row, _pairs, None)
+def _members(members: MemberHistory, row: int, node: str | None) -> None:
+    _view(members, row, _pairs, None)
 
 
-def _health(found: MemberHistory, row: int, node: str | None) -> None:
+def _health(members: MemberHistory, row: int, node: str | None) -> None:
     if node is None:
         raise ValueError("the health report does not say which node it came from")
-    result = _view(found, row, _described, node)
+    result = _view(members, row, _described, node)
     if result is not None:
-        for member in found.history.columns.values[result]:
+        for member in members.history.columns.values[result]:
             healthy = member.get("healthy")
             if healthy not in (None, True, False):
                 raise TypeError(healthy)
             if healthy is True:
-                number = found.number(member["id"], member["name"])
-                found.running.append(Running(row, member["name"], number, "healthy"))
+                number = members.number(member["id"], member["name"])
+                members.running.append(Running(row, member["name"], number, "healthy"))
 
 
-def _leader(found: MemberHistory, row: int, node: str | None) -> None:
-    columns = found.history.columns
+def _leader(members: MemberHistory, row: int, node: str | None) -> None:
+    columns = members.history.columns
     if columns.outcome[row] != INFO and columns.result[row] > 0:
         name = columns.values[columns.result[row]]
         if type(name) is not str:
             raise TypeError(name)
-        found.running.append(Running(row, name, None, "the leader"))
+        members.running.append(Running(row, name, None, "the leader"))
 
 
 def _pairs(value: Any) -> Iterator[tuple[Any, Any]]:
@@ -206,10 +206,10 @@ def _described(value: Any) -> Iterator[tuple[Any, Any]]:
 
 def by_name(changes: Iterable[MembershipChange]) -> dict[str, list[MembershipChange]]:
     """Return changes by the name of the member."""
-    found: dict[str, list[MembershipChange]] = defaultdict(list)
+    grouped: dict[str, list[MembershipChange]] = defaultdict(list)
     for change in changes:
-        found[change.name].append(change)
-    return found
+        grouped[change.name].append(change)
+    return grouped
 
 
 _READERS: Final[dict[str, Callable[[MemberHistory, int, str | None], None]]] = {

@@ -73,6 +73,7 @@ class OwnPromise:
         return verdict_of(self.name, findings, checks=[*outcome, *gaps], one_for_each=("key",))
 
     def _by_evidence(self) -> checks.Check:
+        """Return the check of a promise that nothing broke: it passes only with evidence."""
         if self.evidence:
             return checks.passed(self.name, answers=len(self.evidence))
         lack = "yielded no Kept" if isinstance(self._rule, HistoryRule) else "would have accepted other answers, too"
@@ -152,5 +153,6 @@ class MissingCode:
 
 
 def _mistake(name: str, error: ContractError) -> Verdict:
+    """Return the unknown verdict for a mistake in the user's code."""
     check = checks.not_checked(name, str(error), Cause.CONTRACT_BROKEN)
     return Verdict(status="unknown", cause=check.cause, checks=(check,))

@@ -37,11 +37,11 @@ class CountedPromise:
         verdict = replace(verdict, anomalies=self._named(verdict.anomalies), unreported=self._named(verdict.unreported))
 
         # If `without` excuses all anomalies, the other situations are evidence.
-        times = next(iter(verdict.situations.values()), 0)
-        times_kept = times - len(verdict.anomalies) - len(verdict.unreported)
-        if times_kept > 0:
+        evidence_count = next(iter(verdict.situations.values()), 0)
+        kept_count = evidence_count - len(verdict.anomalies) - len(verdict.unreported)
+        if kept_count > 0:
             missed = {name: 0 for name, count in verdict.situations.items() if not count and name != SITUATIONS}
-            return replace(verdict, situations={SITUATIONS: times_kept, **missed})
+            return replace(verdict, situations={SITUATIONS: kept_count, **missed})
 
         if verdict.status != "valid" or verdict.anomalies:
             return verdict

@@ -82,12 +82,13 @@ class OwnSpecification:
     def depends_on(self, step: AnsweredRequest, changes: Iterable[AnsweredRequest]) -> bool:
         """Return whether a server that had lost some earlier changes could have given a wrong answer to a request."""
         row = step.operation.row
-        former = {value for change in changes for value in self.met[change.operation.row]} - self.met[row]
-        if any(self._rejects(value, self._requests[row]) for value in former):
+        old_states = {value for change in changes for value in self.met[change.operation.row]} - self.met[row]
+        if any(self._rejects(value, self._requests[row]) for value in old_states):
             return True
-        return any(not self._rejects(value, other) for other in self._forbidden_answers(step) for value in former)
+        return any(not self._rejects(value, other) for other in self._forbidden_answers(step) for value in old_states)
 
     def _forbidden_answers(self, step: AnsweredRequest) -> Iterator[Request]:
+        """Yield the other answers to a request that the rule rejects in every state that the request may have met."""
         row = step.operation.row
         for other in _other_answers(self._requests[row]):
             if all(self._rejects(value, other) for value in self.met[row]):
@@ -125,6 +126,7 @@ class OwnSpecification:
         return [state for state in seen if not any(self._is_overdue(self._steps[row], step) for row in state.timers)]
 
     def _is_overdue(self, timer: AnsweredRequest, step: AnsweredRequest) -> bool:
+        """Return whether the time to live that `timer` started must have run out before a step."""
         assert isinstance(self._rule, StepRule)
         if self._rule.expires_within_s is None:
             return False
@@ -139,6 +141,7 @@ class OwnSpecification:
         return step.calm_ns(started_ns) > ttl_ns * (1 + CLOCKS_AGREE) + self._rule.expires_within_s * SECOND_NS
 
     def _timers_after(self, timers: frozenset[int], step: AnsweredRequest) -> frozenset[int]:
+        """Return the timers that run after a successful step. A renewal or an end stops the old timers of its grant."""
         if step.request in (Role.RENEW, Role.END):
             timers = frozenset(row for row in timers if self._steps[row].grant != step.grant)
         starts_timer = step.ttl_ns and isinstance(self._rule, StepRule)
@@ -206,6 +209,7 @@ def _by_model(model: ModelRule, state: Hashable, request: Request) -> Hashable:
 
 
 def _other_answers(request: Request) -> Iterator[Request]:
+    """Yield copies of a request with other answers: the opposite outcome, and some different results."""
     if not request.ok:
         yield replace(request, outcome="ok", _result=UnknownResult)
         return

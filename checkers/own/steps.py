@@ -52,8 +52,8 @@ class KeyJudge:
 
     def results(self) -> Iterator[Finding | EvidencePiece | checks.Check]:
         """Yield for each key its first wrong answer, or its evidence, or why it is undecided."""
-        telling = Requests(request for request in self._operations if not self._is_lost_read(request))
-        for key, requests in telling.by_key().items():
+        informative = Requests(request for request in self._operations if not self._is_lost_read(request))
+        for key, requests in informative.by_key().items():
             with guarded(f"the promise {self._promise.name}"):
                 try:
                     results = [*self._of_key(requests)]
@@ -63,13 +63,14 @@ class KeyJudge:
 
         if self.unjudged_keys:
             name = self._promise.name
-            share = f"{self.unjudged_keys} of {len(telling.by_key())} keys"
+            share = f"{self.unjudged_keys} of {len(informative.by_key())} keys"
             yield checks.gap(name, f"on {share}, {name} needed the result of a lost answer, and judged no later one")
 
     def _is_lost_read(self, request: Request) -> bool:
         return request.outcome == "unknown" and self._roles.get(request.f) is Role.READ
 
     def _of_key(self, requests: Requests) -> Iterator[Finding | EvidencePiece | checks.Check]:
+        """Yield the first wrong answer on one key, or else the key's evidence."""
         steps = self._freedoms.applied_to([*map(self._step_of, requests)], Role.TAKE)
         by_row = {self._operations[request].row: request for request in requests}
         specification = OwnSpecification(self._rule, {step.operation.row: step for step in steps}, by_row)
@@ -79,6 +80,7 @@ class KeyJudge:
         if wrong:
             yield self._finding(by_row[wrong.operation.row], changes, specification)
             return
+
         if any(step.answer != UNKNOWN and ANYTHING in specification.met[step.operation.row] for step in steps):
             self.unjudged_keys += 1
         for step in steps:
@@ -100,14 +102,14 @@ class KeyJudge:
     def _piece(
         self, answer: AnsweredRequest, changes: Sequence[AnsweredRequest], specification: OwnSpecification
     ) -> EvidencePiece:
+        """Return an answer as evidence, tied to the last earlier change if the answer depends on earlier changes."""
         earlier = [step for step in changes if step.operation.ret < answer.operation.invoke]
         if not specification.depends_on(answer, earlier):
             return EvidencePiece(self._promise, answer.operation, answer.operation, ONLY_NOW)
         last = max(earlier, key=lambda step: step.operation.ret)
         has_expired = last.ttl_ns and answer.may_be_after(last.valid_until_ns)
-        return EvidencePiece(
-            self._promise, last.operation, answer.operation, ONLY_NOW if has_expired else NEVER_COMPLETES
-        )
+        binds_until_ns = ONLY_NOW if has_expired else NEVER_COMPLETES
+        return EvidencePiece(self._promise, last.operation, answer.operation, binds_until_ns)
 
     def _finding(
         self, request: Request, changes: Sequence[AnsweredRequest], specification: OwnSpecification
