@@ -106,7 +106,7 @@ class VdsoImage:
         """Return the image with our patch, without a skew."""
         image = bytearray(self.original)
         image[self.payload : self.probe] = self.architecture.code.ljust(self.probe - self.payload, b"\0")
-        for name, (first, last) in zip(self.entries, self.jumps(), strict=True):
+        for name, (first, last) in zip(self.entries, self.jumps()):
             image[first:last] = self.architecture.jump(self.payload + self.architecture.stubs[name] - first)
         return bytes(image)
 

@@ -98,7 +98,12 @@ def test_only_an_address_becomes_part_of_a_rule(text: str) -> None:
 @pytest.mark.parametrize("path", sorted(Path(processes.__file__).parent.glob("*.py")), ids=lambda path: path.name)
 def test_the_agent_needs_nothing_but_python_3_9(path: Path) -> None:
     """Every file of the agent parses as Python 3.9. test_layers.py checks its imports."""
-    ast.parse(path.read_text(), feature_version=(3, 9))
+    tree = ast.parse(path.read_text(), feature_version=(3, 9))
+
+    # The rest of the source passes keywords to these functions, which needs Python 3.10.
+    newer = {("zip", "strict"), ("dataclass", "slots"), ("dataclass", "kw_only")}
+    calls = [node for node in ast.walk(tree) if isinstance(node, ast.Call)]
+    assert not newer & {(ast.unparse(call.func), keyword.arg) for call in calls for keyword in call.keywords}
 
 
 @pytest.mark.parametrize("name", PARTS)
