@@ -53,7 +53,7 @@ def _transaction(op: Op, unknown: bool) -> tuple[tuple[str, Any, Any], ...]:
     A transaction of unknown outcome has null in place of what it read, which tells nothing.
     """
     parts: Any = op.value if isinstance(op.value, list | tuple) else [None]
-    if not all(isinstance(part, list | tuple) and len(part) == 3 and part[0] in _FS for part in parts):
+    if not all(isinstance(part, list | tuple) and len(part) == 3 and freeze(part[0]) in _FS for part in parts):
         raise unreadable(op, "a list of [read, register, value] and [write, register, value]")
     steps = [(_FS[f], freeze(name), freeze(value)) for f, name, value in parts]
     return tuple(step for step in steps if step[0] == "write" or not (unknown and step[2] is None))

@@ -210,7 +210,8 @@ def _beyond(item: Object, counted: _Counted, proof: Sequence[int], *, smallest: 
         f"those that were open during it, make {bound}" + ("" if smallest else f" ({NOT_SMALLEST})")
     )
     failed = failed_calls(item.history, "add", item.key, range(int(end[0])))
-    fitting = (call for call in failed if (call.invocation.value > 0) == (value > high))
+    with_amount = (call for call in failed if isinstance(call.invocation.value, int | float))
+    fitting = (call for call in with_amount if (call.invocation.value > 0) == (value > high))
     return item.finding(KIND, summary, proof, failed=fitting)
 
 

@@ -156,3 +156,8 @@ def test_a_value_that_is_no_integer_is_an_error(wording) -> None:
 def test_nothing_happened() -> None:
     """An empty history is valid."""
     assert Counter().check(History([])).status == "valid"
+
+
+def test_a_failed_addition_without_an_amount_hides_no_anomaly() -> None:
+    history = draw("add -! : []", "add 1 :   []", "read 5 :     []")
+    assert Counter().check(history).status == "invalid"

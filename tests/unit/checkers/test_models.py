@@ -234,3 +234,9 @@ def test_a_lost_write_of_kv_matters_as_long_as_a_read_shows_it(steps):
     for op, last in zip(kinds, until, strict=True):
         shown = [row for row, read in enumerate(kinds) if read.f == "get" != op.f and op.value in read.value]
         assert last >= max(shown, default=-1)
+
+
+def test_a_micro_operation_that_begins_with_a_list_is_an_error() -> None:
+    parts = [[["read"], "x", 1]]
+    with pytest.raises(HistoryError, match="txn"):
+        _check("multi-register", (0, "txn", parts, parts))
