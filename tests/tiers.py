@@ -24,7 +24,7 @@ SLOW_FILES = {
     "real/": "*",
     "released/": "old_names plans surface",
     "simulated/": """
-        a_few_seeds broken_promises failover matrix messages own_primitives scenarios schedules search
+        a_few_seeds broken_promises failover load matrix messages own_primitives scenarios schedules search
         services unknown_leaders walks
     """,
     "unit/checkers/": """
@@ -39,7 +39,7 @@ SLOW_FILES = {
         *_runs campaign generator handovers hosts hunt interrupt leader_only life_cycles lock_workload maelstrom_parts
         mangled_histories mute_nodes night plain_services pool progress replica_watch runner shared_locks_and_periods
         silent_nodes times_to_live worker_programs workers_evidence wrong_systems wrong_verdicts
-        every_subject exact workers_of_functions
+        broken_replicas every_subject exact workers_of_functions
     """,
     "unit/kernel/formats/": "*",
     "unit/nemesis/": "scenario_plans",

@@ -257,6 +257,7 @@ def test_a_sessions_promises_stand_as_they_did(tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize("path", sorted(HERE.glob("*/cases/regressions/*")), ids=lambda path: path.stem)
+@pytest.mark.slow
 def test_a_case_finds_its_bug_again(path, tmp_path, monkeypatch):
     """Its tables are read, and a replay shows its kind of anomaly."""
     monkeypatch.chdir(tmp_path)
