@@ -12,15 +12,15 @@ from urllib.parse import unquote, urlsplit
 
 from kingslayer.clusters.packages.answers import answered_by_caller
 
-_OF_THE_SYSTEM: Final = (Path("/"), Path("/usr"), Path("/usr/local"))
+_SYSTEM_PREFIXES: Final = (Path("/"), Path("/usr"), Path("/usr/local"))
 """Every node has its own."""
 
 
 def installation_of(program: Path) -> list[Path]:
     """Return a program's installation prefix, which has `bin` and `lib`; empty if it has none, or a system-wide one."""
     prefix = program.parent.parent
-    is_own = program.parent.name == "bin" and (prefix / "lib").is_dir() and prefix not in _OF_THE_SYSTEM
-    return [prefix] if is_own else []
+    is_separate_prefix = program.parent.name == "bin" and (prefix / "lib").is_dir() and prefix not in _SYSTEM_PREFIXES
+    return [prefix] if is_separate_prefix else []
 
 
 @answered_by_caller
@@ -31,10 +31,10 @@ def virtual_environment_of(program: Path) -> list[Path]:
         return []
     homes = re.findall(r"(?m)^home\s*=\s*(/.*?)\s*$", settings.read_text(errors="replace"))
     interpreters = [(venv / "bin/python").resolve(), *(Path(home, "python") for home in homes)]  # uv's home is a link
-    found = [venv, *(prefix for interpreter in interpreters for prefix in installation_of(interpreter))]
-    for packages in venv.glob("lib/*/site-packages"):
-        found += _editable(packages)
-    return [path for path in dict.fromkeys(found) if path.exists()]
+    folders = [venv, *(prefix for interpreter in interpreters for prefix in installation_of(interpreter))]
+    for site_packages in venv.glob("lib/*/site-packages"):
+        folders += _editable_sources(site_packages)
+    return [path for path in dict.fromkeys(folders) if path.exists()]
 
 
 def modules_in(folder: Path) -> list[Path]:
@@ -43,10 +43,11 @@ def modules_in(folder: Path) -> list[Path]:
     return sorted(path for path in {*folder.glob("*.py"), *packages} if path.exists())
 
 
-def _editable(packages: Path) -> Iterator[Path]:
-    for file in packages.glob("*.pth"):
+def _editable_sources(site_packages: Path) -> Iterator[Path]:
+    """Yield the source folders of the packages that are installed in editable mode."""
+    for file in site_packages.glob("*.pth"):
         yield from (Path(line) for line in file.read_text(errors="replace").splitlines() if line.startswith("/"))
-    for file in packages.glob("*.dist-info/direct_url.json"):  # setuptools uses an import hook instead of a path
+    for file in site_packages.glob("*.dist-info/direct_url.json"):  # setuptools uses an import hook instead of a path
         with suppress(ValueError, LookupError, TypeError):
             if (origin := json.loads(file.read_bytes()))["dir_info"]["editable"]:
                 yield Path(unquote(urlsplit(origin["url"]).path))

@@ -94,7 +94,7 @@ def libraries(files: Path) -> str:
 
 @contextmanager
 def partial_folder(folder: Path) -> Iterator[Path]:
-    """Give an empty folder `partial` in `folder`, and remove it at the end, with what a killed process left in it."""
+    """Yield the empty subfolder `partial`, and remove it afterwards. A killed process's leftovers are removed first."""
     partial = folder / "partial"
     shutil.rmtree(partial, ignore_errors=True)
     partial.mkdir(mode=0o700)
@@ -106,7 +106,10 @@ def partial_folder(folder: Path) -> Iterator[Path]:
 
 @contextmanager
 def progress(doing: str, every_s: float | None = None) -> Iterator[None]:
-    """Log what is being done, and repeat that after `every_s` or PROGRESS_S. The repeats have `since_s`."""
+    """Log `doing`, and repeat it every `every_s` (default: PROGRESS_S) until the block ends.
+
+    The repeated log records carry the start time as `since_s`.
+    """
     ended = threading.Event()
     began = {"since_s": time.monotonic()}
 
@@ -125,7 +128,7 @@ def progress(doing: str, every_s: float | None = None) -> Iterator[None]:
 
 
 def _fetch(server: Server, files: Path) -> None:
-    """Try one source after the other. The files appear in one step."""
+    """Unpack the server from the first source that works, and rename the result to `files` atomically."""
     what = f"{server.name} {server.version}"
     errors: list[SourceError] = []
     for source in server.sources:
@@ -144,11 +147,12 @@ def _fetch(server: Server, files: Path) -> None:
                 return
         except SourceError as error:
             errors.append(error)
-    others = "choose another version, or test your own build with --binary FILE or --image NAME"
+
+    alternatives = "choose another version, or test your own build with --binary FILE or --image NAME"
     if all(isinstance(error, NotPublished) for error in errors):
-        raise UsageError(f"{what} is not a known version: {errors[-1]}", others)
+        raise UsageError(f"{what} is not a known version: {errors[-1]}", alternatives)
     tried = "".join(f"\n  - {error}" for error in errors)
-    hint = f"make one of these sources reachable, unpack the server into {files} yourself, {others}"
+    hint = f"make one of these sources reachable, unpack the server into {files} yourself, {alternatives}"
     raise ClusterError(
         f"the download failed: no source has {what} for {platform.machine()}. These sources were tried:{tried}", hint
     )
@@ -158,8 +162,9 @@ def require_version(server: Server, package: Path) -> None:
     """Check that a Debian package has the version of a server.
 
     Raises:
-        SourceError: it has another one, because the suite has moved on.
+        SourceError: the Debian suite now has another version.
     """
+    # The version may have an epoch, such as "1:", which a file name spells "1%3a".
     if not re.search(rf"_(\d+%3a)?{re.escape(server.version)}(?!\d)", package.name):
         raise SourceError(
             f"the downloaded package {package.name} is rejected: it is not the requested version {server.version}"

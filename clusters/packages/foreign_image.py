@@ -61,8 +61,8 @@ class Image(NamedTuple):
         """Return the path in the image of a program on its PATH, in its working folder or at its top."""
         for folder in (*self.environment["PATH"].split(":"), self.workdir, "/"):
             path = PurePosixPath("/", folder, name)
-            found = self.folder / path.relative_to("/")
-            if os.path.islink(found) or os.path.isfile(found):  # a link has its meaning only in the image
+            on_host = self.folder / path.relative_to("/")
+            if os.path.islink(on_host) or os.path.isfile(on_host):  # a link has its meaning only in the image
                 return str(path)
         return None
 
@@ -75,23 +75,23 @@ def unpack_image(name: str) -> Image:
         UsageError: the engine has no such image, or it is for another kind of machine.
         ClusterError: no engine answers, or the cache cannot be written.
     """
-    found = _inspect(name)
-    if (found["Os"], found["Architecture"]) != ("linux", go_machine()):
+    metadata = _inspect(name)
+    if (metadata["Os"], metadata["Architecture"]) != ("linux", go_machine()):
         what = (
-            f"the image {name} was built for {found['Os']}/{found['Architecture']}, "
+            f"the image {name} was built for {metadata['Os']}/{metadata['Architecture']}, "
             f"but the nodes run Linux on {platform.machine()}"
         )
         raise UsageError(what, f"build or pull it with --platform linux/{go_machine()}")
-    identity = found["Id"]
-    config = found.get("Config") or {}
+    image_id = metadata["Id"]
+    config = metadata.get("Config") or {}
 
     def fill(folder: Path) -> None:
-        with progress(f"unpacking the image {name}"), container(identity, "none") as created:
-            _export(created, folder)
+        with progress(f"unpacking the image {name}"), container(image_id, "none") as container_id:
+            _export(container_id, folder)
 
     return Image(
-        id=identity,
-        folder=copy_once(f"{PREFIX}{identity.rpartition(':')[2][:16]}-{LAYOUT}", f"the image {name}", fill),
+        id=image_id,
+        folder=copy_once(f"{PREFIX}{image_id.rpartition(':')[2][:16]}-{LAYOUT}", f"the image {name}", fill),
         entrypoint=tuple(config.get("Entrypoint") or ()),
         command=tuple(config.get("Cmd") or ()),
         environment={"PATH": PATH} | dict(variable.partition("=")[::2] for variable in config.get("Env") or ()),
@@ -140,45 +140,46 @@ def container(image: str, program: str, *arguments: str) -> Iterator[str]:
 
 
 def _inspect(name: str) -> dict[str, Any]:
+    """Return what `docker image inspect` reports about an image."""
     if not isinstance(state := engine.look(), str):
         raise ClusterError(f"the image {name} cannot be read: {state.reason}", state.remedy)
     done = subprocess.run(["docker", "image", "inspect", "--", name], capture_output=True)  # noqa: S603, S607
     if done.returncode:
         raise UsageError(f"the Docker engine has no image {name}", "get it with docker build or docker pull")
-    found: dict[str, Any] = msgspec.json.decode(done.stdout)[0]
-    return found
+    metadata: dict[str, Any] = msgspec.json.decode(done.stdout)[0]
+    return metadata
 
 
-def _export(created: str, folder: Path) -> None:
+def _export(container_id: str, folder: Path) -> None:
     """Write the files of a container into a folder. They belong to this user, and devices are left out.
 
     The file OWNERS lists the owners and modes that are lost here or in the cache, for the nodes to restore.
 
-    The data passes through this process. Otherwise tar would go on writing after a `kill -9` of it.
+    The data passes through this process, so that tar stops writing if this process gets `kill -9`.
     """
     no_devices = ["--anchored", "--exclude=dev/*"] if sys.platform == "linux" else ["--exclude=^dev/*"]  # BSD's tar
     argv = ["tar", "-x", "--no-same-owner", *no_devices, "-C", str(folder)]
-    lost = None
+    lost_permissions = None
     with tempfile.TemporaryFile("w+", errors="replace") as errors:
         with (
             suppress(BrokenPipeError),  # tar has ended, and says why
-            subprocess.Popen(["docker", "export", created], stdout=subprocess.PIPE, stderr=errors) as export,  # noqa: S603, S607
+            subprocess.Popen(["docker", "export", container_id], stdout=subprocess.PIPE, stderr=errors) as export,  # noqa: S603, S607
             subprocess.Popen(argv, stdin=subprocess.PIPE, stderr=errors) as tar,  # noqa: S603
         ):
             assert export.stdout is not None
             assert tar.stdin is not None
             with suppress(tarfile.TarError):  # tar says what is wrong
-                lost = _lost_in(cast(IO[bytes], _Tee(export.stdout, tar.stdin)))
+                lost_permissions = _lost_permissions(cast(IO[bytes], _Tee(export.stdout, tar.stdin)))
             shutil.copyfileobj(export.stdout, tar.stdin)
-        if tar.wait() or export.wait() or lost is None:
+        if tar.wait() or export.wait() or lost_permissions is None:
             errors.seek(0)
             raise SourceError(errors.readline().strip() or "docker export failed")
     (folder / OWNERS).unlink(missing_ok=True)
-    (folder / OWNERS).write_text(json.dumps(lost))
+    (folder / OWNERS).write_text(json.dumps(lost_permissions))
 
 
-def _lost_in(stream: IO[bytes]) -> list[tuple[str, int, int, int]]:
-    """Return the files of an archive that do not belong to root, or whose mode is not that of a copy in the cache."""
+def _lost_permissions(stream: IO[bytes]) -> list[tuple[str, int, int, int]]:
+    """Return (name, uid, gid, mode) of each archived file that root does not own, or whose mode the cache changes."""
     with tarfile.open(fileobj=stream, mode="r|") as archive:
         lost = []
         for member in archive:

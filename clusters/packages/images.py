@@ -100,8 +100,8 @@ def build_unpacked(tag: str, packages: Packages, context: Path) -> None:
 def docker_build(tag: str, dockerfile: str, context: Path) -> None:
     """Build an image from the text of a Dockerfile, which may copy the folder `files` of the context.
 
-    The context goes to Docker's input, because Docker's snap cannot read the cache. The build gets the proxies of this
-    process, and then the engine's own network, where a proxy on localhost is.
+    The context is sent on stdin, because Docker's snap cannot read the cache. If this process has proxy variables, the
+    build gets them, and uses the host's network so that it can reach a proxy on localhost.
 
     Raises:
         SourceError: the build failed.
@@ -125,14 +125,15 @@ def docker_build(tag: str, dockerfile: str, context: Path) -> None:
         ) as archive:  # Docker mistakes PAX for text
             for name in ("Dockerfile", "files"):
                 if (context / name).exists():
-                    archive.add(context / name, name, filter=_for_all)
+                    archive.add(context / name, name, filter=_readable_by_all)
         packed.seek(0)
         run(tag, argv, cwd=Path("/"), stdin=packed)
 
 
-def _for_all(member: tarfile.TarInfo) -> tarfile.TarInfo:
+def _readable_by_all(member: tarfile.TarInfo) -> tarfile.TarInfo:
     """Let a file belong to root, and let all users read it, whatever the umask was."""
     member.uid = 0
     member.gid = 0
-    member.mode |= 0o055 if member.mode & 0o100 else 0o044
+    is_executable = member.mode & 0o100
+    member.mode |= 0o055 if is_executable else 0o044
     return member

@@ -40,7 +40,7 @@ class Shipment:
         self._left_out: set[Path] = set()
 
     def takes(self, entry: Path) -> bool:
-        """Return whether an entry goes along with its folder."""
+        """Return whether an entry is sent with its folder. If it is not, record it as left out."""
         if entry in self._project.listed or "node_modules" in entry.parent.parts:
             return True
         is_hidden = entry.name.startswith(".")
@@ -61,14 +61,14 @@ class Shipment:
 
     def of_named(self, paths: Iterable[Path]) -> list[Path]:
         """Return paths that can be copied whole. Installed programs stay complete, with their hidden files."""
-        own_folders = (self._project.folder, *self._project.listed)
+        project_folders = (self._project.folder, *self._project.listed)
         whole = []
         for path in dict.fromkeys(paths):
-            is_own = any(map(path.is_relative_to, own_folders))
+            is_in_project = any(map(path.is_relative_to, project_folders))
             is_installed = path.is_relative_to(cache_folder()) or any(
                 os.path.exists(path / name) for name in (VENV, "conda-meta")
             )
-            whole += self._parts(path) if is_own and not is_installed else [path]
+            whole += self._parts(path) if is_in_project and not is_installed else [path]
         return whole
 
     def omissions(self, sent: Iterable[Path], receiver: str) -> str:
@@ -85,9 +85,11 @@ class Shipment:
         project = self._project
         undecided = []
         for path in self._missing(sent):
-            is_own = path.name.startswith(".env") or any(map(path.is_relative_to, (project.folder, *project.listed)))
+            belongs_to_project = path.name.startswith(".env") or any(
+                map(path.is_relative_to, (project.folder, *project.listed))
+            )
             is_decided = self.is_local(path) or _is_generated(path) or _OF_TOOLS.fullmatch(path.name)
-            if is_own and path.name.startswith(".") and not is_decided:
+            if belongs_to_project and path.name.startswith(".") and not is_decided:
                 undecided.append(self._name(path))
 
         if undecided and project.description:
@@ -103,7 +105,7 @@ class Shipment:
             _log.info("%s", omissions)
 
     def _parts(self, path: Path) -> list[Path]:
-        """Return a path, or its parts if something in it stays here."""
+        """Return [path] if all of it is sent, and otherwise the largest parts of it that can be copied whole."""
         if not os.access(path, os.R_OK):
             return []
         if not path.is_dir():
@@ -113,16 +115,17 @@ class Shipment:
 
         entries = sorted(path.iterdir())
         taken = [*filter(self.takes, entries)]
-        # In a whole folder a link stays a link. By itself, it stands for its target.
+        # A symlink stays a link if its whole folder is copied. Otherwise it stands for its target.
         parts = {entry: [entry] if entry.is_symlink() else self._parts(entry) for entry in taken}
-        if [part for found in parts.values() for part in found] == entries:
+        is_complete = [part for entry_parts in parts.values() for part in entry_parts] == entries
+        if is_complete:
             return [path]
         parts |= {entry: self._parts(entry) for entry in taken if entry.is_symlink()}
-        return [part for found in parts.values() for part in found]
+        return [part for entry_parts in parts.values() for part in entry_parts]
 
     def _missing(self, sent: Iterable[Path]) -> list[Path]:
-        """Return what was left out, and did not go by its own name either."""
-        return sorted(self._left_out - {step for path in sent for step in (path, *path.parents)})
+        """Return the paths that were left out, except those that are in `sent` or contain a sent path."""
+        return sorted(self._left_out - {covered for path in sent for covered in (path, *path.parents)})
 
     def is_local(self, path: Path) -> bool:
         """Return whether `local_files` keeps a path on this machine."""
@@ -133,6 +136,7 @@ class Shipment:
 
 
 def _is_generated(entry: Path) -> bool:
+    """Return whether an entry is a log, a cache, a virtual environment, a run or a store."""
     if entry.suffix == ".log" or (entry.name == "kingslayer" and entry == cache_folder()):
         return True
     return any(os.path.lexists(entry / marker) for marker in _MARKERS)

@@ -78,9 +78,12 @@ class Release(NamedTuple):
 
     def _published(self, name: str) -> list[str]:
         """Return upstream's checksums of a file. In a list for one file, the name may be missing."""
+        # A line is "CHECKSUM NAME", or "CHECKSUM *NAME" for a binary file.
         lines = (line.split() for line in self._download(self.checksums).decode(errors="replace").splitlines())
         return [
-            words[0].lower() for words in lines if words and all(Path(w.lstrip("*")).name == name for w in words[1:])
+            words[0].lower()
+            for words in lines
+            if words and all(Path(word.lstrip("*")).name == name for word in words[1:])
         ]
 
     def _download(self, url: str) -> bytes:
@@ -175,14 +178,23 @@ def _require(archive: Path, digests: Sequence[str]) -> None:
 
 def conda_client() -> str | None:
     """Return the path of a client for conda-forge; None if the user has none."""
-    known = (os.environ.get("MAMBA_EXE"), *CONDA_CLIENTS, os.environ.get("CONDA_EXE"))
-    return next(filter(None, map(shutil.which, filter(None, known))), None)
+    candidates = (os.environ.get("MAMBA_EXE"), *CONDA_CLIENTS, os.environ.get("CONDA_EXE"))
+    paths = map(shutil.which, filter(None, candidates))
+    return next(filter(None, paths), None)
 
 
 def pip(command: str) -> list[str]:
     """Return the beginning of a command of pip that takes only wheels, and soon gives up on a silent index."""
-    patience = ["--timeout", str(CONNECT_TIMEOUT_S), "--retries", "1"]
-    return [*_pip(), command, "--quiet", "--only-binary=:all:", "--no-input", "--disable-pip-version-check", *patience]
+    timeout_options = ["--timeout", str(CONNECT_TIMEOUT_S), "--retries", "1"]
+    return [
+        *_pip(),
+        command,
+        "--quiet",
+        "--only-binary=:all:",
+        "--no-input",
+        "--disable-pip-version-check",
+        *timeout_options,
+    ]
 
 
 def linux_wheels() -> list[str]:

@@ -30,7 +30,7 @@ def unpack(archive: Path, files: Path) -> None:
             shutil.copyfile(archive, files / archive.name).chmod(0o755)
         elif archive.suffix == ".deb":
             _untar(_data_of(archive.read_bytes()), files, "tar_filter")  # packages have absolute links
-            _turn_links(files)
+            _make_links_relative(files)
         elif archive.suffix in (".whl", ".zip"):
             with zipfile.ZipFile(archive) as zipped:
                 for name in zipped.namelist():
@@ -49,17 +49,18 @@ def _untar(data: bytes, files: Path, filter_name: str) -> None:
 
 def _data_of(package: bytes) -> bytes:
     """Return the member data.tar.* of a Debian package, which has the format of `ar`."""
-    at = len(_AR_START)
-    while package.startswith(_AR_START) and at < len(package):
-        start = at + _AR_HEADER_BYTES
-        size = int(package[at + 48 : at + 58])
-        if package.startswith(b"data.tar", at):
-            return package[start : start + size]
-        at = start + size + size % 2
+    header_offset = len(_AR_START)
+    while package.startswith(_AR_START) and header_offset < len(package):
+        data_offset = header_offset + _AR_HEADER_BYTES
+        size_field = package[header_offset + 48 : header_offset + 58]
+        size = int(size_field)
+        if package.startswith(b"data.tar", header_offset):
+            return package[data_offset : data_offset + size]
+        header_offset = data_offset + size + size % 2  # members are padded to an even size
     raise ValueError("it is not a Debian package")
 
 
-def _turn_links(files: Path) -> None:
+def _make_links_relative(files: Path) -> None:
     """Make absolute links relative: a package's link to /etc/x must not lead to the host's /etc/x."""
     for parent, folders, names in os.walk(files):
         for path in (Path(parent, name) for name in [*folders, *names]):

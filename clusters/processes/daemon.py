@@ -36,7 +36,7 @@ class Daemon:
         self._supervisors: list[asyncio.subprocess.Process] = []
 
     async def start(self) -> None:
-        """Start the command. It must not run.
+        """Start the command. It must not be running already.
 
         Raises:
             OSError: it cannot be executed.
@@ -45,7 +45,7 @@ class Daemon:
         self.current = await self._supervise(self._argv)
 
     async def guard(self) -> None:
-        """Let a supervisor look after the folder from now on, also while the command does not run."""
+        """Make sure that a supervisor removes the folder if the harness dies, even while the command is not running."""
         if self._folder and not self._started:
             await self._supervise(())
 
@@ -69,11 +69,13 @@ class Daemon:
         await asyncio.gather(*(supervisor.wait() for supervisor in self._supervisors))
 
     async def _supervise(self, argv: Sequence[str]) -> Supervised:
+        """Clean up after the previous start, and run `argv` under a new supervisor."""
         if self.current is not None:
             await self.wait()  # its supervisor ends a moment after it
             self.current.end()
             self._started.remove(self.current)
             self.current = None
+
         self._started.append(command := Supervised(argv, until_last=True, folder=self._folder))
         self._log.parent.mkdir(parents=True, exist_ok=True)
         with self._log.open("ab") as log:

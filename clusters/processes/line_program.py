@@ -136,6 +136,7 @@ class LineProgram(asyncio.SubprocessProtocol, ABC):
                 self._on_line(bytes(line.strip()))
 
     async def _live(self, folder: Path, env: Mapping[str, str], log: Path | None) -> None:
+        """Start the program, wait until it is over, report an exit that the harness did not cause, and clean up."""
         try:
             await self._start(folder, env, log)
             await self._over.wait()
@@ -163,5 +164,6 @@ class LineProgram(asyncio.SubprocessProtocol, ABC):
         self._started.set()
 
     def _clean_up(self) -> None:
+        # This wakes the callers of `started`, and lets `kill` end the supervisor.
         self._started.set()
         self.kill()

@@ -47,16 +47,19 @@ class Supervised:
         self.pid = 0
         self._supervisor = 0
         self._program = argv[0] if argv else ""
-        self._socket, self._theirs = socket.socketpair()
+        self._socket, self._supervisor_socket = socket.socketpair()
         self._socket.setblocking(False)
-        settings = (str(self._theirs.fileno()), str(os.getpid()), "last" if until_last else "first", folder)
+        settings = (str(self._supervisor_socket.fileno()), str(os.getpid()), "last" if until_last else "first", folder)
         packages = (str(Path(file).parents[1]) for file in (__file__, platforms.__file__))
         self._argv = [sys.executable, "-ISc", _PROGRAM, *packages, *settings, *argv]
-        self._options = {"pass_fds": [self._theirs.fileno()], "start_new_session": True}  # Ctrl-C is for the harness
+        self._options = {
+            "pass_fds": [self._supervisor_socket.fileno()],
+            "start_new_session": True,
+        }  # Ctrl-C is for the harness
 
     async def spawn(self, start: Callable[..., Awaitable[T]], **options: Any) -> T:
         """Start the supervisor by a function such as asyncio.create_subprocess_exec, and return the result."""
-        with self._theirs:
+        with self._supervisor_socket:
             return await start(*self._argv, **self._options, **options)
 
     async def started(self) -> None:
@@ -69,7 +72,7 @@ class Supervised:
 
     def popen(self, **options: Any) -> subprocess.Popen[bytes]:
         """Start the supervisor without an event loop. A command that cannot be executed ends with the code 127."""
-        with self._theirs:
+        with self._supervisor_socket:
             return subprocess.Popen(self._argv, **self._options, **options)  # type: ignore[call-overload,no-any-return]  # noqa: S603
 
     def signal(self, number: int) -> None:
@@ -82,7 +85,8 @@ class Supervised:
 
         This needs Linux.
         """
-        for pid, parent in parents().items() if self._is_alive() else ():
+        pids_with_parents = parents().items() if self._is_alive() else ()
+        for pid, parent in pids_with_parents:
             if parent == self._supervisor:
                 with suppress(ProcessLookupError):
                     os.kill(pid, number)
@@ -96,17 +100,19 @@ class Supervised:
         with suppress(OSError):
             self._socket.shutdown(socket.SHUT_RDWR)  # a fork of this process may have a copy
         self._socket.close()
-        self._theirs.close()
+        self._supervisor_socket.close()
 
-    def _take(self, said: bytes) -> None:
-        if not said:
+    def _take(self, report: bytes) -> None:
+        """Store the PIDs from the supervisor's first message. Raise OSError if the command did not start."""
+        if not report:
             raise ChildProcessError(0, "the supervisor process that starts the program has exited")
-        self._supervisor, self.pid, error = map(int, said.split())
+        self._supervisor, self.pid, error = map(int, report.split())
         if error:
             raise OSError(error, os.strerror(error), self._program)
 
     def _is_alive(self) -> bool:
         """Return whether the supervisor runs. Afterwards its pid may belong to another process."""
+        # The supervisor writes only once. After that, a read would block for as long as its end of the socket is open.
         try:
             self._socket.recv(1, socket.MSG_PEEK)
         except OSError as error:

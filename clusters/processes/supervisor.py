@@ -31,22 +31,27 @@ def main(control: str, harness: str, until: str, folder: str, *argv: str) -> Non
     """Supervise the command. Without one, only look after the folder."""
     os.set_inheritable(socket := int(control), False)
     keep_together()
-    signals, notices = os.pipe()
-    os.set_blocking(notices, False)
-    signal.set_wakeup_fd(notices, warn_on_full_buffer=False)
+
+    # Each signal writes its number to this pipe, so that `_watch` can poll for signals and for the socket at once.
+    wakeup_reader, wakeup_writer = os.pipe()
+    os.set_blocking(wakeup_writer, False)
+    signal.set_wakeup_fd(wakeup_writer, warn_on_full_buffer=False)
     for number in _SIGNALS:
         signal.signal(number, lambda *_: None)
+
     status = None
     try:
-        first, error = _start(argv) if argv else (0, 0)
-        os.write(socket, b"%d %d %d" % (os.getpid(), first, error))
+        first_pid, error = _start(argv) if argv else (0, 0)
+        os.write(socket, b"%d %d %d" % (os.getpid(), first_pid, error))
         for stream in range(3):  # the harness must see when the command closes one
             os.dup2(os.open(os.devnull, os.O_RDWR), stream)
-        status = _watch(socket, signals, int(harness), first if until == "first" else None)
+        awaited_pid = first_pid if until == "first" else None
+        status = _watch(socket, wakeup_reader, int(harness), awaited_pid)
     except OSError:  # the harness has gone
         pass
     finally:
         _kill_all()
+
     if status is None and folder:
         import shutil
 
@@ -57,7 +62,7 @@ def main(control: str, harness: str, until: str, folder: str, *argv: str) -> Non
 def _start(argv: tuple[str, ...]) -> tuple[int, int]:
     """Start the command in a process group of its own. Return its pid, and the errno if it cannot be executed."""
     supervisor = os.getpid()
-    errors, report = os.pipe()
+    errno_reader, errno_writer = os.pipe()
     if not (pid := os.fork()):
         try:
             os.setpgid(0, 0)
@@ -66,35 +71,39 @@ def _start(argv: tuple[str, ...]) -> tuple[int, int]:
                 signal.signal(number, signal.SIG_DFL)
             os.execvp(argv[0], argv)  # noqa: S606 - the user's program
         except OSError as error:
-            os.write(report, b"%d" % (error.errno or 0))
+            os.write(errno_writer, b"%d" % (error.errno or 0))
         finally:
             os._exit(127)
-    os.close(report)
-    return pid, int(os.read(errors, 16) or 0)
+    os.close(errno_writer)
+    # A successful exec closes the pipe, so the read returns nothing.
+    return pid, int(os.read(errno_reader, 16) or 0)
 
 
-def _watch(socket: int, signals: int, harness: int, awaited: int | None) -> int | None:
+def _watch(socket: int, wakeup_reader: int, harness_pid: int, awaited_pid: int | None) -> int | None:
     """Return the wait status of the awaited process, or else of the last one; None if the supervisor must end."""
     status = None
-    while os.getppid() == harness:
+    while os.getppid() == harness_pid:
         try:
-            while (ended := os.waitpid(-1, os.WNOHANG))[0]:
-                if ended[0] == awaited:
-                    return ended[1]
-                status = ended[1]
-        except ChildProcessError:
+            while (pid_and_status := os.waitpid(-1, os.WNOHANG))[0]:
+                if pid_and_status[0] == awaited_pid:
+                    return pid_and_status[1]
+                status = pid_and_status[1]
+        except ChildProcessError:  # no child is left
             if status is not None:
                 return status
-        ready = select.poll()  # a descriptor may be too high for select()
-        for descriptor in (socket, signals):
-            ready.register(descriptor, select.POLLIN)
-        for descriptor, _ in ready.poll(LOOK_S * 1000):
-            if descriptor == socket or set(os.read(signals, 4096)) != {signal.SIGCHLD}:
+
+        poller = select.poll()  # a descriptor may be too high for select()
+        for descriptor in (socket, wakeup_reader):
+            poller.register(descriptor, select.POLLIN)
+        for descriptor, _ in poller.poll(LOOK_S * 1000):
+            # The harness has closed the socket, or SIGTERM or SIGHUP has arrived.
+            if descriptor == socket or set(os.read(wakeup_reader, 4096)) != {signal.SIGCHLD}:
                 return None
     return None
 
 
 def _kill_all() -> None:
+    """Kill and reap all processes below the supervisor. Give up after KILL_S."""
     end_s = time.monotonic() + KILL_S
     while time.monotonic() < end_s:
         signal_below(os.getpid(), signal.SIGKILL)

@@ -58,8 +58,10 @@ def state_below(root: int) -> str:
 
 
 def _family(root: int) -> dict[int, processes.Process]:
+    """Search for the processes below a supervisor, and return them by pid."""
     return {pid: process for pid, process in processes.family(_mark(root), root, [root]).items() if pid != root}
 
 
 def _mark(root: int) -> str:
+    """Return the name of the environment variable that all processes below a supervisor inherit."""
     return f"KINGSLAYER_BELOW_{root}"

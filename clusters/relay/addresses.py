@@ -12,15 +12,17 @@ LISTENS: Final = "0A"
 
 def loopback(length: int, number: int) -> str:
     """Return a loopback address that is `length` characters long. Successive numbers give different addresses."""
-    parts = ["127"]
-    digits = length - len("127...")
-    for left in (2, 1, 0):
-        width = max(1, min(3, digits - left))
-        digits -= width
-        least = 10 ** (width - 1)
-        number, rest = divmod(number, min(10**width, 250) - least)
-        parts.append(str(least + rest))
-    return ".".join(parts)
+    octets = ["127"]
+    digits_left = length - len("127...")
+    for later_octets in (2, 1, 0):
+        # Make this octet as wide as possible, but leave one digit for each later octet.
+        width = max(1, min(3, digits_left - later_octets))
+        digits_left -= width
+        smallest = 10 ** (width - 1)
+        choices = min(10**width, 250) - smallest
+        number, offset = divmod(number, choices)
+        octets.append(str(smallest + offset))
+    return ".".join(octets)
 
 
 async def ports_of(node: Node) -> list[int]:
@@ -31,6 +33,6 @@ async def ports_of(node: Node) -> list[int]:
         fields = line.split()
         if len(fields) > 3 and fields[3] == LISTENS:
             ip, _, port = fields[1].partition(":")
-            if not ip.endswith("7F") and int(ip, 16) != 1 << 24:  # 127.0.0.0/8 and ::1
+            if not ip.endswith("7F") and int(ip, 16) != 1 << 24:  # skip 127.0.0.0/8 and ::1, in little-endian hex
                 ports.add(int(port, 16))
     return sorted(ports)

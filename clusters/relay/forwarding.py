@@ -153,7 +153,7 @@ class Relay:
     def passing(self, connection: RelayedConnection, direction: Direction, data: bytes) -> bytes:
         """Return what is forwarded of a piece of data. A subclass may look at it."""
         if self._aliases and direction == "answers":
-            return self._hosts.sub(lambda found: self._aliases[found[0]], data)
+            return self._hosts.sub(lambda match: self._aliases[match[0]], data)
         return data
 
     async def _serve(self, route: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -185,7 +185,8 @@ class Relay:
             pass
         except* OSError:
             has_failed = True
-            self.refused[connection.route] += len(connection.ends) == 1
+            was_refused = len(connection.ends) == 1
+            self.refused[connection.route] += was_refused
         if has_failed:
             await self._silence(connection)
             return
@@ -200,10 +201,12 @@ class Relay:
         reader: asyncio.StreamReader,
         writer: asyncio.StreamWriter,
     ) -> None:
+        """Forward one direction of a connection until EOF, through the gate and the active fault."""
         while data := await reader.read(PIECE_BYTES):
             connection.is_waiting |= direction == "requests"
             self.carried[connection.route] += len(data)
             self.delivered[connection.route] += direction == "answers"  # even a lost one shows that the server acted
+
             data = self.passing(connection, direction, data)
             if direction == "requests" and (gate := self.gate) and not await gate(connection.route):
                 raise ConnectionResetError
@@ -213,6 +216,7 @@ class Relay:
                 self._deliver(connection, data, writer)
             await writer.drain()
             connection.is_waiting &= direction != "requests"
+
         if direction == "answers":
             connection.is_deaf = True
             self.broken[connection.route] += 1
@@ -228,7 +232,8 @@ class Relay:
         writer: asyncio.StreamWriter,
     ) -> None:
         """Forward, delay, truncate or drop one message, as the active fault demands."""
-        match trouble.action if direction == trouble.direction or trouble.action in ("silence", "reset") else None:
+        applies = direction == trouble.direction or trouble.action in ("silence", "reset")
+        match trouble.action if applies else None:
             case "silence":
                 await self._silence(connection)
             case "reset":
@@ -247,11 +252,11 @@ class Relay:
                     if not trouble.hangs:
                         raise ConnectionResetError
             case "cut":
-                left = trouble.after - connection.passed
+                bytes_left = trouble.after - connection.passed
                 connection.passed = connection.passed + len(data)
-                if len(data) > left:
+                if len(data) > bytes_left:
                     self._hit(connection)
-                    self._deliver(connection, data[:left], writer)
+                    self._deliver(connection, data[:bytes_left], writer)
                     raise _Cut
         if not connection.is_mute:
             self._deliver(connection, data, writer)
@@ -267,5 +272,6 @@ class Relay:
             await self._healed.wait()
 
     def _hit(self, connection: RelayedConnection) -> None:
+        """Count a connection as hit by the active fault, at most once."""
         self.hits[connection.route] += not connection.is_hit
         connection.is_hit = True

@@ -47,7 +47,7 @@ class Usage(NamedTuple):
     others: int
 
     def was_only_refused(self, before: Usage) -> bool:
-        """Return whether clients have tried to reach the server since `before`, and none did."""
+        """Return whether the server has refused connections since `before`, and nothing else has happened."""
         return self.refused > before.refused and self._replace(refused=before.refused) == before
 
 
@@ -117,14 +117,14 @@ class RelayLink:
             self._relay.gate = None
 
     async def disturb(self, trouble: Trouble) -> None:
-        await self._there(_called(lambda: self._relay.disturb(trouble)))
+        await self._in_relay_thread(_called(lambda: self._relay.disturb(trouble)))
 
     async def heal(self) -> int:
-        await self._there(_called(self._relay.heal))
+        await self._in_relay_thread(_called(self._relay.heal))
         return sum(self._relay.hits[route] for route in range(self._test_route))
 
     async def probe(self, size: int, after: int = 0) -> Echo:
-        return await self._there(self._probe(size, after))
+        return await self._in_relay_thread(self._probe(size, after))
 
     async def start(self, stack: AsyncExitStack) -> None:
         """Listen until the stack is closed."""
@@ -134,10 +134,11 @@ class RelayLink:
         stack.push_async_callback(self._relay.stop)
         await self._relay.start()
 
-    async def _there(self, work: Coroutine[Any, Any, T]) -> T:
+    async def _in_relay_thread(self, work: Coroutine[Any, Any, T]) -> T:
         return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(work, self._loop))
 
     async def _echo(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        """Serve one connection of the test server: echo its data, and count the bytes of the current probe."""
         with suppress(OSError, asyncio.CancelledError):
             while data := await reader.read(PIECE_BYTES):
                 self._arrived += data.count(self._mark)  # an earlier request that was held back has another mark
@@ -145,13 +146,18 @@ class RelayLink:
         writer.transport.abort()
 
     async def _probe(self, size: int, after: int) -> Echo:
+        """Send `size` bytes through the relay to the test server, after `after` round trips of one byte.
+
+        Return how many bytes arrived and came back, how the connection ended, and how long that took.
+        """
         relay = self._relay
         route = self._test_route
         self._mark = next(self._marks)
         self._arrived = 0
-        answered = 0
-        hits = relay.hits[route]
+        answered_bytes = 0
+        hits_before = relay.hits[route]
         end: Literal["open", "closed", "reset"] = "open"
+
         reader, writer = await asyncio.open_connection(relay.ip, relay.ports[route])
         began_s = time.monotonic()
         try:
@@ -160,8 +166,8 @@ class RelayLink:
                     writer.write(b"\0")
                     await reader.read(1)
                 writer.write(bytes([self._mark]) * size)
-                while answered < size and end == "open":
-                    was_hit = relay.hits[route] > hits
+                while answered_bytes < size and end == "open":
+                    was_hit = relay.hits[route] > hits_before
                     try:
                         async with asyncio.timeout(QUIET_S):
                             data = await reader.read(size)
@@ -169,7 +175,7 @@ class RelayLink:
                         if was_hit:
                             break
                     else:
-                        answered = answered + len(data)
+                        answered_bytes = answered_bytes + len(data)
                         end = "open" if data else "closed"
         except TimeoutError:
             pass
@@ -177,13 +183,15 @@ class RelayLink:
             end = "reset"
         finally:
             writer.transport.abort()
+
         waited_ms = round(1000 * (time.monotonic() - began_s), 2)
         if end != "open":
             await asyncio.sleep(QUIET_S)  # the test server may not have read its part yet
-        return Echo(self._arrived, answered, end, waited_ms)
+        return Echo(self._arrived, answered_bytes, end, waited_ms)
 
 
 async def _called(function: Callable[[], None]) -> None:
+    """Wrap a plain call in a coroutine, so that it can be sent to another event loop."""
     function()
 
 
@@ -196,6 +204,7 @@ async def linked(ways: Mapping[str, Way]) -> AsyncIterator[dict[str, RelayLink]]
     """
     started: Future[dict[str, RelayLink]] = Future()
     ended: Future[None] = Future()
+    # A running future cannot be cancelled, so the thread can always set its result.
     started.set_running_or_notify_cancel()
 
     async def serve() -> None:
