@@ -94,15 +94,15 @@ def _entries(path: Path, width: int) -> list[list[str]]:
 def _resolve_in_image(image: Path, path: str) -> Path:
     """Return where a file of an image is on this host. Its links lead to other files of the image."""
     resolved = PurePosixPath("/")
-    rest = list(PurePosixPath(path).parts)
+    unresolved = list(PurePosixPath(path).parts)
     links = 0
-    while rest and links < LINKS_MAX:
-        name = rest.pop(0)
-        step = resolved.parent if name == ".." else resolved / name
-        on_host = image / step.relative_to("/")
+    while unresolved and links < LINKS_MAX:
+        name = unresolved.pop(0)
+        candidate = resolved.parent if name == ".." else resolved / name
+        on_host = image / candidate.relative_to("/")
         if on_host.is_symlink():
-            rest[:0] = PurePosixPath(os.readlink(on_host)).parts
+            unresolved[:0] = PurePosixPath(os.readlink(on_host)).parts
             links += 1
         else:
-            resolved = step
+            resolved = candidate
     return image / resolved.relative_to("/")

@@ -124,7 +124,7 @@ class DescribedClients:
         argv = templates.fill_words(self._program_words, values)
         env = {name: templates.fill(str(text), values) for name, text in description.client.env.items()}
         source = f"{description.file}: the client program {argv[0]}"
-        # A reused process may keep its connection, and so a lock that the checkers take for ended with its client.
+        # A reused process may keep its connection, and with it a lock that the checkers assume has ended.
         is_reusable = description.client.reuse and not description.may_need_connection(facet)
         command = Command(argv, env, description.folder, source, is_reusable)
         open_arguments = {"node": node.name, "ip": node.ip, "nodes": self._addresses()}
@@ -188,7 +188,7 @@ class DescribedClients:
             self.sources[name] = where
 
     def _factory_of(self, own: OwnTable) -> FacetFactory:
-        """Return the client factory of a user's primitive. An extension goes the way of what it extends."""
+        """Return the client factory of a user's primitive. An extension uses the transport of its base facet."""
         description = self._description
         primitive = own.primitive
         where = description.where(f"client.{own.facet}")
@@ -206,8 +206,9 @@ class DescribedClients:
             raise UsageError(what, "describe all of them as requests, or leave all to a client program")
 
         inherited = self._operations.get(own.facet, {})
-        known = [*description.placeholders, *inherited.keys() & {SESSION}]
-        operations = {**inherited, **own.operations(description.client, known, where)}
+        # {session} is available only if the base facet has a request that opens a session.
+        placeholders = [*description.placeholders, *inherited.keys() & {SESSION}]
+        operations = {**inherited, **own.operations(description.client, placeholders, where)}
         self.sources[own.facet] = where
         return partial(self._new_own_client, primitive, partial(self._http_channel, own.facet, operations))
 

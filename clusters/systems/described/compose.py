@@ -87,11 +87,13 @@ class ComposeFile:
         self.left_out: dict[str, str] = {}
         self._leave_out(description.services, is_named=bool(listed_nodes))
         self._plan(description.services, one_shots)
+
         accounted_for = {*self.used, *self.left_out, *self.skipped, *self.replaced}
         # With listed nodes, the file was read with all profiles. A service of an inactive one is not missed.
         self.unneeded = [
             name for name in servers if name not in accounted_for and (not listed_nodes or _is_active(defined[name]))
         ]
+
         networks = {"default": None} | (content.get("networks") or {})
         self.networks = {
             key: (network or {}).get("name") or f"{self.project}_{key}" for key, network in networks.items()
@@ -147,9 +149,9 @@ class ComposeFile:
                 self.left_out[name] = reason
 
     def is_optional(self, name: str, among: Iterable[str]) -> bool:
-        """Return whether some of these services depend on a service, and all with `required: false`."""
-        dependencies = [_needs(self._definitions[other]).get(name) for other in among]
-        needs = [need for need in dependencies if need is not None]
+        """Return whether a service has dependents in `among`, and all of them declare it with `required: false`."""
+        declarations = [_needs(self._definitions[other]).get(name) for other in among]
+        needs = [need for need in declarations if need is not None]
         return bool(needs) and not any(need.get("required", True) for need in needs)
 
     def is_awaited(self, name: str) -> bool:
@@ -184,14 +186,15 @@ class ComposeFile:
 
         `wanted` are the services with a [services.NAME] table, which run even if no node depends on them.
         """
-        others = self._with_dependencies([*self.services, *wanted]) - {*self.services, *self.replaced}
-        long_running = [*self.services, *others - one_shots]
+        non_nodes = self._with_dependencies([*self.services, *wanted]) - {*self.services, *self.replaced}
+        long_running = [*self.services, *non_nodes - one_shots]
         self.skipped: dict[str, str] = {}
         self.preparers: set[str] = set()
         self.helpers: dict[str, tuple[str, int]] = {}
         self.before: list[str] = []
         self.after: list[str] = []
-        graph = {name: sorted(self._with_dependencies([name]) & others - {name}) for name in sorted(others)}
+
+        graph = {name: sorted(self._with_dependencies([name]) & non_nodes - {name}) for name in sorted(non_nodes)}
         for name in TopologicalSorter(graph).static_order():
             depends_on_node = not self._with_dependencies([name]).isdisjoint(self.services)
             if re.fullmatch(r"n\d+", name):
@@ -216,7 +219,8 @@ class ComposeFile:
                     self.before.append(name)
             else:
                 self.before.append(name)
-        self.used = {name: self._definitions[name] for name in (*self.services, *sorted(others - {*self.skipped}))}
+
+        self.used = {name: self._definitions[name] for name in (*self.services, *sorted(non_nodes - {*self.skipped}))}
         self._long_running = sorted(long_running)
 
     def _only_prepares_files(self, name: str, long_running: Sequence[str]) -> bool:
@@ -293,7 +297,7 @@ class ComposeFile:
         return volumes
 
     def texts(self, name: str) -> dict[str, tuple[str, tuple[int, int, int]]]:
-        """Return the content and the owner of a service's other secrets and configs, by path.
+        """Return the content and the owner of a service's secrets and configs that are not files, by path.
 
         Raises:
             UsageError: the variable that holds one is not set.
@@ -334,7 +338,9 @@ class ComposeFile:
         self._refuse_shared_volumes({})
 
     def shared(self, counts: Mapping[str, int]) -> dict[tuple[str, ComposeVolume], str]:
-        """Return the volumes that a service may write and another container mounts, each with who those are.
+        """Return the volumes that a service may write and another container mounts, by (writer, volume).
+
+        Each value is a phrase for messages, such as "a and b both write".
 
         `counts` overrides the number of replicas of each service.
         """
@@ -398,7 +404,10 @@ def _project(description: Description) -> ComposeProject:
 
 
 def _active(content: Mapping[str, Any]) -> dict[str, Service]:
-    """Return the services of the active profiles. Compose 1, which prints no name of the project, prints all."""
+    """Return the services of the active profiles.
+
+    Compose 2 prints only those. Compose 1 prints all services, and is recognized by the missing project `name`.
+    """
     services = content.get("services") or {}
     return {name: service for name, service in services.items() if "name" in content or _is_active(service)}
 

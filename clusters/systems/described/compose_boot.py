@@ -69,7 +69,7 @@ class ComposeBoot:
         return [[node for node in nodes if self._services[node.name] in wave] for wave in self._file.waves()]
 
     async def await_health(self, node: Node, limit_s: float) -> None:
-        """Wait for a node's health check, if another service does.
+        """Wait for a node's health check, if another service depends on the node being healthy.
 
         Raises:
             ClusterError: the server exits, or is not healthy in time.

@@ -60,7 +60,8 @@ class ComposeServers:
 
         It is retried after a failure only if it has a restart policy. Unlike for a server, `depends_on` is no reason.
         """
-        return self._launch(name, 1, machines)._replace(restarts=self._services[name].get("restart", "no") != "no")
+        has_restart_policy = self._services[name].get("restart", "no") != "no"
+        return self._launch(name, 1, machines)._replace(restarts=has_restart_policy)
 
     def health_check(self, name: str) -> HealthCheck | None:
         """Return the health check of a service, from the file or from its image."""

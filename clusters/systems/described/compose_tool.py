@@ -32,7 +32,8 @@ _Loader.add_constructor("tag:yaml.org,2002:value", _Loader.construct_yaml_str)
 def with_override(path: Path) -> list[Path]:
     """Return a Compose file, and the override file that `docker compose up` would add in its folder."""
     overrides = [path.with_name(name) for name in _OVERRIDES if path.name in _DEFAULT_NAMES]
-    return [path, *[override for override in overrides if override.is_file()][:1]]
+    existing = [override for override in overrides if override.is_file()]
+    return [path, *existing[:1]]
 
 
 class ComposeProject(NamedTuple):

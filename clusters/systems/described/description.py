@@ -199,7 +199,7 @@ class Description:
         """
         features = self.info.features_of(facet)
         has_holds = facet in ("lock", "election", "tasks", "queue")
-        is_probed = has_holds and facet in self.info.features and not features.ends  # each run finds it out
+        is_probed = has_holds and facet in self.info.features and not features.ends  # each run probes how holds end
         return features.needs_connection or is_probed
 
     @property
@@ -267,16 +267,16 @@ def read_description(file: str) -> Description:
         )
 
     document = table(content, _File, file)
-    raw = {} if document.client is None else document.client
+    raw_client = {} if document.client is None else document.client
     primitives = primitives_of(document.extends or (), lambda: Path(file).parent, f"{file}: extends")
-    own = take_own_tables(raw, primitives)
-    requests = _take_requests(raw, file)
+    own_tables = take_own_tables(raw_client, primitives)
+    requests = _take_requests(raw_client, file)
     defaults = _option_defaults(document, file)
     _check_globs(document, file)
 
     path = Path(file).absolute()
     server = table(document.server, ServerTable, f"{file}: [server]")
-    client = table(raw, ClientTable, f"{file}: [client]")
+    client = table(raw_client, ClientTable, f"{file}: [client]")
     digest_lines = _take_digest_lines(document, file)
     program_facets = [facet for facet in client.facets if client.program and facet != LEADERSHIP]
     features = take_features(requests, program_facets, file)
@@ -304,7 +304,7 @@ def read_description(file: str) -> Description:
         files=dict(document.files.items()),
         services=_services(document, file),
         secrets=_secrets(document, file),
-        own=own,
+        own=own_tables,
     )
     templates.check(
         description.server.peer, (*OF_ONE_NODE, "version", *description.options), description.where("server", "peer")

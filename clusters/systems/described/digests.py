@@ -38,7 +38,7 @@ class Digests:
         self._earlier = None if earlier is None else step_of(earlier, description, f"{where} earlier", ["at"])
 
     async def ask(self, node: Node, at: Any = None) -> NodeDigest:
-        """Return a node's checksum: the one at `at` if the server supports that, and otherwise the latest."""
+        """Return a node's checksum at the position `at` if the server supports that, or else its latest checksum."""
         step = self._newest.step if at is None or self._earlier is None else self._earlier
         values = {**self._values(node), "at": at}
         reply = await step(values)

@@ -209,7 +209,7 @@ async def use_tasks(call: FacetCaller, key: str, ttl_s: float = 0) -> None:
 
 
 def polls_of(features: Features) -> int:
-    """Return how often to ask for a new task. A queue that is slow to hand one out again may be as slow at first."""
+    """Return how many times to poll for a new task. Its first delivery may take as long as a redelivery."""
     return POLLS_MAX + int((features.redelivery_s or 0) / POLL_S)
 
 

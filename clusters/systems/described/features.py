@@ -69,11 +69,13 @@ def take_features(requests: dict[str, Any], of_program: Sequence[str], file: str
             continue
         if isinstance(raw, dict) and "watch" in raw:
             raise UsageError(f"{where} has an unknown key 'watch'", "remove it: kingslayer polls `leader` instead")
+
         sessions = [SESSION] if has_sessions(facet) else []
         known = [*functions_of(facet), *sessions, *Features.__struct_fields__]
         if facet == "register":
             known = [*functions_of(facet), "create", "has", "without"]
         require_keys(raw, known, (), where)
+
         declared = table({key: raw.pop(key) for key in Features.__struct_fields__ if key in raw}, Features, where, PAGE)
         # Whatever is left in the table is an HTTP request.
         if raw or facet not in of_program:
@@ -87,7 +89,7 @@ def take_features(requests: dict[str, Any], of_program: Sequence[str], file: str
 
 
 def _with_lazy_expiry(features: Features) -> Features:
-    """Withdraw a lock's final expiry, unless the description names it.
+    """Withdraw the promise FINAL_EXPIRY from a lock, unless the description mentions that promise.
 
     Many locks over SQL renew by the owner alone. That succeeds only if nobody else has had the lock, so it is safe.
     """
@@ -147,10 +149,10 @@ def _with_implied_times(facet: str, raw: Mapping[str, Any], features: Features) 
     if Trait.EXPIRING not in BUILT_IN[facet].traits:
         return features
 
-    grants = [request for name, request in raw.items() if name not in roles.RENEWALS]
-    if not features.ttl_unit and not _sends(grants, (*_TTLS, "task")):
+    non_renewals = [request for name, request in raw.items() if name not in roles.RENEWALS]
+    if not features.ttl_unit and not _sends(non_renewals, (*_TTLS, "task")):
         features = replace(features, ttl_unit="none")
-    elif not features.ttl_unit and _sends(grants, _TTLS) and not _sends(raw, ("ttl_s", "task.timeout_s")):
+    elif not features.ttl_unit and _sends(non_renewals, _TTLS) and not _sends(raw, ("ttl_s", "task.timeout_s")):
         features = replace(features, ttl_unit="ms")
 
     # The time to live of a client session is usually fixed when it is opened.
@@ -167,7 +169,7 @@ def _is_portable(facet: str, raw: Mapping[str, Any]) -> bool:
     if facet != "lock":
         return facet == "tasks"
     placeholders = (*LOCK.grant_placeholders, "client")
-    return all(_sends(request, placeholders) for request in _of_holder(facet, raw))
+    return all(_sends(request, placeholders) for request in _holder_requests(facet, raw))
 
 
 def _missing_owner_checks(raw: Mapping[str, Any], features: Features) -> list[str]:
@@ -176,9 +178,9 @@ def _missing_owner_checks(raw: Mapping[str, Any], features: Features) -> list[st
     The result is added to `without`. There, "owner_check" withdraws only the refusal, and FENCED_REPORTS is still
     checked. If `without` does not name it, the queue is taken not to tell its workers apart, and neither is checked.
     """
-    reports = _of_holder("tasks", raw)
+    reports = _holder_requests("tasks", raw)
     if all(_sends(report, TASKS.grant_placeholders) for report in reports):
-        return ["owner_check"]  # it can tell a former worker, so only the refusal is missing
+        return ["owner_check"]  # the queue can recognize a former worker, so only the refusal is missing
     if "owner_check" in features.without and not all(_sends(report, _OWNERS) for report in reports):
         # The user has withdrawn only the refusal, but a server cannot ignore a former worker that it cannot recognize.
         return [FENCED_REPORTS]
@@ -188,13 +190,13 @@ def _missing_owner_checks(raw: Mapping[str, Any], features: Features) -> list[st
 def _names_grants(facet: str, raw: Mapping[str, Any]) -> bool:
     """Return whether each request of a holder names its grant and can be refused, so that old grants are told apart."""
     placeholders = BUILT_IN[facet].grant_placeholders
-    sent = _of_holder(facet, raw)
-    return bool(sent) and all(_sends(request, placeholders) and _can_refuse(request) for request in sent)
+    requests = _holder_requests(facet, raw)
+    return bool(requests) and all(_sends(request, placeholders) and _can_refuse(request) for request in requests)
 
 
 def _parts_of_queue(raw: Mapping[str, Any]) -> dict[str, bool]:
     """Return whether a task queue has each optional part, judging by what its requests send and extract."""
-    reports = _of_holder("tasks", raw)
+    reports = _holder_requests("tasks", raw)
     return {part: _sends(raw.get("submit"), names) for part, names in _SUBMITTED.items()} | {
         "results": _sends(raw.get("complete"), ["result"]) and _returns(raw, "status", "result"),
         "timeouts": _sends([raw.get("submit"), raw.get("claim")], _TTLS),
@@ -204,7 +206,7 @@ def _parts_of_queue(raw: Mapping[str, Any]) -> dict[str, bool]:
     }
 
 
-def _of_holder(facet: str, raw: Mapping[str, Any]) -> list[Any]:
+def _holder_requests(facet: str, raw: Mapping[str, Any]) -> list[Any]:
     """Return the described requests that a holder sends about its own grant."""
     return [raw[name] for name in BUILT_IN[facet].holder_requests() if name in raw]
 

@@ -69,7 +69,7 @@ async def require_answers(
                 failure = ContractError(
                     "\n".join([what, *(f"  {line}" for line in client.last_exchange)]), _hint(error)
                 )
-            # That has already cost OPEN_S, and waiting for an election would not help.
+            # A hanging `open` has already cost OPEN_S, and waiting for an election would not help.
             hangs_on_open = client.method == "open" and isinstance(error, NoAnswer)
             if loop.time() >= deadline_s or hangs_on_open:
                 raise failure from None

@@ -238,13 +238,14 @@ class ElectionChannel(HttpChannel):
     async def ask(self, method: Method, arguments: Arguments) -> Any:
         """Send an election call, with the lease and session of the last successful campaign."""
         election = arguments.get("election") or arguments.get("key", "")
-        lease = f"leadership.{LEASE}"
-        all_arguments = self._campaigns.get(election, {lease: None}) | arguments
+        lease_placeholder = f"leadership.{LEASE}"
+        all_arguments = self._campaigns.get(election, {lease_placeholder: None}) | arguments
         if method.name == "campaign":
             all_arguments[SESSION] = await self._new_session(all_arguments)
+
         result = await super().ask(method, all_arguments)
         if isinstance(result, dict) and method.name == "campaign":
-            self._campaigns[election] = all_arguments | {lease: result.pop(LEASE, None)}
+            self._campaigns[election] = all_arguments | {lease_placeholder: result.pop(LEASE, None)}
         elif isinstance(result, dict) and method.name == "leader" and result.get("id") in (None, ""):
             return None  # nobody leads
         return result
@@ -263,11 +264,13 @@ class TasksChannel(HttpChannel):
         session = await self._new_session(arguments) if method.name == "claim" else self._session
         if claim := arguments.get("claim"):
             session = self._sessions.get(claim.task, session)
+
         answer = await self._send(method.name, arguments | {SESSION: session})
         if method.name == "claim" and _has_nothing(answer.reply):
             # An empty body is no refusal if the task comes in the headers.
             answer = answer._replace(is_no=answer.is_no or not answer.operation.reads_headers)
         result = answer.result()
+
         # `result` has raised for a refused claim, so the session of the last granted claim stays in use.
         if method.name == "claim" and isinstance(result, dict) and session is not None:
             self._session = session
@@ -305,9 +308,10 @@ class LogChannel(HttpChannel):
         shift = 1 - self._operations["send"].first_offset
         if method.name == "send":
             return self._converted(await super().ask(method, arguments), int) + shift
+
         answer = await self._send("poll", arguments | {"offset": arguments["offset"] - shift})
         items = self._converted(answer.result(), list[Any] | None) or []
-        # Without the keys `offset` and `message`, each item must already be such a pair.
+        # Without the keys `offset` and `message`, each item must already be an [offset, message] pair.
         if paths := answer.operation.paths:
             items = [[paths[key].read_item(item, answer.values) for key in ("offset", "message")] for item in items]
         return [(offset + shift, message) for offset, message in self._converted(items, list[tuple[int, int]])]
@@ -324,8 +328,8 @@ class LogChannel(HttpChannel):
 
 def channel_class(facet: str) -> type[HttpChannel]:
     """Return the class that sends the described requests of a facet."""
-    own = BUILT_IN[facet].client.channel if facet in BUILT_IN else None
-    return own.loaded if own else HttpChannel
+    facet_channel = BUILT_IN[facet].client.channel if facet in BUILT_IN else None
+    return facet_channel.loaded if facet_channel else HttpChannel
 
 
 def _has_nothing(reply: Reply) -> bool:

@@ -203,13 +203,13 @@ class DescribedMembers:
         return [other for other in self._host.nodes if other.name != node.name]
 
     async def _retry_on_nodes(
-        self, nodes: Sequence[Node], ask: Callable[[Node], Awaitable[None]], what: str, needed: Node | None = None
+        self, nodes: Sequence[Node], ask: Callable[[Node], Awaitable[None]], failure: str, joining: Node | None = None
     ) -> None:
         """Call `ask` on the nodes in turn until it succeeds.
 
         Raises:
             ClusterError: it does not within CHANGE_TIMEOUT_S. The message has the last answer of each node.
-            _ServerExited: the server of the `needed` node has ended.
+            _ServerExited: the server of the `joining` node has ended.
         """
         loop = asyncio.get_running_loop()
         reasons = {}
@@ -222,7 +222,7 @@ class DescribedMembers:
                 reasons[asked.name] = "it has made the change, but no majority has confirmed it"
             except (OSError, OpError) as error:
                 reasons[asked.name] = str(error) or "no answer in time"
-            if needed is not None and await needed.state() == "dead":
+            if joining is not None and await joining.state() == "dead":
                 raise _ServerExited
             if loop.time() >= deadline_s:
                 break
@@ -235,7 +235,7 @@ class DescribedMembers:
             "so if the server answers a repeated request with a different status, add that status to `ok`"
         )
         raise ClusterError(
-            f"{self.where}: {what} within {CHANGE_TIMEOUT_S:g} s. Last result from each node: {last_results}", hint
+            f"{self.where}: {failure} within {CHANGE_TIMEOUT_S:g} s. Last result from each node: {last_results}", hint
         )
 
 
@@ -254,13 +254,13 @@ async def _erase_data(node: Node) -> None:
     await erase(node, ["find", *top_level, *except_kept, "-exec", "rm", "-rf", "{}", "+"])
 
 
-def _steps(raw: Any, description: Description, where: str, more: Sequence[str]) -> list[SendStep]:
+def _steps(raw: Any, description: Description, where: str, extra_placeholders: Sequence[str]) -> list[SendStep]:
     """Parse an optional TOML value that holds one request or command, or a list of them, into callables."""
     if raw is None:
         return []
     # A list of strings is a single command.
     are_several = isinstance(raw, list) and raw and all(isinstance(item, dict) for item in raw)
-    return [step_of(item, description, where, more) for item in (raw if are_several else [raw])]
+    return [step_of(item, description, where, extra_placeholders) for item in (raw if are_several else [raw])]
 
 
 def _items(listed: Any) -> Sequence[Any]:

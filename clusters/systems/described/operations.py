@@ -171,7 +171,7 @@ class HttpOperation:
 def operations_of(
     facet: str, raw: Any, defaults: HttpDefaults, known: Collection[str], where: str, features: Features = FULL
 ) -> dict[str, HttpOperation]:
-    """Parse a table such as [client.lock] into Operations by method name. See Operation for the arguments.
+    """Parse a table such as [client.lock] into operations by method name. See HttpOperation for the arguments.
 
     Raises:
         UsageError: the description is wrong.
@@ -191,8 +191,8 @@ def operations_of(
         methods[CREATE] = methods["cas"]
     if has_sessions(facet):
         # The request that opens a session has the placeholders of the acquisition that follows it.
-        grant = next(methods[name] for name in roles.CONTESTED_TAKES if name in methods)
-        methods[SESSION] = grant._replace(name=SESSION, returns=Any)
+        acquisition = next(methods[name] for name in roles.CONTESTED_TAKES if name in methods)
+        methods[SESSION] = acquisition._replace(name=SESSION, returns=Any)
 
     require_keys(raw, methods, required, where)
     if facet == "register":
@@ -234,8 +234,8 @@ def _check_missing(read: Any, defaults: HttpDefaults, where: str) -> None:
     """Reject a `read` that lists one response as both "key missing" and "not leader", which would fake stale reads."""
     if isinstance(read, dict):
         listed = read.get("no"), read.get("not_leader", defaults.not_leader)
-        missing, refusals = (responses if isinstance(responses, list) else [responses] for responses in listed)
-        if both := [response for response in missing if response is not None and response in refusals]:
+        key_missing, not_leader = (responses if isinstance(responses, list) else [responses] for responses in listed)
+        if both := [response for response in key_missing if response is not None and response in not_leader]:
             what = f"{where} read lists {excerpt(both[0])} under `no`, but that response means `not_leader`"
             raise UsageError(what, "list under `no` only the response for a missing key")
 
@@ -264,11 +264,12 @@ def _extra_paths(
 ) -> dict[str, ResponsePath]:
     """Parse a request's response paths other than `result`. Raise UsageError for a key of another method."""
     paths = {}
-    for owner, keys in EXTRA_KEYS.items():
+    for allowed_method, keys in EXTRA_KEYS.items():
         for key in (key for key in keys if getattr(settings, key) is not None):
-            if owner != method.name:
+            if allowed_method != method.name:
                 raise UsageError(
-                    f"{where} has the key `{key}`, which is allowed only in a `{owner}` request", f"remove `{key}`"
+                    f"{where} has the key `{key}`, which is allowed only in a `{allowed_method}` request",
+                    f"remove `{key}`",
                 )
             text = getattr(settings, key)
             if isinstance(text, str):  # `first_offset` and `states` are not paths

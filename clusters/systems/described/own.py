@@ -54,8 +54,8 @@ def take_own_tables(client_table: Any, primitives: Sequence[Primitive]) -> list[
         requests = {}
         if not primitive.extends:
             requests = client_table.pop(primitive.name, {})
-        elif isinstance(shared := client_table.get(primitive.extends), dict):
-            requests = {f: shared.pop(f) for f in primitive.operations if f in shared}
+        elif isinstance(base_table := client_table.get(primitive.extends), dict):
+            requests = {f: base_table.pop(f) for f in primitive.operations if f in base_table}
         tables.append(OwnTable(primitive, requests))
     return tables
 
@@ -90,6 +90,7 @@ class OwnFacet:
         await self._channel.close()
 
     async def _call(self, method: Method, *arguments: Any) -> Any:
+        """Send one call of a user's operation, and convert the result to its return type."""
         source = self._channel.source
         try:
             result = await self._channel.ask(method, dict(zip(method.arguments, arguments, strict=True)))
@@ -102,7 +103,7 @@ class OwnFacet:
         if method.returns is NoneType:
             return None
         if method.returns is bool and result is None:
-            return True
+            return True  # a success needs no value, because a refusal arrives as AnsweredNo
         try:
             return msgspec.convert(result, method.returns, strict=False)
         except msgspec.ValidationError as error:

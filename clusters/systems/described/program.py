@@ -215,8 +215,10 @@ class Starting(dict[bytes, list[tuple[_Process, asyncio.TimerHandle]]]):
         """Wait for a free CPU, start a program, and send it its first request."""
         while True:
             # A program that takes longer than usual waits for its node, and needs no CPU.
-            since_s = time.monotonic() - self._load_s
-            self._loading = {process: at_s for process, at_s in self._loading.items() if at_s >= since_s}
+            cutoff_s = time.monotonic() - self._load_s
+            self._loading = {
+                process: started_s for process, started_s in self._loading.items() if started_s >= cutoff_s
+            }
             if len(self._loading) < cpu_count():
                 break
             await asyncio.sleep(NEXT_S)

@@ -45,7 +45,7 @@ class Receipts:
         self.by_hold: dict[str, _Receipt] = {}
 
     def begin(self, hold: Any, arguments: Arguments) -> None:
-        """Note a new hold. A server that counts versions may give it the receipt of an earlier one."""
+        """Record a new hold. It replaces an earlier hold with the same receipt, as a server may reuse versions."""
         self.by_hold[_name_of(hold, arguments)] = _Receipt()
         if len(self.by_hold) > HOLDS_MAX:
             del self.by_hold[next(iter(self.by_hold))]
@@ -64,23 +64,24 @@ class Receipts:
         if renewal.hold not in arguments:
             return await send(arguments)
 
-        name = _name_of(arguments[renewal.hold], arguments)
+        hold_name = _name_of(arguments[renewal.hold], arguments)
         is_renewal = method.name == renewal.method
-        if is_renewal and name not in self.by_hold:
+        if is_renewal and hold_name not in self.by_hold:
             raise NotSent("another process has the receipt of this hold")
-        receipt = self.by_hold.get(name) or _Receipt(unanswered=1)
+        # An unknown hold may have been renewed, so its receipt counts as possibly outdated.
+        receipt = self.by_hold.get(hold_name) or _Receipt(unanswered=1)
 
-        def may_be_old() -> bool:
-            return receipt.unanswered > 0 or self.by_hold.get(name) is not receipt
+        def may_be_outdated() -> bool:
+            return receipt.unanswered > 0 or self.by_hold.get(hold_name) is not receipt
 
         if is_renewal:
-            receipt.unanswered += 1  # also after a timeout, unless it certainly did nothing
+            receipt.unanswered += 1  # it stays counted, even after a timeout, unless it certainly did nothing
         try:
             result = await send(_with_receipt(arguments, renewal, receipt))
         except Definite as refusal:
             if is_renewal:
                 receipt.unanswered -= 1
-            if may_be_old() and not isinstance(refusal, NotSent | NotLeader):
+            if may_be_outdated() and not isinstance(refusal, NotSent | NotLeader):
                 raise Indefinite(f"{_OLD}: {refusal.error}") from None
             raise
 
@@ -90,12 +91,12 @@ class Receipts:
                 receipt.unanswered -= 1
             else:
                 # The earlier renewals of unknown outcome have an old receipt now, so they can do nothing any more.
-                self.by_hold[name] = _Receipt(latest)
+                self.by_hold[hold_name] = _Receipt(latest)
             if result is not False:
                 return True
 
         is_accepted = can_refuse and result in (None, True)
-        if may_be_old() and not is_accepted:
+        if may_be_outdated() and not is_accepted:
             raise Indefinite(_OLD)
         return result
 

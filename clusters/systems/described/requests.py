@@ -149,8 +149,9 @@ class RequestTemplate:
         """
         if self._path.startswith("/"):
             return fill(self._path, values, _escaped)
-        link, brace, rest = self._path.partition("}")
-        return _ORIGIN.sub("/", fill(link + brace, values)) + fill(rest, values, _escaped)
+        url_placeholder, brace, rest = self._path.partition("}")
+        server_url = fill(url_placeholder + brace, values)
+        return _ORIGIN.sub("/", server_url) + fill(rest, values, _escaped)
 
     def _body(self, values: Values) -> bytes:
         """Return the request's body, from whichever of the keys `json`, `form` and `body` it has."""
@@ -298,10 +299,10 @@ def _listed_rules(table: HttpDefaults, where: str) -> list[_Rule]:
                 hint = 'give a status such as 404, or a status and a part of the body such as "200 false"'
                 raise UsageError(f"{where}: {answer!r} under `{outcome}` does not describe an HTTP response", hint)
             status, text = match.groups(default="")
-            other = rules.setdefault((int(status), text.encode()), outcome)
-            if other != outcome:
+            earlier_outcome = rules.setdefault((int(status), text.encode()), outcome)
+            if earlier_outcome != outcome:
                 raise UsageError(
-                    f"{where}: the response {answer!r} is listed under both `{other}` and `{outcome}`",
+                    f"{where}: the response {answer!r} is listed under both `{earlier_outcome}` and `{outcome}`",
                     "remove it from one of the two lists",
                 )
     return [_Rule(*answer, outcome) for answer, outcome in rules.items()]

@@ -85,10 +85,12 @@ def _check_launch_settings(description: Description) -> None:
             f"{where} needs one of the keys `start`, `image` or `compose`", 'add start = "./server --listen {ip}:7000"'
         )
 
-    # An image sees none of `files`. But Compose and client programs may need a hidden one on another machine.
+    # An image sees none of `files`. Hidden files are allowed, because Compose and client programs may need them
+    # on another machine.
     has_visible_files = not all(Path(name).name.startswith(".") for name in server.files)
     files = ("files",) if has_visible_files else ()
-    for key, others in {"compose": ("start", "first", "join", "image", *files), "image": files}.items():
+    excluded_keys = {"compose": ("start", "first", "join", "image", *files), "image": files}
+    for key, others in excluded_keys.items():
         conflicts = [other for other in others if getattr(server, other)]
         if getattr(server, key) is not None and conflicts:
             raise UsageError(

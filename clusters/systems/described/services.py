@@ -107,7 +107,7 @@ class Service(ABC):
         return READY_S
 
     def _timed_check(self) -> HealthCheck | None:
-        """Return the health check whose times the boot keeps, if there is one."""
+        """Return the health check whose intervals the boot follows, if there is one."""
         return None
 
     async def _start_on_empty_machine(self, node: Node, values: Values, machines: Sequence[Node]) -> None:
@@ -177,17 +177,17 @@ class BuiltInService(Service):
     def __init__(self, description: Description, name: str, table: ServiceTable) -> None:
         super().__init__(description, name, table)
         system, _, version = (table.system or "").partition(":")
-        kind = resolve_name(SYSTEMS[system])
-        options = {key: str(value) for key, value in table.options.items() if key in kind.options}
+        system_class = resolve_name(SYSTEMS[system])
+        options = {key: str(value) for key, value in table.options.items() if key in system_class.options}
         self._settings = {key: value for key, value in table.options.items() if key not in options}
         if system != "redis":  # Redis takes all other options as settings of its server
             for option in self._settings:
-                require_known(option, kind.options, f"{self._where} options: {system} has no option {option!r}")
+                require_known(option, system_class.options, f"{self._where} options: {system} has no option {option!r}")
 
         # A service that must keep its data through a fault has to write it to the disk.
-        durable = {"fsync": "on"} if self.survives and "on" in kind.options.get("fsync", ()) else {}
+        durable = {"fsync": "on"} if self.survives and "on" in system_class.options.get("fsync", ()) else {}
         try:
-            self._wanted: ServerSystem = kind(version, durable | options)
+            self._wanted: ServerSystem = system_class(version, durable | options)
         except UsageError as error:
             raise UsageError(f"{self._where}: {error.message}", error.hint) from None
 
@@ -238,7 +238,7 @@ class ComposeService(Service):
         return None if self._ready else self._servers().health_check(self._name)
 
     def _check_limit_s(self) -> float:
-        """Return a timeout that lets the health check reach its own first, so that its error is the one reported."""
+        """Return a timeout above the health check's own timeout, so that the check's error is reported."""
         return READY_S + (self._check.timeout_s if self._check else 0)
 
     def _timed_check(self) -> HealthCheck | None:
@@ -268,6 +268,7 @@ async def until_ready(
     clock = asyncio.get_running_loop().time
     start_s = clock()
     if times:
+        # Allow at least the health check's start period and all its retries.
         limit_s = max(limit_s, times.start_period_s + times.retries * times.pause_s(times.start_period_s))
 
     while True:

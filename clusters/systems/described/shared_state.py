@@ -125,8 +125,8 @@ OF_TASKS: Final = SharingProbe(_probe_tasks, "{other} never hands out a task tha
 
 def facet_to_probe(facets: Collection[str], preferred: Iterable[str] = ()) -> str | None:
     """Return the first of a system's facets that has a probe."""
-    possible = [name for name, primitive in BUILT_IN.items() if primitive.client.sharing_probe and name in facets]
-    return next((name for name in (*preferred, *possible) if name in possible), None)
+    with_probe = [name for name, primitive in BUILT_IN.items() if primitive.client.sharing_probe and name in facets]
+    return next((name for name in (*preferred, *with_probe) if name in with_probe), None)
 
 
 async def why_unrelated(kind: str, clients: Mapping[str, Any], features: Features) -> str | None:
@@ -156,9 +156,10 @@ async def why_unrelated(kind: str, clients: Mapping[str, Any], features: Feature
 
 
 def knows_of(launch: Launch, settings: Iterable[str], addresses: Collection[str]) -> bool:
-    """Return whether a server's command, environment, files or further settings name a host with such an address.
+    """Return whether a server's command, environment, files or further settings mention one of `addresses`.
 
-    `addresses` are those of the other nodes. A server that is told of one is meant to form a cluster with it.
+    `addresses` are those of the other nodes. Their host names count too. A server that is told about another node is
+    meant to form a cluster with it.
     """
     names = [*addresses]
     texts = [*launch.argv, *launch.env.values(), *settings]

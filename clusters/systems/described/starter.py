@@ -50,7 +50,7 @@ class Starter:
         env = launch.env
         root = launch.root
         container = launch.container
-        # Only an image has these two. A program of this host starts as it is.
+        # Only an image has a root and container settings. A program of this host starts as it is.
         if root is not None and container is not None and self.is_unprivileged:
             mounts = {place: source for place, source in root.mounts.items() if place not in container.data_folders}
             root = root._replace(mounts=mounts, volumes=[*root.volumes, *container.data_folders])

@@ -149,8 +149,8 @@ def _as_reply(body: bytes) -> Reply:
 
 
 def _folder_from_here(values: Values) -> str:
-    """Return a path of this host to a node's folder, if that has a disk which only the node has mounted; else ""."""
-    # Without such a process, the path has PID 0 and does not exist.
+    """Return a path through /proc to a node's folder if only the node has mounted its disk; otherwise ""."""
+    # Without MACHINE_PID, the path has PID 0 and does not exist.
     host_path = f"/proc/{values.get(MACHINE_PID, 0)}/root{values['folder']}"
     with suppress(OSError):
         return "" if os.path.samefile(host_path, values["folder"]) else host_path

@@ -142,7 +142,7 @@ class DescribedSystem:
             self.facets[LEADERSHIP] = partial(LeaderFinder, self.status)
 
     async def _has_role(self, values: Values) -> Reply:
-        """Implement the step `ready` of a server that has none: it must tell its role."""
+        """Stand in for a missing `ready` step: a server is ready once it reports its role."""
         try:
             await self.status(next(node for node in self._nodes if node.name == values["name"]))
         except OpError as error:
@@ -338,8 +338,8 @@ class DescribedSystem:
         if description.server.compose is not None and len(self._compose.services) > 1:
             return False
         requests = [request for table in description.requests.values() for request in table.values()]
-        has_own_refusal = any(isinstance(request, dict) and "not_leader" in request for request in requests)
-        return not (self._names_peers or description.client.not_leader or has_own_refusal)
+        request_has_not_leader = any(isinstance(request, dict) and "not_leader" in request for request in requests)
+        return not (self._names_peers or description.client.not_leader or request_has_not_leader)
 
     def _are_peers(self) -> bool:
         """Return whether the description connects the nodes: by a service, or by telling one about another."""
@@ -372,22 +372,22 @@ class DescribedSystem:
             error.hint += self._how_started(self._nodes[0])
             raise
 
-    async def _boot_unprivileged(self, first: ClusterError | ContractError) -> None:
-        """Boot again after `first` has ended a boot as under Docker. Some servers refuse to run as root."""
+    async def _boot_unprivileged(self, docker_error: ClusterError | ContractError) -> None:
+        """Retry a failed Docker-style boot as an unprivileged user. Some servers refuse to run as root."""
         self._starter.is_unprivileged = True
         await _concurrently(machine.wipe() for machine in self._machines)
         try:
             await self._boot_once()
-        except (ClusterError, ContractError) as second:
+        except (ClusterError, ContractError) as unprivileged_error:
             self._starter.is_unprivileged = False
-            if second.message != first.message:
-                first.hint += f"\nas an unprivileged user, the boot failed, too: {second.message}"
-            raise first from None
+            if unprivileged_error.message != docker_error.message:
+                docker_error.hint += f"\nas an unprivileged user, the boot failed, too: {unprivileged_error.message}"
+            raise docker_error from None
 
         logging.getLogger(__name__).warning(
             "warning: %s. That was a start as under Docker. The servers now run as an unprivileged user who owns "
             "their files; to start them so at once, add `unprivileged = true` to [server]",
-            first.message,
+            docker_error.message,
         )
 
     async def _boot_services(self, names: Sequence[str]) -> None:
@@ -431,22 +431,25 @@ class DescribedSystem:
         """Make a few calls of each facet that the run uses, or of every facet if that is not known."""
         if self._clients.spoken is not None:
             await self._clients.spoken.prepare_for_clients(nodes)
+
         # A name such as "lock=recipe" is only another implementation of a facet.
         without_first_calls = [LEADERSHIP, *(own.primitive.name for own in self.description.own)]
-        kinds = [name for name in self.facets if "=" not in name and name not in without_first_calls]
+        facets = [name for name in self.facets if "=" not in name and name not in without_first_calls]
         if self._clients.spoken is not None:  # built-in clients are known to work, so one facet is enough
-            kinds = kinds[:1]
-        kinds = [name for name in kinds if name in self.probed_facets] or kinds
+            facets = facets[:1]
+        facets = [name for name in facets if name in self.probed_facets] or facets
+
         # OLD_DATA: the servers have started with files from a mounted folder.
-        if "tasks" in kinds and any(doubt.kind == OLD_DATA for doubt in self.doubts):
+        if "tasks" in facets and any(doubt.kind == OLD_DATA for doubt in self.doubts):
             await self._complete_old_tasks(nodes)
+
         require = partial(
             require_answers,
             has_cas=self.info.has_cas and self._uses_cas,
             creates=self.info.cas_creates,
             key_suffix=key_suffix,
         )
-        await _concurrently(require(name, self.facets[name], nodes, self._clients.sources[name]) for name in kinds)
+        await _concurrently(require(name, self.facets[name], nodes, self._clients.sources[name]) for name in facets)
 
     async def _smoke_test_optional_tables(self, nodes: Sequence[Node]) -> None:
         """Check that each node answers the queries of [status], [digest], [members] and [upgrade]."""
@@ -595,8 +598,8 @@ class DescribedSystem:
 
     def _servers_of(self, version: str) -> Servers:
         """Fetch one version of the server's program or image, and return what launches it."""
-        kind = ProgramServers if self.description.server.image is None else ImageServers
-        return kind(self.description, self._chosen | {"version": version})
+        servers_class = ProgramServers if self.description.server.image is None else ImageServers
+        return servers_class(self.description, self._chosen | {"version": version})
 
     def _launch(self, node: Node) -> Launch:
         """Return how to start a node's server, in the next version if the node has been upgraded."""
@@ -642,16 +645,16 @@ class DescribedSystem:
                     f"{str(error) or 'no answer'}"
                 )
 
-            is_late = loop.time() >= deadline_s
+            is_past_deadline = loop.time() >= deadline_s
             if await node.state() == "dead":
                 # Replicas of a shared database get RESTARTS_MAX more tries. A Compose service may itself expect
                 # restarts.
                 may_retry = self._services and len(await node.ends()) <= RESTARTS_MAX
                 may_restart = may_retry or self._launch(node).restarts
-                if is_late or not may_restart:
+                if is_past_deadline or not may_restart:
                     raise await self._start_failure(node, f"the server process ended{await _exit_code(node)}")
                 await self.start(node)
-            elif is_late:
+            elif is_past_deadline:
                 raise await self._start_failure(node, why)
             await asyncio.sleep(POLL_S)
 
