@@ -66,16 +66,16 @@ class MemoryElection(_Connected, CoordinatorElection):
     async def watch(self, election: str) -> AsyncIterator[ElectionEvent]:
         """Yield an event whenever the leader differs from that of the last look."""
         key = key_of(election)
-        before = None
+        previous = None
         while True:
-            now = await self._do(lambda last: self._replicas.apply(self._replica).watched(key, last), before)
-            if now != before:
-                leader = None if now is None else Leadership(decode(now.text), now.revision)
-                if now is None:
+            current = await self._do(lambda last: self._replicas.apply(self._replica).watched(key, last), previous)
+            if current != previous:
+                leader = None if current is None else Leadership(decode(current.text), current.revision)
+                if current is None:
                     yield ElectionEvent("resigned", leader)
                 else:
-                    yield ElectionEvent("changed" if before else "elected", leader)
-                before = now
+                    yield ElectionEvent("changed" if previous else "elected", leader)
+                previous = current
             await asyncio.sleep(POLL_S)
 
 
@@ -93,7 +93,8 @@ class MemoryWatch(_Connected, CoordinatorWatch):
             if self._node.running:
                 machine = self._replica.machine
                 start = start or ClientWatch(prefix, start).first(machine)
-                for revision, key, text in machine.changes(start) if start <= machine.keys.revision else ():
+                changes = machine.changes(start) if start <= machine.keys.revision else ()
+                for revision, key, text in changes:
                     start = max(start, revision + 1)
                     self._begun = (prefix, start)
                     if key.startswith(prefix):
@@ -105,5 +106,9 @@ class MemoryWatch(_Connected, CoordinatorWatch):
             return []
         prefix, start = self._begun
         self._begun = None
-        late = self._replica.machine.after_cancel(start)
-        return [Change(key, revision, text and decode(text)) for revision, key, text in late if key.startswith(prefix)]
+        late_changes = self._replica.machine.after_cancel(start)
+        return [
+            Change(key, revision, text and decode(text))
+            for revision, key, text in late_changes
+            if key.startswith(prefix)
+        ]

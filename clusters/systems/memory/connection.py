@@ -24,6 +24,7 @@ class MemoryConnection(MemoryFacet, Connection):
     """The coordinator's API translates each request to a command or a query. This class carries it out."""
 
     async def _request(self, method: str, path: str, body: bytes) -> tuple[int, bytes]:
+        """Let the coordinator's API translate a request to a command or a query, and carry that out."""
         meaning = _Meaning()
         try:
             handle(cast(Any, meaning), None, method, path, decode(body) if body else {})
@@ -37,23 +38,23 @@ class MemoryConnection(MemoryFacet, Connection):
     def _answer(self, path: str, query: Query) -> RequestOutcome:
         return self._replicas.apply(self._replica).answer(path, query)
 
-    async def _command(self, command: Callable[[], Sequence[Any]]) -> tuple[int, bytes]:
-        """Apply what `command` returns when the node serves. Wait for the outcome, and return its status and body."""
+    async def _command(self, make_command: Callable[[], Sequence[Any]]) -> tuple[int, bytes]:
+        """Build a command once the node serves, apply it, and wait for its outcome. Return the status and the body."""
         replicas = self._replicas
         replica = self._replica
-        number = next(replicas.numbers)
-        replicas.outcomes[number] = None
+        request_number = next(replicas.numbers)
+        replicas.outcomes[request_number] = None
         try:
-            await self._do(lambda: replicas.apply(replica, (number, *command())))
-            while (outcome := replicas.outcomes[number]) is None:
+            await self._do(lambda: replicas.apply(replica, (request_number, *make_command())))
+            while (outcome := replicas.outcomes[request_number]) is None:
                 await asyncio.sleep(POLL_S)
                 while replica.group is None:  # a node that is cut off learns no outcome
                     await self._answered()
                     await asyncio.sleep(POLL_S)
-                replicas.apply(replica)
+                replicas.apply(replica)  # advances the machine's time
             return outcome.status, outcome.body.encode()
         finally:
-            del replicas.outcomes[number]
+            del replicas.outcomes[request_number]
 
 
 class _Meaning:

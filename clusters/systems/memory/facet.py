@@ -46,10 +46,11 @@ class MemoryFacet:
         return result
 
     def _refuses(self) -> bool:
+        """Return whether the node is a running non-leader that does not forward requests."""
         return self._replicas.followers != "forward" and self._replica.role != "leader" and self._node.running
 
     async def _served(self) -> None:
-        """Wait until the node is in a group; a dead one refuses, and so may a follower."""
+        """Wait until the node is in a group. Raise NotSent if it is dead, or NotLeader if it refuses as a follower."""
         while self._replica.group is None or self._refuses():
             if self._refuses():
                 raise NotLeader(leader=self._replica.leader if self._replicas.followers == "redirect" else None)
@@ -58,7 +59,7 @@ class MemoryFacet:
             await self._node.network.change()
 
     async def _answered(self) -> None:
-        """Wait while the node is paused; one that died meanwhile does not answer any more."""
+        """Wait while the node is paused. Raise Indefinite if it has died, because the answer is then lost."""
         while not self._node.running:
             if self._node.dead():
                 raise Indefinite(f"connection lost: the server of {self._node.name} died")

@@ -27,9 +27,10 @@ class MemoryMembership(MemoryConnection):
         """Read the node's own copy, even while the node is in no group."""
         await self._runs()
         nodes = (replica.node for replica in self._replicas.all)
-        found = self._replica.machine.health({node.name for node in nodes if node.running and node.linked(self._node)})
+        connected = {node.name for node in nodes if node.running and node.linked(self._node)}
+        members = self._replica.machine.health(connected)
         await self._answered()
-        return found
+        return members
 
     async def leader(self) -> str | None:
         await self._runs()
@@ -51,7 +52,7 @@ class MemoryMembership(MemoryConnection):
         raise Definite(f"{name} is not a member of the cluster")
 
     async def _runs(self) -> None:
-        """Wait while the node is paused; a dead one refuses."""
+        """Wait while the node is paused. Raise NotSent if it is dead."""
         while not self._node.running:
             if self._node.dead():
                 raise NotSent(f"connection refused: the server of {self._node.name} is dead")

@@ -64,6 +64,7 @@ class MemoryReplica:
 
     @property
     def newness(self) -> tuple[int, int]:
+        """How up to date this copy is. Elections compare it as Raft compares the last term and index of logs."""
         return (self.synced, self.revision)
 
     def leave(self) -> None:
@@ -123,10 +124,12 @@ class Replicas:
     def apply(self, replica: MemoryReplica, *requests: Sequence[Any]) -> MemoryMachine:
         """Bring the group's machine to the time of the event loop, apply the requests, and return the machine."""
         machine = replica.machine
-        digest = replica.machine.digest
+        digest_before = replica.machine.digest
         machine.asked = replica
-        results = machine.apply(round(asyncio.get_running_loop().time() * 1e6), requests)
-        if results or machine.digest != digest:
+        now_us = round(asyncio.get_running_loop().time() * 1e6)
+        results = machine.apply(now_us, requests)
+
+        if results or machine.digest != digest_before:
             if (change := machine.members.next_change) is not None:
                 results += machine.configure(machine.members.now.after(change))
             for number, outcome in results:
@@ -145,18 +148,20 @@ class Replicas:
         """Form the groups again, after a link or a node has changed."""
         for replica in self.all:
             replica.leave()
-        free = [replica for replica in self.all if replica.node.running]
-        leaders = [replica for replica in free if replica.role == "leader"]
+
+        running = [replica for replica in self.all if replica.node.running]
+        leaders = [replica for replica in running if replica.role == "leader"]
         for leader in sorted(leaders, key=lambda replica: -replica.term):
             if leader.group is None:
-                self._stay(leader, free)
-        for candidate in self.random.sample(free, len(free)):
-            if candidate.group is None and candidate.role != "leader":
-                self._campaign(candidate, free)
+                self._stay(leader, running)
 
-    def _stay(self, leader: MemoryReplica, free: Sequence[MemoryReplica]) -> None:
+        for candidate in self.random.sample(running, len(running)):
+            if candidate.group is None and candidate.role != "leader":
+                self._campaign(candidate, running)
+
+    def _stay(self, leader: MemoryReplica, running: Sequence[MemoryReplica]) -> None:
         """Keep a leader that has a majority. A leader that meets a newer term steps down."""
-        linked = [replica for replica in free if leader.node.linked(replica.node)]
+        linked = [replica for replica in running if leader.node.linked(replica.node)]
         if any(replica.term > leader.term for replica in linked):
             leader.role = "follower"
             leader.leader = None
@@ -165,9 +170,9 @@ class Replicas:
         if len(members) >= self.quorum:
             self._form(leader, members)
 
-    def _campaign(self, candidate: MemoryReplica, free: Sequence[MemoryReplica]) -> None:
+    def _campaign(self, candidate: MemoryReplica, running: Sequence[MemoryReplica]) -> None:
         """Elect a node if it has a majority of votes; if not, it knows no leader."""
-        members = [replica for replica in free if replica.group is None and candidate.node.linked(replica.node)]
+        members = [replica for replica in running if replica.group is None and candidate.node.linked(replica.node)]
         votes = [replica for replica in members if replica.newness <= candidate.newness]
         if len(votes) < self.quorum:
             candidate.role = "candidate"
@@ -188,9 +193,11 @@ class Replicas:
             member.leader = leader.node.name
             member.group = group
             member.machine = leader.machine
-        if behind := [
+
+        # Replicas outside the group must stop sharing its machine, so they get a snapshot.
+        if outsiders := [
             replica for replica in self.all if replica.machine is leader.machine and replica.group is not group
         ]:
             snapshot = leader.machine.copy()
-            for replica in behind:
+            for replica in outsiders:
                 replica.machine = snapshot

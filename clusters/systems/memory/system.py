@@ -87,11 +87,13 @@ class Memory:
         return ()
 
     async def boot(self, nodes: Sequence[Node]) -> None:
-        machines = [in_memory(self.name, node) for node in nodes]
-        replicas = self._class(Replicas)(machines, self._random)
+        memory_nodes = [in_memory(self.name, node) for node in nodes]
+        replicas_class = self._class(Replicas)
+        replicas = replicas_class(memory_nodes, self._random)
         self._replicas = replicas
         replicas.followers = self._followers
-        replicas.install(self._class(MemoryMachine)(self._random))
+        machine_class = self._class(MemoryMachine)
+        replicas.install(machine_class(self._random))
         for node in nodes:
             await self.start(node)
 
@@ -121,7 +123,7 @@ class Memory:
         return self._replicas[node.name]
 
     def _class(self, correct: type) -> Any:
-        """Return the chosen bug if it is a bug of this class; else the class itself."""
+        """Return the class of the chosen bug if it is a subclass of `correct`; otherwise `correct`."""
         return self._bug if issubclass(self._bug, correct) else correct
 
     def _facet(self, name: str, node: Node, options: Mapping[str, Any]) -> Facet:

@@ -39,10 +39,10 @@ class Usurper(MemoryMachine):
     """When nobody leads, an observer may be told a leader that never campaigned."""
 
     def answer(self, target: str, query: Query) -> RequestOutcome:
-        found = query(self)
-        if found.status != DONE and self.sometimes(MISHAP):
+        correct = query(self)
+        if correct.status != DONE and self.sometimes(MISHAP):
             return outcome(DONE, value="usurper", revision=self.keys.revision + 1)
-        return found
+        return correct
 
 
 class _Past(MemoryMachine):
@@ -70,12 +70,12 @@ class WatchGoesBack(_Past):
     """Sometimes a watch is told an older leader after a newer one."""
 
     def watched(self, key: str, before: StoredValue | None) -> StoredValue | None:
-        now = super().watched(key, before)
+        current = super().watched(key, before)
         past = self.past[path_of(key)]
-        can_go_back = now and now == before and len(past) > 1
+        can_go_back = current and current == before and len(past) > 1
         if can_go_back and self.sometimes(MISHAP):
             return past[-2]
-        return now
+        return current
 
 
 class ResignIgnored(MemoryMachine):

@@ -27,9 +27,9 @@ class _Past(MemoryMachine):
         self.past = deque([self.dump()], maxlen=PAST)
 
     def _commit(self, parts: Sequence[Sequence[Any]]) -> RequestOutcome:
-        before = self.keys.revision
+        revision_before = self.keys.revision
         result = super()._commit(parts)
-        if self.keys.revision != before:
+        if self.keys.revision != revision_before:
             self.keys.drop_before(self.keys.revision)  # this keeps the snapshots small
             self.past.append(self.dump())
         return result
@@ -61,11 +61,14 @@ class TornRanges(_Past):
     """Sometimes the keys of a range are read at two moments."""
 
     def _seen(self, part: str, first: str, end: str) -> list[tuple[str, StoredValue]]:
-        found = super()._seen(part, first, end)
+        entries = super()._seen(part, first, end)
         if part == "delete" or not self.sometimes(MISHAP):
-            return found
-        middle = found[len(found) // 2][0] if found else end
-        return _loaded(self.past[0]).keys.between(first, middle) + self.keys.between(middle, end)
+            return entries
+
+        middle_key = entries[len(entries) // 2][0] if entries else end
+        old_half = _loaded(self.past[0]).keys.between(first, middle_key)
+        current_half = self.keys.between(middle_key, end)
+        return old_half + current_half
 
 
 class LostPuts(_Past):

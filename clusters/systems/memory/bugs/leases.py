@@ -24,9 +24,9 @@ class RemembersEnded(MemoryMachine):
         self.revoked: set[int] = set()
 
     def _end(self, lease: int) -> None:
-        found = self.leases.all[lease]
-        self.ended[lease] = found.ttl, {key: self._read(key) for key in found.keys}
-        if self.time < found.end:
+        record = self.leases.all[lease]
+        self.ended[lease] = record.ttl, {key: self._read(key) for key in record.keys}
+        if self.time < record.end:
             self.revoked.add(lease)
         super()._end(lease)
 
@@ -41,8 +41,9 @@ class EndsEarly(MemoryMachine):
 
     def halve(self, lease: int) -> None:
         """Let a valid lease end half of its time to live from now."""
-        if found := self.leases.get(lease):
-            self.leases.renew(lease, self.time - found.ttl // 2)
+        if record := self.leases.get(lease):
+            backdated_time = self.time - record.ttl // 2
+            self.leases.renew(lease, backdated_time)
 
 
 class _Endless(LeaseTable):
@@ -75,7 +76,8 @@ class LeaderForgets(MemoryMachine):
         self._term = 0
 
     def _grant(self, ttl: int) -> RequestOutcome:
-        self._granted[self.keys.revision + 1] = self.time
+        next_lease_id = self.keys.revision + 1
+        self._granted[next_lease_id] = self.time
         return super()._grant(ttl)
 
     def _end_what_is_due(self) -> None:
@@ -90,9 +92,10 @@ class RevokeKeepsKeys(MemoryMachine):
     """The keys of a revoked lease exist until its time to live is over."""
 
     def _revoke(self, lease: int) -> RequestOutcome:
-        if found := self.leases.get(lease):  # the keys move to a lease that no client knows
-            self.leases.grant(-lease, found.end - self.time, self.time)
-            for key in list(found.keys):
+        if record := self.leases.get(lease):  # the keys move to a lease that no client knows
+            remaining_ttl = record.end - self.time
+            self.leases.grant(-lease, remaining_ttl, self.time)
+            for key in list(record.keys):
                 self._set(key, self._read(key), -lease, None)
         return super()._revoke(lease)
 

@@ -28,13 +28,14 @@ class OldTokens(RemembersEnded):
 
     def _occupy(self, key: str, text: str, ttl: int) -> RequestOutcome:
         tokens = self._tokens[key]
-        new = self.keys.revision + 1
-        token = (self.old_token(tokens) if tokens else None) or new
+        next_revision = self.keys.revision + 1
+        token = (self.old_token(tokens) if tokens else None) or next_revision
         tokens.append(token)
         self.revoked.discard(token)
+
         self.keys.revision = token - 1  # the next revision becomes the token
         result = super()._occupy(key, text, ttl)
-        self.keys.revision = new
+        self.keys.revision = next_revision
         return result
 
 
@@ -88,7 +89,8 @@ class ForeignRelease(RemembersEnded):
     def _revoke(self, lease: int) -> RequestOutcome:
         if lease not in self.ended:
             return super()._revoke(lease)
-        for key in self.ended[lease][1]:
+        former_keys = self.ended[lease][1]
+        for key in former_keys:
             if holder := self.keys.get(key):
                 self._end(holder.lease)
         return outcome(DONE)
@@ -99,7 +101,8 @@ class EarlyExpiry(EndsEarly):
 
     def _occupy(self, key: str, text: str, ttl: int) -> RequestOutcome:
         result = super()._occupy(key, text, ttl)
-        self.halve(self.keys.revision)
+        new_lease = self.keys.revision
+        self.halve(new_lease)
         return result
 
 
@@ -125,7 +128,8 @@ class BlindIsHeld(RemembersEnded):
 
     def answer(self, target: str, query: Query) -> RequestOutcome:
         is_blind = self.asked.role != "leader" and target.startswith("/leases/")
-        return outcome(DONE) if is_blind and int(target.removeprefix("/leases/")) not in self.revoked else query(self)
+        looks_valid = is_blind and int(target.removeprefix("/leases/")) not in self.revoked
+        return outcome(DONE) if looks_valid else query(self)
 
 
 LOCK_BUGS: Final = {

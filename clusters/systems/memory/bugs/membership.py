@@ -53,22 +53,29 @@ class JoinLost(_Past):
     """Sometimes a join is acknowledged, but has no effect."""
 
     def kept(self, old: Configuration, new: Configuration) -> Configuration:
-        return Configuration(new.last_id, old.members) if len(new.members) > len(old.members) else new
+        is_join = len(new.members) > len(old.members)
+        return Configuration(new.last_id, old.members) if is_join else new
 
 
 class LeaveLost(_Past):
     """Sometimes a leave is acknowledged, but has no effect."""
 
     def kept(self, old: Configuration, new: Configuration) -> Configuration:
-        return old if len(new.members) < len(old.members) else new
+        is_leave = len(new.members) < len(old.members)
+        return old if is_leave else new
 
 
 class Zombies(_Past):
     """Sometimes a member that has left comes back with the next change."""
 
     def kept(self, old: Configuration, new: Configuration) -> Configuration:
-        left = {number: member for past in self.past for number, member in past.members.items() if number in old.former}
-        return Configuration(new.last_id, {**new.members, **left})
+        former_members = {
+            member_id: member
+            for past in self.past
+            for member_id, member in past.members.items()
+            if member_id in old.former
+        }
+        return Configuration(new.last_id, {**new.members, **former_members})
 
 
 class InventedMember(MemoryMachine):
@@ -82,7 +89,8 @@ class ReusedId(_Past):
     """Sometimes a new member gets the id of the last one."""
 
     def kept(self, old: Configuration, new: Configuration) -> Configuration:
-        return Configuration(new.last_id - 1, new.members) if new.last_id in new.former else new
+        newest_has_left = new.last_id in new.former
+        return Configuration(new.last_id - 1, new.members) if newest_has_left else new
 
 
 class TornList(_Past):
@@ -90,7 +98,8 @@ class TornList(_Past):
 
     def listed(self) -> list[Member]:
         members = super().listed()
-        return members[1:] if self.asked.role != "leader" and self.past and self.sometimes(MISHAP / 10) else members
+        is_torn = self.asked.role != "leader" and self.past and self.sometimes(MISHAP / 10)
+        return members[1:] if is_torn else members
 
 
 class HealthyGhost(MemoryMachine):

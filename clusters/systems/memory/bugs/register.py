@@ -25,6 +25,7 @@ BETWEEN_US: Final = 10_000
 
 
 def _value(text: str) -> RequestOutcome:
+    """Return the outcome of a read that finds this JSON text."""
     return RequestOutcome(DONE, f'{{"value": {text}}}')
 
 
@@ -36,15 +37,16 @@ class StaleReads(MemoryMachine):
         self._replaced: deque[tuple[str, str]] = deque(maxlen=LAG_WRITES)
 
     def answer(self, target: str, query: Query) -> RequestOutcome:
-        for path, before in self._replaced if self.asked.role != "leader" else ():
+        unseen_writes = self._replaced if self.asked.role != "leader" else ()
+        for path, old_text in unseen_writes:
             if path == target:
-                return _value(before)
+                return _value(old_text)
         return query(self)
 
     def _set(self, key: str, text: str, lease: int, expected: str | None) -> RequestOutcome:
-        before = self._read(key)
+        old_text = self._read(key)
         if (result := super()._set(key, text, lease, expected)).status == DONE:
-            self._replaced.append((path_of(key), before))
+            self._replaced.append((path_of(key), old_text))
         return result
 
 
@@ -92,12 +94,14 @@ class NonAtomicCas(MemoryMachine):
         self._compared: deque[tuple[int, str, str]] = deque()  # when each key is set, and to what
 
     def apply(self, time: int, requests: Iterable[Sequence[Any]]) -> Results:
+        """Perform the delayed writes that are due, and then the requests."""
         while self._compared and self._compared[0][0] <= time:
             _, key, text = self._compared.popleft()
             super()._set(key, text, 0, None)
         return super().apply(time, requests)
 
     def _set(self, key: str, text: str, lease: int, expected: str | None) -> RequestOutcome:
+        """Acknowledge a matching compare-and-set at once, but delay its write by BETWEEN_US."""
         if expected != self._read(key):
             return super()._set(key, text, lease, expected)
         self._compared.append((self.time + BETWEEN_US, key, text))

@@ -35,7 +35,8 @@ class DoubleClaims(MemoryMachine):
     """Sometimes a task is claimed although another worker holds it."""
 
     def _claim(self, worker: str, capabilities: Sequence[str], name: str | None, now: int) -> RequestOutcome:
-        for task in self.tasks.open() if name is None else ():
+        candidates = self.tasks.open() if name is None else ()
+        for task in candidates:
             if task.is_held(self.time) and task.fits(worker, capabilities) and self.sometimes(MISHAP):
                 return self._give(task, worker)
         return super()._claim(worker, capabilities, name, now)
@@ -152,13 +153,13 @@ class OldStatus(MemoryMachine):
         self._told: dict[tuple[str, str], RequestOutcome] = {}
 
     def answer(self, target: str, query: Query) -> RequestOutcome:
-        now = query(self)
+        current = query(self)
         question = (self.asked.node.name, target.partition("?")[0])
         if self.asked.role == "leader" or not target.startswith("/tasks/"):
-            return now
-        before = self._told.get(question, now)
-        self._told[question] = now
-        return before
+            return current
+        previous = self._told.get(question, current)
+        self._told[question] = current
+        return previous
 
 
 TASK_BUGS: Final = {

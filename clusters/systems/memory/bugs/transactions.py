@@ -34,7 +34,10 @@ def _with_answers(result: RequestOutcome, texts: Mapping[int, str]) -> RequestOu
     if result.status != DONE:
         return result
     values = json.loads(result.body)["values"]
-    return outcome(DONE, values=[json.loads(texts[at]) if at in texts else value for at, value in enumerate(values)])
+    return outcome(
+        DONE,
+        values=[json.loads(texts[position]) if position in texts else value for position, value in enumerate(values)],
+    )
 
 
 class _Late(MemoryMachine):
@@ -52,7 +55,8 @@ class _Late(MemoryMachine):
     def snapshot(self, keys: Collection[str]) -> dict[str, str]:
         """Return the values of a few transactions ago, for those of the keys that have changed since."""
         overlooked = list(self._before)[self.random.randrange(PAST) :]
-        return {key: text for before in reversed(overlooked) for key, text in before.items() if key in keys}
+        # In reverse order, so that the oldest value of a key wins.
+        return {key: text for old_values in reversed(overlooked) for key, text in old_values.items() if key in keys}
 
     def _transact(self, parts: Parts) -> RequestOutcome:
         self._wrong = dict(self.wrong_values(parts))
@@ -119,10 +123,12 @@ class DirtyTransactionReads(MemoryMachine):
     _undo: Mapping[str, str] = {}
 
     def _transact(self, parts: Parts) -> RequestOutcome:
-        before = {key: self._read(key) for key in _written(parts)}
+        old_values = {key: self._read(key) for key in _written(parts)}
         result = super()._transact(parts)
-        self._write({key: text for key, text in self._undo.items() if key not in before})
-        self._undo = before if before and self.sometimes(MISHAP) else {}
+
+        # Roll back the previous transaction if it was refused, except for the keys that this one has written.
+        self._write({key: text for key, text in self._undo.items() if key not in old_values})
+        self._undo = old_values if old_values and self.sometimes(MISHAP) else {}
         return outcome(REFUSED, error="refused") if self._undo else result
 
 
@@ -137,8 +143,8 @@ class OwnWritesUnseen(MemoryMachine):
     """A transaction does not see its own writes."""
 
     def _transact(self, parts: Parts) -> RequestOutcome:
-        before = {at: self._read(key) for at, (f, key, _) in enumerate(parts) if f == "r"}
-        return _with_answers(super()._transact(parts), before)
+        initial_values = {position: self._read(key) for position, (f, key, _) in enumerate(parts) if f == "r"}
+        return _with_answers(super()._transact(parts), initial_values)
 
 
 class NonRepeatableReads(_Late):
@@ -146,17 +152,23 @@ class NonRepeatableReads(_Late):
 
     def _transact(self, parts: Parts) -> RequestOutcome:
         keys = _keys(parts)
-        old = self.snapshot(set(keys) - set(_written(parts)))
-        again = {at: old[key] for at, key in enumerate(keys) if key in old and key in keys[:at]}
-        return _with_answers(super()._transact(parts), again)
+        old_values = self.snapshot(set(keys) - set(_written(parts)))
+        repeated_reads = {
+            position: old_values[key]
+            for position, key in enumerate(keys)
+            if key in old_values and key in keys[:position]
+        }
+        return _with_answers(super()._transact(parts), repeated_reads)
 
 
 class ForkedReads(_Late):
     """Readers miss the last writes of half of the keys, and on each node of another half."""
 
     def wrong_values(self, parts: Parts) -> Mapping[str, str]:
-        odd = ord(self.asked.node.name[-1]) % 2
-        return {} if _written(parts) else self.snapshot([key for key in _keys(parts) if ord(key[-1]) % 2 == odd])
+        node_parity = ord(self.asked.node.name[-1]) % 2
+        return (
+            {} if _written(parts) else self.snapshot([key for key in _keys(parts) if ord(key[-1]) % 2 == node_parity])
+        )
 
 
 class IntermediateReads(_Late):
@@ -167,14 +179,17 @@ class IntermediateReads(_Late):
     def wrong_values(self, parts: Parts) -> Mapping[str, str]:
         written = _written(parts)
         if not written:
-            middle = self._middle
+            intermediate = self._middle
             self._middle = {}
-            return middle
+            return intermediate
+
         if written[-1] in written[:-1]:
-            before = [("w", key, self._read(key)) for key in written]
-            trial = ReplicatedState()
-            trial.apply(0, [(0, "transact", before + [part for part in parts if part[0] != "r"][:-1])])
-            self._middle = {key: value.text for key in written if (value := trial.keys.get(key))}
+            # Replay the transaction without its last write on a scratch state.
+            initial_writes = [("w", key, self._read(key)) for key in written]
+            scratch = ReplicatedState()
+            all_but_last_write = [part for part in parts if part[0] != "r"][:-1]
+            scratch.apply(0, [(0, "transact", initial_writes + all_but_last_write)])
+            self._middle = {key: value.text for key in written if (value := scratch.keys.get(key))}
         return {}
 
 
@@ -183,7 +198,8 @@ class EmptiedKeys(MemoryMachine):
 
     def _transact(self, parts: Parts) -> RequestOutcome:
         if self.sometimes(MISHAP):
-            self._write({parts[0][1]: ABSENT})
+            first_key = parts[0][1]
+            self._write({first_key: ABSENT})
         return super()._transact(parts)
 
 
@@ -205,7 +221,8 @@ class ReorderedAppends(DoubleAppends):
     """Sometimes an element is inserted before the last one, and not appended."""
 
     def wrong_list(self, value: list[Any]) -> list[Any]:
-        return value[:-2] + value[:-3:-1]
+        last_two_swapped = value[:-3:-1]
+        return value[:-2] + last_two_swapped
 
 
 TRANSACTION_BUGS: Final = {
