@@ -68,8 +68,8 @@ class Connection(HttpConnection):
         Raises:
             Definite: the read failed. A read has no effect.
         """
-        found = await self.get_entries(path if mode == "default" else f"{path}?{mode}")
-        return found[0] if found else None
+        entries = await self.get_entries(path if mode == "default" else f"{path}?{mode}")
+        return entries[0] if entries else None
 
     async def get_entries(self, path: str) -> list[ConsulEntry]:
         """Return the entries that a path names.

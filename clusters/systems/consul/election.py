@@ -72,7 +72,7 @@ class ConsulElection(Sessions):
         return changes_of_leader(look, 0)
 
     async def _look(self, election: str, before: ConsulEntry | None, wait_s: float) -> ConsulEntry | None:
-        """Return the key's entry by a consistent read, which waits up to `wait_s` for another entry than `before`."""
+        """Read the key consistently, waiting up to `wait_s` for its entry to differ from `before`."""
         mode = "consistent"
         if before is not None:
             mode = f"consistent&index={before.modify_index}&wait={round(wait_s * 1000)}ms"

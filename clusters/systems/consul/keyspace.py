@@ -35,20 +35,23 @@ class ConsulKeyspace(Sessions):
         answers, changes = replay(parts, before, revision)
         if not changes:
             return Committed(revision, answers)
-        tick = _encoded(revision)  # without a new value, a key keeps its index
-        steps: list[dict[str, Any]] = [{"Verb": "cas", "Key": CLOCK, "Index": revision, "Value": tick}]
+
+        clock_value = _encoded(revision)  # without a new value, a key keeps its index
+        steps: list[dict[str, Any]] = [{"Verb": "cas", "Key": CLOCK, "Index": revision, "Value": clock_value}]
         for key, put in changes.items():
             name = f"{PREFIX}{key}"
-            steps += [{"Verb": "delete", "Key": name}] if name in stored else []  # also what a session holds
+            steps += [{"Verb": "delete", "Key": name}] if name in stored else []  # even if a session holds the key
             steps += [] if put is None else [await self._put(name, put)]
+
         reply = await self.put("/v1/txn", msgspec.json.encode([{"KV": step} for step in steps]), also=(CONFLICT,))
         if reply.status == CONFLICT:
             raise Definite("another transaction changed a key after this transaction had read it")
         revision = self.changed(reply)[0].modify_index
+        # Compute the answers again, now that the transaction's revision is known.
         return Committed(revision, replay(parts, before, revision)[0])
 
     async def _put(self, name: str, put: Put) -> dict[str, Any]:
-        """Return the step that puts a key. With a time to live, a session of its own holds it, and removes it."""
+        """Return the step that puts a key. A key with a TTL is held by a new session, whose expiry removes the key."""
         step = {"Verb": "set", "Key": name, "Value": _encoded(put.value)}
         if put.ttl_s is not None:
             step |= {"Verb": "lock", "Session": await self.begin(put.ttl_s, removes=True)}

@@ -72,7 +72,7 @@ class Sessions(Connection):
         """Lock a key with a session, and set its value.
 
         Raises:
-            Held: another session holds the key, or this session has ended.
+            LockTaken: another session holds the key, or this session has ended.
         """
         value = base64.b64encode(data).decode()
         lock = {"Verb": "lock", "Key": name_of(space, key), "Value": value, "Session": session}

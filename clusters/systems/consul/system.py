@@ -121,12 +121,12 @@ class Consul(UpgradeSystem):
             OSError: the node does not answer in time, or its term changed at every try.
         """
         for _ in range(STATUS_TRIES_MAX):
-            before = self._terms.get(node.name)  # read it now: a parallel call may store a newer term meanwhile
+            previous_term = self._terms.get(node.name)  # read it now: a parallel call may store a newer term meanwhile
             reply = await get(node.ip, HTTP_PORT, "/v1/agent/self", timeout_s=ASK_TIMEOUT_S)
             stats = msgspec.json.decode(reply, type=_Self).stats
             term = int(stats.raft.term)
             self._terms[node.name] = term
-            if before == term:
+            if previous_term == term:
                 return NodeStatus(
                     role=_ROLES.get(stats.raft.state, "candidate"),
                     term=term,
@@ -143,13 +143,13 @@ class Consul(UpgradeSystem):
 
     async def _snapshot(self, node: Node) -> dict[str, Any]:
         """Fetch a backup from this node, which takes a snapshot for it."""
-        before = (await self.status(node)).revision or 0
+        applied_index = (await self.status(node)).revision or 0
         data = await download(self.address(node), "GET", "/v1/snapshot?stale")
         reply = await get(node.ip, HTTP_PORT, "/v1/agent/self", timeout_s=ASK_TIMEOUT_S)
-        if (index := int(msgspec.json.decode(reply, type=_Self).stats.raft.last_snapshot_index)) < before:
+        if (index := int(msgspec.json.decode(reply, type=_Self).stats.raft.last_snapshot_index)) < applied_index:
             raise OSError(
                 f"the node's latest snapshot ends at index {index}, "
-                f"although the node had already applied index {before}"
+                f"although the node had already applied index {applied_index}"
             )
         return {"bytes": len(data), "index": index}
 

@@ -21,16 +21,19 @@ class ConsulTransactions(Connection):
 
     async def transact(self, parts: Sequence[Any]) -> Sequence[Any]:
         """Read the keys, then commit only if none has changed. Read-only transactions are validated too."""
-        seen = {key: await self.get_entry(path_of(_SPACE, key)) for key in dict.fromkeys(key for _, key, _ in parts)}
-        answers, changes = replay(parts, {key: found and found.value for key, found in seen.items()})
+        keys = dict.fromkeys(key for _, key, _ in parts)
+        entries = {key: await self.get_entry(path_of(_SPACE, key)) for key in keys}
+        answers, changes = replay(parts, {key: entry and entry.value for key, entry in entries.items()})
+
         steps = []
-        for key, found in seen.items():
-            step: dict[str, Any] = {"Key": name_of(_SPACE, key), "Index": found.modify_index if found else 0}
+        for key, entry in entries.items():
+            step: dict[str, Any] = {"Key": name_of(_SPACE, key), "Index": entry.modify_index if entry else 0}
             if key in changes:
                 step |= {"Verb": "cas", "Value": base64.b64encode(encode(changes[key])).decode()}
             else:
-                step["Verb"] = "check-index" if found else "check-not-exists"
+                step["Verb"] = "check-index" if entry else "check-not-exists"
             steps.append({"KV": step})
+
         reply = await self.put("/v1/txn?consistent", msgspec.json.encode(steps), also=(CONFLICT,))
         if reply.status == CONFLICT:
             raise Definite("another transaction changed a key after this transaction had read it")

@@ -84,8 +84,10 @@ class Connection:
             reply = await self._request("GET", path, b"")
         except Indefinite as error:
             raise Definite(error.error) from None
-        found = result(*reply)
-        return found, (msgspec.json.decode(reply[1]) if found is None else found)["at"]
+        entry = result(*reply)
+        # The reply for a missing key has the revision too.
+        body = msgspec.json.decode(reply[1]) if entry is None else entry
+        return entry, body["at"]
 
     async def change(self, method: str, path: str, **fields: Any) -> Any:
         """Send a request that changes something; return its answer, or None if there is no such key or lease.
@@ -166,9 +168,9 @@ def result(status: int, body: bytes) -> Any:
     """
     if status == NO_SUCH_KEY:
         return None
-    found = msgspec.json.decode(body)
+    answer = msgspec.json.decode(body)
     if status == DONE:
-        return found
+        return answer
     if status == UNKNOWN:
-        raise Indefinite(found["error"])
-    raise RefusedError(found)
+        raise Indefinite(answer["error"])
+    raise RefusedError(answer)

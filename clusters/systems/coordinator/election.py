@@ -40,20 +40,20 @@ class CoordinatorElection(NodeClient):
 
     async def watch(self, election: str) -> AsyncIterator[ElectionEvent]:
         """Yield who leads now, and then every change, from the revision at which the first answer was true."""
-        now, at = await self._connection.read_at(path_of(key_of(election)))
-        leader = _leadership(now)
+        entry, revision = await self._connection.read_at(path_of(key_of(election)))
+        leader = _leadership(entry)
         if leader is not None:
             yield ElectionEvent("elected", leader)
-        async for line in self._connection.changes(**{"prefix": key_of(election), "from": at + 1}):
+        async for line in self._connection.changes(**{"prefix": key_of(election), "from": revision + 1}):
             if line.get("key") != key_of(election):
                 continue
-            before = leader
+            previous_leader = leader
             leader = None if line.get("removed") else _leadership(line)
             if leader is None:
                 yield ElectionEvent("resigned")
             else:
-                yield ElectionEvent("changed" if before else "elected", leader)
+                yield ElectionEvent("changed" if previous_leader else "elected", leader)
 
 
-def _leadership(found: Any) -> Leadership | None:
-    return None if found is None else Leadership(found["value"], found["revision"])
+def _leadership(entry: Any) -> Leadership | None:
+    return None if entry is None else Leadership(entry["value"], entry["revision"])

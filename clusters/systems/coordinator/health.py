@@ -11,11 +11,11 @@ class CoordinatorHealth(NodeClient):
 
     async def health(self) -> tuple[list[Member], str | None]:
         """Return the members, and the name of the one that this node takes for the leader."""
-        found = await self._connection.read("/health")
+        answer = await self._connection.read("/health")
         status = await self._connection.read("/status")
         members = [
             Member(member["id"], member["address"], member["healthy"], member["last_seen_s"], member["load"])
-            for member in found.get("newest", found["members"])
+            for member in answer.get("newest", answer["members"])
         ]
         return members, status["leader_address"]
 

@@ -18,7 +18,7 @@ PARTS: Final = ("raft", "machine", "node", "bugs")
 
 
 def install() -> Installed:
-    """Return the coordinator on this host, after copying it where this version of it is missing.
+    """Return the coordinator on this host, after copying it into the cache if this version is missing.
 
     Nodes need nothing but Python. So the packages around the modules are empty there.
     """
@@ -27,20 +27,22 @@ def install() -> Installed:
     version = hashlib.sha256(b"".join(path.read_bytes() for path in sources)).hexdigest()[:16]
     folder = cache_folder() / f"coordinator-{version}"
     if not folder.is_dir():
-        with tempfile.TemporaryDirectory(dir=folder.parent) as name:
-            new = Path(name) / "files"
-            package = new.joinpath(*PACKAGE.split("."))
+        with tempfile.TemporaryDirectory(dir=folder.parent) as temporary:
+            staging = Path(temporary) / "files"
+            package = staging.joinpath(*PACKAGE.split("."))
             for part in PARTS:
                 shutil.copytree(here / part, package / part, ignore=shutil.ignore_patterns("__pycache__"))
-            for above in (package, *package.parents[: PACKAGE.count(".")]):
-                (above / "__init__.py").touch()
-            compileall.compile_dir(new, quiet=1)
-            for path in (new, *new.rglob("*")):
+            for parent_package in (package, *package.parents[: PACKAGE.count(".")]):
+                (parent_package / "__init__.py").touch()
+
+            compileall.compile_dir(staging, quiet=1)
+            for path in (staging, *staging.rglob("*")):
                 path.chmod(0o755)  # for the servers' user, whatever the umask is
             try:
-                new.rename(folder)
+                staging.rename(folder)
             except OSError:
                 if not folder.is_dir():  # another process was faster
                     raise
+
     command = ("python3", "-m", f"{PACKAGE}.node")
     return Installed((folder,), command, {"PYTHONPATH": str(folder), "PYTHONDONTWRITEBYTECODE": "1"})

@@ -20,27 +20,29 @@ class CoordinatorKeyspace(NodeClient):
 
     async def commit(self, parts: Sequence[Part]) -> Committed:
         """Do all parts in one request. Each key with a time to live is first granted its own lease."""
-        asked = [await self._asked(part) for part in parts]
-        found = await self._connection.change("POST", "/commits", parts=asked)
-        seen = iter(found["seen"])
+        encoded_parts = [await self._asked(part) for part in parts]
+        reply = await self._connection.change("POST", "/commits", parts=encoded_parts)
+        ranges_read = iter(reply["seen"])
         answers = [
-            replace(part, entries=_entries(next(seen))) if isinstance(part, Range | Delete) else part for part in parts
+            replace(part, entries=_entries(next(ranges_read))) if isinstance(part, Range | Delete) else part
+            for part in parts
         ]
-        return Committed(found["revision"], answers)
+        return Committed(reply["revision"], answers)
 
     async def scan(self, spans: Sequence[tuple[str, str, int]]) -> list[list[Entry]]:
         """Return the first keys of ranges at one revision. Each span has the first key, the end, and the limit."""
         parts = [["range", PREFIX + first, PREFIX + end, limit] for first, end, limit in spans]
         try:
-            found = await self._connection.change("POST", "/ranges", parts=parts)
+            reply = await self._connection.change("POST", "/ranges", parts=parts)
         except RefusedError as error:
             if "there is no such request" not in error.error:
                 raise
             # A node of release 0.1 reads whole ranges, through its log.
-            found = await self._connection.change("POST", "/commits", parts=[part[:3] for part in parts])
-        return [_entries(seen[:limit]) for seen, (_, _, limit) in zip(found["seen"], spans, strict=True)]
+            reply = await self._connection.change("POST", "/commits", parts=[part[:3] for part in parts])
+        return [_entries(rows[:limit]) for rows, (_, _, limit) in zip(reply["seen"], spans, strict=True)]
 
     async def _asked(self, part: Part) -> list[Any]:
+        """Encode a part for the request. A put with a TTL first gets a lease."""
         if isinstance(part, Compare):
             return ["if", f"{PREFIX}{part.key}", part.revision]
         if isinstance(part, Put):
@@ -52,12 +54,12 @@ class CoordinatorKeyspace(NodeClient):
         try:
             granted = await self._connection.change("POST", "/leases", ttl_s=ttl_s)
         except Indefinite as error:
-            raise Definite(f"cannot get a lease for the key: {error.error}") from None  # no key will ever hang on it
+            raise Definite(f"cannot get a lease for the key: {error.error}") from None  # no key will ever use it
         return int(granted["lease"])
 
 
-def _entries(found: Sequence[Any]) -> list[Entry]:
+def _entries(rows: Sequence[Any]) -> list[Entry]:
     return [
         Entry(key.removeprefix(PREFIX), value, revision)
-        for key, value, revision in msgspec.convert(found, list[tuple[str, Any, int]])
+        for key, value, revision in msgspec.convert(rows, list[tuple[str, Any, int]])
     ]

@@ -27,7 +27,7 @@ async def wait_and_take(connection: Connection, name: str, value: Any, ttl_s: fl
         try:
             return await take(connection, name, value, ttl_s, WAIT_S)
         except RefusedError as reason:
-            if "revision" not in reason.answer:
+            if "revision" not in reason.answer:  # refused for another reason than that the key exists
                 raise
 
 

@@ -32,21 +32,21 @@ class CoordinatorMembership(NodeClient):
 
     async def members(self) -> list[Member]:
         """Return the members, linearizably."""
-        found = await self._connection.read("/members")
-        return [Member(member["id"], self._name(member)) for member in found["members"]]
+        answer = await self._connection.read("/members")
+        return [Member(member["id"], self._name(member)) for member in answer["members"]]
 
     async def health(self) -> list[Member]:
         """Return the members as this node knows them. The load is the number of requests per second."""
-        found = await self._connection.read("/health")
+        answer = await self._connection.read("/health")
         return [
             Member(member["id"], self._name(member), member["healthy"], member["last_seen_s"], member["load"])
-            for member in found["members"]
+            for member in answer["members"]
         ]
 
     async def leader(self) -> str | None:
         """Return the leader that this node knows of."""
-        found = await self._connection.read("/status")
-        return None if found["leader_address"] is None else self._name({"address": found["leader_address"]})
+        answer = await self._connection.read("/status")
+        return None if answer["leader_address"] is None else self._name({"address": answer["leader_address"]})
 
     async def join(self, name: str, address: str, voting: bool = True) -> Member:
         """Add a member. One that votes does so as soon as its server has caught up."""

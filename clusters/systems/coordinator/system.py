@@ -127,9 +127,9 @@ class Coordinator(MemberSystem):
             OSError: it does not answer in time.
         """
         reply = await get(node.ip, CLIENT_PORT, "/status", timeout_s=ASK_TIMEOUT_S, headers=AUTHORIZATION)
-        found = msgspec.json.decode(reply, type=_Status)
-        leader = None if found.leader_address is None else self._names().get(found.leader_address.rpartition(":")[0])
-        return NodeStatus(_ROLES[found.role], found.term, leader, found.applied, atomic=True)
+        status = msgspec.json.decode(reply, type=_Status)
+        leader = None if status.leader_address is None else self._names().get(status.leader_address.rpartition(":")[0])
+        return NodeStatus(_ROLES[status.role], status.term, leader, status.applied, atomic=True)
 
     async def digest(self, node: Node, at: Any) -> NodeDigest:
         """Ask for the digest of the state after one entry of the log: `at`, or the newest one.
@@ -139,24 +139,25 @@ class Coordinator(MemberSystem):
         """
         query = "" if at is None else f"?index={at['index']}"
         reply = await get(node.ip, CLIENT_PORT, f"/digest{query}", timeout_s=ASK_TIMEOUT_S, headers=AUTHORIZATION)
-        found = msgspec.json.decode(reply, type=_Digest)
-        return NodeDigest(at={"index": found.index}, digest=found.digest)
+        answer = msgspec.json.decode(reply, type=_Digest)
+        return NodeDigest(at={"index": answer.index}, digest=answer.digest)
 
     async def add(self, node: Node) -> None:
-        """See HasMembership. The node adds itself, as a node does that somebody starts by hand."""
-        for left in reversed(range(JOIN_TRIES)):
+        """See HasMembership. The node adds itself, like a node that an operator starts by hand."""
+        for tries_left in reversed(range(JOIN_TRIES)):
             if await node.state() != "running" or not await self.is_member(node):
                 await self.remove(node)  # an earlier try may have added it
-                member = self.others(node)[left % (len(self.nodes) - 1)]
+                # Successive tries join through different nodes.
+                contact = self.others(node)[tries_left % (len(self.nodes) - 1)]
                 self.commands[node.name] = self._command(
-                    node, join=f"{member.ip}:{CLIENT_PORT}", address=f"{node.ip}:{PEER_PORT}"
+                    node, join=f"{contact.ip}:{CLIENT_PORT}", address=f"{node.ip}:{PEER_PORT}"
                 )
                 await self.start(node)
             try:
                 await self.wait([node], self._votes, "join the cluster", HEALTHY_TIMEOUT_S)
                 return
             except ClusterError:
-                if not left or await node.state() != "dead":
+                if not tries_left or await node.state() != "dead":
                     raise
 
     async def members(self, node: Node) -> frozenset[str]:
@@ -170,6 +171,7 @@ class Coordinator(MemberSystem):
         return frozenset(name for ip, name in self._names().items() if ip in addresses)
 
     async def _votes(self, node: Node) -> bool:
+        """Return whether a node is ready, and is no longer a learner."""
         return await self.ready(node) and (await self.status(node)).role != "learner"
 
     def _names(self) -> dict[str, str]:
@@ -177,8 +179,8 @@ class Coordinator(MemberSystem):
 
     def _facet(self, facet: str, node: Node, options: Mapping[str, Any]) -> Facet:
         if facet == "membership":
-            made: Facet = self.load(facet, self.clients[facet])(self.address(node), names=self._names())
-            return made
+            client: Facet = self.load(facet, self.clients[facet])(self.address(node), names=self._names())
+            return client
         return super()._facet(facet, node, options)
 
     def _command(self, node: Node, /, **flags: Any) -> list[str]:

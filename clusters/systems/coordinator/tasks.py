@@ -33,10 +33,10 @@ class CoordinatorTasks(NodeClient):
     async def claim(self, worker: str, capabilities: Sequence[str], task: str | None = None) -> Claim:
         """Claim this task, or the best one."""
         path = "/claims" if task is None else _path("claims", task)
-        found = await self._connection.change("POST", path, worker=worker, capabilities=capabilities, now=_now_us())
-        if found is None:
+        answer = await self._connection.change("POST", path, worker=worker, capabilities=capabilities, now=_now_us())
+        if answer is None:
             raise Definite("no task to claim", observed=None)
-        return _claim(found)
+        return _claim(answer)
 
     async def complete(self, claim: Claim, result: Any) -> None:
         """Report the result."""
@@ -48,8 +48,8 @@ class CoordinatorTasks(NodeClient):
 
     async def status(self, task: str) -> TaskStatus | None:
         """Return the status."""
-        found = await self._connection.read(f"{_path('tasks', task)}?now={_now_us()}")
-        return None if found is None else msgspec.convert(found, TaskStatus)
+        answer = await self._connection.read(f"{_path('tasks', task)}?now={_now_us()}")
+        return None if answer is None else msgspec.convert(answer, TaskStatus)
 
     async def offer(self, claim: Claim, worker: str) -> Claim:
         """Hand a claimed task over to a worker that has what it needs."""
@@ -60,11 +60,12 @@ class CoordinatorTasks(NodeClient):
         return await self._pass(claim, worker=worker, capabilities=capabilities)
 
     async def _pass(self, claim: Claim, **fields: Any) -> Claim:
+        """Transfer a claimed task to another worker, and return the new claim."""
         return _claim(await self._connection.change("PATCH", _path("claims", claim.task), epoch=claim.epoch, **fields))
 
 
-def _claim(found: Any) -> Claim:
-    return Claim(found["task"], found["worker"], found["epoch"])
+def _claim(answer: Any) -> Claim:
+    return Claim(answer["task"], answer["worker"], answer["epoch"])
 
 
 def _path(kind: str, name: str) -> str:

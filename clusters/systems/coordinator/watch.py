@@ -33,14 +33,14 @@ class CoordinatorWatch(NodeClient):
 
     async def watch(self, prefix: str, start: int | None = None) -> AsyncIterator[Change]:
         """Watch on a connection of its own, which ends with the iteration."""
-        asked = {"prefix": prefix} if start is None else {"prefix": prefix, "from": start}
+        query = {"prefix": prefix} if start is None else {"prefix": prefix, "from": start}
         try:
-            async for line in self._connection.changes(**asked):
+            async for line in self._connection.changes(**query):
                 if "key" in line:  # the first line only confirms the watch
                     yield Change(line["key"], line["revision"], line.get("value"))
         except RefusedError as reason:
-            if first := reason.answer.get("first"):
-                observed = {"from": first} if reason.answer.get("expired") else first
+            if first_revision := reason.answer.get("first"):
+                observed = {"from": first_revision} if reason.answer.get("expired") else first_revision
                 raise Definite(reason.error, observed=observed) from None
             raise
 

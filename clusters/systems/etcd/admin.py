@@ -36,7 +36,7 @@ class AdministeredEtcd(Protocol):
 
 
 async def compact(etcd: AdministeredEtcd, node: Node) -> dict[str, Any]:
-    """Drop all old revisions. etcd must then refuse to do it again."""
+    """Drop all old revisions, and verify that: etcd must refuse a repeated compaction."""
     revision = int((await _ask(etcd, node, "kv/range", key=_ANY_KEY))["header"]["revision"])
     for _ in range(2):
         try:
@@ -67,18 +67,22 @@ async def snapshot(etcd: AdministeredEtcd, node: Node) -> dict[str, Any]:
 
 
 async def move_leader(etcd: AdministeredEtcd, node: Node) -> dict[str, Any]:
-    """Make this node the leader; if it leads already, another one."""
+    """Transfer the leadership to this node or, if it leads already, to another node."""
     nodes = [node, *(other for other in etcd.nodes if other is not node)]
-    told = await answers(lambda member: _ask(etcd, member, "maintenance/status"), nodes)
-    leading = [name for name, status in told.items() if status.get("leader") == status["header"]["member_id"]]
+    statuses = await answers(lambda member: _ask(etcd, member, "maintenance/status"), nodes)
+    leading = [name for name, status in statuses.items() if status.get("leader") == status["header"]["member_id"]]
     if (leader := next((node for node in nodes if node.name in leading), None)) is None:
         raise OSError("there is no leader to transfer the leadership from")
+
     successor = next(node for node in nodes if node is not leader)
     members = (await _ask(etcd, leader, "cluster/member/list"))["members"]
-    if (member := next((member["ID"] for member in members if member.get("name") == successor.name), None)) is None:
+    if (
+        successor_id := next((member["ID"] for member in members if member.get("name") == successor.name), None)
+    ) is None:
         raise OSError(f"{successor.name} is not a member")
-    await _ask(etcd, leader, "maintenance/transfer-leadership", targetID=member)
-    if (await _ask(etcd, successor, "maintenance/status")).get("leader") != member:
+
+    await _ask(etcd, leader, "maintenance/transfer-leadership", targetID=successor_id)
+    if (await _ask(etcd, successor, "maintenance/status")).get("leader") != successor_id:
         raise OSError(f"{successor.name} is not the leader after the leadership was transferred to it")
     return {"from": leader.name, "to": successor.name}
 
@@ -94,9 +98,11 @@ async def disarm(etcd: AdministeredEtcd, node: Node) -> dict[str, Any]:
 
 
 async def _set_alarm(etcd: AdministeredEtcd, node: Node, action: str, wanted: list[str]) -> dict[str, Any]:
+    """Activate or deactivate a node's NOSPACE alarm, and check that etcd then lists exactly the `wanted` alarms."""
     member = (await _ask(etcd, node, "maintenance/status"))["header"]["member_id"]
     await _ask(etcd, node, "maintenance/alarm", action=action, memberID=member, alarm="NOSPACE")
-    alarms = [alarm["alarm"] for alarm in (await _ask(etcd, node, "maintenance/alarm", action="GET")).get("alarms", ())]
+    listing = await _ask(etcd, node, "maintenance/alarm", action="GET")
+    alarms = [alarm["alarm"] for alarm in listing.get("alarms", ())]
     if alarms != wanted:
         raise OSError(f"etcd reports the alarms {alarms}, but {wanted} was expected")
     return {"alarms": alarms}

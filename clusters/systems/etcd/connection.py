@@ -81,10 +81,11 @@ class Connection:
             raise ConnectionError(f"{self._address}: no connection within {OPEN_TIMEOUT_S:g} s") from None
 
     async def _open_tls(self) -> None:
+        """Open a TLS channel, and test it with one call. Only errors of the connection or the handshake are raised."""
         access = self._access
-        name = [("grpc.ssl_target_name_override", self._host)] if self._host else []
+        name_override = [("grpc.ssl_target_name_override", self._host)] if self._host else []
         credentials = grpc.ssl_channel_credentials(access.ca, access.key, access.cert)
-        self._channel = grpc.aio.secure_channel(f"ipv4:{self._address}", credentials, [*self._options, *name])
+        self._channel = grpc.aio.secure_channel(f"ipv4:{self._address}", credentials, [*self._options, *name_override])
         try:  # only a call tells why a handshake fails
             await self._channel.unary_unary(_VERSION)(b"", timeout=TLS_TIMEOUT_S)
         except grpc.aio.AioRpcError as error:
@@ -115,7 +116,7 @@ class Connection:
         return self._methods[path]
 
     async def metadata(self) -> list[tuple[str, str]] | None:
-        """Return what a call sends along to name its user. Log in first if there is no token.
+        """Return the gRPC metadata with the user's token. Log in first if there is no token.
 
         Raises:
             Definite: etcd refuses the password, or does not answer.
@@ -138,7 +139,7 @@ class Connection:
             raise
 
     def forget_stale_token(self, reason: str | None) -> None:
-        """Let the next call log in again if this is why a call failed. That call is not sent again."""
+        """Drop the token if `reason` says that it is stale, so that the next call logs in. No call is resent."""
         if any(words in (reason or "") for words in _STALE_TOKEN):
             self._access.token = ""
 
@@ -166,7 +167,7 @@ class Connection:
             raise outcome(error) from None
 
     async def exchange(self, path: str, request: bytes) -> bytes:
-        """Send a request that has an effect as the only one of a stream, once; return the first reply.
+        """Open a stream, send one request that has an effect, and return the first reply. Nothing is resent.
 
         Raises:
             Definite: it certainly had no effect, and never will have one.

@@ -50,14 +50,15 @@ async def digest_of(post: Callable[[str, Mapping[str, Any]], Awaitable[bytes]], 
         OSError: the member does not have that revision.
         OpError: it does not answer.
     """
-    wanted = 0 if at is None else at["revision"]
+    revision = 0 if at is None else at["revision"]  # 0: the latest
     if at is None or "compacted" not in at:
         with suppress(OSError):  # the gateway of etcd 3.4 lacks this call
-            reply = await post("maintenance/hashkv", {"revision": str(wanted)})  # "hash" takes no revision
-            found = msgspec.json.decode(reply, type=_Hash)
-            if int(found.compact_revision) <= 0:
-                return NodeDigest({"revision": wanted or int(found.header.revision)}, f"{found.hash:08x}")
-    reply = await post("kv/range", _ALL_KEYS | {"revision": str(wanted), "serializable": True})
+            reply = await post("maintenance/hashkv", {"revision": str(revision)})  # "hash" takes no revision
+            hash_reply = msgspec.json.decode(reply, type=_Hash)
+            if int(hash_reply.compact_revision) <= 0:
+                return NodeDigest({"revision": revision or int(hash_reply.header.revision)}, f"{hash_reply.hash:08x}")
+
+    reply = await post("kv/range", _ALL_KEYS | {"revision": str(revision), "serializable": True})
     keys = msgspec.json.decode(reply, type=_Range)
     digest = hashlib.sha256(msgspec.json.encode(keys.kvs)).hexdigest()[:8]
-    return NodeDigest({"revision": wanted or int(keys.header.revision), "compacted": True}, digest)
+    return NodeDigest({"revision": revision or int(keys.header.revision), "compacted": True}, digest)

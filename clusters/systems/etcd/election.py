@@ -103,12 +103,12 @@ class EtcdElectionService(EtcdElection):
         """
         metadata = await self.metadata()
         call = self.channel.unary_stream(wire.OBSERVE)(wire.leader_request(_name(election)), metadata=metadata)
-        before: Leadership | None = None
+        previous: Leadership | None = None
         try:
             async for reply in call:
-                now = _leadership(reply)
-                yield ElectionEvent("elected" if before is None else "changed", now)
-                before = now
+                current = _leadership(reply)
+                yield ElectionEvent("elected" if previous is None else "changed", current)
+                previous = current
         except grpc.aio.AioRpcError as error:
             self.forget_stale_token(error.details())
             raise Definite(describe(error)) from None
@@ -145,8 +145,8 @@ class EtcdElectionRecipe(EtcdElection):
 
 
 def _leadership(reply: bytes) -> Leadership | None:
-    found = kv.first(reply)
-    return None if found is None else Leadership(found.value.decode(), found.create_revision)
+    stored = kv.first(reply)
+    return None if stored is None else Leadership(stored.value.decode(), stored.create_revision)
 
 
 def _name(election: str) -> bytes:

@@ -23,15 +23,17 @@ class EtcdHealth(Connection):
         """Return the members, and the name of the one that this node takes for the leader."""
         status = await self.look(wire.STATUS, b"")
         members = wire.list_reply(await self.look(wire.LIST, wire.list_request(linearizable=False)))
-        up = await asyncio.gather(*(self._answers(member, wire.status_member(status)) for member in members))
-        found = [
+        are_up = await asyncio.gather(*(self._answers(member, wire.status_member(status)) for member in members))
+        with_health = [
             Member(f"{member.id:x}", member.name or member.peers[0], is_up, 0.0 if is_up else None)
-            for member, is_up in zip(members, up, strict=True)
+            for member, is_up in zip(members, are_up, strict=True)
         ]
-        return found, next((member.name for member in found if member.id == f"{wire.status_leader(status):x}"), None)
+        leader = next((member.name for member in with_health if member.id == f"{wire.status_leader(status):x}"), None)
+        return with_health, leader
 
-    async def _answers(self, member: wire.ClusterMember, asked: int) -> bool:
-        if member.id == asked:
+    async def _answers(self, member: wire.ClusterMember, connected_id: int) -> bool:
+        """Return whether a member answers, with its own id, at one of its client URLs."""
+        if member.id == connected_id:
             return True
         for url in map(urlsplit, member.clients):
             with suppress(OSError, OpError, ValueError):

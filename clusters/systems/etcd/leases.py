@@ -26,12 +26,14 @@ class LeasedConnection(Connection):
         Raises:
             Definite: there is no lease, or its id is unknown: nothing will ever be attached to it.
         """
+        # `look` makes every error definite: a lease whose id was lost is never used.
         return wire.lease_reply(await self.look(wire.GRANT, wire.grant_request(math.ceil(ttl_s))))
 
     async def prolong(self, lease: int) -> bool:
         """Renew a lease; False: it has ended."""
         reply = await self.exchange(wire.KEEP_ALIVE, wire.lease_request(lease))
-        return wire.lease_reply(reply)[1] > 0
+        ttl_s = wire.lease_reply(reply)[1]
+        return ttl_s > 0
 
 
 class EtcdLeases(LeasedConnection):

@@ -59,12 +59,12 @@ class EtcdLockService(EtcdLock):
         check that the key of a client that waited for longer than its TTL still exists.
         """
         lease, ttl = await self.lease(ttl_s)
-        held, revision = wire.lock_reply(await self.effect(wire.LOCK, wire.lock_request(_name(key), lease)))
+        holder_key, revision = wire.lock_reply(await self.effect(wire.LOCK, wire.lock_request(_name(key), lease)))
         try:
-            granted = kv.first(await self.look(kv.RANGE, kv.range_request(held, revision=revision)))
+            granted = kv.first(await self.look(kv.RANGE, kv.range_request(holder_key, revision=revision)))
         except Definite as reason:
             raise Indefinite(f"the lock was granted, but its fencing token could not be read: {reason.error}") from None
-        identity = {"lease": lease, "key": held.decode()}
+        identity = {"lease": lease, "key": holder_key.decode()}
         token = None if granted is None else granted.create_revision
         return Grant(key, identity, token, ttl_s=ttl, ended=granted is None)
 
@@ -105,6 +105,7 @@ class EtcdLockRecipe(EtcdLock):
         return kv.txn_reply(await self.effect(kv.TXN, request)).succeeded
 
     async def _take(self, key: str, lease: int, ttl: int) -> Grant:
+        """Create the lock's key if it is absent. Otherwise raise LockTaken with the holder's token."""
         name = _name(key)
         request = kv.txn_request([kv.absent(name)], [kv.put(name, b"", lease)], [kv.get(name)])
         reply = kv.txn_reply(await self.effect(kv.TXN, request))

@@ -58,7 +58,8 @@ class MemberChanges(MemberSystem):
         if not await self.is_member(node):
             await erase(node)
             await self.ask(others, join, f"{node.name} could not be added")
-        for left in reversed(range(JOIN_TRIES)):
+
+        for tries_left in reversed(range(JOIN_TRIES)):
             if await node.state() == "dead":
                 await self._start_as_new(node, others)
             try:
@@ -66,7 +67,7 @@ class MemberChanges(MemberSystem):
                 return
             except ClusterError:
                 # The server ends if the members have changed since its command line was made. Then try again.
-                if not left or await node.state() != "dead":
+                if not tries_left or await node.state() != "dead":
                     raise
 
     async def members(self, node: Node) -> frozenset[str]:

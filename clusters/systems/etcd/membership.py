@@ -53,13 +53,14 @@ class EtcdMembership(Connection):
             metrics = (await get(host, int(port), "/metrics", timeout_s=METRICS_TIMEOUT_S)).decode()
         except OSError as error:
             raise Definite(f"{self._address}: cannot read etcd's metrics: {error}") from None
+
         healthy = {peer: active != "0" for peer, active in _PEER.findall(metrics)}
-        itself = _ITSELF.search(metrics)
-        pending = _PENDING.search(metrics)
-        load = {itself[1]: float(pending[1])} if itself and pending else {}
-        healthy |= dict.fromkeys(load, True)
+        own_id_match = _ITSELF.search(metrics)
+        pending_match = _PENDING.search(metrics)
+        load_by_id = {own_id_match[1]: float(pending_match[1])} if own_id_match and pending_match else {}
+        healthy |= dict.fromkeys(load_by_id, True)  # the node that has answered
         return [
-            Member(_id(member), _name(member), healthy=healthy.get(_id(member)), load=load.get(_id(member)))
+            Member(_id(member), _name(member), healthy=healthy.get(_id(member)), load=load_by_id.get(_id(member)))
             for member in members
         ]
 

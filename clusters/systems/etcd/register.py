@@ -45,9 +45,11 @@ class EtcdRegister(Connection):
         change = kv.delete(name) if new is None else kv.put(name, _encode(new))
         reply = kv.txn_reply(await self.effect(kv.TXN, kv.txn_request([compare], [change], [kv.get(name)])))
         if not reply.succeeded:
-            (found,) = reply.seen
-            raise Definite("the value differs from the expected one", observed=_value(found[0] if found else None))
+            (stored_keys,) = reply.seen
+            raise Definite(
+                "the value differs from the expected one", observed=_value(stored_keys[0] if stored_keys else None)
+            )
 
 
-def _value(found: kv.StoredKey | None) -> Any:
-    return None if found is None else msgspec.json.decode(found.value)
+def _value(stored: kv.StoredKey | None) -> Any:
+    return None if stored is None else msgspec.json.decode(stored.value)

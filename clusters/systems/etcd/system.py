@@ -152,9 +152,8 @@ class Etcd(MemberChanges, UpgradeSystem):
                 f"etcd {self.version} does not support the option fsync=off", "choose version 3.5 or later"
             )
         self._has_users = self.chosen["auth"] == "on"
-        self._access: dict[
-            tuple[str, str], ClusterCredentials
-        ] = {}  # by node and user: a token is lost when its node restarts
+        # By node and user, because a token is lost when its node restarts.
+        self._access: dict[tuple[str, str], ClusterCredentials] = {}
         if self.chosen["settings"] == SMALL:
             random = Random(f"settings {options.get('seed')}")  # noqa: S311 (to replay, not to hide)
             self.drawn = {name: random.choice(values) for name, values in self._small().items()}
@@ -251,14 +250,14 @@ class Etcd(MemberChanges, UpgradeSystem):
 
     def command(self, node: Node, members: Mapping[str, str], token: str = "") -> list[str]:
         """See MemberChanges. etcd ignores the initial-* flags once the member has data."""
-        peer, client = (f"http://{node.ip}:{port}" for port in (PEER_PORT, CLIENT_PORT))
+        peer_url, client_url = (f"http://{node.ip}:{port}" for port in (PEER_PORT, CLIENT_PORT))
         flags = {
             "name": node.name,
             "data-dir": f"{node.folder}/{DATA}",
-            "listen-peer-urls": peer,
-            "initial-advertise-peer-urls": peer,
-            "listen-client-urls": client,
-            "advertise-client-urls": client,
+            "listen-peer-urls": peer_url,
+            "initial-advertise-peer-urls": peer_url,
+            "listen-client-urls": client_url,
+            "advertise-client-urls": client_url,
             "initial-cluster": ",".join(f"{name}=http://{ip}:{PEER_PORT}" for name, ip in members.items()),
             "initial-cluster-state": "new" if token else "existing",
             "initial-cluster-token": token or "joins",
@@ -268,9 +267,9 @@ class Etcd(MemberChanges, UpgradeSystem):
             "log-outputs": "stderr",
             **self.drawn,
         }
-        more = ["--unsafe-no-fsync"] if self.chosen["fsync"] == "off" else []
-        more += ["--bcrypt-cost=4"] if self._has_users else []  # the cheapest, since clients log in often
-        return [*self.installed.command, *(f"--{name}={value}" for name, value in flags.items()), *more]
+        extra_flags = ["--unsafe-no-fsync"] if self.chosen["fsync"] == "off" else []
+        extra_flags += ["--bcrypt-cost=4"] if self._has_users else []  # the cheapest, since clients log in often
+        return [*self.installed.command, *(f"--{name}={value}" for name, value in flags.items()), *extra_flags]
 
 
 async def _answers_peers(node: Node) -> bool:

@@ -102,15 +102,17 @@ class EtcdTasks(LeasedConnection):
     async def claim(self, worker: str, capabilities: Sequence[str], task: str | None = None) -> Claim:
         """Claim this task, or a fitting one of the highest priority."""
         fitting = [
-            found
-            for found in await self._find(task)
-            if found.holder is None and found.record.open() and not found.record.refusal(worker, capabilities)
+            candidate
+            for candidate in await self._find(task)
+            if candidate.holder is None
+            and candidate.record.open()
+            and not candidate.record.refusal(worker, capabilities)
         ]
         if not fitting:
             raise Definite("no task to claim", observed=None)
-        fitting.sort(key=lambda found: (-found.record.task.priority, self._random.random()))
-        for found in fitting[:CANDIDATES_MAX]:
-            if claim := await self._take(found, worker, claims=found.record.claims + 1):
+        fitting.sort(key=lambda candidate: (-candidate.record.task.priority, self._random.random()))
+        for candidate in fitting[:CANDIDATES_MAX]:
+            if claim := await self._take(candidate, worker, claims=candidate.record.claims + 1):
                 return claim
         raise Definite("other workers claimed the available tasks first")
 
@@ -151,15 +153,16 @@ class EtcdTasks(LeasedConnection):
     async def offer(self, claim: Claim, worker: str) -> Claim:
         """Hand the task over. The worker that offers it must know that the other one is capable."""
         found = await self._held(claim)
-        return await self._hand_ended(found, claim, worker, found.record.task.capabilities)
+        return await self._transfer_claim(found, claim, worker, found.record.task.capabilities)
 
     async def steal(self, claim: Claim, worker: str, capabilities: Sequence[str]) -> Claim:
         """Take the task away from its holder."""
-        return await self._hand_ended(await self._held(claim), claim, worker, capabilities)
+        return await self._transfer_claim(await self._held(claim), claim, worker, capabilities)
 
     # --- steps of the calls above ------------------------------------------------------------------------------------
 
-    async def _hand_ended(self, found: _Found, claim: Claim, worker: str, capabilities: Sequence[str]) -> Claim:
+    async def _transfer_claim(self, found: _Found, claim: Claim, worker: str, capabilities: Sequence[str]) -> Claim:
+        """Transfer a claimed task to `worker`, without counting an attempt. Raise Definite if that is refused."""
         refusal = found.record.refusal(worker, capabilities)
         if refusal:
             raise Definite(refusal)
@@ -190,17 +193,19 @@ class EtcdTasks(LeasedConnection):
             raise _ended(claim)
         return found[0]
 
-    async def _take(self, found: _Found, worker: str, *, claims: int) -> Claim | None:
+    async def _take(self, stored: _Found, worker: str, *, claims: int) -> Claim | None:
         """Give a task to a worker; None if somebody has changed it since it was read."""
-        record = found.record
-        task = found.record.task
+        record = stored.record
+        task = stored.record.task
         lease, _ = await self.lease(task.timeout_s)
         claim = Claim(task.id, worker, record.epoch + 1)
         name = task.id.encode()
-        holder = kv.absent(CLAIM + name) if found.holder is None else _is_valid(found.holder)
+
+        same_holder = kv.absent(CLAIM + name) if stored.holder is None else _is_valid(stored.holder)
         taken = msgspec.structs.replace(record, epoch=claim.epoch, worker=worker, claims=claims)
-        then = [_open(taken), kv.put(CLAIM + name, _encode(claim), lease)]
-        return claim if await self._commit([kv.unchanged(OPEN + name, found.mod_revision), holder], then) else None
+        writes = [_open(taken), kv.put(CLAIM + name, _encode(claim), lease)]
+        same_record = kv.unchanged(OPEN + name, stored.mod_revision)
+        return claim if await self._commit([same_record, same_holder], writes) else None
 
     async def _read(self, what: Sequence[bytes]) -> Sequence[Sequence[kv.StoredKey]]:
         """Do several reads at one instant, linearizably."""
@@ -212,10 +217,12 @@ class EtcdTasks(LeasedConnection):
 
 
 def _open(record: UnfinishedTask) -> bytes:
+    """Return the operation that stores the record of an unfinished task."""
     return kv.put(OPEN + record.task.id.encode(), _encode(record))
 
 
 def _done(task: str, status: TaskStatus) -> list[bytes]:
+    """Return the operations that move a task to DONE, and remove its claim."""
     name = task.encode()
     return [kv.delete(OPEN + name), kv.delete(CLAIM + name), kv.put(DONE + name, _encode(status))]
 

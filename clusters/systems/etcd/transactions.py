@@ -20,12 +20,17 @@ class EtcdTransactions(Connection):
         """Read the keys, then write only if none has changed. A read-only transaction takes effect at the read."""
         names = {key: f"transactions/{key}".encode() for _, key, _ in parts}
         reads = kv.txn_request([], [kv.get(name) for name in names.values()])
-        seen = dict(zip(names, kv.txn_reply(await self.look(kv.TXN, reads)).seen, strict=True))
-        answers, changes = replay(
-            parts, {key: msgspec.json.decode(at[0].value) if at else None for key, at in seen.items()}
-        )
+        matches_by_key = dict(zip(names, kv.txn_reply(await self.look(kv.TXN, reads)).seen, strict=True))
+        values = {
+            key: msgspec.json.decode(matches[0].value) if matches else None for key, matches in matches_by_key.items()
+        }
+        answers, changes = replay(parts, values)
+
         if changes:
-            unchanged = [kv.unchanged(names[key], at[0].mod_revision if at else 0) for key, at in seen.items()]
+            unchanged = [
+                kv.unchanged(names[key], matches[0].mod_revision if matches else 0)
+                for key, matches in matches_by_key.items()
+            ]
             puts = [kv.put(names[key], msgspec.json.encode(value)) for key, value in changes.items()]
             if not kv.txn_reply(await self.effect(kv.TXN, kv.txn_request(unchanged, puts))).succeeded:
                 raise Definite("another transaction changed a key after this transaction had read it")

@@ -97,7 +97,10 @@ class _Watching:
         self._id = 0
 
     async def changes(self, asks_progress: bool) -> AsyncIterator[Change | int]:
-        """Yield changes and progress notifications as they arrive. One may be asked for after each other reply."""
+        """Yield changes and progress notifications as they arrive.
+
+        With `asks_progress`, request a notification after each reply that is not a notification itself.
+        """
         await self._write(self._request)
         while True:
             reply = await self._next()
@@ -121,19 +124,19 @@ class _Watching:
 
         To know when none can follow any more, it sends another request on the same stream and waits for the answer.
         """
-        late: list[Change] = []
+        late_changes: list[Change] = []
         if self._call.done():
-            return late
+            return late_changes
         try:
             await self._write(wire.cancel_request(self._id))
             while not (await self._next()).canceled:
                 pass
             await self._write(wire.create_request(b"none", _NEVER))
             while not (reply := await self._next()).created:
-                late += _changes(reply)
+                late_changes += _changes(reply)
         finally:
             self.end()
-        return late
+        return late_changes
 
     async def _write(self, request: bytes) -> None:
         try:

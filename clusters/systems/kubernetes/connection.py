@@ -83,7 +83,7 @@ class Connection:
         await self._http.close()
 
     def prepare_watch(self) -> None:
-        """Connect for the next watch already. On a busy machine, the TLS handshake would take all of a short watch."""
+        """Open the next watch's connection in advance. On a busy machine, a TLS handshake can outlast a short watch."""
         self._spare = self._spare or asyncio.create_task(_connect(self._address))
 
     async def serves(self) -> bool:
@@ -106,7 +106,10 @@ class Connection:
             raise Definite(error.error) from None
 
     async def get(self, path: str, **query: object) -> Object | None:
-        """Return an object; None if the server says that it does not exist. A 404 for an unknown path names none."""
+        """Return an object; None if the server says that it does not exist.
+
+        A 404 counts only if it names the object. A 404 for an unknown path names no object, and is raised.
+        """
         try:
             return await self.look(path, **query)
         except Refused as refusal:
@@ -115,7 +118,7 @@ class Connection:
             raise
 
     async def send(self, method: str, path: str, body: Object | None = None, kind: str = "json") -> Object:
-        """Send one request, once, and return the answer. `kind` ends the body's content type.
+        """Send one request, once, and return the answer. The body's content type is application/`kind`.
 
         Raises:
             Definite: nothing was sent, or the server refused it.
@@ -134,10 +137,9 @@ class Connection:
         return await self.send("PATCH", path, config_map, "apply-patch+yaml")
 
     async def replace(self, collection: str, old: Object | None, new: Object) -> bool:
-        """Store an object if nobody has changed it since `old` was read; with None, if it does not exist.
+        """Store `new` if the object is unchanged since `old` was read. If `old` is None, the object must not exist.
 
-        Returns:
-            False if somebody has.
+        Return whether it was stored.
         """
         try:
             if old is None:
@@ -167,7 +169,8 @@ class Connection:
             try:
                 # HTTP/1.0 has no chunks, so the body is one event on each line.
                 writer.write(f"GET {path} HTTP/1.0\r\n{_AUTHORIZATION}\r\n".encode())
-                if (code := int((await reader.readuntil(b"\r\n\r\n")).split()[1])) != HTTPStatus.OK:
+                head = await reader.readuntil(b"\r\n\r\n")
+                if (code := int(head.split()[1])) != HTTPStatus.OK:
                     raise Refused(_decode(code, await reader.read()))
                 while True:
                     event = msgspec.json.decode(await reader.readuntil(b"\n"))
@@ -189,8 +192,10 @@ async def _connect(address: str) -> _Streams:
 
 
 def _discard(connecting: asyncio.Task[_Streams]) -> None:
+    """Close an unused spare connection, if it was established."""
     if not connecting.cancelled() and connecting.exception() is None:
-        connecting.result()[1].transport.abort()
+        writer = connecting.result()[1]
+        writer.transport.abort()
 
 
 def name_of(key: object) -> str:

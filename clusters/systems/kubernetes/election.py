@@ -62,6 +62,7 @@ class KubernetesElection(Connection):
                 yield event
 
     async def _holders(self, election: str) -> AsyncGenerator[Leadership | None, None]:
+        """Yield the current leadership, and then the leadership after each change of the Lease."""
         selector = f"metadata.name={_name(election)}"
         listed = await self.look(LEASES, fieldSelector=selector)
         yield _leadership(next(iter(listed["items"]), None))
@@ -90,10 +91,13 @@ def _has_run_out(lease: Object) -> bool:
     uid = lease["metadata"]["uid"]
     version = version_of(lease)
     now_s = asyncio.get_running_loop().time()
-    if version > _first_seen.get(uid, (0, 0.0))[0]:
+
+    known_version = _first_seen.get(uid, (0, 0.0))[0]
+    if version > known_version:
         _first_seen[uid] = version, now_s
-    newest, since_s = _first_seen[uid]
-    return version == newest and now_s - since_s >= int(lease["spec"]["leaseDurationSeconds"])
+
+    newest_version, first_seen_s = _first_seen[uid]
+    return version == newest_version and now_s - first_seen_s >= int(lease["spec"]["leaseDurationSeconds"])
 
 
 def _leadership(lease: Object | None) -> Leadership | None:

@@ -78,21 +78,26 @@ def api_server(folder: Path, kubernetes: Kubernetes) -> Iterator[ApiServer]:
     etcd = Etcd().installed.command
     with socket.create_server((_HOST, 0)) as free:
         port = free.getsockname()[1]
+
     server = ApiServer(f"{_HOST}:{port}", secrets.token_hex(16), folder / settings.CERTIFICATE, folder / "kubeconfig")
     folder.chmod(0o700)
     (folder / settings.TOKENS).write_text(settings.tokens(server.token))
     server.kubeconfig.write_bytes(msgspec.json.encode(server.config()))
-    urls = [f"--{name}-urls={_CLIENTS}" for name in ("listen-client", "advertise-client")]
-    urls += [f"--{name}-urls={_PEERS}" for name in ("listen-peer", "initial-advertise-peer")]
-    etcd = (*etcd, *urls, f"--initial-cluster=default={_PEERS}", f"--data-dir={_DATA}", "--unsafe-no-fsync")
+
+    url_flags = [f"--{name}-urls={_CLIENTS}" for name in ("listen-client", "advertise-client")]
+    url_flags += [f"--{name}-urls={_PEERS}" for name in ("listen-peer", "initial-advertise-peer")]
+    etcd = (*etcd, *url_flags, f"--initial-cluster=default={_PEERS}", f"--data-dir={_DATA}", "--unsafe-no-fsync")
     commands = etcd, [*program, *settings.arguments(str(folder), _HOST, port, _CLIENTS)]
+
     with ExitStack() as stack:
         stack.callback(shutil.rmtree, folder / _DATA, ignore_errors=True)  # over 100 MB, however little is stored
         processes = [stack.enter_context(_running(command, folder)) for command in commands]
         deadline_s = time.monotonic() + READY_TIMEOUT_S
         while not _serves(server):
-            if (ended := any(process.poll() is not None for process in processes)) or time.monotonic() > deadline_s:
-                why = "the API server or its etcd exited" if ended else f"timed out after {READY_TIMEOUT_S:g} s"
+            if (
+                has_exited := any(process.poll() is not None for process in processes)
+            ) or time.monotonic() > deadline_s:
+                why = "the API server or its etcd exited" if has_exited else f"timed out after {READY_TIMEOUT_S:g} s"
                 tail = (folder / LOG).read_bytes()[-LOG_TAIL_BYTES:].decode(errors="replace").strip()
                 what = f"the API server of Kubernetes {kubernetes.version} did not become ready: {why}"
                 raise ClusterError(what, f"see the last lines of {folder / LOG}:\n{tail}")
@@ -102,6 +107,7 @@ def api_server(folder: Path, kubernetes: Kubernetes) -> Iterator[ApiServer]:
 
 @contextmanager
 def _running(argv: Sequence[str], folder: Path) -> Iterator[subprocess.Popen[bytes]]:
+    """Run a command under a supervisor until the block ends. Its output goes to the folder's log."""
     command = Supervised(argv)
     env = {"PATH": os.environ.get("PATH", os.defpath)}
     with (folder / LOG).open("ab") as log:

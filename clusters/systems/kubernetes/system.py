@@ -107,6 +107,7 @@ class Kubernetes(ServerSystem):
             await connection.close()
 
     async def _ready_soon(self, node: Node) -> bool:
+        """Pause for ASK_AGAIN_S, and then return whether the node is ready."""
         await asyncio.sleep(ASK_AGAIN_S)
         return await self.ready(node)
 

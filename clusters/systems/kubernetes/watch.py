@@ -44,8 +44,10 @@ class KubernetesWatch(Connection):
         listed = await self.look(CONFIG_MAPS, fieldSelector=selector)
         if not listed["items"]:
             return None
+
         unchanged = {"preconditions": {"resourceVersion": listed["items"][0]["metadata"]["resourceVersion"]}}
         await self.send("DELETE", f"{CONFIG_MAPS}/{_name(key)}", unchanged)
+
         try:
             async with aclosing(self.events(CONFIG_MAPS, version_of(listed), fieldSelector=selector)) as events:
                 kind, removed = await anext(events)
@@ -69,20 +71,21 @@ class KubernetesWatch(Connection):
 
     async def watch(self, prefix: str, start: int | None = None) -> AsyncIterator[Change]:
         """Watch from a revision; without one, list and then watch."""
-        after = await self.revision() if start is None else max(1, start - 1)  # nothing changes at revision 1
+        after_version = await self.revision() if start is None else max(1, start - 1)  # nothing changes at revision 1
         folder = _folder(prefix)
         selector = f"folder={name_of(folder)}" if folder else "folder"
         try:
-            async with aclosing(self.events(CONFIG_MAPS, after, labelSelector=selector)) as events:
+            async with aclosing(self.events(CONFIG_MAPS, after_version, labelSelector=selector)) as events:
                 async for kind, changed in events:
                     key = value_of(changed, "key")
-                    if prefix == folder or key.startswith(prefix):  # what the server selects, the checker judges
+                    # A whole folder is not filtered here, so that the checker sees whatever the server selected.
+                    if prefix == folder or key.startswith(prefix):
                         yield Change(key, version_of(changed), None if kind == "DELETED" else value_of(changed))
         except Refused as refusal:
             if refusal.code != HTTPStatus.GONE:
                 raise
-            named = re.search(r"\((\d+)\)$", refusal.error)  # "too old resource version: 7 (58)"
-            oldest = int(named[1]) if named else await self.revision()
+            match = re.search(r"\((\d+)\)$", refusal.error)  # "too old resource version: 7 (58)"
+            oldest = int(match[1]) if match else await self.revision()
             raise Definite(refusal.error, observed={"from": oldest + 1}) from None
 
     async def cancel(self) -> Sequence[Change]:

@@ -135,24 +135,25 @@ class Connection:
                 await self.open()
             except OSError as error:
                 raise Definite(str(error)) from None
+
         client = self._client
         lost = self._lost
-        sent = dict(headers) if headers else None  # the system account refuses an empty block of headers
-        asking = asyncio.ensure_future(client.request(subject, payload, FOREVER_S, own_inbox, sent))
-        ending = asyncio.ensure_future(lost.wait())
+        sent_headers = dict(headers) if headers else None  # the system account refuses an empty block of headers
+        reply_task = asyncio.ensure_future(client.request(subject, payload, FOREVER_S, own_inbox, sent_headers))
+        disconnect_task = asyncio.ensure_future(lost.wait())
         try:
-            await asyncio.wait((asking, ending), return_when=asyncio.FIRST_COMPLETED)
-            if not asking.done():
+            await asyncio.wait((reply_task, disconnect_task), return_when=asyncio.FIRST_COMPLETED)
+            if not reply_task.done():
                 raise Indefinite("the connection ended before the reply")
-            reply: Msg = asking.result()
+            reply: Msg = reply_task.result()
             return reply
         except nats.errors.NoRespondersError:
             raise Definite("NATS has no responders: nobody subscribes to the subject of this request") from None
         except nats.errors.Error as error:
             raise Indefinite(str(error)) from None
         finally:
-            asking.cancel()
-            ending.cancel()
+            reply_task.cancel()
+            disconnect_task.cancel()
 
     async def publish(self, subject: str, payload: bytes, headers: Mapping[str, str] | None = None) -> int:
         """Store one message in the stream of its subject; return its revision.
@@ -190,8 +191,8 @@ class Connection:
             if error.code != NOT_FOUND:
                 raise
             return None, 0
-        found = answer["message"]
-        return base64.b64decode(found.get("data", "")), int(found["seq"])
+        message = answer["message"]
+        return base64.b64decode(message.get("data", "")), int(message["seq"])
 
 
 def _answer(message: Msg) -> Any:

@@ -31,14 +31,14 @@ class NatsLock(Connection, PolledLock):
         data, revision = await self._read(key)
         if data:
             raise LockTaken("another client holds the lock")
-        number = secrets.token_hex(8)
+        grant_id = secrets.token_hex(8)
         try:
-            token = await self._store(key, number.encode(), revision, ttl_s)
+            token = await self._store(key, grant_id.encode(), revision, ttl_s)
         except Refused as refused:
             if refused.code in WRONG_LAST_SEQUENCES:
                 raise LockTaken("another client took the lock first") from None
             raise
-        return Grant(key, number, token, math.ceil(ttl_s))
+        return Grant(key, grant_id, token, math.ceil(ttl_s))
 
     async def extend(self, grant: Grant, ttl_s: float) -> bool:
         """Replace the grant's message by a new one."""
@@ -55,8 +55,8 @@ class NatsLock(Connection, PolledLock):
 
     async def _replace(self, grant: Grant, data: bytes, ttl_s: float) -> bool:
         """Replace the grant's message; False: it is not the last one any more."""
-        found, revision = await self._read(grant.key)
-        if found is None or found.decode() != grant.id:
+        holder_id, revision = await self._read(grant.key)
+        if holder_id is None or holder_id.decode() != grant.id:
             return False
         try:
             await self._store(grant.key, data, revision, ttl_s)
@@ -67,6 +67,7 @@ class NatsLock(Connection, PolledLock):
         return True
 
     async def _store(self, key: str, data: bytes, revision: int, ttl_s: float) -> int:
+        """Store a message with a TTL if the key is still at `revision`, and return the new revision."""
         headers = {EXPECTED: str(revision), TTL: f"{math.ceil(ttl_s)}s"}
         return await self.publish(subject_of("lock", key), data, headers)
 

@@ -22,14 +22,15 @@ class NatsLog(Connection):
 
     async def poll(self, key: str, offset: int) -> list[tuple[int, int]]:
         """Ask the stream's leader for the next messages, one by one. A deposed leader only stops early."""
-        found: list[tuple[int, int]] = []
-        while len(found) < POLL_MAX:
-            question = {"seq": found[-1][0] + 1 if found else offset, "next_by_subj": f"{subject_of('log', key)}.*"}
+        entries: list[tuple[int, int]] = []
+        while len(entries) < POLL_MAX:
+            next_offset = entries[-1][0] + 1 if entries else offset
+            question = {"seq": next_offset, "next_by_subj": f"{subject_of('log', key)}.*"}
             try:
                 message = (await self.call(f"$JS.API.STREAM.MSG.GET.{STREAM}", question))["message"]
             except Answered as error:
                 if error.code != NOT_FOUND:
                     raise
                 break
-            found.append((int(message["seq"]), int(base64.b64decode(message["data"]))))
-        return found
+            entries.append((int(message["seq"]), int(base64.b64decode(message["data"]))))
+        return entries

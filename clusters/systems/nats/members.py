@@ -87,10 +87,10 @@ class MemberChanges(ServerSystem):
         async def has_joined(other: Node) -> bool:
             answer = await self._call(self.address(other), f"STREAM.INFO.{STREAM}", {})
             stream = msgspec.convert(answer["cluster"], _Peers)
-            current = {stream.leader, *(replica.name for replica in stream.replicas if replica.current)}
-            current &= {server[-1] for server in self.servers.values()}
-            is_whole = len(current) == min(len(self.nodes), REPLICAS_MAX)
-            return is_whole and names[-1] in await self._servers(node) and await self.ready(node)
+            caught_up = {stream.leader, *(replica.name for replica in stream.replicas if replica.current)}
+            caught_up &= {server_names[-1] for server_names in self.servers.values()}
+            has_all_replicas = len(caught_up) == min(len(self.nodes), REPLICAS_MAX)
+            return has_all_replicas and names[-1] in await self._servers(node) and await self.ready(node)
 
         if node.name in self._leaving:
             await self.remove(node)
@@ -123,22 +123,24 @@ class MemberChanges(ServerSystem):
         Raises:
             OSError: one of the two does not answer, or they disagree.
         """
-        own = await _meta(node)
-        leader = next((node for node in self.nodes if node.name == self.node_of(peer_id(own.leader))), None)
+        own_view = await _meta(node)
+        leader = next((node for node in self.nodes if node.name == self.node_of(peer_id(own_view.leader))), None)
         if leader is None:
             raise OSError(f"{node.name} knows no JetStream meta leader")
-        told = await _meta(leader)
-        servers = {told.leader, *(replica.name for replica in told.replicas)}
-        if told.leader != own.leader or len(servers) != own.cluster_size:
+
+        leader_view = await _meta(leader)
+        servers = {leader_view.leader, *(replica.name for replica in leader_view.replicas)}
+        if leader_view.leader != own_view.leader or len(servers) != own_view.cluster_size:
             raise OSError(
                 f"{node.name} and its leader disagree about the cluster: "
-                f"{node.name} counts {own.cluster_size} members, and the leader lists {', '.join(sorted(servers))}"
+                f"{node.name} counts {own_view.cluster_size} members, and the leader lists {', '.join(sorted(servers))}"
             )
-        if strangers := servers.difference(*self.servers.values()):  # a new leader may not know the name of a dead one
-            raise OSError(f"the leader lists unknown servers: {', '.join(sorted(strangers))}")
+        if unknown := servers.difference(*self.servers.values()):  # a new leader may not know the name of a dead one
+            raise OSError(f"the leader lists unknown servers: {', '.join(sorted(unknown))}")
         return servers
 
     async def _call(self, address: str, subject: str, question: Any) -> Any:
+        """Call JetStream's API on a new connection, with a timeout."""
         connection = self.load("connection", "Connection")(address)
         try:
             async with asyncio.timeout(ANSWER_TIMEOUT_S):

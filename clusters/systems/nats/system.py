@@ -181,14 +181,17 @@ class Nats(MemberChanges, UpgradeSystem):
             return await self._status_without_term(node)
         reply = await get(node.ip, HTTP_PORT, "/raftz?acc=$G", timeout_s=ASK_TIMEOUT_S)
         accounts = msgspec.json.decode(reply, type=dict[str, dict[str, _Group]])
-        groups = [group for account in accounts.values() for name, group in account.items() if name.startswith("S-")]
-        if len(groups) != 1:
-            raise OSError(f"{node.name} reports {len(groups)} JetStream streams, but exactly one was expected")
-        group = groups[0]
+        stream_groups = [
+            group for account in accounts.values() for name, group in account.items() if name.startswith("S-")
+        ]
+        if len(stream_groups) != 1:
+            raise OSError(f"{node.name} reports {len(stream_groups)} JetStream streams, but exactly one was expected")
+        group = stream_groups[0]
         role = _ROLES.get(group.state, "candidate")
         return NodeStatus(role, group.term, self.node_of(group.leader), group.applied)
 
     async def _status_without_term(self, node: Node) -> NodeStatus:
+        """Derive a node's role from the stream's leader in /jsz. A server without a cluster counts as the leader."""
         reply = await get(node.ip, HTTP_PORT, "/jsz?streams=true&raft=true", timeout_s=ASK_TIMEOUT_S)
         details = msgspec.json.decode(reply, type=_JetStream)
         streams = [stream for account in details.accounts for stream in account.streams if stream.name == STREAM]
@@ -204,17 +207,17 @@ class Nats(MemberChanges, UpgradeSystem):
 
     async def _move_leader(self, node: Node) -> dict[str, Any]:
         """Let the stream's leader step down, and wait until this node names another one."""
-        if (before := (await self.status(node)).leader) is None:
+        if (old_leader := (await self.status(node)).leader) is None:
             raise OSError("there is no leader to transfer the leadership from")
         connection = self.load("connection", "Connection")(self.address(node))
         try:
             async with asyncio.timeout(BUCKET_TIMEOUT_S):
                 await connection.call(f"$JS.API.STREAM.LEADER.STEPDOWN.{STREAM}", {})
-                while (leader := (await self.status(node)).leader) in (None, before):
+                while (leader := (await self.status(node)).leader) in (None, old_leader):
                     await asyncio.sleep(POLL_S)
         finally:
             await connection.close()
-        return {"from": before, "to": leader}
+        return {"from": old_leader, "to": leader}
 
     def _configuration(self, node: Node, nodes: Sequence[Node]) -> str:
         routes = ", ".join(f"nats-route://{peer.ip}:{PEER_PORT}" for peer in nodes)
@@ -244,8 +247,9 @@ class Nats(MemberChanges, UpgradeSystem):
         }  # fmt: skip
         if "lock" in self.facets:
             stream["allow_msg_ttl"] = True
+
         connection = self.load("connection", "Connection")(self.address(nodes[0]))
-        last = "the server does not answer"
+        last_error = "the server does not answer"
         try:
             async with asyncio.timeout(HEALTHY_TIMEOUT_S):
                 while True:
@@ -258,10 +262,12 @@ class Nats(MemberChanges, UpgradeSystem):
                                 await connection.last_message(f"$KV.{BUCKET}.boot")
                         return
                     except (OpError, TimeoutError) as error:
-                        last = str(error) or last
+                        last_error = str(error) or last_error
                         await asyncio.sleep(POLL_S)
         except TimeoutError:
-            what = f"NATS {self.version}: the key-value bucket was not ready within {HEALTHY_TIMEOUT_S:g} s: {last}"
+            what = (
+                f"NATS {self.version}: the key-value bucket was not ready within {HEALTHY_TIMEOUT_S:g} s: {last_error}"
+            )
             raise ClusterError(what, "see the servers' logs") from None
         finally:
             await connection.close()

@@ -83,7 +83,7 @@ class Connection:
             what = f"{type(error).__name__}: {error}" if answered else f"the connection ended: {error}"
             raise (Definite if is_definite(error) else Indefinite)(what) from None
         finally:
-            if not answered:
+            if not answered:  # a late reply would be mistaken for that of the next command
                 await self.close()
         return reply
 
@@ -110,16 +110,17 @@ class MasterConnection:
         await self.close()
         await self._sentinel.open()
         try:
-            found = await self._sentinel.command("SENTINEL", "GET-MASTER-ADDR-BY-NAME", MASTER)
+            master_address = await self._sentinel.command("SENTINEL", "GET-MASTER-ADDR-BY-NAME", MASTER)
         except OpError as error:
             if "unknown command" not in error.error.lower():
                 raise ConnectionError(f"the Sentinel does not answer: {error.error}") from None
-            found = self._address
+            master_address = self._address  # a plain Redis, without a Sentinel
         finally:
             await self._sentinel.close()
-        if not found:
+
+        if not master_address:
             raise ConnectionError("Redis Sentinel does not know a master")
-        host, port = (part.decode() if isinstance(part, bytes) else str(part) for part in found)
+        host, port = (part.decode() if isinstance(part, bytes) else str(part) for part in master_address)
         master = Connection(host, int(port))
         await master.open()
         self._master = master

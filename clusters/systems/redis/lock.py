@@ -30,10 +30,10 @@ class RedisLock(MasterConnection, PolledLock):
 
     async def try_acquire(self, key: str, ttl_s: float) -> Grant:
         """Set the key if it does not exist."""
-        number = secrets.token_hex(8)
-        if await self.command("SET", name_of(key), number, "NX", "PX", milliseconds(ttl_s)) is None:
+        grant_id = secrets.token_hex(8)
+        if await self.command("SET", name_of(key), grant_id, "NX", "PX", milliseconds(ttl_s)) is None:
             raise LockTaken("another client holds the lock")
-        return Grant(key, number)
+        return Grant(key, grant_id)
 
     async def extend(self, grant: Grant, ttl_s: float) -> bool:
         """Give the key a new time to live if it still has the grant's value."""

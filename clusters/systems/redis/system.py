@@ -99,11 +99,11 @@ class Redis(UpgradeSystem):
         """Say whether the node's Sentinel answers, and its Redis is a master or connected to one."""
         try:
             port, password = (str(self.own_settings.get(name, "")) for name in ("port", "requirepass"))
-            said = await ask(node.ip, int(port or PORT), "INFO replication", password)
+            info = await ask(node.ip, int(port or PORT), "INFO replication", password)
             await ask(node.ip, SENTINEL_PORT, "INFO sentinel")
         except OSError:
             return False
-        return said.get("role") == "master" or said.get("master_link_status") == "up"
+        return info.get("role") == "master" or info.get("master_link_status") == "up"
 
     async def status(self, node: Node) -> NodeStatus:
         """Ask the node's Redis for its role.
@@ -113,11 +113,11 @@ class Redis(UpgradeSystem):
         Raises:
             OSError: the node does not answer in time.
         """
-        said = await ask(node.ip, PORT, "INFO replication")
-        if said.get("role") == "master":
-            return NodeStatus("leader", None, node.name, int(said["master_repl_offset"]))
-        leader = self._names.get(said.get("master_host", ""))
-        return NodeStatus("follower", None, leader, int(said["slave_repl_offset"]))
+        info = await ask(node.ip, PORT, "INFO replication")
+        if info.get("role") == "master":
+            return NodeStatus("leader", None, node.name, int(info["master_repl_offset"]))
+        leader = self._names.get(info.get("master_host", ""))
+        return NodeStatus("follower", None, leader, int(info["slave_repl_offset"]))
 
 
 async def ask(ip: str, port: int, words: str, password: str = "") -> dict[str, str]:
@@ -137,8 +137,9 @@ async def ask(ip: str, port: int, words: str, password: str = "") -> dict[str, s
                 await reader.readuntil(b"\r\n")
             writer.write(f"{words}\r\n".encode())
             head = await reader.readuntil(b"\r\n")
-            if head.startswith(b"+"):
+            if head.startswith(b"+"):  # a simple status, such as +OK
                 return {}
+            # A bulk string begins with "$" and its size.
             if not head.startswith(b"$") or not 0 <= (size := int(head[1:])) <= REPLY_BYTES_MAX:
                 raise OSError(f"{ip}:{port}: {head.decode(errors='replace').strip()}")
             text = (await reader.readexactly(size)).decode(errors="replace")
@@ -150,31 +151,31 @@ async def ask(ip: str, port: int, words: str, password: str = "") -> dict[str, s
 
 
 async def version_of(node: Node) -> str:
-    """Ask a node's server for its version. Valkey also tells that of the Redis with which it is compatible."""
-    said = await ask(node.ip, PORT, "INFO server")
-    return said.get("valkey_version") or said["redis_version"]
+    """Ask a node's server for its version. Valkey's `redis_version` is only the compatible version of Redis."""
+    info = await ask(node.ip, PORT, "INFO server")
+    return info.get("valkey_version") or info["redis_version"]
 
 
 async def _in_background(command: str, count: str, busy: str, status: str, _: Redis, node: Node) -> dict[str, Any]:
     """Start a job, and wait until it has succeeded. `count`, `busy` and `status` are its fields in INFO."""
     before = await ask(node.ip, PORT, "INFO persistence")
-    said = before
+    info = before
     await ask(node.ip, PORT, command)
-    while said[count] == before[count] or said[busy] != "0":
+    while info[count] == before[count] or info[busy] != "0":
         await asyncio.sleep(POLL_S)
-        said = await ask(node.ip, PORT, "INFO persistence")
-    if said[status] != "ok":
-        raise OSError(f"{command} failed: {status} is {said[status]}")
-    return {count: int(said[count])}
+        info = await ask(node.ip, PORT, "INFO persistence")
+    if info[status] != "ok":
+        raise OSError(f"{command} failed: {status} is {info[status]}")
+    return {count: int(info[count])}
 
 
 async def _knows_all(node: Node, others: int) -> bool:
     """Say whether a node's Sentinel has found every replica and every other Sentinel."""
     try:
-        said = await ask(node.ip, SENTINEL_PORT, "INFO sentinel")
+        info = await ask(node.ip, SENTINEL_PORT, "INFO sentinel")
     except OSError:
         return False
-    return f"slaves={others},sentinels={others + 1}" in said.get("master0", "")
+    return f"slaves={others},sentinels={others + 1}" in info.get("master0", "")
 
 
 def _quoted(text: str) -> str:
@@ -190,7 +191,7 @@ def _in_config(name: str, value: object) -> str:
 
 async def _configure(node: Node, nodes: Sequence[Node], settings: Mapping[str, object]) -> None:
     """Write the node's two configurations. Both programs rewrite theirs when roles change."""
-    first = nodes[0]
+    master = nodes[0]
     redis = [
         f"bind {node.ip}",
         f"port {PORT}",
@@ -200,17 +201,17 @@ async def _configure(node: Node, nodes: Sequence[Node], settings: Mapping[str, o
         "repl-diskless-sync-delay 0",
         "repl-ping-replica-period 1",
     ]
-    if node.name != first.name:
-        redis.append(f"replicaof {first.ip} {PORT}")
+    if node.name != master.name:
+        redis.append(f"replicaof {master.ip} {PORT}")
     sentinel = [
         f"bind {node.ip}",
         f"port {SENTINEL_PORT}",
         f"dir {node.folder}",
         "protected-mode no",
-        f"sentinel monitor {MASTER} {first.ip} {settings.get('port', PORT)} {len(nodes) // 2 + 1}",
+        f"sentinel monitor {MASTER} {master.ip} {settings.get('port', PORT)} {len(nodes) // 2 + 1}",
         f"sentinel down-after-milliseconds {MASTER} {DOWN_AFTER_MS}",
         f"sentinel failover-timeout {MASTER} {FAILOVER_TIMEOUT_MS}",
-        # By default it asks the master for its replicas at its start, before there are any, and then after ten seconds.
+        # Otherwise a Sentinel asks for replicas at its start, before there are any, and then after ten seconds.
         *(f"sentinel known-replica {MASTER} {node.ip} {PORT}" for node in nodes[1:]),
     ]
     texts = {"redis.conf": redis, "sentinel.conf": sentinel}

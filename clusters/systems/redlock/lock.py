@@ -63,17 +63,18 @@ class RedlockLock(PolledLock):
             Held: another client holds it.
             Indefinite: the servers that did not answer could make a majority, and may keep the key.
         """
-        number = secrets.token_hex(8)
+        grant_id = secrets.token_hex(8)
         started = time.monotonic()
-        replies = await self._ask("SET", name_of(key), number, "NX", "PX", milliseconds(ttl_s))
+        replies = await self._ask("SET", name_of(key), grant_id, "NX", "PX", milliseconds(ttl_s))
         granted = sum(reply == b"OK" for reply in replies)
-        left_s = ttl_s * (1 - DRIFT_RATIO) - DRIFT_MIN_S - (time.monotonic() - started)
-        if granted >= self._majority and left_s > 0:
-            return Grant(key, number)
-        await self._ask("EVAL", RELEASE, 1, name_of(key), number)
-        silent = replies.count(_UNKNOWN)
-        if silent and granted + silent >= self._majority:
-            raise Indefinite(f"{granted} of {len(replies)} servers granted the lock, and {silent} did not answer")
+        validity_s = ttl_s * (1 - DRIFT_RATIO) - DRIFT_MIN_S - (time.monotonic() - started)
+        if granted >= self._majority and validity_s > 0:
+            return Grant(key, grant_id)
+
+        await self._ask("EVAL", RELEASE, 1, name_of(key), grant_id)
+        unanswered = replies.count(_UNKNOWN)
+        if unanswered and granted + unanswered >= self._majority:
+            raise Indefinite(f"{granted} of {len(replies)} servers granted the lock, and {unanswered} did not answer")
         raise LockTaken(
             f"the lock was not acquired in time from a majority: {granted} of {len(replies)} servers granted it"
         )
@@ -107,7 +108,8 @@ class RedlockLock(PolledLock):
         known = [bool(reply) for reply in replies if reply is not _UNKNOWN]
         if sum(known) >= self._majority:
             return True
-        if len(replies) - known.count(False) < self._majority:
+        possible_confirmations = len(replies) - known.count(False)
+        if possible_confirmations < self._majority:
             return False
         raise Indefinite(
             f"no majority either way: {sum(known)} of {len(replies)} servers confirmed the request, "

@@ -17,11 +17,11 @@ T = TypeVar("T")
 
 async def answers(ask: Callable[[Node], Awaitable[T]], nodes: Sequence[Node]) -> dict[str, T]:
     """Return the answers that come in time, by the name of the node."""
-    found: dict[str, T] = {}
+    by_node: dict[str, T] = {}
 
     async def collect(node: Node) -> None:
         with contextlib.suppress(OSError, OpError):
-            found[node.name] = await asyncio.wait_for(ask(node), ANSWER_S)
+            by_node[node.name] = await asyncio.wait_for(ask(node), ANSWER_S)
 
     await asyncio.gather(*map(collect, nodes))
-    return found
+    return by_node

@@ -79,12 +79,12 @@ class ServerProgram:
         argv = (*installed.command, *self.question)
         variables = tuple(installed.environment.items())
         if IS_LINUX:
-            told = _ask_here(name, digest, argv, variables)
+            output = _ask_here(name, digest, argv, variables)
         else:
             images.ensure()
             settings = (f"{key}={value}" for key, value in variables)
-            told = _ask_in(name, images.node_tag(), ("env", *settings, *argv), installed.paths, digest)
-        return Build("binary", name, digest, self._version(name, told), installed)
+            output = _ask_in(name, images.node_tag(), ("env", *settings, *argv), installed.paths, digest)
+        return Build("binary", name, digest, self._version(name, output), installed)
 
     @answered_by_caller
     def image(self, name: str) -> Build:
@@ -101,7 +101,8 @@ class ServerProgram:
                 f"{what} has no {self.names[0]} on its PATH",
                 "put the server on the image's PATH, or make it the image's ENTRYPOINT",
             )
-        version = self._version(f"{command[0]} of {what}", _ask_in(what, image.id, (*command, *self.question)))
+        output = _ask_in(what, image.id, (*command, *self.question))
+        version = self._version(f"{command[0]} of {what}", output)
         root = Root(str(image.folder), image.workdir, volumes=image.volumes)
         installed = Installed((image.folder,), command, image.environment, root)
         return Build("image", name, image.id, version, installed)
@@ -115,18 +116,21 @@ class ServerProgram:
 
         The server is preferred to the ENTRYPOINT, which is often a script that adds a configuration of its own.
         """
-        named = (word for word in (*image.entrypoint[:1], *image.command[:1]) if PurePosixPath(word).name in self.names)
-        for path in filter(None, (*named, *map(image.which, self.names))):
+        default_programs = (
+            word for word in (*image.entrypoint[:1], *image.command[:1]) if PurePosixPath(word).name in self.names
+        )
+        for path in filter(None, (*default_programs, *map(image.which, self.names))):
             return (path,)
         return image.entrypoint or image.command[:1]
 
-    def _version(self, what: str, told: str) -> str:
-        if found := re.search(f"{self.answer}({self.version})", told):
-            return found[1]
-        said = repr(told.strip().partition("\n")[0][:QUOTE_CHARS_MAX]) if told.strip() else "nothing"
+    def _version(self, what: str, output: str) -> str:
+        """Return the version in a program's output. Raise UsageError if there is none."""
+        if match := re.search(f"{self.answer}({self.version})", output):
+            return match[1]
+        first_line = repr(output.strip().partition("\n")[0][:QUOTE_CHARS_MAX]) if output.strip() else "nothing"
         message = (
             f"{what} is not {self.names[0]}, or does not start: when run with {' '.join(self.question)}, "
-            f"it printed {said}"
+            f"it printed {first_line}"
         )
         raise UsageError(
             message, f"give a build of {self.names[0]}; to test a different server, write a description file for it"
@@ -135,7 +139,7 @@ class ServerProgram:
 
 @functools.cache
 def _ask_here(what: str, digest: str, argv: Sequence[str], variables: Sequence[tuple[str, str]]) -> str:
-    """Return what a program prints on this host. A file with the same digest is asked once."""
+    """Return what a program prints on this host. `digest` only serves as part of the cache key."""
     try:
         return _output(what, argv, {"PATH": os.environ.get("PATH", os.defpath), **dict(variables)})
     except OSError as error:
@@ -145,17 +149,17 @@ def _ask_here(what: str, digest: str, argv: Sequence[str], variables: Sequence[t
 
 @functools.cache
 def _ask_in(what: str, image: str, argv: Sequence[str], paths: Sequence[Path] = (), digest: str = "") -> str:
-    """Return what a program prints in an image with these files of the host. The same digest is asked once."""
+    """Return what a program prints in an image, with the host's `paths` copied in. `digest` is only a cache key."""
     try:
-        with container(image, *argv) as created:
-            copy_into(created, "/", [*map(str, paths)])
-            return _output(what, ["docker", "start", "--attach", created], os.environ)
+        with container(image, *argv) as container_id:
+            copy_into(container_id, "/", [*map(str, paths)])
+            return _output(what, ["docker", "start", "--attach", container_id], os.environ)
     except SourceError as error:
         raise UsageError(f"{what} does not start: {error}", "start it yourself with docker run to see why") from error
 
 
 def _output(what: str, argv: Sequence[str], env: Mapping[str, str]) -> str:
-    """Run a program in an empty folder, and return the beginning of its output. Nothing of it is left afterwards."""
+    """Run a program in an empty folder, and return the beginning of its output. Its process group is then killed."""
     with (
         tempfile.TemporaryDirectory() as folder,
         subprocess.Popen(  # noqa: S603 (the user asked for this program)
@@ -173,5 +177,7 @@ def _output(what: str, argv: Sequence[str], env: Mapping[str, str]) -> str:
                 os.killpg(process.pid, signal.SIGKILL)
         assert process.stdout is not None
         os.set_blocking(process.stdout.fileno(), False)  # a daemon that it has started may hold the pipe
-        told = (process.stdout.read(ANSWER_BYTES_MAX) or b"").decode(errors="replace")
-    return told or (signal.strsignal(-code) or "" if code < 0 else "")
+        output = (process.stdout.read(ANSWER_BYTES_MAX) or b"").decode(errors="replace")
+
+    # If a signal killed the program before it printed anything, describe that signal.
+    return output or (signal.strsignal(-code) or "" if code < 0 else "")

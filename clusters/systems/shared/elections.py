@@ -31,12 +31,12 @@ async def changes_of_leader(
         look: asks the service who leads.
         pause_s: time between two looks, in seconds.
     """
-    last: Any = ()  # unlike None, which means that nobody leads
+    previous: Any = ()  # not looked yet; None means that nobody leads
     while True:
-        now = await look()
-        if now is None and last is not None:
+        current = await look()
+        if current is None and previous is not None:
             yield ElectionEvent("resigned")
-        elif now != last:
-            yield ElectionEvent("changed" if last else "elected", now)
-        last = now
+        elif current != previous:
+            yield ElectionEvent("changed" if previous else "elected", current)
+        previous = current
         await asyncio.sleep(pause_s)

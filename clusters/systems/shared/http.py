@@ -194,6 +194,7 @@ class _Client(asyncio.Protocol):
         self.transport = cast(asyncio.Transport, transport)
 
     def connection_lost(self, error: Exception | None) -> None:
+        """Complete a reply whose body ends with the connection. Any other pending request fails."""
         if error is None and self._head is not None and self._waiter is not None and not self._waiter.done():
             status, reason, _, _, headers = self._head
             if (reply := Reply(status, reason, bytes(self._received), last=True, headers=headers)).may_be_cut:
@@ -224,6 +225,7 @@ class _Client(asyncio.Protocol):
                 return None
             self._head = _head(bytes(received[:end]))
             del received[:end]
+
         status, reason, size, last, headers = self._head
         if self._is_head:  # its headers describe the body that a GET would get
             body = b""
@@ -248,20 +250,22 @@ class _Client(asyncio.Protocol):
     def _take_chunks(self) -> bool:
         """Take the chunks that are complete. Return whether the last one has come, with the trailers after it."""
         received = self._received
-        while (begin := _after(received, b"\r\n")) is not None:
-            if not (size := int(received[:begin].partition(b";")[0], 16)):  # extensions follow a semicolon
+        while (data_start := _after(received, b"\r\n")) is not None:
+            size_text = received[:data_start].partition(b";")[0]  # extensions follow a semicolon
+            if not (size := int(size_text, 16)):  # the last chunk is empty
                 end = _after(received, b"\r\n\r\n")
                 del received[: end or 0]
                 return end is not None
+
             self._require_bounded(size, len(self._chunks))
-            if len(received) < begin + size + 2:
+            if len(received) < data_start + size + 2:  # a CRLF follows the data
                 break
-            self._chunks += received[begin : begin + size]
-            del received[: begin + size + 2]
+            self._chunks += received[data_start : data_start + size]
+            del received[: data_start + size + 2]
         return False
 
-    def _require_bounded(self, size: int, before: int = 0) -> None:
-        if not 0 <= size <= self._bytes_max - before:
+    def _require_bounded(self, size: int, earlier_bytes: int = 0) -> None:
+        if not 0 <= size <= self._bytes_max - earlier_bytes:
             raise ValueError(
                 f"the server announced {size} bytes, and the limit for the whole body is {self._bytes_max}"
             )
@@ -278,14 +282,18 @@ def _after(received: bytearray, mark: bytes) -> int | None:
 
 @lru_cache(maxsize=64)  # servers send the same head again and again
 def _head(data: bytes) -> _Head:
-    first, *lines = data.decode("latin-1").split("\r\n")
-    status, _, reason = first.partition(" ")[2].partition(" ")
+    """Parse the status line and the headers of a reply."""
+    status_line, *lines = data.decode("latin-1").split("\r\n")
+    status, _, reason = status_line.partition(" ")[2].partition(" ")
     headers = {name.lower(): value.strip() for name, _, value in (line.partition(":") for line in lines)}
+
     size = None if _has_body(int(status)) else 0
     if size is None and "content-length" in headers and not _is_chunked(headers):
         size = int(headers["content-length"])
-    connection = headers.get("connection", "close" if first.startswith("HTTP/1.0") else "")
-    return int(status), reason, size, connection.lower() == "close", headers
+
+    connection = headers.get("connection", "close" if status_line.startswith("HTTP/1.0") else "")
+    is_last = connection.lower() == "close"
+    return int(status), reason, size, is_last, headers
 
 
 def _has_body(status: int) -> bool:

@@ -28,6 +28,7 @@ def replay(parts: Sequence[Part], before: Iterable[Entry], revision: int) -> tup
     for part in parts:
         if isinstance(part, Compare) and part.revision != (entries[part.key].revision if part.key in entries else 0):
             raise Definite("the transaction's comparison failed: a key has another revision than expected")
+
     answers = list[Part]()
     changes = dict[str, Put | None]()
     for part in parts:
@@ -35,9 +36,8 @@ def replay(parts: Sequence[Part], before: Iterable[Entry], revision: int) -> tup
             entries[part.key] = Entry(part.key, part.value, revision)
             changes[part.key] = part
         elif isinstance(part, Range | Delete):
-            part = replace(
-                part, entries=[entry for _, entry in sorted(entries.items()) if part.first <= entry.key < part.end]
-            )
+            in_range = [entry for _, entry in sorted(entries.items()) if part.first <= entry.key < part.end]
+            part = replace(part, entries=in_range)
             if isinstance(part, Delete):
                 for entry in part.entries:
                     del entries[entry.key]

@@ -53,8 +53,8 @@ class MemberSystem(ServerSystem):
                     return isinstance(self, HasStatus) and (await self.status(node)).role == "leader"
             return False
 
-        found = await asyncio.gather(*map(leads, nodes))
-        return [node for _, node in sorted(zip(found, nodes, strict=True), key=lambda pair: not pair[0])]
+        are_leaders = await asyncio.gather(*map(leads, nodes))
+        return [node for _, node in sorted(zip(are_leaders, nodes, strict=True), key=lambda pair: not pair[0])]
 
     async def is_member(self, node: Node) -> bool:
         """Ask the other nodes whether this one is a member.
@@ -105,7 +105,10 @@ async def names_of(facet: Any, node: Node) -> list[str]:
 
 
 async def erase(node: Node, command: Sequence[str] = ()) -> None:
-    """Wait until a removed server ends, kill it if it does not, and delete its data: DATA, or by this command."""
+    """Wait until a removed server ends, kill it if it does not, and delete its data.
+
+    By default the folder DATA is deleted. `command` replaces that step.
+    """
     if not await _dies(node):
         await node.signal(SIGKILL)
         if not await _dies(node):
@@ -121,6 +124,7 @@ async def erase(node: Node, command: Sequence[str] = ()) -> None:
 
 
 async def _dies(node: Node) -> bool:
+    """Wait up to END_TIMEOUT_S for a node's server to end, and return whether it did."""
     try:
         async with asyncio.timeout(END_TIMEOUT_S):
             while await node.state() != "dead":

@@ -113,10 +113,12 @@ class ServerSystem(ABC):
         self.version = choose_release(wanted, self.versions, self.oldest, self.title)
         if self.build:
             self.backends = [name for name in self.backends if name != "simulated"]
+
         self.chosen = {name: choose(name, options, allowed, self.title) for name, allowed in self.options.items()}
         random = Random(f"settings {options.get('seed')}")  # noqa: S311 (to replay, not to hide)
         tunable = self.tunable if self.chosen.get("settings") == "random" else {}
         self.drawn = {name: random.choice(values) for name, values in tunable.items()}
+
         self.facets: dict[str, FacetFactory] = {facet: partial(self._facet, facet) for facet in self.clients}
         self.nodes: Sequence[Node] = ()
         self.commands: dict[str, Sequence[str]] = {}
@@ -126,6 +128,7 @@ class ServerSystem(ABC):
         return self._preferred_version() or self.versions[-1]
 
     def _preferred_version(self) -> str:
+        """Return the version that DEFAULT_VERSIONS sets for this system; "" if it sets none."""
         entries = (entry.strip().partition(":") for entry in os.environ.get(DEFAULT_VERSIONS, "").split(","))
         return next((version for name, _, version in entries if name == self.name), "")
 
@@ -138,9 +141,12 @@ class ServerSystem(ABC):
         if self._is_named or self.build or self._preferred_version():
             return self
         try:
-            _ = self.installed
+            _ = self.installed  # fetches the server
         except ClusterError as error:
-            for version in (version for version in reversed(self.versions) if numbers(version) < numbers(self.version)):
+            older_versions = (
+                version for version in reversed(self.versions) if numbers(version) < numbers(self.version)
+            )
+            for version in older_versions:
                 with suppress(ClusterError, UsageError):  # an older version may lack one of the options
                     older = type(self)(version, self._options_given)
                     _ = older.installed
@@ -187,9 +193,12 @@ class ServerSystem(ABC):
         """See System."""
         if node.name not in self.commands:
             raise InternalError(f"{node.name}: start() was called before the cluster was booted")
+
+        # An upgraded node runs another program, with the same arguments.
         installed = self.installed_on(node)
-        argv = [*installed.command, *self.commands[node.name][len(self.installed.command) :]]
-        beside = [*installed.command, *more] if (more := self.beside(node)) else []
+        arguments = self.commands[node.name][len(self.installed.command) :]
+        argv = [*installed.command, *arguments]
+        beside = [*installed.command, *beside_arguments] if (beside_arguments := self.beside(node)) else []
         env = {**installed.environment, **self.environment}
         await node.start(argv, env=env, log=LOG, root=installed.root, beside=beside)
 
@@ -250,16 +259,16 @@ class ServerSystem(ABC):
         self, node: Node, reached: Callable[[Node], Awaitable[bool]], what: str, timeout_s: float
     ) -> None:
         # A simulated look costs nothing, and other pauses would change the run that a seed gives.
-        longest_s = POLL_S if "simulated" in self.backends else POLL_S_MAX
+        pause_max_s = POLL_S if "simulated" in self.backends else POLL_S_MAX
         try:
             async with asyncio.timeout(timeout_s):
-                for look in count(1):
+                for attempt in count(1):
                     with suppress(OSError):  # also the TimeoutError of one question
                         if await reached(node):
                             return
                     if await node.state() == "dead":
                         raise await self._failed(node, what, "the server process ended")
-                    await asyncio.sleep(min(look * POLL_S, longest_s))
+                    await asyncio.sleep(min(attempt * POLL_S, pause_max_s))
         except TimeoutError:
             reason = f"timed out after {timeout_s:g} s (the server is {await node.state()})"
             raise await self._failed(node, what, reason) from None
@@ -271,11 +280,12 @@ class ServerSystem(ABC):
 
     def _facet(self, facet: str, node: Node, options: Mapping[str, Any]) -> Facet:
         """Make the client of a facet for one node; see FacetFactory."""
-        file = facet.partition("=")[0]
-        wanted = {}
-        if file == "register" and "reads" in self.options:
-            wanted["reads"] = choose("reads", options, self.options["reads"], self.title)
-        client: Facet = self.load(file, self.clients[facet])(self.address(node), **wanted)
+        module = facet.partition("=")[0]
+        client_options = {}
+        if module == "register" and "reads" in self.options:
+            client_options["reads"] = choose("reads", options, self.options["reads"], self.title)
+        client_class = self.load(module, self.clients[facet])
+        client: Facet = client_class(self.address(node), **client_options)
         return client
 
 

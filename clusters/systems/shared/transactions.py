@@ -19,10 +19,10 @@ def replay(parts: Sequence[Any], before: Mapping[Any, Any]) -> tuple[list[Any], 
     answers = []
     changes = dict[Any, Any]()
     for f, key, value in parts:
-        now = changes.get(key, before[key])
+        current = changes.get(key, before[key])
         if f == "r":
-            answers.append([f, key, now])
+            answers.append([f, key, current])
             continue
-        changes[key] = [*(now or ()), value] if f == "append" else value
+        changes[key] = [*(current or ()), value] if f == "append" else value
         answers.append([f, key, value])
     return answers, changes

@@ -27,10 +27,11 @@ class UpgradeSystem(ServerSystem):
     def __init__(self, version: str = "", options: Mapping[str, Any] = {}) -> None:
         super().__init__(version, options)
         self.upgraded: set[str] = set()
-        later = [version for version in self.versions if numbers(version) > numbers(self.version)]
-        self.next_version = later[0] if later and self.can_upgrade_to(later[0]) else ""
-        if wanted := options.get("upgrade_to"):
-            self._next = self._successor(wanted)
+        later_versions = [version for version in self.versions if numbers(version) > numbers(self.version)]
+        self.next_version = later_versions[0] if later_versions and self.can_upgrade_to(later_versions[0]) else ""
+
+        if target := options.get("upgrade_to"):
+            self._next = self._successor(target)
             self.next_version = self._next.version
             self.builds |= {f"next {kind}": digest for kind, digest in self._next.builds.items()}
             if not self.can_upgrade_to(self.next_version):
@@ -40,6 +41,7 @@ class UpgradeSystem(ServerSystem):
                     f"start from the release series just before {self.next_version}, "
                     "or choose another version with --upgrade-to",
                 )
+
         self.may_go_back = bool(self.next_version) and numbers(self.next_version)[:2] == numbers(self.version)[:2]
 
     def can_upgrade_to(self, version: str) -> bool:
@@ -47,7 +49,7 @@ class UpgradeSystem(ServerSystem):
         return numbers(version)[:2] >= numbers(self.version)[:2]
 
     def _successor(self, wanted: str) -> Self:
-        """Return the system with a version, a binary or an image, whichever the text names."""
+        """Return an instance of this system for the value of --upgrade-to: a version, a binary or an image."""
         if re.fullmatch(self.program.version, wanted):
             return type(self)(wanted)
         is_file = wanted.startswith((".", "/", "~")) or os.path.exists(wanted)

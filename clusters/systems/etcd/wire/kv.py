@@ -56,7 +56,9 @@ def range_request(key: bytes, *, serializable: bool = False, revision: int = 0) 
         serializable: the node answers from its own state, instead of linearizably.
         revision: read the key as it was then; 0: as it is now.
     """
-    return field(1, key) + (field(4, revision) if revision else b"") + (field(7, 1) if serializable else b"")
+    revision_field = field(4, revision) if revision else b""
+    serializable_field = field(7, 1) if serializable else b""
+    return field(1, key) + revision_field + serializable_field
 
 
 def prefix_request(prefix: bytes) -> bytes:
@@ -68,7 +70,8 @@ def first_request(prefix: bytes) -> bytes:
     """Return a RangeRequest of the key that was created first among those with a prefix."""
     ascending = 1
     by_create_revision = 2
-    return prefix_request(prefix) + field(3, 1) + field(5, ascending) + field(6, by_create_revision)
+    limit = 1
+    return prefix_request(prefix) + field(3, limit) + field(5, ascending) + field(6, by_create_revision)
 
 
 def put_request(key: bytes, value: bytes, lease: int = 0) -> bytes:
@@ -90,7 +93,7 @@ def txn_request(compares: Sequence[bytes], then: Sequence[bytes], otherwise: Seq
     """Return a TxnRequest, which takes effect in one step.
 
     Args:
-        compares: comparisons, made by `absent`, `created_at`, `unchanged` or `equals`; none of them always holds.
+        compares: comparisons, made by `absent`, `created_at`, `unchanged` or `equals`; an empty list always holds.
         then: what to do if all comparisons hold, made by `put`, `delete` or `get`.
         otherwise: what to do if one does not hold.
     """
@@ -149,13 +152,15 @@ def delete(key: bytes) -> bytes:
 
 def get_range(first: bytes, end: bytes, limit: int = 0, revision: int = 0) -> bytes:
     """Operation: read the keys from `first` on and before `end`: all or the first `limit`, now or at a revision."""
-    then = field(4, revision) if revision else b""
-    return field(1, field(1, first) + field(2, end) + (field(3, limit) if limit else b"") + then)
+    revision_field = field(4, revision) if revision else b""
+    limit_field = field(3, limit) if limit else b""
+    return field(1, field(1, first) + field(2, end) + limit_field + revision_field)
 
 
 def delete_range(first: bytes, end: bytes) -> bytes:
     """Operation: remove all keys from `first` on and before `end`, and return them."""
-    return field(3, field(1, first) + field(2, end) + field(3, 1))
+    return_previous_keys = field(3, 1)
+    return field(3, field(1, first) + field(2, end) + return_previous_keys)
 
 
 # --- replies -----------------------------------------------------------------------------------------------------
@@ -177,12 +182,14 @@ def first(reply: bytes) -> StoredKey | None:
 
 
 def key_value(data: bytes) -> StoredKey:
-    """Return a StoredKey message."""
+    """Decode a KeyValue message."""
     values = dict(fields(data))
     key = message(values.get(1, b""))
     value = message(values.get(5, b""))
-    create, mod, lease = (number if isinstance(number := values.get(at, 0), int) else 0 for at in (2, 3, 6))
-    return StoredKey(key, value, create, mod, lease)
+    create_revision, mod_revision, lease = (
+        integer if isinstance(integer := values.get(number, 0), int) else 0 for number in (2, 3, 6)
+    )
+    return StoredKey(key, value, create_revision, mod_revision, lease)
 
 
 def txn_reply(reply: bytes) -> TxnReply:
@@ -191,11 +198,11 @@ def txn_reply(reply: bytes) -> TxnReply:
     revision = 0
     seen = []
     for number, value in fields(reply):
-        if number == 1:
+        if number == 1:  # the header
             revision = last_integer(message(value), 3)
         elif number == 2:
             succeeded = bool(value)
-        elif number == 3:
+        elif number == 3:  # the response to one operation
             seen += [
                 found(message(response), _KEYS[kind]) for kind, response in fields(message(value)) if kind in _KEYS
             ]
@@ -204,7 +211,8 @@ def txn_reply(reply: bytes) -> TxnReply:
 
 def revision_of(reply: bytes) -> int:
     """Return the revision in the header of any reply: that of the write, or the newest one that a read saw."""
-    return last_integer(last_bytes(reply, 1), 3)
+    header = last_bytes(reply, 1)
+    return last_integer(header, 3)
 
 
 def deleted(reply: bytes) -> int:

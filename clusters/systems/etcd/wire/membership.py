@@ -28,7 +28,8 @@ def list_request(*, linearizable: bool = True) -> bytes:
 
 def add_request(peer: str, *, voting: bool = True) -> bytes:
     """Return a MemberAddRequest of a voting member, or of a learner."""
-    return field(1, peer.encode()) + (b"" if voting else field(2, 1))
+    is_learner_field = b"" if voting else field(2, 1)
+    return field(1, peer.encode()) + is_learner_field
 
 
 def remove_request(member: int) -> bytes:
@@ -59,7 +60,8 @@ def status_leader(reply: bytes) -> int:
 
 def status_member(reply: bytes) -> int:
     """Return the id of the member that sent a StatusResponse."""
-    return last_integer(last_bytes(reply, 1), 2)
+    header = last_bytes(reply, 1)
+    return last_integer(header, 2)
 
 
 def _member(data: bytes) -> ClusterMember:

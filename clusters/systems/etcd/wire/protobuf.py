@@ -49,46 +49,46 @@ def fields(data: bytes) -> Iterator[tuple[int, int | bytes]]:
     Raises:
         WireError: the message is cut off or malformed.
     """
-    at = 0
-    while at < len(data):
-        tag, at = _read_varint(data, at)
+    offset = 0
+    while offset < len(data):
+        tag, offset = _read_varint(data, offset)
         number = tag >> 3
-        kind = tag & 7
+        wire_type = tag & 7
         if number == 0:
-            raise WireError(f"the protobuf message has the invalid field number 0 at byte {at}")
-        if kind == _VARINT:
-            value, at = _read_varint(data, at)
+            raise WireError(f"the protobuf message has the invalid field number 0 at byte {offset}")
+        if wire_type == _VARINT:
+            value, offset = _read_varint(data, offset)
             yield number, value
             continue
-        if kind == _BYTES:
-            size, at = _read_varint(data, at)
-        elif kind in (_FIXED64, _FIXED32):
-            size = 8 if kind == _FIXED64 else 4
+        if wire_type == _BYTES:
+            size, offset = _read_varint(data, offset)
+        elif wire_type in (_FIXED64, _FIXED32):
+            size = 8 if wire_type == _FIXED64 else 4
         else:
-            raise WireError(f"the protobuf message has the unsupported wire type {kind} at byte {at}")
-        if at + size > len(data):
+            raise WireError(f"the protobuf message has the unsupported wire type {wire_type} at byte {offset}")
+        if offset + size > len(data):
             raise WireError(
-                f"the protobuf message is truncated: field {number} needs {size} bytes at byte {at} of {len(data)}"
+                f"the protobuf message is truncated: field {number} needs {size} bytes at byte {offset} of {len(data)}"
             )
-        yield number, data[at : at + size]
-        at += size
+        yield number, data[offset : offset + size]
+        offset += size
 
 
-def _read_varint(data: bytes, at: int) -> tuple[int, int]:
-    """Return the varint at `at` and the place after it."""
-    if at < len(data) and data[at] < 0x80:  # most have one byte
-        return data[at], at + 1
+def _read_varint(data: bytes, offset: int) -> tuple[int, int]:
+    """Return the varint at `offset` and the offset after it."""
+    if offset < len(data) and data[offset] < 0x80:  # most have one byte
+        return data[offset], offset + 1
     value = 0
     shift = 0
-    for place in range(at, min(at + _VARINT_BYTES_MAX, len(data))):
-        byte = data[place]
+    for index in range(offset, min(offset + _VARINT_BYTES_MAX, len(data))):
+        byte = data[index]
         value |= (byte & 0x7F) << shift
         if byte < 0x80:
             if value >> _INT64_BITS:
                 break
-            return value, place + 1
+            return value, index + 1
         shift += 7
-    raise WireError(f"the protobuf varint at byte {at} of {len(data)} is truncated or too long")
+    raise WireError(f"the protobuf varint at byte {offset} of {len(data)} is truncated or too long")
 
 
 def message(value: int | bytes) -> bytes:

@@ -85,11 +85,17 @@ def watch_reply(reply: bytes) -> WatchReply:
                 canceled = bool(value)
             elif number == 5:
                 compacted = value
+
+    # A reply with nothing else in it is a progress notification.
     progress = 0 if events or created or canceled or compacted else revision_of(reply)
     return WatchReply(watch, created, canceled, compacted, reason, events, progress)
 
 
 def _event(data: bytes) -> KeyEvent:
-    pair = last_bytes(data, 2)
-    value = None if last_integer(data, 1) == _DELETE else last_bytes(pair, 5)
-    return KeyEvent(last_bytes(pair, 1), last_integer(pair, 3), value)
+    """Decode an Event message."""
+    key_value = last_bytes(data, 2)
+    event_type = last_integer(data, 1)
+    value = None if event_type == _DELETE else last_bytes(key_value, 5)
+    key = last_bytes(key_value, 1)
+    mod_revision = last_integer(key_value, 3)
+    return KeyEvent(key, mod_revision, value)
