@@ -132,7 +132,7 @@ class Connection:
             while line := await reader.readline():
                 yield result(status, line)
         except (OSError, ValueError, IndexError) as error:
-            raise NotSent(f"no connection: {error or 'no answer in time'}") from None
+            raise NotSent(f"no connection: {str(error) or 'no answer in time'}") from None
         finally:
             if writer is not None:
                 writer.transport.abort()

@@ -143,7 +143,7 @@ class MasterConnection:
             try:
                 await self.open()
             except OSError as error:
-                raise NotSent(f"no connection: {error or 'no answer in time'}") from None
+                raise NotSent(f"no connection: {str(error) or 'no answer in time'}") from None
         assert self._master is not None
         done = False
         try:

@@ -91,7 +91,7 @@ class MemberSystem(ServerSystem):
                         await facet.open()
                         return await question(facet)
                 except (OpError, OSError) as error:  # a TimeoutError is an OSError
-                    reason = f"{other.name}: {error or 'no answer in time'}"
+                    reason = f"{other.name}: {str(error) or 'no answer in time'}"
                 finally:
                     await facet.close()
             await asyncio.sleep(POLL_S)
