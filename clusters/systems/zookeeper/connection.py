@@ -85,14 +85,16 @@ class Connection:
             *[session.send(request) for request in [*before, GetData(path, None)]], return_exceptions=True
         )
         for reply in replies[:-1]:
+            # A successful barrier replies [True], and a successful sync replies with its path.
             if isinstance(reply, BaseException) or reply not in ([True], path):
                 raise Definite(f"the sync or barrier request before the read failed: {reply}")
-        found = replies[-1]
-        if isinstance(found, Refused) and found.code == NO_NODE:
+
+        read_reply = replies[-1]
+        if isinstance(read_reply, Refused) and read_reply.code == NO_NODE:
             return None
-        if isinstance(found, BaseException):
-            raise Definite(str(found))
-        return found[0], found[1]
+        if isinstance(read_reply, BaseException):
+            raise Definite(str(read_reply))
+        return read_reply[0], read_reply[1]
 
     async def reconfigure(self, version: int, *, joining: str | None = None, leaving: str | None = None) -> None:
         """Add the member with the line `joining`, or remove the number `leaving`, if the members have this version.

@@ -41,8 +41,8 @@ class ZooKeeperElection(Sessions):
 
     async def leader(self, election: str) -> Leadership | None:
         """Read linearizably who leads."""
-        found = await self.get(_path(election), BARRIER)
-        return None if found is None else Leadership(decode(found[0]), found[1].czxid)
+        data_and_stat = await self.get(_path(election), BARRIER)
+        return None if data_and_stat is None else Leadership(decode(data_and_stat[0]), data_and_stat[1].czxid)
 
     def watch(self, election: str) -> AsyncIterator[ElectionEvent]:
         """Yield who leads now, and every change that a later look shows."""

@@ -84,16 +84,16 @@ class Jars(ServerProgram):
                 f"no ZooKeeper server jar was found at {path}",
                 "give the path of the jar, or the folder of a ZooKeeper distribution",
             )
-        sources = _class_path(jar.absolute())
-        places = [Path(str(number), source.name) for number, source in enumerate(sources)]
+        originals = _class_path(jar.absolute())
+        relative_paths = [Path(str(number), original.name) for number, original in enumerate(originals)]
 
         def fill(folder: Path) -> None:
-            for source, place in zip(sources, places, strict=True):
-                (folder / place.parent).mkdir()
-                (shutil.copytree if source.is_dir() else shutil.copyfile)(source, folder / place)
+            for original, relative_path in zip(originals, relative_paths, strict=True):
+                (folder / relative_path.parent).mkdir()
+                (shutil.copytree if original.is_dir() else shutil.copyfile)(original, folder / relative_path)
 
-        files = copy_once(content_name("jars", [source for source in sources if source.is_file()]), path, fill)
-        return _with_java(files, [files / place for place in places]), jar
+        files = copy_once(content_name("jars", [original for original in originals if original.is_file()]), path, fill)
+        return _with_java(files, [files / relative_path for relative_path in relative_paths]), jar
 
     def from_image(self, image: Image) -> tuple[str, ...]:
         """Return the image's Java with the jars of a distribution at its top, in /opt or in /usr/share."""
@@ -105,17 +105,20 @@ class Jars(ServerProgram):
 
 
 def _server_jar(top: Path, *folders: str) -> Path | None:
-    found = (path for folder in folders for name in _JARS for path in sorted(top.glob(f"{folder}/{name}")))
-    return next((path for path in found if not path.stem.endswith(("-tests", "-sources", "-javadoc"))), None)
+    """Return the first server jar in these subfolders of `top`, or None. The folders may be glob patterns."""
+    jars = (path for folder in folders for name in _JARS for path in sorted(top.glob(f"{folder}/{name}")))
+    return next((path for path in jars if not path.stem.endswith(("-tests", "-sources", "-javadoc"))), None)
 
 
 def _class_path(jar: Path) -> list[Path]:
     """Return the server's jar, its libraries, and the settings of its log, without which it logs every request."""
-    others = sorted({*jar.parent.glob("*.jar"), *jar.parent.glob("lib/*.jar")} - {jar})
-    return [jar, *others, *[path for path in (above / "conf" for above in jar.parents[1:3]) if path.is_dir()][:1]]
+    libraries = sorted({*jar.parent.glob("*.jar"), *jar.parent.glob("lib/*.jar")} - {jar})
+    conf_folders = [path for path in (parent / "conf" for parent in jar.parents[1:3]) if path.is_dir()]
+    return [jar, *libraries, *conf_folders[:1]]
 
 
 def _with_java(files: Path, class_path: Sequence[Path]) -> Installed:
+    """Return the installation that runs Java with this class path. Java is fetched if it is missing."""
     java = ensure(_JAVA)
     program = find(java, "usr/lib/jvm/java-17-openjdk-*/bin/java", "lib/jvm/bin/java", "bin/java")
     paths, command, environment, _ = with_libraries(java, program)

@@ -33,23 +33,26 @@ class ZooKeeperKeyspace(Sessions):
         """Commit all parts atomically in a `multi`. It is sent even if nothing changes, to validate the reads."""
         session = await self.connected()
         try:
-            clock, before = await _read(session)
+            clock, entries = await _read(session)
         except OpError as error:
             raise Definite(f"the keys could not be read: {error.error}") from None
-        answers, changes = replay(parts, before, clock.mzxid)
-        steps: list[Any] = [SetData(CLOCK, b"", clock.version) if changes else CheckVersion(CLOCK, clock.version)]
-        exists = {entry.key for entry in before}
+
+        answers, changes = replay(parts, entries, clock.mzxid)
+        requests: list[Any] = [SetData(CLOCK, b"", clock.version) if changes else CheckVersion(CLOCK, clock.version)]
+        existing_keys = {entry.key for entry in entries}
         for key, put in changes.items():
-            steps += [Delete(_path(key), -1)] if key in exists else []  # a node cannot change between kinds
+            # A znode cannot change between persistent and ephemeral, so a put creates it anew.
+            requests += [Delete(_path(key), -1)] if key in existing_keys else []
             if put is not None:
                 if put.ttl_s is not None:
                     _, session = await self.begin(put.ttl_s)  # nobody renews it
                 flags = 0 if put.ttl_s is None else EPHEMERAL
-                steps.append(Create(_path(key), encode(put.value), OPEN_ACL_UNSAFE, flags))
-        results, revision = await session.stamped(Transaction(steps))
+                requests.append(Create(_path(key), encode(put.value), OPEN_ACL_UNSAFE, flags))
+
+        results, revision = await session.stamped(Transaction(requests))
         if any(isinstance(result, Exception) for result in results):
             raise Definite("another transaction changed a key after this transaction had read it")
-        return Committed(revision, replay(parts, before, revision)[0]) if changes else Committed(clock.mzxid, answers)
+        return Committed(revision, replay(parts, entries, revision)[0]) if changes else Committed(clock.mzxid, answers)
 
 
 def _path(key: str) -> str:
@@ -69,10 +72,11 @@ async def _read(session: ZooKeeperSession) -> tuple[ZnodeStat, list[Entry]]:
             if exists.code != NODE_EXISTS:
                 raise
         _, clock = await session.call(GetData(CLOCK, None))
+
     names = [name for name in await session.call(GetChildren("/", None)) if name.startswith(PREFIX)]
-    found = await asyncio.gather(*(session.send(GetData(f"/{name}", None)) for name in names), return_exceptions=True)
+    replies = await asyncio.gather(*(session.send(GetData(f"/{name}", None)) for name in names), return_exceptions=True)
     entries = []
-    for name, reply in zip(names, found, strict=True):
+    for name, reply in zip(names, replies, strict=True):
         if isinstance(reply, Refused) and reply.code == NO_NODE:
             continue  # it is gone already
         if isinstance(reply, BaseException):

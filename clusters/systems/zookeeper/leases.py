@@ -49,8 +49,8 @@ class ZooKeeperLeases(Sessions):
 
     async def read(self, key: str) -> Any:
         """Read the value linearizably."""
-        found = await self.get(_path(key), BARRIER)
-        return None if found is None else decode(found[0])
+        data_and_stat = await self.get(_path(key), BARRIER)
+        return None if data_and_stat is None else decode(data_and_stat[0])
 
 
 def _path(key: str) -> str:

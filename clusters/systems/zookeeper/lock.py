@@ -28,8 +28,8 @@ class ZooKeeperLock(Sessions):
 
     async def is_held(self, grant: Grant) -> bool:
         """Read linearizably whether the node is still the one that was created."""
-        found = await self.get(_path(grant.key), BARRIER)
-        return found is not None and bool(found[1].czxid == grant.token)
+        data_and_stat = await self.get(_path(grant.key), BARRIER)
+        return data_and_stat is not None and bool(data_and_stat[1].czxid == grant.token)
 
 
 def _grant(key: str, session: Id, token: int) -> Grant:

@@ -95,9 +95,8 @@ class MemberChanges(ServerSystem):
 
         It gets a new number. With the old one, its empty disk could count in a majority of an old configuration.
         """
-        numbers = (
-            await self._ask_others(node, self.ensemble, f"no other node said whether {node.name} is a member")
-        ).numbers
+        ensemble = await self._ask_others(node, self.ensemble, f"no other node said whether {node.name} is a member")
+        numbers = ensemble.numbers
         if node.ip not in numbers:
             numbers[node.ip] = self._new_number(numbers)
             await node.signal(SIGKILL)
@@ -110,8 +109,8 @@ class MemberChanges(ServerSystem):
         await self.wait([node], self.ready, "follow as a new member", JOINED_TIMEOUT_S)
 
         async def join(other: Node) -> None:
-            now, version = await self.ensemble(other)
-            if node.ip not in now:
+            current_numbers, version = await self.ensemble(other)
+            if node.ip not in current_numbers:
                 await self._reconfigure(other, version, joining=self.member_line(node.ip, numbers[node.ip]))
 
         await self._ask_others(node, join, f"{node.name} could not be added")
@@ -124,7 +123,7 @@ class MemberChanges(ServerSystem):
         finally:
             await connection.close()
 
-    async def _ask_others(self, node: Node, question: Callable[[Node], Awaitable[T]], what: str) -> T:
+    async def _ask_others(self, node: Node, question: Callable[[Node], Awaitable[T]], failure_message: str) -> T:
         """Ask the other nodes in turn, until one answers.
 
         Raises:
@@ -133,12 +132,12 @@ class MemberChanges(ServerSystem):
         """
         if not self.replaces_nodes:
             raise UsageError(
-                f"{what}: ZooKeeper was started without reconfigEnabled",
+                f"{failure_message}: ZooKeeper was started without reconfigEnabled",
                 "run with --nemesis membership, which turns this setting on",
             )
         reason = "there is no other node"
-        end_s = time.monotonic() + CHANGE_TIMEOUT_S
-        while time.monotonic() < end_s:
+        deadline_s = time.monotonic() + CHANGE_TIMEOUT_S
+        while time.monotonic() < deadline_s:
             for other in (peer for peer in self.nodes if peer.name != node.name):
                 try:
                     async with asyncio.timeout(ANSWER_TIMEOUT_S):
@@ -147,7 +146,7 @@ class MemberChanges(ServerSystem):
                     reason = f"{other.name}: {str(error) or 'no answer in time'}"
             await asyncio.sleep(POLL_S)
         hint = "ZooKeeper changes members only while a majority is connected: see the nodes' logs"
-        raise ClusterError(f"{what} within {CHANGE_TIMEOUT_S:g} s: {reason}", hint)
+        raise ClusterError(f"{failure_message} within {CHANGE_TIMEOUT_S:g} s: {reason}", hint)
 
     def _new_number(self, numbers: Mapping[str, int]) -> int:
         """Return the next free number. Ids of sessions have one byte for it, so the numbers begin again after 255."""

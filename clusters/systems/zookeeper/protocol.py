@@ -128,8 +128,9 @@ class ZooKeeperSession(asyncio.Protocol):
         try:
             async with asyncio.timeout(OPEN_TIMEOUT_S):
                 await loop.create_connection(lambda: self, host, int(port))
-                number, password = session or self.identity
-                self._send(bytes(Connect(0, 0, round(timeout_s * 1000), number, password, read_only=False).serialize()))
+                session_id, password = session or self.identity
+                connect = Connect(0, 0, round(timeout_s * 1000), session_id, password, read_only=False)
+                self._send(bytes(connect.serialize()))
                 reply, _ = Connect.deserialize(await self._greeting, 0)
         except BaseException as error:
             self._greeting.cancel()
@@ -295,6 +296,7 @@ class ZooKeeperSession(asyncio.Protocol):
 
 
 def _settle(future: asyncio.Future[Any], result: Any) -> None:
+    """Complete a future with a result, or with an exception if the result is an OpError."""
     if future.done():  # the caller was cancelled
         return
     if isinstance(result, OpError):

@@ -38,9 +38,9 @@ class ZooKeeperRegister(Connection):
     async def read(self, key: Any) -> Any:
         """Return the value."""
         path = path_of(key)
-        before = {"quorum": [BARRIER], "sync": [Sync(path)], "plain": []}[self._reads]
-        found = await self.get(path, *before)
-        return None if found is None else decode(found[0])
+        requests_before_read = {"quorum": [BARRIER], "sync": [Sync(path)], "plain": []}[self._reads]
+        data_and_stat = await self.get(path, *requests_before_read)
+        return None if data_and_stat is None else decode(data_and_stat[0])
 
     async def write(self, key: Any, value: Any) -> None:
         """Set the key's node, or create it if it does not exist.
@@ -77,18 +77,19 @@ class ZooKeeperRegister(Connection):
         """
         session = await self.connected()
         path = path_of(key)
-        after = encode(new)
+        new_data = encode(new)
         try:
             data, stat = await session.call(GetData(path, None))
         except Refused as refused:
             if refused.code != NO_NODE or old is not None:
                 raise
-            await session.call(Create(path, after, OPEN_ACL_UNSAFE, 0))
+            await session.call(Create(path, new_data, OPEN_ACL_UNSAFE, 0))
             return
         except OpError as error:
             raise Definite(f"the read failed: {error.error}") from None
+
         if data == encode(old):
-            await session.call(SetData(path, after, stat.version))
+            await session.call(SetData(path, new_data, stat.version))
             return
         try:
             (confirmed,) = await session.call(Transaction([CheckVersion(path, stat.version)]))

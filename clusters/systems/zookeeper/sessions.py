@@ -103,11 +103,11 @@ class Sessions(Connection):
         if session is None:
             return False
         try:
-            agreed = await session.call(BARRIER)
+            reply = await session.call(BARRIER)
         except Definite as error:
             raise Indefinite(error.error) from None
-        if agreed != [True]:
-            raise Indefinite(f"a quorum did not confirm the empty transaction that serves as a barrier: {agreed}")
+        if reply != [True]:
+            raise Indefinite(f"a quorum did not confirm the empty transaction that serves as a barrier: {reply}")
         return True
 
     async def session(self, id_: Id) -> ZooKeeperSession | None:
@@ -153,21 +153,21 @@ class Sessions(Connection):
         Raises:
             Indefinite: there was no answer. The session may have been resumed.
         """
-        number = id_["session"]
-        before = self._held.pop(number, None)
-        if before is not None:
-            before.abort()
-        for turn in range(2):
+        session_id = id_["session"]
+        old_connection = self._held.pop(session_id, None)
+        if old_connection is not None:
+            old_connection.abort()
+        for attempt in range(2):
             session = ZooKeeperSession()
             try:
-                await session.open(self._address, ttl_s, (number, bytes.fromhex(id_["password"])))
+                await session.open(self._address, ttl_s, (session_id, bytes.fromhex(id_["password"])))
             except SessionExpired:
-                if not turn:
+                if not attempt:
                     await self._catch_up()
                 continue
             except OSError as error:
                 raise Indefinite(f"no answer when reconnecting to the session: {error}") from None
-            self._held[number] = session
+            self._held[session_id] = session
             return session
         return None
 

@@ -121,9 +121,9 @@ class ZooKeeper(MemberChanges, UpgradeSystem):
 
     async def running_version(self, node: Node) -> str:
         """See HasUpgrades."""
-        if (told := _field(await _ask(node.ip, "srvr"), "Zookeeper version")) is None:
+        if (version := _field(await _ask(node.ip, "srvr"), "Zookeeper version")) is None:
             raise OSError(f"{node.name} does not report its version, because it is not serving requests")
-        return told.partition("-")[0]
+        return version.partition("-")[0]
 
     async def digest(self, node: Node, at: Any) -> NodeDigest:
         """Ask the server for the digest of its tree after one transaction: `at`, or the newest one.
@@ -208,6 +208,7 @@ async def _ask(ip: str, word: str) -> str:
 
 
 def _field(reply: str, name: str) -> str | None:
+    """Return the value in the line "NAME: value" of a reply, or None."""
     return next((line.partition(": ")[2].strip() for line in reply.splitlines() if line.startswith(f"{name}: ")), None)
 
 

@@ -21,19 +21,21 @@ class ZooKeeperTransactions(Connection):
     async def transact(self, parts: Sequence[Any]) -> Sequence[Any]:
         """Commit all parts atomically in a `multi`. It is sent even without writes, to validate the reads."""
         session = await self.connected()
-        seen = {key: await self.get(path_of(key, _SPACE)) for key in dict.fromkeys(key for _, key, _ in parts)}
-        before = {key: None if found is None else decode(found[0]) for key, found in seen.items()}
-        answers, changes = replay(parts, before)
-        steps: list[Any] = []
-        for key, found in seen.items():
+        znodes = {key: await self.get(path_of(key, _SPACE)) for key in dict.fromkeys(key for _, key, _ in parts)}
+        old_values = {key: None if znode is None else decode(znode[0]) for key, znode in znodes.items()}
+        answers, changes = replay(parts, old_values)
+
+        requests: list[Any] = []
+        for key, znode in znodes.items():
             path = path_of(key, _SPACE)
-            if found is None:
-                steps.append(Create(path, encode(changes.get(key)), OPEN_ACL_UNSAFE, 0))
-                steps += [] if key in changes else [Delete(path, -1)]  # that only shows that it did not exist
+            if znode is None:
+                requests.append(Create(path, encode(changes.get(key)), OPEN_ACL_UNSAFE, 0))
+                requests += [] if key in changes else [Delete(path, -1)]  # the create only proves the key absent
             elif key in changes:
-                steps.append(SetData(path, encode(changes[key]), found[1].version))
+                requests.append(SetData(path, encode(changes[key]), znode[1].version))
             else:
-                steps.append(CheckVersion(path, found[1].version))
-        if any(isinstance(result, Exception) for result in await session.call(Transaction(steps))):
+                requests.append(CheckVersion(path, znode[1].version))
+
+        if any(isinstance(result, Exception) for result in await session.call(Transaction(requests))):
             raise Definite("another transaction changed a key after this transaction had read it")
         return answers

@@ -127,6 +127,7 @@ class ZooKeeperWatch(Connection):
                     "the watch event has no transaction id (zxid), which ZooKeeper sends only from version 3.9 on"
                 )
             key = _key(event.path)
+            # An event from outside the watched folder is passed on, whatever its key.
             if key is not None and (key.startswith(prefix) or not event.path.startswith(f"{folder}/")):
                 yield Change(key, event.zxid, None if event.kind == DELETED else UNSET)
 
@@ -140,18 +141,18 @@ class ZooKeeperWatch(Connection):
         self._watched = ""
         if session.lost or not folder:
             return []
-        late = []
+        late_changes = []
         try:
-            _, removed = await session.stamped(RemoveWatches(folder))
+            _, removal_zxid = await session.stamped(RemoveWatches(folder))
             await session.ping()
             while not session.events.empty():
                 event = session.events.get_nowait()
-                if event is not None and event.zxid > removed:
-                    late.append(Change(_key(event.path) or event.path, event.zxid, UNSET))
+                if event is not None and event.zxid > removal_zxid:
+                    late_changes.append(Change(_key(event.path) or event.path, event.zxid, UNSET))
         except BaseException:
             session.abort()
             raise
-        return late
+        return late_changes
 
     async def _begin(self, folder: str) -> ZooKeeperSession:
         """Watch a folder. The session of the last watch is used again if that watch was cancelled."""
@@ -181,6 +182,7 @@ async def _make_folders(session: ZooKeeperSession, path: str) -> None:
 
 
 def _folder(names: Sequence[str]) -> str:
+    """Return the path of nested folders: ["a", "b"] gives "/watched/in-a/in-b"."""
     return "/".join([ROOT, *(f"{_FOLDER}{quote(name, safe='')}" for name in names)])
 
 
