@@ -48,4 +48,5 @@ class NotRolledBack(Configurations):
     def replace(self, entries: Sequence[LogEntry]) -> None:
         before = dict(self._known)
         super().replace(entries)
+        # Configurations from entries that were overwritten stay known.
         self._know(sorted((before | dict(self._known)).items(), key=lambda known: known[0]))

@@ -20,8 +20,9 @@ def entries_at_once(effects: Effects) -> tuple[Messages, Messages]:
 
 
 def _at_once(effects: Effects, kind: type[Message]) -> tuple[Messages, Messages]:
-    hasty = [promise for promise in effects.promises if isinstance(promise[1], kind)]
-    return [*effects.now, *hasty], [promise for promise in effects.promises if not isinstance(promise[1], kind)]
+    """Return the messages to send at once and those to send after fsync. Promises of this kind wrongly do not wait."""
+    premature = [promise for promise in effects.promises if isinstance(promise[1], kind)]
+    return [*effects.now, *premature], [promise for promise in effects.promises if not isinstance(promise[1], kind)]
 
 
 class AnswerByIndex(Writes):
@@ -35,6 +36,6 @@ class ForwardedTwice(Writes):
     """A new leader gets what the old one did not answer, and may have both. Reported for curvine (issue 676)."""
 
     def take(self, term: int) -> WriteBatch | None:
-        for number in [number for number, (sent, _) in self._sent.items() if sent < term]:
+        for number in [number for number, (sent_term, _) in self._sent.items() if sent_term < term]:
             self._new[number] = self._sent.pop(number)[1]
         return super().take(term)

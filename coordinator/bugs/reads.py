@@ -42,6 +42,7 @@ class StatusFromMemory(LocalReads):
 
     def add(self, client: Hashable, query: Query, deadline: int) -> None:
         super().add(client, query, deadline)
+        # With read index 0, the read waits neither for the leader nor for the log.
         self._known.append((0, self._new))
         self._new = []
 

@@ -25,6 +25,7 @@ class CountedByNumber(Votes):
     """Reported for xraft (issue 27) and akka-raft (issue 45)."""
 
     def count(self, voter: int) -> None:
+        # Each vote adds a new element, so a duplicate vote counts again.
         self._granted.add(-len(self._granted))
 
 

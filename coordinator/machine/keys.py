@@ -124,7 +124,9 @@ class KeyTable:
         self.first = revision
 
     def _change(self, key: str, text: str | None) -> KeyChange:
-        self.revision += self._together_since in (None, self.revision)
+        """Record a change for the watches. Within `together`, only the first change starts a new revision."""
+        starts_revision = self._together_since in (None, self.revision)
+        self.revision += starts_revision
         change = KeyChange(self.revision, key, text)
         self._changes.append(change)
         self._new.append(change)

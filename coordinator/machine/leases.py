@@ -44,10 +44,10 @@ class LeaseTable:
         heappush(self._ends, (now + ttl, lease))
 
     def renew(self, lease: int, now: int) -> None:
-        """Let a lease live for its whole time again."""
-        found = self.all[lease]
-        found.end = now + found.ttl
-        heappush(self._ends, (found.end, lease))
+        """Restart a lease's TTL at `now`."""
+        record = self.all[lease]
+        record.end = now + record.ttl
+        heappush(self._ends, (record.end, lease))
 
     def end(self, lease: int) -> list[str]:
         """Remove a lease, and return its keys."""
@@ -58,10 +58,10 @@ class LeaseTable:
         """When the next lease ends; None if there is none."""
         while self._ends:
             end, lease = self._ends[0]
-            found = self.all.get(lease)
-            if found is not None and found.end == end:
+            record = self.all.get(lease)
+            if record is not None and record.end == end:
                 return end
-            heappop(self._ends)
+            heappop(self._ends)  # the lease was renewed or has ended
         return None
 
     def next_ended(self, now: int) -> int | None:

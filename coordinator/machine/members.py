@@ -45,9 +45,11 @@ class MemberTable:
         before = self.now
         self.now = new
         results: list[tuple[int, RequestOutcome | None]] = []
+        # If the new configuration is the result of the oldest request, that request is done.
         if self._wanted and new != before and new == before.after(self._wanted[0][1]):
             number, (name, *arguments) = self._wanted.pop(0)
             results.append((number, outcome(DONE, id=new.last_id if name == "add" else arguments[0])))
+        # Refuse the following requests, up to the first one that is possible.
         while self._wanted and (refusal := self._refusal(self._wanted[0][1])) is not None:
             results.append((self._wanted.pop(0)[0], refusal))
         return results
@@ -56,10 +58,10 @@ class MemberTable:
         """Say why a change is not possible; None if it is."""
         if self.now.after(change) != self.now:
             return None
-        name, what, *_ = change
+        name, address_or_id, *_ = change
         if name == "add":
-            found = next(number for number, member in self.now.members.items() if member.address == what)
-            return outcome(REFUSED, error=f"member {found} has this address; to replace it, remove it first", id=found)
-        if what in self.now.members:
+            owner = next(number for number, member in self.now.members.items() if member.address == address_or_id)
+            return outcome(REFUSED, error=f"member {owner} has this address; to replace it, remove it first", id=owner)
+        if address_or_id in self.now.members:
             return outcome(REFUSED, error="the last member that votes cannot leave")
         return outcome(NO_SUCH_KEY, error="no such member")

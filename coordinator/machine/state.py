@@ -123,6 +123,7 @@ class ReplicatedState:
         return self._results
 
     def _knows(self, name: str, arguments: Sequence[Any]) -> bool:
+        """Return whether this release has the command, and the command accepts these arguments."""
         try:
             inspect.signature(self._commands[name]).bind(*arguments)
         except (KeyError, TypeError):
@@ -156,32 +157,32 @@ class ReplicatedState:
             return RequestOutcome(
                 REFUSED, f'{{"error": "the value differs", "value": {before.text if before else ABSENT}}}'
             )
-        holder = self.leases.get(lease) if lease else None
-        if lease and holder is None:
+        stored_lease = self.leases.get(lease) if lease else None
+        if lease and stored_lease is None:
             return outcome(REFUSED, error="the lease has ended")
         if before is not None and before.lease:
             self._detach(key)
-        if holder is not None:
-            holder.keys[key] = None
+        if stored_lease is not None:
+            stored_lease.keys[key] = None
         return self._changed(self.keys.set(key, text, lease))
 
     def _transact(self, parts: Sequence[tuple[str, str, str]]) -> RequestOutcome:
         """Read, set or append to several keys, one after the other. If one part is impossible, nothing happens."""
-        now: dict[str, str] = {}
+        values: dict[str, str] = {}
         written: dict[str, None] = {}
         answers = []
         for f, key, text in parts:
-            if key not in now:
-                now[key] = self._read(key)
-            answers.append(now[key] if f == "r" else text)
+            if key not in values:
+                values[key] = self._read(key)
+            answers.append(values[key] if f == "r" else text)
             if f == "append":
-                if now[key] != ABSENT and now[key][0] != "[":
+                if values[key] != ABSENT and values[key][0] != "[":
                     return outcome(REFUSED, error=f"the value of {key} is not a list")
-                text = f"[{text}]" if now[key] in (ABSENT, "[]") else f"{now[key][:-1]},{text}]"
+                text = f"[{text}]" if values[key] in (ABSENT, "[]") else f"{values[key][:-1]},{text}]"
             if f != "r":
-                now[key] = text
+                values[key] = text
                 written[key] = None
-        self._write({key: now[key] for key in written})
+        self._write({key: values[key] for key in written})
         return RequestOutcome(DONE, f'{{"values": [{", ".join(answers)}]}}')
 
     def _read(self, key: str) -> str:
@@ -198,26 +199,28 @@ class ReplicatedState:
 
         Before that, each ["if", key, revision] must hold.
         """
-        for name, key, *more in parts:
+        for name, key, *arguments in parts:
             before = self.keys.get(key)
-            if name == "if" and more[0] != (before.revision if before else 0):
+            if name == "if" and arguments[0] != (before.revision if before else 0):
                 return outcome(REFUSED, error=f"{key} has another revision")
-            if name == "put" and more[1] and self.leases.get(more[1]) is None:
+            if name == "put" and arguments[1] and self.leases.get(arguments[1]) is None:
                 return outcome(REFUSED, error="the lease has ended")
-        seen = []
+
+        ranges_json = []
         removed = []
         with self.keys.together():
-            for name, key, *more in parts:
+            for name, key, *arguments in parts:
                 if name == "put":
-                    self._set(key, more[0], more[1], None)
+                    self._set(key, arguments[0], arguments[1], None)
                 elif name != "if":
-                    found = self._seen(name, key, more[0])
-                    seen.append(as_json(found))
-                    for deleted_key, _ in found if name == "delete" else ():
+                    entries = self._seen(name, key, arguments[0])
+                    ranges_json.append(as_json(entries))
+                    for deleted_key, _ in entries if name == "delete" else ():
                         self._detach(deleted_key)
                         self._changed(self.keys.remove(deleted_key))
                         removed.append(deleted_key)
-        result = RequestOutcome(DONE, f'{{"revision": {self.keys.revision}, "seen": [{", ".join(seen)}]}}')
+
+        result = RequestOutcome(DONE, f'{{"revision": {self.keys.revision}, "seen": [{", ".join(ranges_json)}]}}')
         for key in removed:
             if self.keys.get(key) is None:
                 self._give_to_next(key)
@@ -255,11 +258,11 @@ class ReplicatedState:
         return outcome(DONE, lease=lease, ttl_s=ttl / 1_000_000)
 
     def _renew(self, lease: int, ttl: int | None) -> RequestOutcome:
-        """Let a lease live for its whole time from now on; `ttl` changes that time."""
-        found = self.leases.get(lease)
-        if found is None:
+        """Restart a lease's TTL. A given `ttl` replaces the old one."""
+        stored_lease = self.leases.get(lease)
+        if stored_lease is None:
             return outcome(NO_SUCH_KEY, error="the lease has ended")
-        found.ttl = ttl or found.ttl
+        stored_lease.ttl = ttl or stored_lease.ttl
         self.leases.renew(lease, self.time)
         self._note(f"renew {lease} {self.time}")
         return outcome(DONE, lease=lease)
@@ -293,10 +296,11 @@ class ReplicatedState:
         return revision
 
     def _taken(self, key: str) -> RequestOutcome:
-        found = self.keys.get(key)
-        assert found is not None
+        """Return the refusal for a key that another client holds."""
+        value = self.keys.get(key)
+        assert value is not None
         return RequestOutcome(
-            REFUSED, f'{{"error": "somebody else has it", "value": {found.text}, "revision": {found.revision}}}'
+            REFUSED, f'{{"error": "somebody else has it", "value": {value.text}, "revision": {value.revision}}}'
         )
 
     def _give_to_next(self, key: str) -> None:
@@ -312,6 +316,7 @@ class ReplicatedState:
             self._end(lease)
 
     def _end(self, lease: int) -> None:
+        """End a lease, and give each of its keys to the next waiting request."""
         self._note(f"end {lease}")
         for key in self.leases.end(lease):
             self._changed(self.keys.remove(key))
@@ -344,6 +349,7 @@ class ReplicatedState:
         return self._close(name, epoch, self.tasks.give_back)
 
     def _close(self, name: str, epoch: int, close: Callable[[StoredTask], None]) -> RequestOutcome:
+        """End a claim by calling `close` on its task. Refuse if the claim has already ended."""
         task = self.tasks.held(name, epoch, self.time)
         if task is None:
             return outcome(REFUSED, error="the claim has ended")
@@ -368,15 +374,18 @@ class ReplicatedState:
     # Steps
 
     def _detach(self, key: str) -> None:
-        before = self.keys.get(key)
-        if before is not None and before.lease:
-            holder = self.leases.get(before.lease)
-            assert holder is not None, "a key outlived its lease"
-            del holder.keys[key]
+        """Detach a key from its lease, if it has one."""
+        value = self.keys.get(key)
+        if value is not None and value.lease:
+            lease = self.leases.get(value.lease)
+            assert lease is not None, "a key outlived its lease"
+            del lease.keys[key]
 
     def _changed(self, change: KeyChange) -> RequestOutcome:
+        """Add a change to the digest, and return the successful outcome with its revision."""
         self._note(f"{change.revision} {change.key} {change.text}")
         return RequestOutcome(DONE, f'{{"revision": {change.revision}}}')
 
     def _note(self, change: str) -> None:
+        """Add a change to the digest."""
         self.digest = crc32(change.encode(), self.digest)

@@ -12,7 +12,7 @@ CLAIMED: Final = "claimed"
 COMPLETED: Final = "completed"
 FAILED: Final = "failed"
 
-_LATE_US: Final = 2_000_000  # clients' clocks rarely differ by more
+_CLOCK_SKEW_US: Final = 2_000_000  # clients' clocks rarely differ by more
 
 
 class StoredTask:
@@ -83,7 +83,7 @@ class TaskTable:
     def __init__(self) -> None:
         self.all: dict[str, StoredTask] = {}
         self._open: dict[str, StoredTask] = {}
-        self._late: list[tuple[int, str]] = []  # sorted deadlines of the tasks that left `_open` because of them
+        self._past_deadline: list[tuple[int, str]] = []  # sorted (deadline, id) of expired tasks that left `_open`
         self._last_worker: dict[str, str] = {}
         self._ends: list[tuple[int, str, int]] = []  # a heap with end, task and epoch of the claims
 
@@ -104,11 +104,11 @@ class TaskTable:
                 heappush(self._ends, (task.end, task.id, task.epoch))
 
     def take_over(self, other: TaskTable) -> None:
-        """Become a copy of other tasks. Both share those that can never change again, which are nearly all."""
+        """Become a copy of another table. The two share the tasks that can never change, which are nearly all."""
         self.all = dict(other.all)
-        self._late = list(other._late)
+        self._past_deadline = list(other._past_deadline)
         self._last_worker = dict(other._last_worker)
-        for name in (*other._open, *(name for _, name in other._late)):
+        for name in (*other._open, *(name for _, name in other._past_deadline)):
             task = other.all[name].copy()
             self.all[name] = task
             heappush(self._ends, (task.end, task.id, task.epoch))
@@ -120,6 +120,7 @@ class TaskTable:
         return self._ends[0][0] if self._ends else None
 
     def _drop_ended(self, now: int) -> None:
+        """Pop claims that have ended from the heap, until the first claim is valid."""
         while self._ends and self.held(*self._ends[0][1:], now) is None:
             heappop(self._ends)
 
@@ -142,24 +143,27 @@ class TaskTable:
         return max(fitting, key=lambda task: self._rank(task, worker), default=None)
 
     def _drop_failed(self, now: int, clients_now: int) -> None:
-        """Keep tasks that have failed out of the search, which would else grow with every one. No answer changes."""
-        if self._late and clients_now < self._late[-1][0]:  # this client's clock is behind
+        """Move failed tasks out of `_open`, so that they do not slow down the search. This changes no answer."""
+        if self._past_deadline and clients_now < self._past_deadline[-1][0]:  # this client's clock is behind
             self._open = {name: task for name, task in self.all.items() if task.state != COMPLETED}
-            self._late.clear()
-        for task in [task for task in self._open.values() if task.status(now, clients_now - _LATE_US) == FAILED]:
+            self._past_deadline.clear()
+
+        failed = [task for task in self._open.values() if task.status(now, clients_now - _CLOCK_SKEW_US) == FAILED]
+        for task in failed:
             del self._open[task.id]
             if task.last is not None and task.claims <= task.wanted["retries_max"]:
-                insort(self._late, (task.last, task.id))
+                insort(self._past_deadline, (task.last, task.id))
 
     def open(self) -> Iterable[StoredTask]:
         """Return the tasks that may still be completed, the oldest first. The order must be the same on all nodes."""
         return self._open.values()
 
     def _rank(self, task: StoredTask, worker: str) -> tuple[int, bool, int]:
-        last = self._last_worker.get(task.wanted["affinity"] or "")
-        if last is None:
+        """Return how well a task suits a worker, as a sort key. The greatest key is the best."""
+        last_worker = self._last_worker.get(task.wanted["affinity"] or "")
+        if last_worker is None:
             affinity = 0
-        elif last == worker:
+        elif last_worker == worker:
             affinity = 1
         else:
             affinity = -1

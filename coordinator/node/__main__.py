@@ -104,7 +104,7 @@ def _unhandled(log: Log, loop: asyncio.AbstractEventLoop, context: dict[str, Any
 
 
 def _unexpected(log: Log, error: Exception) -> None:
-    """Name a mistake of the node. A traceback alone is none: SIGINT makes Python print all sorts while it starts."""
+    """Log an error as a bug of the node. A traceback alone proves no bug: SIGINT during start-up also causes one."""
     _line(log, f"unexpected error: {type(error).__name__}: {error}")
 
 
@@ -148,10 +148,11 @@ def _arguments(words: Sequence[str], environment: Mapping[str, str]) -> argparse
 
 
 def _addresses(text: str) -> dict[int, tuple[str, int]]:
-    found = [_address(part) for part in text.split(",")]
-    if len(set(found)) < len(found):
+    """Parse "IP:PORT,IP:PORT" into addresses by node number, from 1."""
+    addresses = [_address(part) for part in text.split(",")]
+    if len(set(addresses)) < len(addresses):
         raise argparse.ArgumentTypeError("two nodes have the same address")
-    return dict(enumerate(found, 1))
+    return dict(enumerate(addresses, 1))
 
 
 def _address(text: str) -> tuple[str, int]:
@@ -179,23 +180,27 @@ def _name(text: str) -> str:
 
 
 async def _serve(arguments: argparse.Namespace, log: Log) -> None:
+    """Recover the node from its disk, and run it until it ends."""
     bug = BUGS[arguments.bug] if arguments.bug else PlantedBug("", NodeComponents())
     parts = bug.parts
     address = _text(arguments.address)
     founders = [_text(member) for member in arguments.members.values()]
     number = arguments.node or owner(arguments.data) or await join(arguments.join, address, arguments.secret)
+
     disk = parts.disk(arguments.data, arguments.cluster, number)
-    found = disk.recovered
-    dropped = f", and dropped {found.torn} bytes that a power cut had torn" if found.torn else ""
-    log(f"node {number} of {arguments.cluster!r}: read {len(found.saved.entries)} entries{dropped}")
-    first = founded(founders)
-    saved = found.saved
+    recovered = disk.recovered
+    dropped = f", and dropped {recovered.torn} bytes that a power cut had torn" if recovered.torn else ""
+    log(f"node {number} of {arguments.cluster!r}: read {len(recovered.saved.entries)} entries{dropped}")
+
+    first_members = founded(founders)
+    saved = recovered.saved
     if arguments.force_new_cluster:
-        saved = force_new_cluster(disk, number, address, first)
+        saved = force_new_cluster(disk, number, address, first_members)
     random = Random(SystemRandom().getrandbits(64))  # noqa: S311 (timeouts, not secrets)
-    replica = bug.replica(number, first, saved, random, RaftTiming(), parts, arguments.entries)
+    replica = bug.replica(number, first_members, saved, random, RaftTiming(), parts, arguments.entries)
     identity = Identity(arguments.cluster, number, address, ",".join(founders), arguments.secret)
     node = RunningNode(replica, disk, identity, arguments.secret, log)
+
     gc.collect()
     gc.freeze()  # what was read lives as long as the process
     loop = asyncio.get_running_loop()
@@ -206,6 +211,7 @@ async def _serve(arguments: argparse.Namespace, log: Log) -> None:
 
 
 def _line(log: Log, text: str) -> None:
+    """Log a line with a timestamp."""
     now = time.time()
     log(f"{time.strftime('%Y-%m-%d %H:%M:%S', time.localtime(now))}.{int(now % 1 * 1000):03} {text}")
 

@@ -100,20 +100,21 @@ def _query(text: str) -> dict[str, str]:
 
 
 def _object(body: bytes) -> dict[str, Any]:
+    """Parse a request's body as a JSON object. An empty body has no fields."""
     if not body:
         return {}
     try:
-        found = json.loads(body)
-        _require_json(found)
+        parsed = json.loads(body)
+        _require_json(parsed)
     except (ValueError, RecursionError) as error:
         raise BadRequestError(f"the request body is not valid JSON: {error}") from None
-    if not isinstance(found, dict):
+    if not isinstance(parsed, dict):
         raise BadRequestError("the request body is not a JSON object")
-    return found
+    return parsed
 
 
 def _require_json(value: Any, level: int = 0) -> None:
-    """Check what Python's parser lets pass, and what the parsers of other clients may not read.
+    """Reject values that Python's JSON parser accepts, but that other clients may be unable to parse.
 
     Raises:
         ValueError: there is a number like NaN or 1e999, half a surrogate pair, or too many levels.
@@ -121,7 +122,7 @@ def _require_json(value: Any, level: int = 0) -> None:
     if level > LEVELS_MAX:
         raise ValueError(f"it is nested more than {LEVELS_MAX} levels deep")
     if isinstance(value, str):
-        value.encode()
+        value.encode()  # raises for half a surrogate pair
     elif isinstance(value, float) and not isfinite(value):
         raise ValueError(f"{value} is not a valid JSON number")
     elif isinstance(value, (dict, list)):
@@ -133,11 +134,11 @@ def _require_json(value: Any, level: int = 0) -> None:
 
 def _get_key(replica: Replica, client: Hashable, key: str, fields: Mapping[str, Any]) -> None:
     def query(state: ReplicatedState) -> RequestOutcome:
-        found = state.keys.get(key)
-        at = state.keys.revision
-        if found is None:
-            return outcome(NO_SUCH_KEY, error="no such key", at=at)
-        return RequestOutcome(DONE, f'{{"value": {found.text}, "revision": {found.revision}, "at": {at}}}')
+        value = state.keys.get(key)
+        store_revision = state.keys.revision
+        if value is None:
+            return outcome(NO_SUCH_KEY, error="no such key", at=store_revision)
+        return RequestOutcome(DONE, f'{{"value": {value.text}, "revision": {value.revision}, "at": {store_revision}}}')
 
     replica.read(client, query)
 
@@ -157,6 +158,7 @@ def _post_key(replica: Replica, client: Hashable, key: str, fields: Mapping[str,
 
 
 def _value(key: str, fields: Mapping[str, Any]) -> str:
+    """Validate the key and the value of a write, and return the value as canonical JSON."""
     checked_key(key)
     if "value" not in fields:
         raise BadRequestError('the field "value" is missing from the request')
@@ -218,10 +220,10 @@ def _status(replica: Replica, client: Hashable, name: str, fields: Mapping[str, 
 
 def _digest(replica: Replica, client: Hashable, name: str, fields: Mapping[str, Any]) -> RequestOutcome:
     index = whole(fields.get("index", replica.state.index), "index")
-    found = replica.state.digest_at(index)
-    if found is None:
+    digest = replica.state.digest_at(index)
+    if digest is None:
         return outcome(NO_SUCH_KEY, error="the digest of this index is not kept, or the index was not applied yet")
-    return outcome(DONE, index=index, digest=f"{found:08x}")
+    return outcome(DONE, index=index, digest=f"{digest:08x}")
 
 
 _ROUTES: Final[Mapping[str, Mapping[str, HttpRoute]]] = {

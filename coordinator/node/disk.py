@@ -69,7 +69,7 @@ class NodeFile:
         self.recovered = found
         self.check(found)
         if found.torn:
-            os.ftruncate(self._file, found.end)  # or it might come back behind new records
+            os.ftruncate(self._file, found.end)  # else torn data could reappear after new records
             system.flush(self._file)
         self._space = os.fstat(self._file).st_size
         # After a failed flush, the memory may have what the disk lacks. So it is written again.
@@ -94,6 +94,7 @@ class NodeFile:
         Raises:
             OSError: they may not be. The node must end: what it believes to have stored may be wrong from now on.
         """
+        # The last snapshot replaces all writes before it.
         for last in reversed(range(len(batch))):
             if batch[last].snapshot is not None:
                 self._begin_anew(batch[last])
@@ -117,6 +118,7 @@ class NodeFile:
         self._space = self._end
 
     def _append(self, data: bytes | bytearray) -> None:
+        """Append data and fsync it. Then record the flushed length in the file's header."""
         end = self._end + len(data)
         try:
             if end > self._space:
@@ -135,6 +137,7 @@ class NodeFile:
         system.flush(file, data_only=True)
 
     def _put(self, data: bytes | bytearray, offset: int) -> None:
+        """Write all of `data` at an offset, continuing after short writes."""
         written = system.write_at(self._file, data, offset)
         while written < len(data):
             written += system.write_at(self._file, memoryview(data)[written:], offset + written)
@@ -152,6 +155,7 @@ class NodeFile:
         system.flush_names(self.path.parent)
 
     def _require_own(self, buffer: bytes, cluster: str, node: int) -> None:
+        """Raise an error unless the file has a known format, and belongs to this node and cluster."""
         version, owner, name = identity(buffer)
         require_known(version, str(self.path))
         if (owner, name) != (node, cluster.encode()):
@@ -177,7 +181,7 @@ def owner(folder: Path) -> int | None:
 
 
 def _records(batch: Sequence[DiskWrite], place: int) -> bytearray:
-    """Return what is to be written at this place of the file."""
+    """Encode a batch as the records to write at the file offset `place`."""
     data = bytearray()
     for vote, entries, snapshot in batch:
         if snapshot is not None:

@@ -54,18 +54,19 @@ def take_request(received: bytearray, admits: Callable[[str], bool]) -> Incoming
     """Take the next request from what a client has sent; return None if it is not complete yet.
 
     Args:
-        received: loses the request.
+        received: the input buffer, from which the request is removed.
         admits: says whether a client with this header `Authorization` may ask.
 
     Raises:
         BadRequestError: this is not a request, or one that may not be made. Nobody knows where the next one begins.
     """
-    end = received.find(_HEAD_END, 0, HEAD_BYTES_MAX)
-    if end < 0:
+    head_end = received.find(_HEAD_END, 0, HEAD_BYTES_MAX)
+    if head_end < 0:
         if len(received) >= HEAD_BYTES_MAX:
             raise BadRequestError(f"the request line and headers have more than {HEAD_BYTES_MAX} bytes", TOO_LARGE)
         return None
-    head = _head(bytes(received[:end]))
+
+    head = _head(bytes(received[:head_end]))
     if not admits(head.authorization):
         raise BadRequestError(
             "the secret is missing or wrong: send the cluster's secret as `Authorization: Bearer SECRET`", UNAUTHORIZED
@@ -74,34 +75,37 @@ def take_request(received: bytearray, admits: Callable[[str], bool]) -> Incoming
         raise BadRequestError("the request needs a Content-Length header with the length of its body", LENGTH_REQUIRED)
     if head.length > BODY_BYTES_MAX:
         raise BadRequestError(f"the request body has more than {BODY_BYTES_MAX} bytes", TOO_LARGE)
-    begin = end + len(_HEAD_END)
-    if len(received) < begin + head.length:
+
+    body_start = head_end + len(_HEAD_END)
+    if len(received) < body_start + head.length:
         return None
-    body = bytes(received[begin : begin + head.length])
-    del received[: begin + head.length]
+    body = bytes(received[body_start : body_start + head.length])
+    del received[: body_start + head.length]
     return IncomingRequest(head.method, head.target, body, head.is_last)
 
 
 @lru_cache(maxsize=256)  # clients send the same head again and again
 def _head(data: bytes) -> _Head:
+    """Parse the request line and the headers."""
     try:
         first, *lines = data.decode().split("\r\n")
     except UnicodeDecodeError:
         raise BadRequestError("the request line or a header is not valid UTF-8") from None
-    begin = _FIRST_LINE.fullmatch(first)
+    request_line = _FIRST_LINE.fullmatch(first)
     headers: dict[str, str] = {}
     for name, _, value in (line.partition(":") for line in lines):
         if not _HEADER_NAME.fullmatch(name) or (name.lower() == "content-length" and "content-length" in headers):
             raise BadRequestError(f"the header {name!r} is malformed, or appears twice")
         headers[name.lower()] = value.strip()
-    if begin is None:
+    if request_line is None:
         raise BadRequestError("the first line is not a valid HTTP/1.1 request line")
-    method, target, version = begin.groups()
-    is_last = version == "0" or headers.get("connection", "").lower() == "close"
+    method, target, minor_version = request_line.groups()
+    is_last = minor_version == "0" or headers.get("connection", "").lower() == "close"
     return _Head(method, target, headers.get("authorization", ""), _length(headers), is_last)
 
 
 def _length(headers: dict[str, str]) -> int | None:
+    """Return the body's length, or None if the headers give no usable one. Ten digits or more count as too long."""
     length = headers.get("content-length", "0")
     if "transfer-encoding" in headers or not (length.isascii() and length.isdigit()):
         return None
@@ -202,6 +206,7 @@ class AcceptedConnection(asyncio.Protocol):
             self._transport.write(lines.encode())
 
     def _tell_missed(self) -> None:
+        """Send the stored changes that this client's watch has not received yet."""
         assert self._watch is not None
         keys = self._server.replica.state.keys
         if self._watch.next < keys.first:
@@ -231,15 +236,16 @@ class AcceptedConnection(asyncio.Protocol):
             self._transport.resume_reading()
 
     def _begin(self, request: IncomingRequest) -> None:
+        """Start a request or a watch. Reply at once if the outcome is known, and otherwise wake the replica."""
         self._is_last = request.is_last
         replica = self._server.replica
         result: RequestOutcome | None = None
         try:
-            wanted = watch_fields(request.target) if request.method == "GET" else None
-            if wanted is None:
+            prefix_and_start = watch_fields(request.target) if request.method == "GET" else None
+            if prefix_and_start is None:
                 result = handle(replica, self, request.method, request.target, request.body)
             else:
-                self._watch = replica.parts.watch(*wanted)
+                self._watch = replica.parts.watch(*prefix_and_start)
                 replica.read(self, self._watch.begin)
         except BadRequestError as error:
             result = outcome(error.status, error=str(error))

@@ -102,12 +102,13 @@ class RunningNode:
         self._wake()
 
     def _wake(self) -> None:
-        """Do one turn for all inputs that this round of the event loop brings."""
+        """Schedule one turn for all inputs of this iteration of the event loop."""
         if not self._is_awake:
             self._is_awake = True
             self._loop.call_soon(self._turn)
 
     def _turn(self) -> None:
+        """Run one turn of the replica, and carry out its messages, answers and disk writes."""
         self._is_awake = False
         if self._over.done():
             return
@@ -133,8 +134,8 @@ class RunningNode:
         """Act on changes of the role, the term, the leader and the members."""
         replica = self._replica
         raft = self._replica.raft
-        if (now := (raft.role, raft.term, raft.leader)) != self._told:
-            self._told = now
+        if (status := (raft.role, raft.term, raft.leader)) != self._told:
+            self._told = status
             self._log(f"{raft.role.value} in term {raft.term}, leader: {raft.leader or 'none'}")
         if replica.installed != self._installed:
             self._installed = replica.installed
@@ -149,6 +150,7 @@ class RunningNode:
             self._finish(RemovedError())
 
     def _send(self, messages: Sequence[tuple[int, PeerMessage]]) -> None:
+        """Send messages to peers. Forwarded writes that certainly were not sent count as refused."""
         for target, message in messages:
             if not self._peers.send(target, message) and isinstance(message, ForwardedWrites):
                 self._receive(target, Refusal(message.term, message.first, message.last))
@@ -168,6 +170,7 @@ class RunningNode:
         future.add_done_callback(partial(self._written, writing))
 
     def _written(self, written: list[StepOutput], done: asyncio.Future[None]) -> None:
+        """Handle the end of a disk write. If the write failed, the node ends."""
         if done.cancelled():
             return
         if (error := done.exception()) is not None:
@@ -176,6 +179,7 @@ class RunningNode:
         self._flushed(written)
 
     def _flushed(self, written: list[StepOutput]) -> None:
+        """Tell the replica that these turns are on the disk, and send the messages that waited for that."""
         self._is_flushing = False
         for turn in written:
             self._replica.stored(turn)
@@ -186,6 +190,7 @@ class RunningNode:
             self._wake()
 
     def _finish(self, error: BaseException | None) -> None:
+        """Make `run` return, or raise `error`. Only the first call counts."""
         if self._over.done():
             return
         if error is None:
@@ -201,10 +206,10 @@ class RunningNode:
 
     def _tell_difference(self) -> None:
         """Log that this node's state is not the leader's. It goes on: nobody can tell which of the two is wrong."""
-        found = self._replica.difference
-        if found is not None and found != self._difference:
+        diff = self._replica.difference
+        if diff is not None and diff != self._difference:
             self._log(
-                f"wrong state: after entry {found.index} it differs from the state of the leader of term {found.term}; "
-                f"after entry {found.equal} both were equal"
+                f"wrong state: after entry {diff.index} it differs from the state of the leader of term {diff.term}; "
+                f"after entry {diff.equal} both were equal"
             )
-        self._difference = found
+        self._difference = diff

@@ -69,17 +69,17 @@ class Identity:
             MalformedError: it does not belong to this cluster, or looks for another node; the message says why.
         """
         try:
-            found = json.loads(line)
-            secret, node, address, founders = (found[name] for name in ("secret", "node", "address", "founders"))
-            is_known = hmac.compare_digest(secret.encode(), self._secret.encode())
+            hello = json.loads(line)
+            secret, node, address, founders = (hello[name] for name in ("secret", "node", "address", "founders"))
+            has_secret = hmac.compare_digest(secret.encode(), self._secret.encode())
         except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
             raise MalformedError("the connecting peer did not send a valid coordinator handshake") from None
-        if not is_known:
+        if not has_secret:
             raise MalformedError("the connecting node has another secret")
         for name, value in self._common.items():
-            if found.get(name) != value:
+            if hello.get(name) != value:
                 raise MalformedError(
-                    f"the connecting node has the {name} {found.get(name)!r}, but {value!r} is expected"
+                    f"the connecting node has the {name} {hello.get(name)!r}, but {value!r} is expected"
                 )
         if founders and self._founders and founders != self._founders:
             raise MalformedError(
@@ -91,9 +91,9 @@ class Identity:
                 f"the connecting node claims to be node {node!r} at {address!r}, "
                 "but that id or address is not valid for a peer"
             )
-        if found.get("target") != self.node:
+        if hello.get("target") != self.node:
             raise MalformedError(
-                f"the connecting node wants node {found.get('target')!r}, but has reached node {self.node}"
+                f"the connecting node wants node {hello.get('target')!r}, but has reached node {self.node}"
             )
         return node, address
 
@@ -274,6 +274,7 @@ class Receiver(asyncio.Protocol):
             self._transport.close()
 
     def _greet(self) -> bool:
+        """Read and check the peer's handshake line. Return False if the line is not complete yet."""
         line, newline, rest = self._buffer.partition(b"\n")
         if not newline:
             if len(line) > HELLO_BYTES_MAX:
@@ -284,14 +285,16 @@ class Receiver(asyncio.Protocol):
         return True
 
     def _read_frames(self) -> None:
+        """Deliver each complete message in the buffer. Snapshots are reassembled from their pieces."""
         assert self._source is not None
         source, address = self._source
         self._meet(source, address)
-        while self._buffer and (what := take_message(self._buffer)) is not None:
-            if type(what) is SnapshotPiece:
-                self._pieces.append(what.data)  # they are lost with the connection, and Raft sends the snapshot again
+        while self._buffer and (message := take_message(self._buffer)) is not None:
+            if type(message) is SnapshotPiece:
+                # If the connection is lost, so are the pieces, and Raft sends the snapshot again.
+                self._pieces.append(message.data)
                 continue
-            if type(what) is Install:
-                what = what._replace(data=b"".join([*self._pieces, what.data]))
+            if type(message) is Install:
+                message = message._replace(data=b"".join([*self._pieces, message.data]))
                 self._pieces = []
-            self._receive(source, what)
+            self._receive(source, message)

@@ -65,7 +65,7 @@ class Reads:
         return self._number
 
     def answered(self, number: int, index: int) -> None:
-        """Take the leader's answer. One to an earlier question comes too late: newer reads may have joined."""
+        """Note the leader's read index. An answer to an older question is ignored: newer reads may have joined."""
         if self._asked is not None and self._asked.number == number:
             self._known.append((index, self._asked.reads))
             self._asked = None
@@ -85,11 +85,11 @@ class Reads:
         return answers
 
     def expired(self, tick: int) -> list[Answer]:
-        """Return who has waited too long."""
+        """Remove the reads whose deadline has passed, and return a refusal for each."""
         if not (self._new or self._asked or self._known):
             return []
         groups = [self._new, *([self._asked.reads] if self._asked else []), *(reads for _, reads in self._known)]
-        late = [read for reads in groups for read in reads if read.deadline <= tick]
-        for reads in groups if late else ():
+        overdue = [read for reads in groups for read in reads if read.deadline <= tick]
+        for reads in groups if overdue else ():
             reads[:] = [read for read in reads if read.deadline > tick]
-        return [(read.client, NEVER) for read in late]
+        return [(read.client, NEVER) for read in overdue]

@@ -33,9 +33,10 @@ NO_RECORD: Final[Record] = (0, 0, 0, b"", 0)
 
 
 def encode(kind: int, first: int, second: int, data: bytes = b"", *, place: int = 0) -> bytes:
-    """Return a record's bytes. On the disk it is valid only at this place: a block may be written to a wrong one."""
-    checked = NUMBERS.pack(kind, first, second) + data
-    return _START.pack(len(data), crc32(checked, place)) + checked + b"\0" * (-len(data) % 8)
+    """Return a record's bytes. The checksum covers the file offset `place`, to detect misdirected writes."""
+    checksummed = NUMBERS.pack(kind, first, second) + data
+    padding = b"\0" * (-len(data) % 8)
+    return _START.pack(len(data), crc32(checksummed, place)) + checksummed + padding
 
 
 def decode(buffer: bytes, offset: int, *, place: int = 0) -> Record:

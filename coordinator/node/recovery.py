@@ -69,6 +69,7 @@ def recover(buffer: bytes) -> Recovered:
         kind, first, second, data, offset = found
         if kind == ENTRY:
             base = 0 if snapshot is None else snapshot.index
+            # The numbers are the term and the index. The entry replaces all entries from its index on.
             entries[second - base - 1 :] = [LogEntry(first, second, data)]
         elif kind == VOTE:
             vote = Vote(first, second or None)
@@ -89,6 +90,7 @@ def _used(buffer: bytes) -> int:
 
 
 def _single(buffer: bytes, place: int, kind: int) -> tuple[int, int, bytes]:
+    """Return the two numbers and the data of the header record at `place`, which must have this kind."""
     found, first, second, data, _ = decode(buffer, place, place=place)
     if found != kind:
         raise DamagedError("the header of the log file is damaged")

@@ -113,8 +113,8 @@ class Replica:
         self._ticks = 0
         self.difference: Difference | None = None
         self.installed = 0
-        self._equal = self.state.index
-        self._was_told = False
+        self._last_equal_index = self.state.index
+        self._got_farewell = False
         self._led_term = 0
         self._stamped = 0
         self._forwarded: list[bytes] = []
@@ -165,12 +165,13 @@ class Replica:
         elif isinstance(message, Greeting):
             self.health.loads[source] = message.load
         elif isinstance(message, Farewell):
-            self._was_told = True
+            self._got_farewell = True
 
     @property
     def is_removed(self) -> bool:
         """Whether this node is not a member any more, and can end. A leader hands its leadership over first."""
-        return self._was_told or (self.me in self.state.members.now.former and self.raft.role is not RaftRole.LEADER)
+        is_former_member = self.me in self.state.members.now.former
+        return self._got_farewell or (is_former_member and self.raft.role is not RaftRole.LEADER)
 
     @property
     def only_follows(self) -> bool:
@@ -186,7 +187,7 @@ class Replica:
             self.raft.stored_vote(turn.vote)
 
     def turn(self, now_us: Callable[[], int]) -> StepOutput:
-        """Return what is to be done because of all inputs since the last turn.
+        """Return the disk writes, messages and answers that the inputs since the last turn have caused.
 
         Args:
             now_us: reads this machine's clock. That happens after the inputs, so no stamp is older than its request.
@@ -216,6 +217,7 @@ class Replica:
             self._forwarded.clear()
         if (change := self.state.members.next_change) is not None and self.state.index == self.raft.commit:
             self.raft.change_members(change)  # an older state may still wait for a change that is done
+
         time = self._clock.advance(now)
         if not self.raft.takes_proposals:
             return
@@ -233,6 +235,7 @@ class Replica:
         return next_end is not None and self._stamped < next_end <= time
 
     def _last_stamp(self) -> int:
+        """Return the stamp of the newest entry that is no configuration, or else the time of the applied state."""
         log = self.raft.log
         for index in range(log.last, log.base, -1):
             data = log.between(index - 1, index)[0].data
@@ -241,6 +244,7 @@ class Replica:
         return self.state.time
 
     def _finish(self, effects: Effects) -> StepOutput:
+        """Apply Raft's snapshot and committed entries, answer the reads that are ready, and return the output."""
         changes: Sequence[KeyChange] | None = ()
         if effects.snapshot is not None and effects.snapshot.index > self.state.index:
             changes = self._install(effects.snapshot)
@@ -251,6 +255,7 @@ class Replica:
                 changes = [*changes, *self.state.keys.take_new()]
             if self.raft.commit - self.raft.log.base > self._entries_max:
                 self.raft.compact(self.state.dump(), self._entries_max // 2)
+
         for (source, number), index in effects.reads:
             if source == self.me:
                 self._reads.answered(number, index)
@@ -272,9 +277,9 @@ class Replica:
         self.state = self.empty_state()
         self._load(snapshot)
         self.difference = None
-        self._equal = snapshot.index
+        self._last_equal_index = snapshot.index
         self.installed = snapshot.index
-        self._answers += self._writes.lost()  # they may be part of it
+        self._answers += self._writes.lost()  # the snapshot may contain these writes
         return self.state.keys.changes(start) if self.state.keys.first <= start else None
 
     def empty_state(self) -> ReplicatedState:
@@ -285,6 +290,7 @@ class Replica:
         self.state.load(snapshot.state, self.raft.members.committed(snapshot.index))
 
     def _apply(self, entry: LogEntry) -> None:
+        """Apply a committed entry, and queue the answers to the writes that it decides."""
         configuration = decode(entry.data)
         if configuration is not None:
             results = self.state.configure(configuration)
@@ -296,10 +302,10 @@ class Replica:
         for number, result in results:
             self._answers += self._writes.applied(number, result)
 
-    def _compare(self, index: int, digest: int, term: int) -> None:
+    def _compare(self, index: int, leader_digest: int, term: int) -> None:
         """Compare this node's state after an entry with what the leader of a term had then."""
-        own = self.state.digest_at(index)
-        if own == digest:
-            self._equal = index
-        elif own is not None and self.difference is None:
-            self.difference = Difference(index, self._equal, term)
+        own_digest = self.state.digest_at(index)
+        if own_digest == leader_digest:
+            self._last_equal_index = index
+        elif own_digest is not None and self.difference is None:
+            self.difference = Difference(index, self._last_equal_index, term)

@@ -41,17 +41,17 @@ class BadRequestError(Exception):
 
 
 def check_fields(fields: Fields, known: str) -> None:
-    """Refuse a field that the request does not have. A misspelled condition would be no condition.
+    """Refuse unknown fields. Otherwise a misspelled condition would be silently ignored.
 
     Args:
-        known: the names that it can have, with spaces between.
+        known: the allowed names, with spaces between.
 
     Raises:
-        BadRequestError: there is another one.
+        BadRequestError: a field is unknown.
     """
-    if fields and (wrong := fields.keys() - known.split()):
-        has = f"the allowed fields are {known.replace(' ', ', ')}" if known else "it takes no fields"
-        raise BadRequestError(f"this request has no field {json.dumps(min(wrong))}: {has}")
+    if fields and (unknown := fields.keys() - known.split()):
+        hint = f"the allowed fields are {known.replace(' ', ', ')}" if known else "it takes no fields"
+        raise BadRequestError(f"this request has no field {json.dumps(min(unknown))}: {hint}")
 
 
 def canonical(value: Any) -> str:
@@ -71,7 +71,7 @@ def microseconds(value: Any, name: str, least_s: float = 1e-6) -> int:
 
 
 def whole(value: Any, name: str) -> int:
-    """Return a number of at least 0, also from text.
+    """Return the value of the field `name` as a non-negative integer. A string of digits is accepted too.
 
     Raises:
         BadRequestError: it is not a valid number.
@@ -84,22 +84,14 @@ def whole(value: Any, name: str) -> int:
 
 
 def text(value: Any, name: str) -> str:
-    """Return a text that is not empty.
-
-    Raises:
-        BadRequestError: it is none.
-    """
+    """Return the value of the field `name` if it is a non-empty string. Otherwise raise BadRequestError."""
     if type(value) is not str or not value:
         raise BadRequestError(f'"{name}" must be a non-empty string')
     return value
 
 
 def texts(value: Any, name: str) -> list[str]:
-    """Return a list of texts.
-
-    Raises:
-        BadRequestError: it is none.
-    """
+    """Return the value of the field `name` if it is a list of non-empty strings. Otherwise raise BadRequestError."""
     if type(value) is not list:
         raise BadRequestError(f'"{name}" must be a list')
     return [text(item, name) for item in value]

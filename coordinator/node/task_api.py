@@ -58,9 +58,9 @@ def _status(replica: Replica, client: Hashable, name: str, fields: Fields) -> No
         task = state.tasks.all.get(name)
         if task is None:
             return outcome(NO_SUCH_KEY, error="no such task")
-        wanted = {"type": task.wanted["type"], "payload": task.wanted["payload"]}
-        now = task.status(state.time, clients_now)
-        return outcome(DONE, state=now, epoch=task.epoch, worker=task.worker, result=task.result, **wanted)
+        submitted = {"type": task.wanted["type"], "payload": task.wanted["payload"]}
+        status = task.status(state.time, clients_now)
+        return outcome(DONE, state=status, epoch=task.epoch, worker=task.worker, result=task.result, **submitted)
 
     replica.read(client, query)
 

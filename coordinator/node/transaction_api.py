@@ -54,7 +54,7 @@ def _parts(fields: Fields, kinds: Mapping[str, tuple[Callable[[Any], Any], ...]]
     """Return the checked parts of a request.
 
     Args:
-        kinds: by the name of a part, what checks each value after its key.
+        kinds: for each name of a part, one validator for each argument. A part is [name, key, *arguments].
     """
     parts = fields.get("parts")
     if type(parts) is not list or not 0 < len(parts) <= PARTS_MAX:
@@ -65,7 +65,11 @@ def _parts(fields: Fields, kinds: Mapping[str, tuple[Callable[[Any], Any], ...]]
         if checks is None or len(part) != 2 + len(checks):
             raise BadRequestError(f"{canonical(part)[:100]} in `parts` is not an operation that this request accepts")
         checked.append(
-            [part[0], checked_key(part[1]), *(check(at) for check, at in zip(checks, part[2:], strict=True))]
+            [
+                part[0],
+                checked_key(part[1]),
+                *(check(argument) for check, argument in zip(checks, part[2:], strict=True)),
+            ]
         )
     return checked
 

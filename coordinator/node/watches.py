@@ -44,7 +44,7 @@ class ClientWatch:
         return state.keys.revision + 1 if self._start is None else self._start
 
     def tell(self, changes: Iterable[KeyChange]) -> str:
-        """Return the lines for those of the changes that were not told yet, but only for some if they are long.
+        """Return JSON lines for the changes that were not sent yet, up to about PART_CHARACTERS.
 
         The changes of one revision stay together. If there are no more, it returns "".
         """
@@ -52,10 +52,12 @@ class ClientWatch:
         size = 0
         first = self.next
         for revision, key, text in changes:
-            if revision >= first and (size < PART_CHARACTERS or revision < self.next):
+            has_room = size < PART_CHARACTERS
+            continues_revision = revision < self.next
+            if revision >= first and (has_room or continues_revision):
                 self.next = revision + 1
                 if key.startswith(self._prefix):
-                    what = '"removed": true' if text is None else f'"value": {text}'
-                    lines.append(f'{{"revision": {revision}, "key": {json.dumps(key)}, {what}}}\n')
+                    value_field = '"removed": true' if text is None else f'"value": {text}'
+                    lines.append(f'{{"revision": {revision}, "key": {json.dumps(key)}, {value_field}}}\n')
                     size += len(lines[-1])
         return "".join(lines)

@@ -69,10 +69,10 @@ def frame(message: PeerMessage | SnapshotPiece) -> bytes:
     pack, size, kind, has_data = _WRITERS[type(message)]
     if not has_data:
         return pack(size, kind, *message)
-    last: Any = message[-1]
-    data: bytes = last
+    last_field: Any = message[-1]
+    data: bytes = last_field
     if type(message) is AppendEntries:
-        data = _encoded(last) if last else b""
+        data = _encoded(last_field) if last_field else b""
     return pack(size + len(data), kind, *message[:-1]) + data
 
 
@@ -92,24 +92,26 @@ def take_message(received: bytearray) -> PeerMessage | SnapshotPiece | None:
     """
     if len(received) < _HEAD.size:
         return None
-    number: int
-    length, number = _HEAD.unpack_from(received)
+    kind_number: int
+    length, kind_number = _HEAD.unpack_from(received)
     end = _LENGTH_BYTES + length
-    if length > FRAME_BYTES_MAX or number >= len(_READERS) or end < _READERS[number][1].size:
+    if length > FRAME_BYTES_MAX or kind_number >= len(_READERS) or end < _READERS[kind_number][1].size:
         raise MalformedError("the peer sent data that is not a valid Raft message")
     if len(received) < end:
         return None
-    kind, numbers, has_data = _READERS[number]
-    fields = numbers.unpack_from(received)
+    kind, header, has_data = _READERS[kind_number]
+    fields = header.unpack_from(received)
     if kind is AppendEntries:
-        fields += (_entries(bytes(received[numbers.size : end]), first=fields[2] + 1) if end > numbers.size else (),)
+        # The third field is the index of the entry that precedes these entries.
+        fields += (_entries(bytes(received[header.size : end]), first=fields[2] + 1) if end > header.size else (),)
     elif has_data:
-        fields += (bytes(received[numbers.size : end]),)
+        fields += (bytes(received[header.size : end]),)
     del received[:end]  # a bytearray moves no data for this
     return tuple.__new__(kind, fields)  # twice as fast as kind(*fields)
 
 
 def _encoded(entries: Sequence[LogEntry]) -> bytes:
+    """Encode entries as records, and stop once their total size exceeds ENTRIES_BYTES_MAX."""
     if len(entries) == 1:
         return _record(entries[0])
     records = []

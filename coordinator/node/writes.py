@@ -66,7 +66,7 @@ class Writes:
         return WriteBatch(min(new), max(new), ",".join(texts).encode())
 
     def applied(self, number: int, result: RequestOutcome | None) -> list[Answer]:
-        """Return who waits for a write that was applied. If there is no result, it comes later."""
+        """Return the answer to an applied write, if its client waits here. Without a result, it keeps waiting."""
         write = self._sent.pop(number)[1] if number in self._sent else self._waiting.pop(number, None)
         if write is None:
             return []
@@ -76,32 +76,32 @@ class Writes:
         return [(write.client, result)]
 
     def refused(self, first: int, last: int) -> list[Answer]:
-        """Return who waits for writes that the leader refused."""
+        """Remove the writes that the leader refused, and return their answers."""
         numbers = [number for number in self._sent if first <= number <= last]
         return [(self._sent.pop(number)[1].client, NEVER) for number in numbers]
 
     def outlived(self, term: int) -> list[Answer]:
-        """Return who waits for writes that cannot happen any more, because an entry of a later term was applied.
+        """Remove and refuse the writes that cannot happen any more, because an entry of a later term was applied.
 
         An earlier term's leader got them, and all entries of earlier terms come before that entry.
         """
-        numbers = [number for number, (sent, _) in self._sent.items() if sent < term]
+        numbers = [number for number, (sent_term, _) in self._sent.items() if sent_term < term]
         return [(self._sent.pop(number)[1].client, NEVER) for number in numbers]
 
     def lost(self) -> list[Answer]:
-        """Return who waits for writes that were sent. Their outcomes were skipped."""
+        """Remove all sent writes, and answer that their outcomes are unknown: a snapshot has skipped them."""
         writes = [*(write for _, write in self._sent.values()), *self._waiting.values()]
         self._sent = {}
         self._waiting = {}
         return [(write.client, LOST) for write in writes]
 
     def expired(self, tick: int) -> list[Answer]:
-        """Return who has waited too long."""
+        """Remove overdue writes, and return their answers. Only an unsent write certainly did not happen."""
         if not (self._new or self._sent or self._waiting):
             return []
-        late = [number for number, write in self._new.items() if write.deadline <= tick]
-        answers: list[Answer] = [(self._new.pop(number).client, NEVER) for number in late]
-        late = [number for number, (_, write) in self._sent.items() if write.deadline <= tick]
-        answers += [(self._sent.pop(number)[1].client, LOST) for number in late]
-        late = [number for number, write in self._waiting.items() if write.deadline <= tick]
-        return answers + [(self._waiting.pop(number).client, LOST) for number in late]
+        overdue = [number for number, write in self._new.items() if write.deadline <= tick]
+        answers: list[Answer] = [(self._new.pop(number).client, NEVER) for number in overdue]
+        overdue = [number for number, (_, write) in self._sent.items() if write.deadline <= tick]
+        answers += [(self._sent.pop(number)[1].client, LOST) for number in overdue]
+        overdue = [number for number, write in self._waiting.items() if write.deadline <= tick]
+        return answers + [(self._waiting.pop(number).client, LOST) for number in overdue]
