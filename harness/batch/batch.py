@@ -100,7 +100,7 @@ class Batch:
         return seen
 
     def notice_case(self, repetition: Repetition) -> None:
-        """Add the anomalies of a regression case. Only its own mark excuses its own bug."""
+        """Add the anomalies of a regression case. The case's own bug counts as known only if the case is open."""
         mark = repetition.case.as_known() if repetition.case.known else None
         self.repetitions.append(repetition)
         self.sightings += [hit._replace(known=mark) for hit in repetition.hits] + repetition.others
@@ -117,9 +117,9 @@ class Batch:
         # Two systems that break the same promise have two bugs.
         bugs = []
         for system in dict.fromkeys(seen.config.system for seen in sightings):
-            own = [seen for seen in sightings if seen.config.system == system]
-            foreign_runs = {seen.summary.store for seen in sightings} - {seen.summary.store for seen in own}
-            bugs += groups(own, [result for result in self.tried if result.store not in foreign_runs])
+            of_system = [seen for seen in sightings if seen.config.system == system]
+            foreign_runs = {seen.summary.store for seen in sightings} - {seen.summary.store for seen in of_system}
+            bugs += groups(of_system, [result for result in self.tried if result.store not in foreign_runs])
         return bugs
 
     def left_s(self) -> float:
@@ -165,7 +165,9 @@ class Batch:
                 self.tried += map(_left_for_later, bugs)
                 break
 
-            seconds = min(SHRINK_S_MAX, max(left_s / len(bugs), min(left_s, self.share_s), least_s))
+            fair_share_s = left_s / len(bugs)
+            reserved_s = min(left_s, self.share_s)
+            seconds = min(SHRINK_S_MAX, max(fair_share_s, reserved_s, least_s))
             result = _shrink_group(bugs[0], seconds, to or self.journal.folder / CASES, self.executor, self.log)
             if result is None:
                 return False
@@ -186,13 +188,13 @@ def _shrink_group(
 ) -> Tried | None:
     """Shrink the smallest run of a group of findings, and write a regression test. Return None if interrupted."""
     try:
-        found = shrink(
+        shrunk = shrink(
             Path(group.example.summary.store or ""), to, log, kind=group.bug, minutes=seconds / 60, **executor._asdict()
         )
     except HarnessError as error:  # the finding stands, and the other groups need their tests
         return Tried.of(group, [f"It could not be repeated: {error.message}"])
-    if found.is_stopped:
-        log(f"the test for the smallest run so far: {found.test}")
+    if shrunk.is_stopped:
+        log(f"the test for the smallest run so far: {shrunk.test}")
         return None
-    tried = Tried.of(group, found.rates, str(found.test or ""), [*dict.fromkeys(found.faults)])
-    return replace(tried, bug=found.bug or group.bug)
+    tried = Tried.of(group, shrunk.rates, str(shrunk.test or ""), [*dict.fromkeys(shrunk.faults)])
+    return replace(tried, bug=shrunk.bug or group.bug)

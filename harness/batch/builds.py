@@ -35,10 +35,12 @@ def fingerprint(configs: Iterable[RunConfig]) -> str:
         named = (config.binary, config.upgrade_to, config.schedule, *config.nemesis, config.workload_file())
         files.update(Path(name) for name in named if os.path.isfile(name))
         images.update(filter(None, [config.image]))
-    for config in {config.system: config for config in configs if config.system not in SYSTEMS}.values():
-        files.update(_of_system(config))
+    by_custom_system = {config.system: config for config in configs if config.system not in SYSTEMS}
+    for config in by_custom_system.values():
+        files.update(_system_files(config))
 
-    for config in {repr(replace(config, seed=0, nemesis=())): config for config in configs}.values():
+    distinct_setups = {repr(replace(config, seed=0, nemesis=())): config for config in configs}
+    for config in distinct_setups.values():
         with suppress(HarnessError, OSError, ValueError):  # the runs say what is wrong with their description
             inputs = BuildInputs(config)
             images.update(inputs.images)
@@ -62,7 +64,7 @@ def is_written_test(path: Path) -> bool:
     return path.match("test_*.py") and _WRITTEN in path.read_bytes()
 
 
-def _of_system(config: RunConfig) -> Iterator[Path]:
+def _system_files(config: RunConfig) -> Iterator[Path]:
     """Yield the files of a user-defined system: its definition, the files that this mentions, and nearby code."""
     if config.subject == CLUSTER and not config.system.endswith(".toml"):
         find_system(config.system)
@@ -70,14 +72,19 @@ def _of_system(config: RunConfig) -> Iterator[Path]:
     else:
         source = Path(config.system.partition("::")[0]).absolute()
     yield source
+
     is_in_project = source.suffix != ".toml" and source.is_relative_to(Path.cwd())
     yield from code_below(Path.cwd() if is_in_project else source.parent)
-    for word in {*WORD.findall(source.read_text(errors="replace"))} if source.is_file() else ():
+
+    words = {*WORD.findall(source.read_text(errors="replace"))} if source.is_file() else ()
+    for word in words:
         pattern = re.sub(r"\{\w+\}", "*", word.removeprefix("{here}/"))
         with suppress(OSError, ValueError, NotImplementedError):  # most words are not paths
-            if program := shutil.which(word) if source.suffix == ".toml" or "/" in word else None:
+            may_be_program = source.suffix == ".toml" or "/" in word
+            if program := shutil.which(word) if may_be_program else None:
                 yield Path(program)
-            for path in source.parent.glob(pattern) if re.match(r"[./]*\w", pattern) else ():
+            matches = source.parent.glob(pattern) if re.match(r"[./]*\w", pattern) else ()
+            for path in matches:
                 if path.is_dir():
                     yield from code_below(path)
                 elif path.suffix != ".log":

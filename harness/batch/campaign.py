@@ -136,7 +136,8 @@ def file_link(folder: Path, file: Path) -> str:
     """Return the link from a page in `folder` to a file; "" if there is no such file."""
     if not os.path.isfile(file):
         return ""
-    return quote(os.fsencode(Path(os.path.relpath(file.parent.resolve() / file.name, folder.resolve())).as_posix()))
+    relative = os.path.relpath(file.parent.resolve() / file.name, folder.resolve())
+    return quote(os.fsencode(Path(relative).as_posix()))
 
 
 _COLOURS: Final = {"valid": "green", "invalid": "red"}
@@ -150,6 +151,7 @@ def show(found: Sequence[Row]) -> None:
     table.add_column("ok ops", justify="right")
     table.add_column("faults", justify="right")
     for row in found:
+        # The worst verdict comes first, and decides the colour.
         verdict = Text(_listed(row.verdicts), _COLOURS.get(next(iter(row.verdicts)), "yellow"))
         anomalies = Text(visible(_listed(row.anomalies)) or "—")
         cells = (Text(visible(name)) for name in (row.system, row.workload, row.nemesis))
@@ -169,9 +171,10 @@ def _listed(counts: Mapping[str, int]) -> str:
 
 def with_obtainable_versions(configs: Sequence[RunConfig]) -> list[RunConfig]:
     """Pin a fallback version for each system whose default version cannot be downloaded."""
-    replaced = {}
-    for name, config in {config.system: config for config in configs if not config.version}.items():
+    fallbacks = {}
+    unpinned = {config.system: config for config in configs if not config.version}
+    for name, config in unpinned.items():
         with suppress(UsageError):  # the first run reports it, with its command
             if (version := version_for_batch(config)) != getattr(system_of(config), "version", ""):
-                replaced[name] = version
-    return [replace(config, version=config.version or replaced.get(config.system, "")) for config in configs]
+                fallbacks[name] = version
+    return [replace(config, version=config.version or fallbacks.get(config.system, "")) for config in configs]

@@ -35,7 +35,8 @@ def ending_with_us() -> Callable[[], None]:
 def processor_s(pid: int) -> float:
     """Return the CPU time of a process, with that of the children that it has reaped; 0 if that is not known."""
     with suppress(OSError):
-        ticks = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()[11:15]
+        fields_after_name = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
+        ticks = fields_after_name[11:15]  # utime, stime, cutime, cstime
         return sum(map(int, ticks)) / os.sysconf("SC_CLK_TCK")
     return 0.0
 
@@ -62,17 +63,17 @@ class Child:
     def __init__(self, config: RunConfig, store: Path | None, *, shows_progress: bool = False) -> None:
         self._config = config
         self._files = ExitStack()
-        folder, holds = (str(store), ()) if store else self._files.enter_context(scratch_folder())
+        folder, scratch_fds = (str(store), ()) if store else self._files.enter_context(scratch_folder())
         words = config.words()[1:]
-        at = words.index("--") if "--" in words else len(words)  # what follows belongs to another program
+        options_end = words.index("--") if "--" in words else len(words)  # what follows belongs to another program
         adapt = ["--adapt", ",".join(config.adapts)] if config.adapts else []
-        argv = [*COMMAND, *words[:at], *adapt, "--store", folder, "--json", *words[at:]]
+        argv = [*COMMAND, *words[:options_end], *adapt, "--store", folder, "--json", *words[options_end:]]
         stderr = None if shows_progress else subprocess.PIPE
         self.process = _Timed(
             argv,
             stdout=subprocess.PIPE,
             stderr=stderr,
-            pass_fds=holds,
+            pass_fds=scratch_fds,
             start_new_session=True,
             preexec_fn=ending_with_us(),
         )
@@ -91,7 +92,8 @@ class Child:
         try:
             summary = msgspec.json.decode(output, type=Summary)
         except msgspec.DecodeError:
-            last = ((errors or b"").decode(errors="replace").strip().splitlines() or ["it printed nothing"])[-1]
+            error_lines = (errors or b"").decode(errors="replace").strip().splitlines()
+            last = (error_lines or ["it printed nothing"])[-1]
             return Outcome.of_error(self._config, f"the run's process ended with code {code}: {last}")
         return Outcome(
             self._config, summary, is_refused=code == UsageError.exit_code, processor_s=self.process.processor_s

@@ -130,9 +130,10 @@ class DaskExecutor:
             return Done(Outcome.of_error(config, f"its worker {worker.address} failed: {error}"))
 
     def _install(self, worker: DaskWorker, snapshot: BuildSnapshot, limit_s: float) -> None:
+        """Send a build to a dask worker, unless the worker already has it."""
         with self._fleet.changed:
-            installing = self._fleet.installing[worker]
-        with installing:
+            worker_lock = self._fleet.installing[worker]
+        with worker_lock:
             if (worker, snapshot.name) not in self._fleet.installed:
                 with self._fleet.uploads:
                     self._call(worker, remote.install, snapshot.name, snapshot.delivery, limit_s)

@@ -134,6 +134,7 @@ class LocalExecutor:
         return warm
 
     def _await(self, config: RunConfig, runner: Child | Rerun | Warm) -> Outcome:
+        """Wait for a run until its hard timeout, and return its outcome with its duration."""
         start_s = time.monotonic()
         limit_s = hard_timeout_s(config)
         self._busy[runner.process] = config

@@ -63,6 +63,7 @@ class Outcome(msgspec.Struct, frozen=True):
         if self.summary.store:
             folder = Path(self.summary.store)
             shutil.rmtree(folder, ignore_errors=True)
+            # Remove the link store/latest if it dangles now.
             if not (latest := folder.parents[1] / "latest").exists():
                 latest.unlink(missing_ok=True)
         return replace(self, summary=replace(self.summary, store=None))

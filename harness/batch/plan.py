@@ -130,7 +130,7 @@ def _follow_up(plan: Plan, batch: Batch, repetitions: Sequence[Repetition], stor
             if pool.is_stopped:
                 return False
 
-    if has_ended_early:  # who asks for a few runs does not expect to wait much longer than they take
+    if has_ended_early:  # a user who asks for a few runs does not expect long shrinking
         batch.seconds = min(batch.seconds, (1 + SHRINK_SHARE) * journal.elapsed_s)
     return batch.shrink(plan.to)
 
@@ -140,9 +140,10 @@ def _repetitions(plan: Plan, batch: Batch, folders: Sequence[Path]) -> Iterator[
     for case in map(cases.read_case, cases.case_files(folders)):
         if case.config.subject != CLUSTER:
             continue
-        about = filter(case.as_known().is_about, plan.configs())
-        runs = [_on_build_of(case.config, config) for config in about if config.workload == case.config.workload]
-        for run in {repr(run): run for run in runs}.values():
+        builds = filter(case.as_known().is_about, plan.configs())
+        runs = [_on_build_of(case.config, config) for config in builds if config.workload == case.config.workload]
+        distinct_runs = {repr(run): run for run in runs}.values()
+        for run in distinct_runs:
             try:
                 with batch.executor.checking():
                     kind_of(run).check(run)

@@ -91,34 +91,38 @@ class RunPool:
 
     def in_order(self, configs: Iterable[RunConfig], until_s: float = math.inf) -> Generator[Outcome]:
         """Execute runs, and yield their outcomes in the order of `configs`. After a signal, some are missing."""
-        early: dict[int, Outcome] = {}
-        due = 0
+        buffered: dict[int, Outcome] = {}
+        next_number = 0
         for number, outcome in self._numbered(configs, until_s):
-            early[number] = outcome
-            while due in early:
-                yield early.pop(due)
-                due += 1
-        yield from (early[number] for number in sorted(early))
+            buffered[number] = outcome
+            while next_number in buffered:
+                yield buffered.pop(next_number)
+                next_number += 1
+        yield from (buffered[number] for number in sorted(buffered))
 
     def _numbered(self, configs: Iterable[RunConfig], until_s: float) -> Iterator[tuple[int, Outcome]]:
+        """Execute runs, and yield (position in `configs`, outcome) as each ends. Exclusive runs never overlap."""
         waiting = enumerate(configs)
         running: dict[Future[Outcome | None], int] = {}
         exclusive: Future[Outcome | None] | None = None
-        due: tuple[int, RunConfig] | None = None
+        pending: tuple[int, RunConfig] | None = None
         while True:
-            is_open = time.monotonic() < until_s and not self.is_stopped
-            slots = self._executor.slots() if is_open else 0
-            while len(running) < slots and (due := due or next(waiting, None)):
-                if (is_exclusive := kind_of(due[1]).is_exclusive(due[1])) and exclusive in running:
+            may_start = time.monotonic() < until_s and not self.is_stopped
+            slots = self._executor.slots() if may_start else 0
+            while len(running) < slots and (pending := pending or next(waiting, None)):
+                if (is_exclusive := kind_of(pending[1]).is_exclusive(pending[1])) and exclusive in running:
                     break
-                running[future := self._threads.submit(self._executor.run, due[1])] = due[0]
+                running[future := self._threads.submit(self._executor.run, pending[1])] = pending[0]
                 exclusive = future if is_exclusive else exclusive
-                due = None
+                pending = None
+
             if not running:
-                if slots or not is_open:
+                if slots or not may_start:
                     return
                 time.sleep(POLL_S)
-            for future in sorted(wait(running, POLL_S, FIRST_COMPLETED).done, key=running.__getitem__):
+
+            finished = wait(running, POLL_S, FIRST_COMPLETED).done
+            for future in sorted(finished, key=running.__getitem__):
                 number = running.pop(future)
                 if (outcome := future.result()) is not None:
                     yield number, outcome

@@ -117,6 +117,7 @@ class Repetition:
         if not judged:  # the first run usually decides if the bug is still there, or if the build is broken
             return not self.running
 
+        # Assume that each run under way stays clean, and has the average number of tries.
         runs = judged + len(self.running)
         return runs < len(self.unjudged) or not self._would_suffice(runs, self.rate.tries * runs // judged)
 
@@ -130,8 +131,9 @@ class Repetition:
         return replace(bug, faults=()) if self.case.script and not _holds_at_fault(self.case.script) else bug
 
     def _would_suffice(self, clean_runs: int, clean_tries: int) -> bool:
-        before = self.case.found.rate
-        return before.hits > 0 and clean_runs >= RUNS_MIN and before.luck(clean_tries) <= self.luck_max
+        """Return whether so many clean runs and tries would rule out luck, given the bug's earlier rate."""
+        earlier_rate = self.case.found.rate
+        return earlier_rate.hits > 0 and clean_runs >= RUNS_MIN and earlier_rate.luck(clean_tries) <= self.luck_max
 
     def begin_run(self) -> RunConfig:
         """Return the configuration of the next run. A deterministic run would tell nothing new with the same seed."""
@@ -164,8 +166,8 @@ class Repetition:
         """Return the sightings of the case's bug. One in the case's own script counts even if another mark fits it."""
         bug = self.case.bug
         fitting = [sighting for sighting in sightings if bug.explains(sighting.traits)]
-        own = self._in_own_script(fitting, outcome)
-        return [sighting for sighting in fitting if sighting.shows(bug) or sighting in own]
+        in_own_script = self._in_own_script(fitting, outcome)
+        return [sighting for sighting in fitting if sighting.shows(bug) or sighting in in_own_script]
 
     def _in_own_script(self, sightings: Sequence[BugSighting], outcome: Outcome) -> list[BugSighting]:
         """Return those sightings that are about a key or a task on which this run has played the case's script."""
@@ -180,15 +182,15 @@ class Repetition:
         if not outcome.summary.faults:
             return 1
         history = _history_of(outcome)
-        in_vain = chances.faults_without_evidence(self.case.bug, outcome.config, outcome.summary, history)
+        without_evidence = chances.faults_without_evidence(self.case.bug, outcome.config, outcome.summary, history)
         # Unless shrinking has confirmed which families the bug needs, it may need any.
         needed = set(self._tested_bug.faults if self.case.found.shrunk else (fault.kind for fault in history.faults))
 
-        met: dict[int, set[str]] = defaultdict(set)
+        tested_families: dict[int, set[str]] = defaultdict(set)
         for fault in history.faults:
             attempt = fault.params.get("episode", 0) if self.case.found.unit == "episode" else 0
-            met[attempt].update(() if fault in in_vain else with_plain_families([fault.kind]))
-        return sum(needed <= families for families in met.values())
+            tested_families[attempt].update(() if fault in without_evidence else with_plain_families([fault.kind]))
+        return sum(needed <= families for families in tested_families.values())
 
     def why_unjudged(self, outcome: Outcome) -> str:
         """Return why a run without the bug is no evidence of its absence; an empty string if it is."""
@@ -239,13 +241,15 @@ def episode_rate(history: History, hits: Sequence[BugSighting]) -> Rate:
     Many checkers report only the first anomaly of a key or a node, and some anomalies bring the cluster down. So the
     episodes after the last one with the bug are not counted.
     """
-    played = {fault.params.get("episode", 0) for fault in history.faults}
+    episodes = {fault.params.get("episode", 0) for fault in history.faults}
     if not hits:
-        return Rate(0, len(played))
-    first = min(played, default=0)
+        return Rate(0, len(episodes))
+
+    first_episode = min(episodes, default=0)
     suspects = (onset(sighting.anomaly, history).faults for sighting in hits)
-    failed = {faults[0].params.get("episode", 0) if faults else first for faults in suspects}
-    return Rate(len(failed), len(failed | {episode for episode in played if episode <= max(failed)}))
+    hit_episodes = {faults[0].params.get("episode", 0) if faults else first_episode for faults in suspects}
+    up_to_last_hit = {episode for episode in episodes if episode <= max(hit_episodes)}
+    return Rate(len(hit_episodes), len(hit_episodes | up_to_last_hit))
 
 
 class _Wanted:

@@ -30,7 +30,7 @@ class Rerun:
         self._config = config
         self._store = store
         self._files = ExitStack()
-        self._scratch, holds = self._files.enter_context(scratch_folder())
+        self._scratch, scratch_fds = self._files.enter_context(scratch_folder())
         self._output = self._files.enter_context(tempfile.TemporaryFile())  # noqa: SIM115 - `close` closes it
         variables = {SEED: str(config.seed), STORE: self._scratch}
         if config.workload:  # one check of the test
@@ -41,7 +41,7 @@ class Rerun:
             stdin=subprocess.DEVNULL,
             stdout=self._output,
             stderr=self._output,
-            pass_fds=holds,
+            pass_fds=scratch_fds,
             start_new_session=True,
             preexec_fn=ending_with_us(),
         )
@@ -56,21 +56,25 @@ class Rerun:
             code = self.process.wait(timeout_s)
         except subprocess.TimeoutExpired:
             raise TimeoutError from None
-        runs = {path.parent: decoded(path.read_bytes(), Summary, path) for path in self._verdicts()}
-        if ranked := sorted(runs, key=lambda run: WORST_FIRST.index(runs[run].verdict)):
+
+        summaries = {path.parent: decoded(path.read_bytes(), Summary, path) for path in self._verdicts()}
+        if ranked := sorted(summaries, key=lambda folder: WORST_FIRST.index(summaries[folder].verdict)):
             worst, *others = ranked
-            also = tuple(
-                self._kept(Outcome(self._config, runs[run]), run).summary
-                for run in others
-                if runs[run].anomalies or runs[run].has_crashed
+            other_failures = tuple(
+                self._kept(Outcome(self._config, summaries[folder]), folder).summary
+                for folder in others
+                if summaries[folder].anomalies or summaries[folder].has_crashed
             )
-            if self._config.workload or not code or runs[worst].verdict != "valid":  # else the test failed itself
-                return self._kept(Outcome(self._config, runs[worst], others=also), worst)
+            if self._config.workload or not code or summaries[worst].verdict != "valid":  # else the test failed itself
+                return self._kept(Outcome(self._config, summaries[worst], others=other_failures), worst)
+
         self._output.seek(0)
-        last = (self._output.read().decode(errors="replace").strip().splitlines() or ["it printed nothing"])[-1]
+        output_lines = self._output.read().decode(errors="replace").strip().splitlines()
+        last = (output_lines or ["it printed nothing"])[-1]
         return Outcome.of_error(self._config, f"the test ended with code {code}, but reported no anomaly: {last}")
 
     def _verdicts(self) -> list[Path]:
+        """Return the verdict files that the test has written, the newest first."""
         return sorted(Path(self._scratch).glob(f"*/*/{VERDICT}"), key=lambda path: path.parent.name, reverse=True)
 
     def _kept(self, outcome: Outcome, run: Path) -> Outcome:

@@ -61,10 +61,12 @@ def search_within(
         hint = f"add --backend {SIMULATED} or --exact, or use `kingslayer campaign`"
         raise UsageError(f"--seeds works only for deterministic runs (simulated or --exact), and not for {where}", hint)
     session.check_run(config)
+
     verdicts = Counter[str]()
-    if (found := _worst(config, seeds, time.monotonic() + seconds, verdicts, observer.phase)) is None:
+    if (worst := _worst(config, seeds, time.monotonic() + seconds, verdicts, observer.phase)) is None:
         return None, verdicts.total()
-    config, summary = found
+
+    config, summary = worst
     observer.phase(f"seed {config.seed}: {summary.verdict}; repeating it for the report")
     result = session.run(config, store, Quiet(observer.warn))
     if result.summary.verdict == "valid" and not result.summary.interrupted:
@@ -90,11 +92,11 @@ def simulate(configs: Sequence[RunConfig]) -> Generator[Summary]:
 
 
 def _worst(
-    first: RunConfig, seeds: int, until_s: float, found: Counter[str], log: Callable[[str], None]
+    first: RunConfig, seeds: int, until_s: float, verdicts: Counter[str], log: Callable[[str], None]
 ) -> tuple[RunConfig, Summary] | None:
     """Try successive seeds. Return the first invalid run, else the first inconclusive one, or None if all are valid.
 
-    Each run's verdict is counted in `found`.
+    Each run's verdict is counted in `verdicts`.
 
     Raises:
         KeyboardInterrupt: it was interrupted.
@@ -104,27 +106,27 @@ def _worst(
     log_every = 1 if first.exact else TELL_EVERY
 
     def progress() -> str:
-        return f"{found.total():,} of {seeds:,} seeds: {', '.join(f'{n:,} {name}' for name, n in found.items())}"
+        return f"{verdicts.total():,} of {seeds:,} seeds: {', '.join(f'{n:,} {name}' for name, n in verdicts.items())}"
 
     with RunPool(LocalExecutor(None, usual_jobs([first]))) as pool:
         try:
             for outcome in drive(pool, configs, until_s=until_s, is_search=True):
                 if pool.is_stopped:
                     break
-                found[outcome.summary.verdict] += 1
+                verdicts[outcome.summary.verdict] += 1
                 if outcome.summary.verdict == "invalid":
                     return outcome.config, outcome.summary
                 if outcome.summary.verdict != "valid" and undecided is None:
                     undecided = outcome.config, outcome.summary
-                if found.total() % log_every == 0:
+                if verdicts.total() % log_every == 0:
                     log(progress())
         except SearchAborted:
             log(f"the first {GIVE_UP_AFTER} seeds all ended with an error, so the search ends")
             return undecided
         if pool.is_stopped:
             raise KeyboardInterrupt
-    if not found:
+    if not verdicts:
         raise UsageError("the time budget ran out before the first run", "give more time with --for")
-    if found.total() % log_every:
+    if verdicts.total() % log_every:
         log(progress())
     return undecided

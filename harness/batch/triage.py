@@ -74,6 +74,7 @@ def file_without_case(finding: FoundBug, folder: Path) -> Path | None:
 
 
 def _folders_of(finding: FoundBug) -> list[Path]:
+    """Return the folders of a bug's runs that still exist."""
     return [Path(name) for name in finding.stores or [finding.store] if name and Path(name, RUN).exists()]
 
 
@@ -168,7 +169,7 @@ def _adopt(shrunk: Path, group: SightedBug, to: Path) -> Path | None:
 
 
 def _shrink_script(group: SightedBug, to: Path, log: Callable[[str], None]) -> None:
-    """Shrink a bug if a script has shown it. A condition that any of its sightings lacks does not narrow it."""
+    """Shrink a bug if a script has shown it. The case keeps only the conditions that all sightings share."""
     of_scripts = [sighting for sighting in group.sightings if is_of_cycle(sighting.anomaly.key)]
     if not of_scripts:
         return
@@ -183,6 +184,7 @@ def _shrink_script(group: SightedBug, to: Path, log: Callable[[str], None]) -> N
 
 
 def _write_unshrunk(group: SightedBug, runs: int, to: Path, ticket: str) -> Path:
+    """Write an open case that repeats the whole run of a bug's example, and return its path."""
     example = group.example
     folder = Path(example.summary.store or "")
     record = read_record(folder)

@@ -58,20 +58,20 @@ class Warm:
 
     def __init__(self, machines: Machines | None = None) -> None:
         self.machines = machines
-        self._connection, theirs = Pipe()
-        argv = [sys.executable, "-c", _CODE, str(theirs.fileno()), str(os.getpid()), *map(str, sys.path)]
-        before = signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGINT])  # or its imports could print a traceback
+        self._connection, child_end = Pipe()
+        argv = [sys.executable, "-c", _CODE, str(child_end.fileno()), str(os.getpid()), *map(str, sys.path)]
+        old_mask = signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGINT])  # or its imports could print a traceback
         try:
-            with theirs:
+            with child_end:
                 self.process = subprocess.Popen(  # noqa: S603
                     argv,
                     stdout=subprocess.DEVNULL,
                     stderr=subprocess.DEVNULL if machines else None,
-                    pass_fds=[theirs.fileno()],
+                    pass_fds=[child_end.fileno()],
                     start_new_session=True,
                 )
         finally:
-            signal.pthread_sigmask(signal.SIG_SETMASK, before)
+            signal.pthread_sigmask(signal.SIG_SETMASK, old_mask)
 
     def start(self, config: RunConfig, store: Path | None, usual_parts: frozenset[str] | None = None) -> None:
         """Begin a run. Without a store, it keeps no files and writes no report."""
@@ -121,12 +121,13 @@ def serve(descriptor: int, parent_pid: int) -> None:
     with suppress(EOFError, OSError, KeyboardInterrupt):
         die_with(parent_pid, signal.SIGTERM)  # then the run ends early, and removes its files
         signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGINT])
-        before_s = 0.0
+        cpu_before_s = 0.0
         while True:
             summary, is_refused = runs.run(*connection.recv())
-            now_s = sum(map(processor_s, family("", os.getpid()))) if runs.cluster else time.process_time()
-            connection.send((summary, is_refused, () if summary.store else tuple(runs.warnings), now_s - before_s))
-            before_s = now_s
+            cpu_now_s = sum(map(processor_s, family("", os.getpid()))) if runs.cluster else time.process_time()
+            warnings = () if summary.store else tuple(runs.warnings)
+            connection.send((summary, is_refused, warnings, cpu_now_s - cpu_before_s))
+            cpu_before_s = cpu_now_s
     end()
 
 

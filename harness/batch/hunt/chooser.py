@@ -92,43 +92,50 @@ class Chooser:
     def __init__(self, hunt: Hunt, executor: ExecutorConfig) -> None:
         self._hunt = hunt
         self._given = dict(hunt.values)
-        first = configure(hunt.system, self._given)
-        first = replace(first, version=version_for_batch(first))
-        system = system_of(first)
+        config = configure(hunt.system, self._given)
+        config = replace(config, version=version_for_batch(config))
+        system = system_of(config)
         self._system = system
         self._info = _checked(info_of(system), system.name)
         self._session = None
         with executor.checking():
-            self._session = session.Session.find(first)
+            self._session = session.Session.find(config)
+
         self._varied = [key for key in SETTINGS if key not in self._given]
-        if first.hosts or node_count(first.system):
+        if config.hosts or node_count(config.system):
             self._varied = [key for key in self._varied if key != "nodes"]
-        self._offered = self._info.options if first.system in SYSTEMS else {}
-        names = hunt.workloads or session.workloads_for_bug(system, first.options.get("bug")) or ["register"]
+        self._offered = self._info.options if config.system in SYSTEMS else {}
+
+        workload_names = hunt.workloads or session.workloads_for_bug(system, config.options.get("bug")) or ["register"]
         if not hunt.workloads:  # each of these has the name of its facet
-            names = [*names, *(name for name in workloads.ON_REQUEST if name in system.facets)]
-        self.workloads = self._possible(names, lambda name: self._plain(first, name), is_named=bool(hunt.workloads))
-        self.base = replace(self._plain(first, self.workloads[0]), version=system.version)
+            workload_names = [*workload_names, *(name for name in workloads.ON_REQUEST if name in system.facets)]
+        self.workloads = self._possible(
+            workload_names, lambda name: self._without_faults(config, name), is_named=bool(hunt.workloads)
+        )
+
+        self.base = replace(self._without_faults(config, self.workloads[0]), version=system.version)
         for name in swarm().promising.keys() & self._offered.keys():
             promising = replace(self.base, options={name: swarm().promising[name]} | self.base.options)
-            with suppress(UsageError):  # this version cannot
+            with suppress(UsageError):  # this version does not support the option
                 system_of(promising)
                 self.base = promising
                 self._given["options"] = promising.options
+
         self.left_out: dict[str, str] = {}
-        named = {name: found for name in hunt.faults if (found := scenarios.scenario_in([name]))}
-        self.families = self._families([name for name in hunt.faults if name not in named])
-        self.scenarios = self._scenarios(named)
+        named_scenarios = {name: scenario for name in hunt.faults if (scenario := scenarios.scenario_in([name]))}
+        self.families = self._families([name for name in hunt.faults if name not in named_scenarios])
+        self.scenarios = self._scenarios(named_scenarios)
 
     @property
     def can_reuse(self) -> bool:
         """Whether runs can reuse clusters, which requires local machines and a single server version."""
         return bool(self._session and self._session.can_reuse(self.base))
 
-    def _plain(self, config: RunConfig, workload: str) -> RunConfig:
+    def _without_faults(self, config: RunConfig, workload: str) -> RunConfig:
         return replace(config, workload=workload, nemesis=())
 
     def _families(self, given: list[str]) -> list[str]:
+        """Return the fault families to draw from, and set `left_out`. `given` has the user's families and groups."""
         named = [name for name in given if name not in GROUPS]
         if files := [name for name in named if name.endswith(SUFFIX)]:
             raise UsageError(
@@ -137,41 +144,45 @@ class Chooser:
             )
         if self._hunt.faults and not given:
             return []
+
         usual = [
             name
             for name, fault_family in FAMILIES.items()
             if self.base.upgrade_to or not fault_family.needs_next_version
         ]
         usual = [name for name in usual if Effect.DAMAGES_DATA not in family(name).effects and name != IDLE]
-        grouped = expand(name for name in given if name in GROUPS)
-        others = [name for name in usual if name not in named and (name in grouped or not self._hunt.faults)]
-        others = [name for name in others if not self._refusal(self._under(name))]
-        self.left_out = {name: why for name in others if (why := self._why_never(name))}
-        named = self._possible(named, self._under, is_named=True) if named else []
-        chosen = [*named, *(name for name in others if name not in self.left_out)]
+        in_groups = expand(name for name in given if name in GROUPS)
+        implied = [name for name in usual if name not in named and (name in in_groups or not self._hunt.faults)]
+        implied = [name for name in implied if not self._refusal(self._base_with_fault(name))]
+        self.left_out = {name: why for name in implied if (why := self._why_never(name))}
+
+        named = self._possible(named, self._base_with_fault, is_named=True) if named else []
+        chosen = [*named, *(name for name in implied if name not in self.left_out)]
         return chosen if chosen and self._hunt.faults else [*chosen, NONE]
 
     def _scenarios(self, named: dict[str, scenarios.Scenario]) -> dict[str, scenarios.Scenario]:
         """Return the scripted fault scenarios to draw from: the user's, and the built-in ones that apply."""
-        usual = max(self.base.nodes, NODES_WITH_PEERS) if "nodes" in self._varied else self.base.nodes
-        impossible = self._session.impossible(replace(self.base, nodes=usual)) if self._session else {}
-        found = {}
-        for name, whole in ({name: scenarios.shipped(name) for name in scenarios.FILES} | named).items():
-            scenario = whole.without(unmixed(self._system, impossible))
-            nodes = scenario.facts.nodes_near(usual) if "nodes" in self._varied else usual
+        usual_nodes = max(self.base.nodes, NODES_WITH_PEERS) if "nodes" in self._varied else self.base.nodes
+        impossible = self._session.impossible(replace(self.base, nodes=usual_nodes)) if self._session else {}
+        fitting = {}
+        candidates = {name: scenarios.shipped(name) for name in scenarios.FILES} | named
+        for name, full_scenario in candidates.items():
+            scenario = full_scenario.without(unmixed(self._system, impossible))
+            nodes = scenario.facts.nodes_near(usual_nodes) if "nodes" in self._varied else usual_nodes
             if name in named or {*scenario.families()} <= {*self.families, IDLE}:
                 why = why_unfit(scenario, self._system, nodes, scenario.facts.first_choices(), {})
                 refusal = UsageError(f"the scenario {name} does not fit: {why}") if why else None
-                if not (refusal := refusal or self._refusal(replace(self._under(name), nodes=nodes))):
-                    found[name] = scenario
+                if not (refusal := refusal or self._refusal(replace(self._base_with_fault(name), nodes=nodes))):
+                    fitting[name] = scenario
                 elif name in named:
                     raise refusal
-        return found
+        return fitting
 
-    def _under(self, name: str) -> RunConfig:
+    def _base_with_fault(self, name: str) -> RunConfig:
         return replace(self.base, nemesis=() if name == NONE else (name,))
 
     def _why_never(self, name: str) -> str:
+        """Return why the system promises nothing under a fault family with any workload; "" if it does promise."""
         if self._info.survives and name not in self._info.survives:
             return "they are not in the system's `survives`"
         reasons = [why_unpromised(replace(self.base, workload=workload), name) for workload in self.workloads]
@@ -234,7 +245,8 @@ class Chooser:
         workload = in_rounds(_weighted(self.workloads), f"workloads-{first_seed}", number)
         if workload not in recipe.workloads and (best := [name for name in recipe.workloads if name in self.workloads]):
             workload = random.choice([best[0], *best])
-        last: UsageError | None = None
+
+        last_refusal: UsageError | None = None
         for draw in range(DRAWS_MAX):
             try:
                 config = self._settings(recipe, main, workload, seed, random)
@@ -244,11 +256,13 @@ class Chooser:
                         return ChosenRun(config, main)
                     raise refusal
             except UsageError as error:
-                last = error
+                last_refusal = error
             if draw >= DRAWS_MAX // 2:  # it is not the settings that make this turn impossible
                 main, recipe = random.choice(self._turns())
                 workload = random.choice(self.workloads)
-        raise last or UsageError(f"{self._hunt.system} promises nothing under these faults", "name them with --nemesis")
+        raise last_refusal or UsageError(
+            f"{self._hunt.system} promises nothing under these faults", "name them with --nemesis"
+        )
 
     def _turns(self) -> list[_Turn]:
         """Return the run templates that the hunt cycles through, each repeated according to its weight.
@@ -293,12 +307,14 @@ class Chooser:
         return main in asked or all(name in asked or not why_unpromised(config, name) for name in names)
 
     def _settings(self, recipe: Recipe, main: str, workload: str, seed: int, random: Random) -> RunConfig:
-        made = workloads.find(workload)({})
-        if not facets_with(Trait.EXPIRING).isdisjoint(made.facets):
+        """Draw the configuration of a run from a recipe, without a fault schedule. The user's values prevail."""
+        workload_instance = workloads.find(workload)({})
+        if not facets_with(Trait.EXPIRING).isdisjoint(workload_instance.facets):
             recipe = recipe.but(swarm().expiring)
+
         values: dict[str, Any] = {key: random.choice(getattr(recipe, key)) for key in self._varied} | self._given
         if self.base.exact:
-            values |= {key: min(values[key], most) for key, most in EXACT.items() if key in self._varied}
+            values |= {key: min(values[key], maximum) for key, maximum in EXACT.items() if key in self._varied}
         if "nodes" in self._varied:
             values["nodes"] = max(
                 values["nodes"], self._info.nodes_min, NODES_WITH_PEERS if self._info.needs_peers else 1
@@ -308,27 +324,34 @@ class Chooser:
         elif "interval" in self._varied:
             values["interval"] = min(values["interval"], round(values["time_limit"] / INTERVALS_MIN, 3))
         if main in self.scenarios:
-            own = ["op_timeout"] if self.scenarios[main].facts.op_timeout else []
-            values = {key: value for key, value in values.items() if key not in own or key in self._given}
+            set_by_scenario = ["op_timeout"] if self.scenarios[main].facts.op_timeout else []
+            values = {key: value for key, value in values.items() if key not in set_by_scenario or key in self._given}
             values["nemesis"] = (main,)
-        offered = {**made.options, **self._offered}
+
+        offered = {**workload_instance.options, **self._offered}
+        # The first value, which is the default, is half as likely as each other value.
         options = {
             name: random.choice((*offered[name], *offered[name][1:])) for name in recipe.varied if name in offered
         }
         options |= self._info.small if random.choice(recipe.small) else {}
         options |= {name: value for name, value in recipe.options.items() if name in offered}
         varieties = [name.split("=") for name in self._system.facets if "=" in name]
-        facets = {name: kind for name, kind in random.sample(varieties, len(varieties)) if name in made.facets}
+        facets = {
+            name: kind for name, kind in random.sample(varieties, len(varieties)) if name in workload_instance.facets
+        }
         values |= {"options": options | values.get("options", {}), "facets": facets | values.get("facets", {})}
+
         config = configure(self._hunt.system, values | {"workload": workload, "seed": seed})
         return replace(config, version=self.base.version, adapts=left_open([*self._given, "time_limit"]))
 
     def _with_faults(self, config: RunConfig, recipe: Recipe, main: str, random: Random, folder: Path) -> RunConfig:
+        """Add faults to a run. For a fault family, draw a schedule and write it into `folder`."""
         if main == NONE or main in self.scenarios:
             return replace(config, nemesis=() if main == NONE else (main,))
-        bag = [name for name in self.families if name in recipe.faults] or _weighted(self.families)
-        bag = [name for name in bag if name != NONE and family(name).nodes_min <= config.nodes]
-        schedule = draw_faults(recipe, main, [name for name in bag if self._is_promised(config, name)], config, random)
+        candidates = [name for name in self.families if name in recipe.faults] or _weighted(self.families)
+        candidates = [name for name in candidates if name != NONE and family(name).nodes_min <= config.nodes]
+        promised = [name for name in candidates if self._is_promised(config, name)]
+        schedule = draw_faults(recipe, main, promised, config, random)
         file = RunFolder(folder).write(f"faults/{config.seed}.json", stamped(schedule))
         return replace(config, nemesis=tuple(families_of(schedule)), schedule=str(file))
 

@@ -49,6 +49,7 @@ def cpus() -> int:
 
 
 def _quota() -> int:
+    """Return the cgroup's CPU quota in whole CPUs, rounded up; 0 if there is none."""
     with suppress(OSError, ValueError):  # "max" is not a number
         allowed_us, period_us = (_CGROUP / "cpu.max").read_text().split()
         return math.ceil(int(allowed_us) / int(period_us))
@@ -67,15 +68,18 @@ def look() -> MachineLoad:
     else:
         names = {f"cpu{number}" for number in os.sched_getaffinity(0)}
         rows = [row for row in map(str.split, _STAT.read_text().splitlines()) if row[0] in names]
+        # The columns are user, nice, system, and irq, softirq, steal.
         busy_s = sum(int(ticks) for row in rows for ticks in (*row[1:4], *row[6:9])) / os.sysconf("SC_CLK_TCK")
+
     free_bytes = 1024 * _number(Path("/proc/meminfo"), "MemAvailable:")
     with suppress(OSError, ValueError):
-        most, used = (int((_CGROUP / name).read_text()) for name in ("memory.max", "memory.current"))
-        free_bytes = min(free_bytes, most - used + _number(_CGROUP / "memory.stat", "inactive_file"))
+        limit, used = (int((_CGROUP / name).read_text()) for name in ("memory.max", "memory.current"))
+        free_bytes = min(free_bytes, limit - used + _number(_CGROUP / "memory.stat", "inactive_file"))
     return MachineLoad(time.monotonic(), busy_s, free_bytes)
 
 
 def _number(path: Path, name: str) -> int:
+    """Return the number after `name` in a file like /proc/meminfo; 0 if no line has that name."""
     return next((int(row[1]) for row in map(str.split, path.read_text().splitlines()) if row[0] == name), 0)
 
 
@@ -102,6 +106,7 @@ class Headroom:
         last = self._last
         if now.time_s - last.time_s >= LOOK_S:
             self._last = now
+            # The fraction of the CPUs that was in use since the last sample.
             busy = (now.busy_s - last.busy_s) / (now.time_s - last.time_s) / self._cpus
             if busy > BUSY_HIGH or now.free_bytes < FREE_BYTES_MIN:
                 if self.jobs > self._cpus:

@@ -129,11 +129,11 @@ def _line(outcome: Outcome, seen: Sequence[BugSighting]) -> str:
     config = outcome.config
     summary = outcome.summary
     faults = f"{'+'.join(config.nemesis)} ({len(summary.faults)})" if config.nemesis else "no faults"
-    what = f"{config.workload}, {amount(config.nodes, 'node')}, {faults}, seed {config.seed}: {summary.verdict}"
+    headline = f"{config.workload}, {amount(config.nodes, 'node')}, {faults}, seed {config.seed}: {summary.verdict}"
     known = dict.fromkeys(f"{sighting.traits.kind} (known)" for sighting in seen if sighting.known)
-    found = [*(str(group.bug) for group in groups(seen)), *known]
-    why = ", ".join(found) or outcome.why().partition("\n")[0]
-    return f"{what}, {summary.ops.ok:,} ok: {cut(why, WHY_CHARS_MAX)}".removesuffix(": ")
+    findings = [*(str(group.bug) for group in groups(seen)), *known]
+    detail = ", ".join(findings) or outcome.why().partition("\n")[0]
+    return f"{headline}, {summary.ops.ok:,} ok: {cut(detail, WHY_CHARS_MAX)}".removesuffix(": ")
 
 
 def _require_writable(folder: Path) -> None:

@@ -35,25 +35,25 @@ def search(
         ClusterError: the first runs were all errors.
         UsageError: what the user has chosen is not possible.
     """
-    done = {outcome.config.seed for outcome in journal.outcomes}
-    mains: dict[int, str] = {}
+    finished_seeds = {outcome.config.seed for outcome in journal.outcomes}
+    main_fault_by_seed: dict[int, str] = {}
 
     def configs() -> Iterator[RunConfig]:
         for number in itertools.count():
-            if (journal.outcomes or mains) and is_over():
+            if (journal.outcomes or main_fault_by_seed) and is_over():
                 return
-            if journal.seed + number not in done:
-                config, mains[journal.seed + number] = chooser.choose(journal.seed, number, journal.folder)
+            if journal.seed + number not in finished_seeds:
+                config, main_fault_by_seed[journal.seed + number] = chooser.choose(journal.seed, number, journal.folder)
                 yield config
 
     def accept(outcome: Outcome) -> Outcome | None:
-        outcome = replace(outcome, faults=mains.pop(outcome.config.seed))
+        outcome = replace(outcome, faults=main_fault_by_seed.pop(outcome.config.seed))
         if chooser.learn(outcome):
             log("  " + (outcome.summary.error or "").partition("\n")[0])
             return None
         if stalled and outcome.had_stall():
             stalled()
-        says_nothing = outcome.summary.verdict == "valid" or outcome.summary.cause is Cause.FAULT_MISSED
-        return outcome.without_files() if says_nothing and not outcome.summary.anomalies else outcome
+        is_uninteresting = outcome.summary.verdict == "valid" or outcome.summary.cause is Cause.FAULT_MISSED
+        return outcome.without_files() if is_uninteresting and not outcome.summary.anomalies else outcome
 
     return drive(pool, configs(), journal.add, accept=accept, is_search=True)

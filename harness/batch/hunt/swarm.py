@@ -95,8 +95,8 @@ def swarm() -> Swarm:
 
 def in_rounds(items: Sequence[T], seed: str, number: int) -> T:
     """Return element `number` of an infinite sequence that repeats `items`, shuffled anew in each round."""
-    turn, at = divmod(number, len(items))
-    return Random(f"{seed}-{turn}").sample(items, len(items))[at]  # noqa: S311 - reproducible, not secret
+    round_number, position = divmod(number, len(items))
+    return Random(f"{seed}-{round_number}").sample(items, len(items))[position]  # noqa: S311 - reproducible, not secret
 
 
 def draw_faults(recipe: Recipe, main: str, bag: Sequence[str], config: RunConfig, random: Random) -> Schedule:
@@ -115,10 +115,11 @@ def draw_faults(recipe: Recipe, main: str, bag: Sequence[str], config: RunConfig
     nodes = config.node_names()
     strikes = _strikes(bag, config, random) if random.choice(recipe.strikes) and config.nodes > 1 else []
     planned = plan([Phase(0.0, config.time_limit_s, config.interval_s, weights, overlap)], strikes, nodes, random)
+
     params = {"during": random.choice(recipe.during), **recipe.params}
     steps = [_with_params(step, params, nodes) for step in planned.steps]
-    restarts = all(Effect.RESTARTS in family(name).effects for name in weights)
-    if random.choice(recipe.waits) and restarts and overlap == 1 and not strikes:
+    only_restarts = all(Effect.RESTARTS in family(name).effects for name in weights)
+    if random.choice(recipe.waits) and only_restarts and overlap == 1 and not strikes:
         steps = _when_settled(steps, config.time_limit_s)
     return Schedule(tuple(steps))
 
@@ -146,11 +147,11 @@ def _with_params(step: Step, params: Mapping[str, Any], nodes: Sequence[str]) ->
     If the result is invalid, the only change is to set `during` to "work", provided that `params` has `during`.
     """
     fault_family = family(step.kind)
-    own = {name: value for name, value in params.items() if name in fault_family.params.__struct_fields__}
+    accepted = {name: value for name, value in params.items() if name in fault_family.params.__struct_fields__}
     with suppress(UsageError):
-        fault_family.check(step.params | own, nodes)
-        return replace(step, params=step.params | own)
-    return replace(step, params=step.params | {"during": "work"}) if "during" in own else step
+        fault_family.check(step.params | accepted, nodes)
+        return replace(step, params=step.params | accepted)
+    return replace(step, params=step.params | {"during": "work"}) if "during" in accepted else step
 
 
 def _when_settled(steps: Sequence[Step], limit_s: float) -> list[Step]:
@@ -158,6 +159,6 @@ def _when_settled(steps: Sequence[Step], limit_s: float) -> list[Step]:
     slot_s = limit_s / (len(steps) + 1)
     when = When(moment=SETTLED, delay_ms=round(200 * slot_s), lasts_s=round(slot_s / 2, 3))
     return [
-        replace(step, start_s=round((at + 0.5) * slot_s, 3), stop_s=round((at + 1.5) * slot_s, 3), when=when)
-        for at, step in enumerate(steps)
+        replace(step, start_s=round((slot + 0.5) * slot_s, 3), stop_s=round((slot + 1.5) * slot_s, 3), when=when)
+        for slot, step in enumerate(steps)
     ]

@@ -70,7 +70,7 @@ def text(results: Results, items_max: int | None = None) -> str:
 
 
 def _lines(results: Results, items_max: int | None) -> list[str]:
-    sorts = {
+    by_category = {
         "NEW": [f"{finding.line()}: {finding.store}" for finding in results.new],
         "note": [finding.resemblance for finding in results.new if finding.resemblance],
         "not judged": results.unjudged,
@@ -81,7 +81,7 @@ def _lines(results: Results, items_max: int | None) -> list[str]:
         ],
         "known": [finding.line() for finding in results.known],
     }
-    return [headline(results), *listed(sorts, items_max), *case_lines(results)[:items_max]]
+    return [headline(results), *listed(by_category, items_max), *case_lines(results)[:items_max]]
 
 
 def case_row(entry: Known) -> str:
@@ -128,13 +128,15 @@ def markdown(results: Results, outcomes: Sequence[Outcome], head: Sequence[str] 
     lines = [f"### {title}", "", *(f"- {item}" for item in items), ""]
     lines += ["| verdict | system | workload | faults | seed | why |", "|---|---|---|---|---|---|"]
     states = [(_state(results, outcome), outcome) for outcome in outcomes]
+    # New bugs come first, and valid runs last.
     states.sort(key=lambda pair: (pair[0] != "new", pair[0] == "valid"))
-    room = MARKDOWN_BYTES_MAX
+
+    bytes_left = MARKDOWN_BYTES_MAX
     for number, (state, run) in enumerate(states):
         summary = run.summary
         verdict = state if state == summary.verdict else f"{summary.verdict} ({state})"
         row = f"| {' | '.join(map(_literal, (verdict, *run.combination, str(run.config.seed), cut(run.why()))))} |"
-        if (room := room - len(row.encode()) - 1) < 0:
+        if (bytes_left := bytes_left - len(row.encode()) - 1) < 0:
             lines += ["", f"{amount(len(states) - number, 'more run')}: see {HTML}."]
             break
         lines.append(row)
@@ -168,16 +170,17 @@ def junit(results: Results, outcomes: Sequence[Outcome]) -> str:
         seconds = sum(outcome.seconds for outcome in group)
         case = SubElement(suite, "testcase", classname=system, name=name, time=f"{seconds:.1f}")
         # The runs are reversed so that the earliest run in each state overwrites the later ones.
-        first = {_state(results, outcome): outcome for outcome in reversed(group)}
-        if "new" not in first and row in results.untested:
+        first_by_state = {_state(results, outcome): outcome for outcome in reversed(group)}
+        if "new" not in first_by_state and row in results.untested:
             why = next(
                 (outcome.line() for outcome in group if not is_judged(outcome)),
                 _TOO_FEW if row in case_rows else "the campaign ended before this combination was run",
             )
             SubElement(case, "error", message=visible(why))
-        elif shown := first.get("new") or first.get("known"):
-            result = SubElement(case, "failure" if "new" in first else "skipped", message=visible(shown.line()))
-            result.text = visible(f"{shown.config.command()}\n{shown.summary.store}")
+        elif example := first_by_state.get("new") or first_by_state.get("known"):
+            tag = "failure" if "new" in first_by_state else "skipped"
+            result = SubElement(case, tag, message=visible(example.line()))
+            result.text = visible(f"{example.config.command()}\n{example.summary.store}")
 
     for replayed in results.replayed:
         if replayed.answer == "back":

@@ -64,9 +64,9 @@ class RunJournal:
 
         file.seek(0)
         data = file.read()
-        whole = data[: data.rfind(b"\n") + 1]  # a kill may have cut the last line off
+        complete_lines = data[: data.rfind(b"\n") + 1]  # a kill may have cut the last line off
         try:
-            lines = [decoded(line, _Line, folder / RUNS) for line in whole.splitlines() if line.strip()]
+            lines = [decoded(line, _Line, folder / RUNS) for line in complete_lines.splitlines() if line.strip()]
             for line in lines:
                 self._keep(replace(line, outcome=in_store(line.outcome, folder.parent)))
         except (msgspec.DecodeError, stored_paths.UnsafePath) as error:
@@ -74,7 +74,7 @@ class RunJournal:
                 f"the batch of runs cannot be resumed, because {folder / RUNS} is damaged: {error}",
                 f"remove {folder / UNFINISHED} to start over",
             ) from None
-        file.truncate(len(whole))
+        file.truncate(len(complete_lines))
         self.elapsed_s = lines[-1].elapsed_s if lines else 0.0
         self.start_s = time.monotonic() - self.elapsed_s
 
@@ -90,6 +90,7 @@ class RunJournal:
         return time.monotonic() - self.start_s
 
     def _keep(self, line: _Line) -> None:
+        """Add a line of the journal to the outcomes and labels in memory."""
         if line.case:
             self.of_cases.setdefault(line.case, []).append(line.outcome)
         else:
@@ -183,10 +184,8 @@ def _unfinished(store: Path, night: msgspec.Struct, build: str, prefix: str) -> 
     for path in sorted(store.glob(f"{prefix}*/{UNFINISHED}"), reverse=True):
         with suppress(OSError, msgspec.DecodeError):
             start = decoded(stored_paths.file_inside(path.parent, UNFINISHED).read_bytes(), _Start, path)
-            if _without_unset(msgspec.convert(start.night, type(night))) == _without_unset(night) and start.build in (
-                build,
-                None,
-            ):
+            has_same_settings = _without_unset(msgspec.convert(start.night, type(night))) == _without_unset(night)
+            if has_same_settings and start.build in (build, None):
                 yield path.parent, start.seed
 
 

@@ -16,11 +16,11 @@ Missing = tuple[str, str, str]
 
 def excuses_of(outcomes: Iterable[Outcome]) -> dict[str, list[tuple[Outcome, Check]]]:
     """Return each excused check with its run, by the name of the check."""
-    found: dict[str, list[tuple[Outcome, Check]]] = {}
+    by_check: dict[str, list[tuple[Outcome, Check]]] = {}
     for outcome in outcomes:
         for check in (check for check in outcome.summary.checks if check.result is CheckResult.EXCUSED):
-            found.setdefault(check.name, []).append((outcome, check))
-    return found
+            by_check.setdefault(check.name, []).append((outcome, check))
+    return by_check
 
 
 def excused(outcomes: Iterable[Outcome]) -> str:
@@ -36,15 +36,16 @@ def missing_checks(outcomes: Iterable[Outcome]) -> Iterator[Missing]:
             if check.result is CheckResult.NOT_CHECKED:
                 result = str(check.result) if check.required else "not fully checked"
                 reasons[check.name, result].setdefault(number, check.why)
-    for (name, result), by_run in reasons.items():
-        (commonest, _), *others = Counter(by_run.values()).most_common()
-        example = ", for example" if others else ""
-        yield "check", f"{result} in {amount(len(by_run), 'run')}{example}: {commonest}", name
+
+    for (name, result), reason_by_run in reasons.items():
+        (commonest, _), *other_reasons = Counter(reason_by_run.values()).most_common()
+        example = ", for example" if other_reasons else ""
+        yield "check", f"{result} in {amount(len(reason_by_run), 'run')}{example}: {commonest}", name
 
 
 def gaps_of(missing: Iterable[Missing]) -> list[Gap]:
     """Group what was not tested by kind and reason."""
-    found: dict[tuple[str, str], Gap] = {}
+    gaps: dict[tuple[str, str], Gap] = {}
     for kind, why, name in dict.fromkeys(missing):
-        found.setdefault((kind, why), Gap(kind, why, [])).names.append(name)
-    return [*found.values()]
+        gaps.setdefault((kind, why), Gap(kind, why, [])).names.append(name)
+    return [*gaps.values()]

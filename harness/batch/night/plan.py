@@ -102,20 +102,21 @@ def series_of(night: Night, path: Path) -> list[SeedSeries]:
     Raises:
         UsageError: a key, a name or a version is unknown, or a series is there twice.
     """
-    found: dict[str, SeedSeries] = {}
+    by_command: dict[str, SeedSeries] = {}
     for number, table in enumerate(night.runs, 1):
         try:
             given = {"time_limit": TIME_LIMIT_S} | night.defaults | table
             runs = msgspec.convert({key: value for key, value in given.items() if key not in KEYS}, Runs)
             values = read_options({key: value for key, value in given.items() if key in KEYS})
             seeds = runs.seeds or (None if night.seconds < math.inf else 1)
-            for config in _configs(runs, values, path.parent) if runs.systems else _others(runs, table, path.parent):
-                if config.command() in found:
+            configs = _configs(runs, values, path.parent) if runs.systems else _others(runs, table, path.parent)
+            for config in configs:
+                if config.command() in by_command:
                     raise UsageError(
                         f"{' '.join(combination(config))} is listed twice in the file",
                         "list each combination once; to run it more often, use `weight` or `seeds`",
                     )
-                found[config.command()] = SeedSeries(config, seeds, runs.weight, f"(table {number})")
+                by_command[config.command()] = SeedSeries(config, seeds, runs.weight, f"(table {number})")
         except msgspec.ValidationError as error:
             hint = f"the keys are {', '.join((*Runs.__struct_fields__, *KEYS))}"
             raise UsageError(
@@ -123,17 +124,21 @@ def series_of(night: Night, path: Path) -> list[SeedSeries]:
             ) from None
         except UsageError as error:
             raise UsageError(f"{path}: [[runs]] number {number}: {error.message}", error.hint) from None
-    counts = Counter(combination(entry.config) for entry in found.values())
-    return [entry if counts[combination(entry.config)] > 1 else entry._replace(variant="") for entry in found.values()]
+
+    # Only series that share a combination need their table's number as a label.
+    counts = Counter(combination(entry.config) for entry in by_command.values())
+    return [
+        entry if counts[combination(entry.config)] > 1 else entry._replace(variant="") for entry in by_command.values()
+    ]
 
 
 def _others(runs: Runs, table: Mapping[str, object], folder: Path) -> Iterator[RunConfig]:
     """Yield the runs of a library or Maelstrom table. Cluster options in [defaults] do not apply to them."""
     if bool(runs.tests) == bool(runs.maelstrom):
         raise UsageError("the table needs exactly one of the keys `systems`, `tests` and `maelstrom`", _HINT)
-    if odd := sorted(table.keys() - {"tests", "maelstrom", "seeds", "weight"}):
+    if cluster_keys := sorted(table.keys() - {"tests", "maelstrom", "seeds", "weight"}):
         raise UsageError(
-            f"`{odd[0]}` applies only to a [[runs]] table with `systems`",
+            f"`{cluster_keys[0]}` applies only to a [[runs]] table with `systems`",
             "remove the key here, and set the option in the test's own code or in the `maelstrom` table",
         )
     for test in runs.tests:
@@ -146,6 +151,7 @@ def _others(runs: Runs, table: Mapping[str, object], folder: Path) -> Iterator[R
 
 
 def _configs(runs: Runs, values: Mapping[str, Any], folder: Path) -> Iterator[RunConfig]:
+    """Yield the runs of a table with `systems`. Its paths are relative to `folder`."""
     if runs.tests or runs.maelstrom:
         raise UsageError(
             "the table combines `systems` with `tests` or `maelstrom`",

@@ -22,13 +22,14 @@ from kingslayer.reports.words import amount
 
 def promise_grids(folder: Path, found: Standings) -> dict[str, PromiseGrid]:
     """Return the grid of each system for a page in `folder`. Whatever is broken comes first."""
-    return {system: _grid(folder, own) for system, own in found.items() if own}
+    return {system: _grid(folder, standings) for system, standings in found.items() if standings}
 
 
-def _grid(folder: Path, own: Sequence[Standing]) -> PromiseGrid:
+def _grid(folder: Path, standings: Sequence[Standing]) -> PromiseGrid:
+    """Return the grid of one system. Primitives with a broken promise come first."""
     families: set[str] = set()
-    groups = by_primitive(own)
-    for standing in own:
+    groups = by_primitive(standings)
+    for standing in standings:
         families.update(standing.cells, *(run.faults for run in standing.tried))
     faults = sorted(families - {NO_FAULT})
 
@@ -80,6 +81,7 @@ def _cell(folder: Path, cell: Cell, fault: str) -> PromiseCell:
         heading = f"Broken {when}" if fault == NO_FAULT else f"Broken after the fault {fault}, whatever the cause"
         return PromiseCell(label, heading, [label.tooltip])
 
+    # The promise held. Link to the run with the most evidence.
     run, evidence = max(cell.evidence, key=lambda pair: pair[1].times)
     url = report_link(folder, run.summary.store)
     if url:
@@ -89,6 +91,7 @@ def _cell(folder: Path, cell: Cell, fault: str) -> PromiseCell:
 
 
 def _proof(folder: Path, breaches: Sequence[Breach]) -> ReportLink:
+    """Return a link to one anomaly that broke a promise, preferably of a new bug."""
     # The run with the fewest faults is the easiest to understand.
     run, anomaly = min(breaches, key=lambda breach: (breach.run.is_known, len(breach.run.summary.faults)))
     url = report_link(folder, run.summary.store)

@@ -37,36 +37,38 @@ def standings_of(
 
     Args:
         promised: by system, the promises that it makes even if no run tried them.
-        sentences: of those that a user has added.
+        sentences: the sentence of each promise that a user has added.
     """
     by_system: dict[str, list[PromiseRun]] = {system: [] for system in promised}
     for outcome, is_known in runs:
         if outcome.config.workload:  # the test of a library has none
             run = PromiseRun(outcome.config.workload, outcome.summary, is_known)
             by_system.setdefault(outcome.combination[0], []).append(run)
-    return {system: standings(own, promised.get(system, {}), sentences) for system, own in by_system.items()}
+    return {
+        system: standings(system_runs, promised.get(system, {}), sentences) for system, system_runs in by_system.items()
+    }
 
 
 def totals(found: Standings) -> str:
     """Return a phrase such as "1 broken, 12 held"."""
-    states = [standing.state for own in found.values() for standing in own]
+    states = [standing.state for of_system in found.values() for standing in of_system]
     return ", ".join(f"{states.count(state)} {state}" for state in PromiseState if state in states)
 
 
 def lines(found: Standings) -> list[tuple[PromiseState, str]]:
     """Return a line for each promise. Those that need attention come last, where a terminal shows them."""
     listed = []
-    for system, own in found.items():
+    for system, of_system in found.items():
         texts = []
-        for standing in in_state(own, PromiseState.HELD):
+        for standing in in_state(of_system, PromiseState.HELD):
             texts.append((PromiseState.HELD, f"{standing.promise.sentence}: {how_often_held(standing, FAULTS_MAX)}"))
-        texts += [(PromiseState.WITHDRAWN, line) for line in map(_withdrawal, own) if line]
-        obstacles = {standing.obstacle for standing in own}
-        for change, sentences in by_change(own).items():
+        texts += [(PromiseState.WITHDRAWN, line) for line in map(_withdrawal, of_system) if line]
+        obstacles = {standing.obstacle for standing in of_system}
+        for change, sentences in by_change(of_system).items():
             if len(sentences) > _ALIKE_MAX and change not in obstacles:
                 sentences = [f"{sentences[0]}, and {len(sentences) - 1} more"]
             texts += [(PromiseState.NOT_TESTED, f"{sentence}: {change}") for sentence in sentences]
-        for standing in in_state(own, PromiseState.BROKEN):
+        for standing in in_state(of_system, PromiseState.BROKEN):
             texts.append((PromiseState.BROKEN, f"{standing.promise.sentence}: {how_broken(standing)}"))
 
         prefix = f"{system}: " if len(found) > 1 else ""
@@ -100,13 +102,14 @@ def by_primitive(own: Sequence[Standing]) -> dict[str, list[Standing]]:
 
 def by_change(own: Sequence[Standing]) -> dict[str, list[str]]:
     """Return the sentences of the untested promises, by the change that would test them."""
-    found = defaultdict(list)
+    sentences = defaultdict(list)
     for standing in in_state(own, PromiseState.NOT_TESTED):
-        found[_change(standing)].append(standing.promise.sentence)
-    return found
+        sentences[_change(standing)].append(standing.promise.sentence)
+    return sentences
 
 
 def _change(standing: Standing) -> str:
+    """Return what the user must change so that an untested promise gets tested."""
     promise = standing.promise
     if standing.obstacle:
         return standing.obstacle
@@ -114,10 +117,10 @@ def _change(standing: Standing) -> str:
         return f"run the workload {promise.workloads[0]}" if promise.workloads else "run a built-in workload"
 
     if promise.fault:
-        struck = [run for run in standing.tried if promise.fault in run.faults]
-        if not struck:
+        runs_with_fault = [run for run in standing.tried if promise.fault in run.faults]
+        if not runs_with_fault:
             return f"inject the fault {promise.fault}"
-        if why := why_not_read_back(struck[0].summary):
+        if why := why_not_read_back(runs_with_fault[0].summary):
             return why
     if standing.is_hidden:
         return "fix the failures first, because a failed run is no evidence"

@@ -215,10 +215,10 @@ def results_of(
 
 def _unrefuted(replayed: Sequence[Replayed], appeared: Sequence[FoundBug]) -> list[Replayed]:
     """Drop the results of the open cases whose bugs any run has seen. A case seems fixed on all builds or on none."""
-    seen = {finding.source for finding in appeared}
-    doubted = {result.entry.source for result in replayed if not result.seems_fixed}
-    unseen = [result for result in replayed if result.entry.source not in seen]
-    return [result for result in unseen if not (result.seems_fixed and result.entry.source in doubted)]
+    seen_cases = {finding.source for finding in appeared}
+    unfixed_on_some_build = {result.entry.source for result in replayed if not result.seems_fixed}
+    unseen = [result for result in replayed if result.entry.source not in seen_cases]
+    return [result for result in unseen if not (result.seems_fixed and result.entry.source in unfixed_on_some_build)]
 
 
 def _shrunk_case(finding: FoundBug, tried: Sequence[Tried]) -> str:
@@ -252,38 +252,39 @@ def sort_findings(
     outcomes: Sequence[Outcome], sightings: Sequence[BugSighting], known: Sequence[Known]
 ) -> tuple[list[FoundBug], list[FoundBug], list[FoundBug]]:
     """Group anomalies into bugs, and return (new bugs, known bugs that appeared, known bugs that did not)."""
-    alike = defaultdict(list)
+    by_version_and_mark = defaultdict(list)
     for sighting in sightings:
-        alike[sighting.config.system, sighting.config.version, repr(sighting.known)].append(sighting)
+        by_version_and_mark[sighting.config.system, sighting.config.version, repr(sighting.known)].append(sighting)
 
     new = []
     appeared = []
-    for (system, version, _), seen in sorted(alike.items()):
-        entry = seen[0].known
+    for (system, version, _), alike in sorted(by_version_and_mark.items()):
+        entry = alike[0].known
         if entry is None:
-            new += [_finding(Known(system, version), group, outcomes) for group in grouped(seen)]
+            new += [_finding(Known(system, version), group, outcomes) for group in grouped(alike)]
         else:
-            groups = [SightedBug(entry.bug, seen)] if entry.bug else grouped(seen)
+            groups = [SightedBug(entry.bug, alike)] if entry.bug else grouped(alike)
             appeared += [_finding(replace(entry, system=system, version=version), group, outcomes) for group in groups]
 
     absent = []
     for entry in known:
-        chances = [outcome for outcome in outcomes if could_show(entry, outcome.config, outcome.summary)]
-        if chances and not any(sighting.known == entry for sighting in sightings):
-            tested = replace(entry, version=chances[0].config.version)
-            absent.append(FoundBug(**asdict(tested), runs=len(chances), name=chances[0].name))
+        relevant_runs = [outcome for outcome in outcomes if could_show(entry, outcome.config, outcome.summary)]
+        if relevant_runs and not any(sighting.known == entry for sighting in sightings):
+            tested = replace(entry, version=relevant_runs[0].config.version)
+            absent.append(FoundBug(**asdict(tested), runs=len(relevant_runs), name=relevant_runs[0].name))
     return new, appeared, absent
 
 
 def _finding(entry: Known, group: SightedBug, outcomes: Sequence[Outcome]) -> FoundBug:
+    """Return a bug with an example, and with its rate among the runs that could have shown it."""
     example = group.example
-    shown = {id(sighting.summary) for sighting in group.sightings}
+    hit_summary_ids = {id(sighting.summary) for sighting in group.sightings}
     entry = replace(entry, bug=group.bug, kind=group.bug.name, place=group.bug.place)
 
     hits = []
     misses = 0
     for outcome in outcomes:
-        if any(id(summary) in shown for summary in (outcome.summary, *outcome.others)):
+        if any(id(summary) in hit_summary_ids for summary in (outcome.summary, *outcome.others)):
             hits.append(outcome)
         elif could_show(entry, outcome.config, outcome.summary):
             misses += 1

@@ -86,10 +86,11 @@ class ListedRuns(Plan):
         journal = batch.journal
         series = self.series
         variants = {_row_of(entry.config): entry.variant for entry in series}
-        total = "" if any(entry.seeds is None for entry in series) else f"/{sum(entry.seeds or 0 for entry in series)}"
+        is_endless = any(entry.seeds is None for entry in series)
+        total_suffix = "" if is_endless else f"/{sum(entry.seeds or 0 for entry in series)}"
         done = {(outcome.combination, outcome.config.seed) for outcome in journal.outcomes}
 
-        def left() -> Iterator[RunConfig]:
+        def remaining_runs() -> Iterator[RunConfig]:
             for run in in_order(series, journal.seed):
                 if run.seed != journal.seed and batch.is_search_over():
                     return
@@ -101,15 +102,17 @@ class ListedRuns(Plan):
                 outcome.require_possible()
             return replace(outcome, variant=variants[_row_of(outcome.config)])
 
-        for outcome in drive(pool, left(), journal.add, until_s=journal.start_s + self.seconds, accept=accept):
+        for outcome in drive(
+            pool, remaining_runs(), journal.add, until_s=journal.start_s + self.seconds, accept=accept
+        ):
             batch.notice(outcome)
-            batch.log(f"{len(journal.outcomes)}{total}  {outcome.line()}")
+            batch.log(f"{len(journal.outcomes)}{total_suffix}  {outcome.line()}")
 
     def untested(self, outcomes: Sequence[Outcome], *, is_finished: bool) -> set[str]:
         """Return the rows in which fewer than half of the runs were judged, and at the end those without a run."""
-        begun = campaign.by_row(outcomes)
-        due = {combination(entry.config, entry.variant) for entry in self.series} if is_finished else {*begun}
-        tested = {row for row, runs in begun.items() if 2 * sum(map(is_judged, runs)) >= len(runs)}
+        runs_by_row = campaign.by_row(outcomes)
+        due = {combination(entry.config, entry.variant) for entry in self.series} if is_finished else {*runs_by_row}
+        tested = {row for row, runs in runs_by_row.items() if 2 * sum(map(is_judged, runs)) >= len(runs)}
         return {" ".join(row) for row in due - tested}
 
 

@@ -49,11 +49,12 @@ class _Tree:
         self._bytes = 0
 
     def add(self, path: Path) -> None:
+        """Add a file or a folder with its content, and each symbolic link on the way to it."""
         if not os.access(path, os.R_OK):  # a run cannot read it either
             return
-        for step in (path, *path.parents):
-            if step.is_symlink():
-                self.links.add(step.parent.resolve() / step.name)
+        for ancestor in (path, *path.parents):
+            if ancestor.is_symlink():
+                self.links.add(ancestor.parent.resolve() / ancestor.name)
 
         real = path.resolve()
         if real.is_dir() and real not in self.folders:

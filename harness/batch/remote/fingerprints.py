@@ -39,17 +39,18 @@ def of_unsent(inputs: BuildInputs, *, is_sent: bool) -> frozenset[Fingerprint]:
 
     In a folder, only the code counts. Whatever this machine lacks is left out.
     """
-    found = set()
-    for path in inputs.fixed if is_sent else inputs.fixed | inputs.paths:
+    fingerprints = set()
+    unsent_paths = inputs.fixed if is_sent else inputs.fixed | inputs.paths
+    for path in unsent_paths:
         for file in code_below(path) if path.is_dir() else [path]:
             with suppress(OSError):
                 if file.is_file() and not is_written_test(file):
-                    found.add(Fingerprint(f"file {file.name!r}", _digest(str(file))))
+                    fingerprints.add(Fingerprint(f"file {file.name!r}", _digest(str(file))))
 
     for name in inputs.images:
         if digest := image_id(name):
-            found.add(Fingerprint(f"image {name}", digest))
-    return frozenset(found)
+            fingerprints.add(Fingerprint(f"image {name}", digest))
+    return frozenset(fingerprints)
 
 
 def _digest(path: str) -> str:

@@ -94,17 +94,19 @@ class BuildInputs:
             self._add_module(config.system)
 
     def _add_option(self, key: str, value: str) -> None:
-        found = os.path.expanduser(value)
-        if not os.path.exists(found):
-            found = shutil.which(value) or ""
-        if not found:
+        """Add the file, or the program on the PATH, that an option names. Do nothing if there is none."""
+        path = os.path.expanduser(value)
+        if not os.path.exists(path):
+            path = shutil.which(value) or ""
+        if not path:
             return
 
-        self.paths.update(_with_neighbours(Path(found).absolute()))
-        if os.path.isabs(found):
-            self.absolute[key] = found
+        self.paths.update(_with_neighbours(Path(path).absolute()))
+        if os.path.isabs(path):
+            self.absolute[key] = path
 
     def _add_upgrade(self, target: str) -> None:
+        """Add the target of an upgrade if it is a file or an image. A version number needs nothing."""
         if os.path.exists(os.path.expanduser(target)):
             self._add_option("upgrade_to", target)
         elif not re.fullmatch(VERSION, target):
@@ -142,6 +144,7 @@ class BuildInputs:
         self.images.update(system.image_names())
 
     def _add_module(self, system: str) -> None:
+        """Add the code of a system that is given as "module:Class", unless it is part of kingslayer."""
         find_system(system)
         name = system.partition(":")[0]
         source = Path(sys.modules[name].__file__ or "").absolute()
@@ -149,22 +152,22 @@ class BuildInputs:
             return
 
         depth = name.count(".") + (source.stem == "__init__")
-        root = source.parents[depth]
-        if _is_installed(root):
-            self.paths.add(root / source.relative_to(root).parts[0])
+        import_root = source.parents[depth]
+        if _is_installed(import_root):
+            self.paths.add(import_root / source.relative_to(import_root).parts[0])
         else:
-            self.paths.add(Path.cwd() if root.is_relative_to(Path.cwd()) else root)
-        if root != Path.cwd():
-            self.import_roots.append(root)
+            self.paths.add(Path.cwd() if import_root.is_relative_to(Path.cwd()) else import_root)
+        if import_root != Path.cwd():
+            self.import_roots.append(import_root)
         self._add_source(source)
         self._add_import_roots()
 
     def _add_import_roots(self) -> None:
         """Add the folders of PYTHONPATH, and the user's packages. A worker would import its own copies otherwise."""
-        others = (Path.cwd(), PACKAGE.parent, Path(sys.argv[0]).resolve().parent)
+        skipped_roots = (Path.cwd(), PACKAGE.parent, Path(sys.argv[0]).resolve().parent)
         for entry in sys.path:
             root = Path(entry).absolute()
-            if root in others or _is_installed(root):
+            if root in skipped_roots or _is_installed(root):
                 continue
             if root.is_dir():
                 self.paths.add(root)
@@ -190,6 +193,7 @@ class BuildInputs:
                 self._add_program(word, is_server=key == "start" and position == 0)
 
     def _add_program(self, word: str, *, is_server: bool) -> None:
+        """Add the program that a word names, by an absolute path or on the PATH, to the fixed files."""
         is_relative = "/" in word and not os.path.isabs(word)
         if is_relative or _INTERPRETER.fullmatch(Path(word).name):
             return

@@ -80,6 +80,7 @@ def _stored(outcome: Outcome, packed: Mapping[str, bytes], store: Path) -> Summa
     files = {name: zlib.decompress(data) for name, data in packed.items()}
     summary = outcome.stored(files, store).summary
     if summary.store and outcome.summary.store:
+        # The paths as they appear in JSON, without the quotes.
         old_path = msgspec.json.encode(outcome.summary.store)[1:-1]
         new_path = msgspec.json.encode(summary.store)[1:-1]
         folder = RunFolder(Path(summary.store))
@@ -109,6 +110,7 @@ def serve(descriptor: str, parent_pid: str, scratch: str, root: str) -> None:
 
 
 def _answer(request: RunRequest, executor: LocalExecutor, store: Path, root: str) -> Done | Mismatch:
+    """Execute a requested run, and return it with its files. The build is compared before and after the run."""
     config = _with_local_paths(request, RunFolder(store), root)
     if mismatch := _compare(config, request.expected, is_sent=bool(root)):
         return mismatch
@@ -165,14 +167,16 @@ def _with_local_paths(request: RunRequest, folder: RunFolder, root: str) -> RunC
 
 def _restore_names(folder: RunFolder, used: RunConfig, given: RunConfig) -> None:
     """Rewrite a stored run so that it names the user's files, not the worker's temporary copies."""
-    names = {field: getattr(given, field) for field in _WITH_PATHS if getattr(given, field) != getattr(used, field)}
-    if not names:
+    original_paths = {
+        field: getattr(given, field) for field in _WITH_PATHS if getattr(given, field) != getattr(used, field)
+    }
+    if not original_paths:
         return
 
     record = folder.record()
     summary = folder.summary()
     if record and summary:
-        config = kind_of(given).respelled(replace(record.config, **names))
+        config = kind_of(given).respelled(replace(record.config, **original_paths))
         # A Maelstrom test stores its options twice.
         settings = config.subject_options if config.subject == "maelstrom" else record.settings
         folder.write_json(RUN, replace(record, config=config, settings=settings))

@@ -111,6 +111,7 @@ class Snapshots:
         return BuildSnapshot(packed.name, packed.delivery, ExpectedBuild(self._kingslayer, unsent, inputs.absolute))
 
     def _pack(self, config: RunConfig, inputs: BuildInputs) -> _Packed:
+        """Pack a build for the dask workers. If it cannot be sent, log why, and return a delivery without files."""
         shipment = Shipment(inputs.project)
         try:
             packed = archive.pack(inputs.paths, shipment)

@@ -65,6 +65,7 @@ class _Slot:
             )
 
     def ask(self, request: bytes) -> bytes:
+        """Send a request, and return the reply. Raise ChildProcessError if the process has died."""
         try:
             self._connection.send_bytes(request)
             return self._connection.recv_bytes()

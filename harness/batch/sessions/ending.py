@@ -50,6 +50,7 @@ def _counts(group: Sequence[Standing]) -> str:
 
 
 def _changes(standings: Sequence[Standing]) -> Iterator[Line]:
+    """Yield a line for each change that would test more promises, up to CHANGES_MAX."""
     changeable = [standing for standing in standings if standing.obstacle not in ("", NOT_WITH_BUILT_IN)]
     changes = [*promises.by_change(changeable).items()]
     for change, (first, *others) in changes[:CHANGES_MAX]:

@@ -97,7 +97,7 @@ def promise_lines(overview: Overview, *, is_short: bool = False) -> list[tuple[P
 def lines(overview: Overview, *, is_short: bool = False) -> list[str]:
     """Return the rest of a session's summary: its status, findings, failures, and coverage."""
     results = overview.results
-    sorts = {
+    by_category = {
         "found": [finding.line() for finding in results.new],
         "failed": [f"{amount(len(cases), 'test')}: {cause}" for cause, cases in overview.failures.items()],
         "known": [finding.line() for finding in results.known],
@@ -107,9 +107,12 @@ def lines(overview: Overview, *, is_short: bool = False) -> list[str]:
         "changes of leader": [overview.leaders()] if overview.leaders() and not is_short else [],
         "excused": [results.excused] if results.excused else [],
     }
-    found = [f"{overview.status[0].capitalize()}. {overview.headline()}", *night.listed(sorts, night.CHAT_ITEMS_MAX)]
+    summary = [
+        f"{overview.status[0].capitalize()}. {overview.headline()}",
+        *night.listed(by_category, night.CHAT_ITEMS_MAX),
+    ]
     advice = [*(replayed.advice() for replayed in overview.results.replayed), overview.by_design]
-    return [*(one_line(cut(line, _LINE_CHARS_MAX)) for line in found), *map(one_line, filter(None, advice))]
+    return [*(one_line(cut(line, _LINE_CHARS_MAX)) for line in summary), *map(one_line, filter(None, advice))]
 
 
 def markdown(overview: Overview) -> str:
@@ -136,15 +139,18 @@ def _cells(overview: Overview) -> Iterator[tuple[tuple[str, str, str, str], Outc
     Each item is ((table title, fault family or scenario, workload, verdict label), outcome, verified fault count).
     """
     # A run's faults may matter only if one of its bugs never showed without faults.
-    faultless = {outcome.summary.store for outcome in overview.outcomes if not outcome.summary.faults}
+    faultless_runs = {outcome.summary.store for outcome in overview.outcomes if not outcome.summary.faults}
     new = overview.results.new
-    of_faults = {store for finding in new if faultless.isdisjoint(finding.stores) for store in finding.stores}
+    runs_needing_faults = {
+        store for finding in new if faultless_runs.isdisjoint(finding.stores) for store in finding.stores
+    }
     for case, run in overview.runs:
         outcome = run.outcome
         state = label_of(case, run)
         faults = verified(run.outcome)
-        if faults and state == "invalid" and outcome.summary.store and outcome.summary.store not in of_faults:
+        if faults and state == "invalid" and outcome.summary.store and outcome.summary.store not in runs_needing_faults:
             state = _ANYWAY
+
         system, workload, nemesis = outcome.combination
         system += ", simulated" if backend_name(outcome.config.backend) == SIMULATED else ""
         if is_judged(outcome) or not run.is_scenario:
@@ -161,12 +167,12 @@ def _entries(folder: Path, overview: Overview) -> Iterator[CellEntry]:
     cells = defaultdict(list)
     for key, outcome, faults in _cells(overview):
         cells[key].append((outcome, faults))
-    filled = Counter(key[:2] for key in cells)
-    for key in sorted(cells, key=lambda key: (key[0], -filled[key[:2]], key[1])):
+    entries_per_row = Counter(key[:2] for key in cells)
+    for key in sorted(cells, key=lambda key: (key[0], -entries_per_row[key[:2]], key[1])):
         grid, row, column, state = key
         runs = cells[key]
         faults = sum(count for _, count in runs)
         ok = sum(outcome.summary.ops.ok for outcome, _ in runs)
-        first = next(filter(None, (report_link(folder, outcome.summary.store) for outcome, _ in runs)), "")
+        first_link = next(filter(None, (report_link(folder, outcome.summary.store) for outcome, _ in runs)), "")
         evidence = f"{amount(faults, 'fault')},\n{ok:,} ok"
-        yield CellEntry(grid, row, column, _COLOURS.get(state, state), f"{len(runs)} {state}", first, evidence)
+        yield CellEntry(grid, row, column, _COLOURS.get(state, state), f"{len(runs)} {state}", first_link, evidence)

@@ -60,14 +60,15 @@ class Overview:
         cases = [((record.system, case.id), case) for record in records for case in record.cases]
         ran = {key for key, case in cases if case.state != "not run"}
         self.cases = [case for key, case in cases if case.state != "not run" or (case.runs and key in ran)]
+        # A test that no shard has finished appears once, from the shard in which it had the most runs.
         self.cases += {key: case for key, case in sorted(cases, key=_run_count) if key not in ran}.values()
         self.runs = [(case, run) for case in self.cases for run in case.runs]
         self.outcomes = [run.outcome for _, run in self.runs]
         self.judged = [*filter(is_judged, self.outcomes)]
 
-        entries = [*{repr(entry): entry for record in records for entry in record.known}.values()]
-        sightings = [sighting for case, run in self.runs for sighting in _sightings(case, run, entries)]
-        self._marked = {name for entry in entries if entry.bug for name in entry.bug.promises}
+        known = [*{repr(entry): entry for record in records for entry in record.known}.values()]
+        sightings = [sighting for case, run in self.runs for sighting in _sightings(case, run, known)]
+        self._marked = {name for entry in known if entry.bug for name in entry.bug.promises}
         declarable = [seen for seen in sightings if not seen.known and seen.summary.withdrawn is not UNSET]
         self.by_design = advice((seen.traits.promise, seen.anomaly) for seen in declarable) if declarable else ""
 
@@ -75,7 +76,7 @@ class Overview:
         results = results_of(
             self.outcomes,
             sightings,
-            entries,
+            known,
             verdicts=(state_of(case, run) for case, run in self.runs),
             seconds=max(record.seconds for record in records),
             is_finished=not any(record.stopped or record.exit_code in (None, _INTERRUPTED) for record in records),
@@ -144,16 +145,18 @@ class Overview:
 
     def _statements(self) -> str:
         """Return a phrase with the database statements that were seen, and hit by each action; empty without any."""
-        most = Counter[str]()
+        max_counts = Counter[str]()
         for outcome in self.judged:
             for check in outcome.summary.checks:
                 if SEEN in check.counts:
-                    most |= Counter(check.counts)
-        if not most:
+                    max_counts |= Counter(check.counts)
+        if not max_counts:
             return ""
 
-        actions = [f"{name.removeprefix(HIT_BY)} {count}" for name, count in most.items() if name.startswith(HIT_BY)]
-        return f", {amount(most[SEEN], 'database statement')} (hit: {', '.join(actions) or most[HIT]})"
+        actions = [
+            f"{name.removeprefix(HIT_BY)} {count}" for name, count in max_counts.items() if name.startswith(HIT_BY)
+        ]
+        return f", {amount(max_counts[SEEN], 'database statement')} (hit: {', '.join(actions) or max_counts[HIT]})"
 
     def leaders(self) -> str:
         """Return a phrase that counts by workload the changes of leader in scenarios, such as "lock 12, register 9"."""
@@ -165,38 +168,41 @@ class Overview:
     def remarks(self) -> list[str]:
         """Return why a session ended early or failed without a failed test, and its errors without any fault."""
         evaded = self.evaded()
-        found = [
+        remarks = [
             f'The session fails, because the server avoided every test of "{standing.promise.sentence}".'
             for standing in evaded
         ]
         for record in self.records:
             if record.exit_code is None or record.stopped:
-                found.append(f"The session ended early: {record.stopped}" if record.stopped else _UNFINISHED)
+                remarks.append(f"The session ended early: {record.stopped}" if record.stopped else _UNFINISHED)
             elif record.exit_code and not evaded and not any(case.state == "failed" for case in record.cases):
-                found.append(f"No test failed, but pytest ended with exit code {record.exit_code}. See its output.")
+                remarks.append(f"No test failed, but pytest ended with exit code {record.exit_code}. See its output.")
 
         # The run with the most kinds of errors speaks for its workload.
         by_errors = sorted(self.outcomes, key=lambda outcome: len(outcome.summary.errors_without_fault))
         errors = {outcome.config.workload: outcome.summary.errors_without_fault for outcome in by_errors}
-        found += [f"In a run of {workload}, {error}" for workload, quoted in errors.items() for error in quoted]
-        return [*dict.fromkeys(found)]
+        remarks += [f"In a run of {workload}, {error}" for workload, quoted in errors.items() for error in quoted]
+        return [*dict.fromkeys(remarks)]
 
     def _skipped_tests(self) -> Iterator[Missing]:
         return (("test", case.why, short_id(case)) for case in self.cases if case.state in ("skipped", "not run"))
 
     def _missing_parts(self) -> Iterator[Missing]:
+        """Yield the fault families and scenarios that no judged run had, except scenarios listed as skipped tests."""
         scopes = {record.system: record.scope for record in self.records}
         for system, scope in scopes.items():
             runs = [run for _, run in self.runs if is_judged(run.outcome) and run.outcome.combination[0] == system]
             skipped = [name for _, _, name in self._skipped_tests()]
-            named = {name for name in scope.scenarios if any(f"scenario[{name}" in test for test in skipped)}
-            for kind, reasons, done in (
+            skipped_scenarios = {
+                name for name in scope.scenarios if any(f"scenario[{name}" in test for test in skipped)
+            }
+            for kind, reasons, covered in (
                 ("fault type", scope.families, {family for run in runs for family in verified(run.outcome)}),
-                ("scenario", scope.scenarios, _reached_scenarios(runs) | named),
+                ("scenario", scope.scenarios, _reached_scenarios(runs) | skipped_scenarios),
             ):
                 prefix = f"{system}: " if len(scopes) > 1 else ""
                 yield from (
-                    (kind, prefix + (why or _NO_RUN), name) for name, why in reasons.items() if name not in done
+                    (kind, prefix + (why or _NO_RUN), name) for name, why in reasons.items() if name not in covered
                 )
 
 
@@ -227,6 +233,7 @@ def short_id(case: RecordedTest) -> str:
 
 
 def _is_evaded(standing: Standing) -> bool:
+    """Return whether a promise stayed untested, although nothing hindered the test and each suite must test it."""
     if standing.state is not PromiseState.NOT_TESTED or standing.obstacle:
         return False
     if not standing.tried or standing.is_hidden:
@@ -257,8 +264,8 @@ def _sightings(case: RecordedTest, run: RecordedRun, known: Sequence[Known]) -> 
     config = run.outcome.config
     sightings = run.outcome.sightings(known, with_published=True)
     if case.replayed and (bug := case.replayed.entry.bug):
-        own = case.replayed.entry if case.replayed.known_line else None
-        return [sighting._replace(known=own) if sighting.shows(bug) else sighting for sighting in sightings]
+        case_mark = case.replayed.entry if case.replayed.known_line else None
+        return [sighting._replace(known=case_mark) if sighting.shows(bug) else sighting for sighting in sightings]
 
     state = state_of(case, run)
     if state != "invalid":
@@ -271,6 +278,7 @@ def _sightings(case: RecordedTest, run: RecordedRun, known: Sequence[Known]) -> 
 
 
 def _is_explained(case: RecordedTest) -> bool:
+    """Return whether the first line of a test's failure names an anomaly of one of its runs that are not known."""
     anomalies = (anomaly for run in case.runs if not run.is_known for anomaly in run.outcome.summary.anomalies)
     return any(anomaly.kind in case.why.partition("\n")[0] for anomaly in anomalies)
 

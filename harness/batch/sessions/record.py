@@ -124,7 +124,8 @@ class SessionRecord(msgspec.Struct, frozen=True, kw_only=True):
 
 def sessions_in(path: Path) -> list[Path]:
     """Return the folders of the sessions in a store, the oldest first; or `path`, if it is a session's folder."""
-    return [file.parent.resolve() for file in [*path.glob(RECORD)] or sorted(path.glob(f"{PREFIX}*/{RECORD}"))]
+    records = [*path.glob(RECORD)] or sorted(path.glob(f"{PREFIX}*/{RECORD}"))
+    return [file.parent.resolve() for file in records]
 
 
 def newest_session(path: Path, warn: Callable[[str], None]) -> Path:
@@ -133,15 +134,15 @@ def newest_session(path: Path, warn: Callable[[str], None]) -> Path:
     Raises:
         UsageError: the path contains no session.
     """
-    if not (found := sessions_in(path)):
+    if not (sessions := sessions_in(path)):
         raise UsageError(f"{path} has no results of a pytest session", "give the store of each shard")
-    if len(found) > 1:
-        warn(f"{path} has {len(found)} sessions, and only the newest is used; for all, give {path / PREFIX}*")
+    if len(sessions) > 1:
+        warn(f"{path} has {len(sessions)} sessions, and only the newest is used; for all, give {path / PREFIX}*")
 
     # A resumed session keeps its name, so it can be newer than the one whose name comes last.
     latest = Path(os.path.realpath(path / LATEST))
-    has_journal = latest in found and (latest / RUNS).exists()
-    return latest if has_journal else found[-1]
+    has_journal = latest in sessions and (latest / RUNS).exists()
+    return latest if has_journal else sessions[-1]
 
 
 def read_record(folder: Path) -> SessionRecord:

@@ -288,9 +288,8 @@ def _fewer_clients(case: Case) -> Iterator[Reduction]:
 def _fewer_settings(case: Case) -> Iterator[Reduction]:
     """Yield a variant with fewer keys, and variants that each drop one tuning option or the `bug` option."""
     options = case.config.options
-    key_counts = find_workload(case.config.system, case.config.workload)(options).options.get(
-        "keys"
-    )  # the default, and then fewer
+    workload = find_workload(case.config.system, case.config.workload)(options)
+    key_counts = workload.options.get("keys")  # the default, and then fewer
     if key_counts:
         following = key_counts.index(options.get("keys", key_counts[0])) + 1
         if following < len(key_counts):

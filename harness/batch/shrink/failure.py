@@ -91,8 +91,8 @@ def read_failure(path: Path, kind: Choice, warn: Callable[[str], None], *, runs_
     # A trial needs OK_MIN successful operations, but at most half as many as the failed run itself had.
     goal = Goal(replace(bug, faults=()), min(OK_MIN, summary.ops.ok // 2))
     smaller = guesses(case, history, onset(of_bug[0].anomaly, history))
-    named = [sighting for sighting in of_bug if sighting.number == kind]
-    return FailedRun(record, bug, (named or of_bug)[0], case, goal, smaller, history)
+    chosen_by_number = [sighting for sighting in of_bug if sighting.number == kind]
+    return FailedRun(record, bug, (chosen_by_number or of_bug)[0], case, goal, smaller, history)
 
 
 def _chosen(sightings: Sequence[BugSighting], choice: Choice) -> Bug | None:

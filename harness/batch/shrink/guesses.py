@@ -171,13 +171,15 @@ class _EpisodeBuilder:
         """Return a schedule entry that targets nodes by role, not by name, because the next run's leader may differ."""
         if {LEADER, MOMENT} & _named_nodes(step) or step.params.get("target") == "all-but-leader":
             return step
-        hit = {key: fault.params.get(key, step.params[key]) for key in ("nodes", "order") if key in step.params}
-        params = step.params | {key: [ranks.get(node, node) for node in nodes] for key, nodes in hit.items()}
+        actual_targets = {
+            key: fault.params.get(key, step.params[key]) for key in ("nodes", "order") if key in step.params
+        }
+        params = step.params | {key: [ranks.get(node, node) for node in nodes] for key, nodes in actual_targets.items()}
 
         # A leader that was elected during the episode has no rank, so it must be looked up at the injection.
         leader = self._leader_at(fault.inject_ns)
         is_new_leader = ranks.get(leader or "", "n1") != "n1"
-        if "target" in params and hit.get("nodes") == [leader] and is_new_leader:
+        if "target" in params and actual_targets.get("nodes") == [leader] and is_new_leader:
             params |= {"target": LEADER, "nodes": [LEADER], "otherwise": params["nodes"][0]}
         return replace(step, params=params)
 

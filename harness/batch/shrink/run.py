@@ -175,7 +175,7 @@ def _executor(failure: FailedRun, jobs: int, scheduler: str = "", fleet: DaskFle
 
 
 def _earlier_cases(to: Path) -> list[RegressionCase]:
-    """Return the cases in a folder. What would keep a new one from being written fails now, and not after minutes."""
+    """Return the cases in a folder. Test first that it is writable, so that an error comes before the search."""
     RunFolder(to).write(".write-test", "").unlink()
     return [*map(cases.read_case, cases.case_files([to]))]
 
@@ -190,15 +190,15 @@ def _scripts_of(failure: FailedRun, earlier: Sequence[RegressionCase], *, is_nam
     Args:
         is_named: the user has chosen the failure's anomaly by its number.
     """
-    shrunk = [case.bug for case in earlier if case.found.shrunk]
+    shrunk_bugs = [case.bug for case in earlier if case.found.shrunk]
 
-    def rank(seen: ScriptSighting) -> tuple[bool, bool, bool, tuple[int, ...]]:
-        is_chosen = is_named and seen.key == failure.sighting.anomaly.key
-        has_case = any(bug.explains(seen.traits) for bug in shrunk)
-        return seen.needs_other_fault, not is_chosen, has_case, size(seen.lines)
+    def rank(sighting: ScriptSighting) -> tuple[bool, bool, bool, tuple[int, ...]]:
+        is_chosen = is_named and sighting.key == failure.sighting.anomaly.key
+        has_case = any(bug.explains(sighting.traits) for bug in shrunk_bugs)
+        return sighting.needs_other_fault, not is_chosen, has_case, size(sighting.lines)
 
     sightings = script_sightings(failure.record, failure.sighting.summary, failure.history, failure.goal.bug)
-    return [*{seen.lines: seen for seen in sorted(sightings, key=rank)}.values()]
+    return [*{sighting.lines: sighting for sighting in sorted(sightings, key=rank)}.values()]
 
 
 def _shrink_scripts(

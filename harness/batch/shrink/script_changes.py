@@ -51,7 +51,8 @@ def smaller(lines: Lines, source: ScriptSource) -> list[Lines]:
     ordered = sorted(
         (candidate for candidate in possible if not _relies_on_outage(script(*candidate), whole)), key=size
     )
-    return [*dict.fromkeys(itertools.chain.from_iterable(zip(ordered, reversed(ordered), strict=True)))]
+    from_both_ends = itertools.chain.from_iterable(zip(ordered, reversed(ordered), strict=True))
+    return [*dict.fromkeys(from_both_ends)]
 
 
 def outlasting(lines: Lines) -> Lines:
@@ -59,14 +60,18 @@ def outlasting(lines: Lines) -> Lines:
 
     A bug may need a hold that is valid at the recovery. A short one would miss it once the server recovers more slowly.
     """
-    fault = next((position for position, line in enumerate(lines) if is_fault(line)), 0)
-    before = script(*lines[:fault])
-    if before.last_ttl is not Ttl.SHORT or before.awaits(*OF_EXPIRY):
+    first_fault = next((position for position, line in enumerate(lines) if is_fault(line)), 0)
+    before_fault = script(*lines[:first_fault])
+    if before_fault.last_ttl is not Ttl.SHORT or before_fault.awaits(*OF_EXPIRY):
         return lines
-    return (*(line.replace(f"ttl={Ttl.SHORT}", f"ttl={Ttl.MEDIUM}") for line in lines[:fault]), *lines[fault:])
+    return (
+        *(line.replace(f"ttl={Ttl.SHORT}", f"ttl={Ttl.MEDIUM}") for line in lines[:first_fault]),
+        *lines[first_fault:],
+    )
 
 
 def _without_steps(lines: Lines) -> Iterator[Lines]:
+    """Yield each proper subset of a short script's steps, or a long script without each run of adjacent steps."""
     if len(lines) <= ALL_SUBSETS_MAX:
         for count in range(1, len(lines)):
             yield from itertools.combinations(lines, count)
@@ -76,6 +81,7 @@ def _without_steps(lines: Lines) -> Iterator[Lines]:
 
 
 def _without_a_part(lines: Lines) -> Iterator[Lines]:
+    """Yield the script without one part of a step, for each step that has several parts and is no fault."""
     for position, line in enumerate(lines):
         parts = parts_of(line)
         if len(parts) > 1 and not is_fault(line):
@@ -106,5 +112,5 @@ def _relies_on_outage(candidate: Script, whole: Script) -> bool:
 
 
 def _has_lasting_hold(played: Script) -> bool:
-    before = Script(tuple(itertools.takewhile(lambda step: not step.is_fault, played.steps)))
-    return any(request.ttl in LASTING for request in before.requests)
+    before_fault = Script(tuple(itertools.takewhile(lambda step: not step.is_fault, played.steps)))
+    return any(request.ttl in LASTING for request in before_fault.requests)

@@ -89,18 +89,18 @@ class ScriptSearch:
         Raises:
             Interrupted: a signal came.
         """
-        first = playable(seen.lines, self._source)
-        if not (first and self._has_valid_faults(first)):
+        original = playable(seen.lines, self._source)
+        if not (original and self._has_valid_faults(original)):
             return None
 
-        best = first
+        best = original
         tried: set[Lines] = set()
         for _ in range(ROUNDS_MAX):
             batches = _batches([lines for lines in smaller(best, self._source) if lines not in tried])
             tried.update(*batches)
-            found = [sighting for _, sightings in self._play(batches) for sighting in sightings]
+            reproductions = [sighting for _, sightings in self._play(batches) for sighting in sightings]
             # A script that leaves the deciding request to the usual load would not test a fixed server.
-            failed = [sighting.played for sighting in found if sighting.is_own_answer or not seen.is_own_answer]
+            failed = [sighting.played for sighting in reproductions if sighting.is_own_answer or not seen.is_own_answer]
             # A script with a gap could never pass, unless it is the bug that keeps it from its end.
             hits = [played.lines for played in failed if not played.gap]
             if seen.played.gap and not hits:
@@ -114,12 +114,12 @@ class ScriptSearch:
             measured = self._measure(lines)
             if measured and measured.is_reliable:
                 return measured
-        if best == first:
+        if best == original:
             return measured
 
         # A candidate may owe its anomaly to luck, or to the scripts beside it, as when they share a counter.
         self.is_minimal = False
-        results = filter(None, (measured, self._measure(first)))
+        results = filter(None, (measured, self._measure(original)))
         return max(results, key=lambda result: result.rate.hits, default=None)
 
     def _has_valid_faults(self, lines: Lines) -> bool:
@@ -130,6 +130,7 @@ class ScriptSearch:
             return False
 
     def _measure(self, lines: Lines) -> Measured | None:
+        """Play a script alone in MEASURED_RUNS runs, and return its rate; None if no run had the bug."""
         self._log(f"measuring: {'; '.join(lines)}")
         runs = [*self._play([[lines]] * MEASURED_RUNS)]
         failed = [config for config, sightings in runs if sightings]

@@ -59,26 +59,29 @@ def script_sightings(record: RunRecord, summary: Summary, history: History, bug:
 
 
 def _on_script(sighting: BugSighting, played: Played, record: RunRecord, history: History) -> ScriptSighting:
+    """Relate an anomaly to the script that was played on its key."""
     anomaly = sighting.anomaly
-    count = _lines_in_proof(played, anomaly)
-    took_ns = history.events[played.bounds[count]].time - history.events[played.bounds[0]].time
+    line_count = _lines_in_proof(played, anomaly)
+    took_ns = history.events[played.bounds[line_count]].time - history.events[played.bounds[0]].time
 
-    seen = sighting.traits.circumstances
+    circumstances = sighting.traits.circumstances
     sent = {request.f for request in script(*played.lines).requests}
-    requests = tuple(name for name in seen.requests if name.removeprefix(LATE) in sent)
+    requests = tuple(name for name in circumstances.requests if name.removeprefix(LATE) in sent)
+
     script_end_ns = history.events[played.bounds[-1]].time
     proof_end_ns = history.events[max(anomaly.witness, default=0)].time
     proof_begin_ns = history.events[min(anomaly.witness, default=0)].time
-    lines = _with_faults(played, count, record, history)
+    lines = _with_faults(played, line_count, record, history)
     # A proof may also begin on another key, as with an id that was first given before a restart.
     since_ns = script_end_ns if faults_in(lines) else min(proof_begin_ns, script_end_ns)
-    wrong = history.events[anomaly.blame.event if anomaly.blame else max(anomaly.witness, default=0)]
+
+    wrong_answer = history.events[anomaly.blame.event if anomaly.blame else max(anomaly.witness, default=0)]
     return ScriptSighting(
         key=anomaly.key,
-        traits=sighting.traits._replace(circumstances=replace(seen, requests=requests)),
+        traits=sighting.traits._replace(circumstances=replace(circumstances, requests=requests)),
         played=played,
         lines=lines,
-        is_own_answer=any(request.f == wrong.f for request in script(*played.lines).requests[1:]),
+        is_own_answer=any(request.f == wrong_answer.f for request in script(*played.lines).requests[1:]),
         seconds=took_ns / SECOND_NS,
         needs_other_fault=any(since_ns < fault.inject_ns < proof_end_ns for fault in history.faults),
     )
