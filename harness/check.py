@@ -87,9 +87,10 @@ def check(
     paths = _existing(path if isinstance(path, list) else [Path(path)])
     path = paths[0]
     model = checkers.SYNONYMS.get(model, model)
-    limits = _limits(model, time_limit_s, consistency) | options
+    checker_args = _limits(model, time_limit_s, consistency) | options
     if model:
-        _known(model, **limits)  # report a wrong name before reading a long file
+        _known(model, **checker_args)  # report a wrong name before reading a long file
+
     folder = RunFolder(path) if path.is_dir() else None
     start = time.perf_counter()
     progress.begin(f"reading {name_of(path)}")
@@ -98,20 +99,21 @@ def check(
         hint = f"remove {what}, or give a history file instead of the folder"
         raise UsageError(f"{path} is a stored run, so options for imported files do not apply", hint)
     choices = replace(
-        choices, model=model, needs_real_time=_needs_real_time(model, consistency), ttl_s=limits.get("ttl_s")
+        choices, model=model, needs_real_time=_needs_real_time(model, consistency), ttl_s=checker_args.get("ttl_s")
     )
     if not folder:
-        choices, limits = _for_files(model, choices, limits)
+        choices, checker_args = _for_files(model, choices, checker_args)
     source = load_run(path, warn) if folder else load(paths, warn, form, choices)
     parse_s = time.perf_counter() - start
     if folder is None and not len(source.history.columns) and model != "election":
         hint = "it has only events of the nemesis or of nodes; --model election checks the statuses of nodes"
         raise HistoryError(f"{path}: the history has no client operations", hint)
+
     record = folder.record() if folder else None
     criteria = criteria_of(record) if record else None
     summary = judge(
         source.history,
-        _watched(checkers_of(source, model, record, **limits), source.history, time_limit_s),
+        _watched(checkers_of(source, model, record, **checker_args), source.history, time_limit_s),
         of_run=folder is not None,
         stats=criteria.stats if criteria else None,
         remarks=criteria.remarks if criteria and not model else source.remarks,
@@ -124,8 +126,9 @@ def check(
         warn=warn,
     )
     progress.begin("")
+
     if folder is None:
-        has_initial = choices.initial is not UNSET or "initial" in limits
+        has_initial = choices.initial is not UNSET or "initial" in checker_args
         summary = _of_file(_settled(summary, source, choices), source, model or source.model, has_initial)
     return summary, source.history
 
@@ -150,33 +153,39 @@ def _settled(summary: Summary, source: Imported, choices: detect.FormatChoices) 
         raise source.ambiguity
     anomalies = summary.anomalies
     notes = [*source.gaps]
-    named = source.history.with_names
+    name_clients = source.history.with_names
+
+    # Keep only the anomalies that no doubt about the file could explain.
     if anomalies and (doubt := source.doubt(True)):
-        other = source.doubt(False)
-        doubt, kinds = (other, _CERTAIN) if other else (doubt, (*_CERTAIN, *_TIMELESS))
-        if not (certain := [anomaly for anomaly in anomalies if anomaly.kind in kinds]):
+        doubt_beyond_timing = source.doubt(False)
+        doubt, certain_kinds = (
+            (doubt_beyond_timing, _CERTAIN) if doubt_beyond_timing else (doubt, (*_CERTAIN, *_TIMELESS))
+        )
+        if not (certain := [anomaly for anomaly in anomalies if anomaly.kind in certain_kinds]):
             raise HistoryError(f'{doubt.message}. That may explain the anomaly "{anomalies[0].kind}"', doubt.hint)
         anomalies = (*certain,)
     elif summary.verdict == "unknown" and choices.model in OPERATIONS and (doubt := source.doubt(True)):
         notes.append(f"{doubt.message}: {doubt.hint}")
+
     if anomalies and source.guess:
-        why = named(f"{anomalies[0].summary}. But {source.guess}")
+        why = name_clients(f"{anomalies[0].summary}. But {source.guess}")
         summary = _unproved(summary, why, (why, *summary.reasons))
         anomalies = ()
     elif summary.verdict == "valid" and source.gaps:
         summary = _unproved(summary, "; ".join(source.gaps), (*source.gaps, *summary.reasons))
         notes = []
+
     if choices.model != "election" and any(op.f == STATUS for op in source.history.non_client_events):
         notes.append("the statuses of nodes were not checked; --model election checks their terms and leaders")
     if choices.model == "mutex" and choices.tolerance_s and not anomalies:
         notes.append("any client may release a mutex, so a short second hold can go unnoticed; --model lock finds it")
 
     def with_names(anomaly: Anomaly) -> Anomaly:
-        blame = anomaly.blame and msgspec.structs.replace(anomaly.blame, why=named(anomaly.blame.why))
-        return msgspec.structs.replace(anomaly, summary=named(anomaly.summary), blame=blame)
+        blame = anomaly.blame and msgspec.structs.replace(anomaly.blame, why=name_clients(anomaly.blame.why))
+        return msgspec.structs.replace(anomaly, summary=name_clients(anomaly.summary), blame=blame)
 
-    reasons = (*map(named, summary.reasons), *notes)
-    checks = (msgspec.structs.replace(check, why=named(check.why)) for check in summary.checks)
+    reasons = (*map(name_clients, summary.reasons), *notes)
+    checks = (msgspec.structs.replace(check, why=name_clients(check.why)) for check in summary.checks)
     summary = msgspec.structs.replace(summary, checks=(*checks,))
     return msgspec.structs.replace(summary, anomalies=(*map(with_names, anomalies),), reasons=reasons)
 
@@ -192,11 +201,12 @@ def _unproved(summary: Summary, why: str, reasons: tuple[str, ...]) -> Summary:
 def _has_no_values(history: History) -> bool:
     """Return whether clients only give and read values, and each of these is null or empty."""
     columns = history.columns
-    if not {*columns.fs} <= {*GIVES, *ANSWERS, "echo", "broadcast", FINAL_READ} - {"submit", "poll"}:
+    value_operations = {*GIVES, *ANSWERS, "echo", "broadcast", FINAL_READ} - {"submit", "poll"}
+    if not {*columns.fs} <= value_operations:
         return False
-    rows = columns.process != INITIAL
-    numbers = np.append(columns.value[rows], columns.result[rows])
-    return all(columns.values[number] in (None, "") for number in numbers[numbers > NULL])
+    is_client_row = columns.process != INITIAL
+    value_ids = np.append(columns.value[is_client_row], columns.result[is_client_row])
+    return all(columns.values[value_id] in (None, "") for value_id in value_ids[value_ids > NULL])
 
 
 def _of_file(summary: Summary, source: Imported, model: str, has_initial: bool) -> Summary:
@@ -232,21 +242,21 @@ def _for_files(
     return choices, limits
 
 
-def _watched(found: Sequence[Checker], history: History, time_limit_s: float | None) -> Sequence[Checker]:
+def _watched(chosen_checkers: Sequence[Checker], history: History, time_limit_s: float | None) -> Sequence[Checker]:
     """Show that a check begins, and return its checkers, held to the time limit."""
     at_most = "" if time_limit_s is None else f", for at most {time_limit_s:g} s"
     progress.begin(f"checking {len(history.columns):,} operations{at_most}; Ctrl-C stops it")
-    return limited(found, time_limit_s)
+    return limited(chosen_checkers, time_limit_s)
 
 
 def _history_or_run(path: Path) -> Path:
     """Return the history file in a folder of Jepsen's store; for any other path, the path itself."""
-    found = history_in(path) if path.is_dir() and not (path / HISTORY).exists() else None
-    if found is None:
+    history_file = history_in(path) if path.is_dir() and not (path / HISTORY).exists() else None
+    if history_file is None:
         return path
-    if found.name == HISTORY:
-        return found.parent
-    return found
+    if history_file.name == HISTORY:
+        return history_file.parent
+    return history_file
 
 
 def _needs_real_time(model: str, consistency: str) -> bool:
@@ -411,9 +421,9 @@ def load_run(path: Path, warn: Callable[[str], None]) -> Imported:
     with _warnings_to(warn):
         history = RunFolder(path).history()
     if history.events[0].index or history.events[-1].index != len(history.events) - 1:  # indexes always increase
-        at, index = next((at, event.index) for at, event in enumerate(history.events) if event.index != at)
+        row, index = next((row, event.index) for row, event in enumerate(history.events) if event.index != row)
         message = (
-            f"{path / HISTORY}:{at + 1}: events are missing: this line has the index {index}, but {at} was expected"
+            f"{path / HISTORY}:{row + 1}: events are missing: this line has the index {index}, but {row} was expected"
         )
         raise HistoryError(
             message, "to check a partial history, copy the file out of the run's folder, and check the copy"
@@ -454,7 +464,7 @@ def _warnings_to(warn: Callable[[str], None]) -> Iterator[None]:
 
 
 def _known(model: str, **limits: Any) -> None:
-    """Check that there is a model with this name, and such a level."""
+    """Raise UsageError unless the model and its consistency level exist."""
     if model in _MISSING:
         raise UsageError(f"kingslayer has no checker for the model {model}", "check this history with elle-cli instead")
     checkers.checker_for(model, **limits)

@@ -67,11 +67,12 @@ def _without_linux() -> Iterator[Ability]:
 
 
 def _on_linux() -> Iterator[Ability]:
+    """Yield the abilities of a Linux machine: its backends, faults, and exact runs."""
     from kingslayer.clusters.backends.namespaces import may_trace  # Windows cannot import it
 
     has_disks = False
     has_docker = False
-    local: dict[str, Backend] = {}
+    working: dict[str, Backend] = {}
     for backend in (find_backend(name)("0") for name in ("docker", "netns")):
         lacking = backend.probe()
         if lacking and backend.name == "docker" and (in_engine := _in_engine()):
@@ -80,26 +81,29 @@ def _on_linux() -> Iterator[Ability]:
             yield Ability("backend docker", in_engine)
             continue
         if not lacking:
-            local[backend.name] = backend
+            working[backend.name] = backend
         has_docker |= not lacking and backend.name == "docker"
         has_disks |= not lacking and "disk" not in backend.lacks
         yield Ability(f"backend {backend.name}", *(lacking or [backend.describe()]))
     yield _either("backend ssh", shutil.which("ssh"), "ssh is not installed", install_command("openssh-client"))
-    if local:
-        yield Ability("default backend", _default_backend(local))
-    needs_docker = "netns" not in local or "disk" in local["netns"].lacks
+    if working:
+        yield Ability("default backend", _default_backend(working))
+
+    needs_docker = "netns" not in working or "disk" in working["netns"].lacks
     where = "loop devices, only on the backend docker" if needs_docker else "loop devices"
     loops = has_disks and os.path.exists("/dev/loop-control") and where
     no_loops = "they need loop devices, and Docker or root"
     yield _either("faults power, disk", loops, no_loops, "sudo modprobe loop; then use Docker, or run as root")
+
     from kingslayer.clusters.agent.seccomp import obstacle  # Windows cannot import it
 
     reason = obstacle()
     yield _either("crash-point, lag", not reason and "seccomp", reason, "see `kingslayer docs platforms`")
+
     cpu = platform.machine()
-    unknown = f"it needs x86_64 or aarch64, and so do function points; this is {cpu}"
+    unsupported_cpu = f"it needs x86_64 or aarch64, and so do function points; this is {cpu}"
     if has_docker or may_trace():
-        yield _either("fault clock", cpu in ("x86_64", "aarch64") and cpu, unknown, "use such a machine")
+        yield _either("fault clock", cpu in ("x86_64", "aarch64") and cpu, unsupported_cpu, "use such a machine")
     else:
         untraced = "it needs the capability SYS_PTRACE, and so do crash points and function points"
         yield Ability("fault clock", untraced, "start this container with --cap-add SYS_PTRACE")
@@ -146,6 +150,7 @@ def _sources() -> Iterator[Ability]:
         mirror != "none" and f"etcd, ZooKeeper, NATS, Consul and Kubernetes from {mirror or 'their sites'} (not tried)"
     )
     yield _either("upstream releases", releases, f"{MIRROR} is none", f"unset {MIRROR}")
+
     has_engine = isinstance(engine.look(), str)
     sources = {"this host's apt": find_mirror(), "Debian's image": has_engine, "conda-forge": conda_client()}
     found = ", ".join(name for name, works in sources.items() if works)
@@ -162,4 +167,5 @@ def _sources() -> Iterator[Ability]:
 
 
 def _either(name: str, found: object, lacking: str, remedy: str) -> Ability:
+    """Return an ability with `found` as its detail. If `found` is falsy, return it as lacking, with the remedy."""
     return Ability(name, str(found)) if found else Ability(name, lacking, remedy)

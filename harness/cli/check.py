@@ -136,28 +136,34 @@ def check(
     _show_progress()
     if report and report.exists() and any(path.exists() and report.samefile(path) for path in paths):
         raise UsageError(f"{report}: the report would overwrite the history", "choose another file with --report")
-    model, consistency, of_model = take_model(choices)
+
+    model, consistency, checker_args = take_model(choices)
     choices |= {"renames": Renames.parse(renames), "patterns": _compiled(choices["patterns"])}
     paths = (*dict.fromkeys(paths),)
-    is_one = choices["tolerance_s"] is not None or are_server_logs(paths, form, FormatChoices(**choices, model=model))
-    histories = [[*{os.path.realpath(path): path for path in paths}.values()]] if is_one else [[path] for path in paths]
+    has_tolerance = choices["tolerance_s"] is not None
+    is_one_history = has_tolerance or are_server_logs(paths, form, FormatChoices(**choices, model=model))
+    histories = (
+        [[*{os.path.realpath(path): path for path in paths}.values()]] if is_one_history else [[path] for path in paths]
+    )
     if report and len(histories) > 1:
         raise UsageError("--report works only with a single history", "check each history with a command of its own")
-    found = {}
+
+    summaries = {}
     limit_s = options.either(seconds, "time_limit", time_limit)
     for files in histories:
-        chosen = FormatChoices(**choices, is_last=files is histories[-1])
+        format_choices = FormatChoices(**choices, is_last=files is histories[-1])
         name = ", ".join(map(str, files))
-        summary, history = check(files, model, limit_s, output.warn, form, chosen, consistency, **of_model)
-        found[name] = summary
+        summary, history = check(files, model, limit_s, output.warn, form, format_choices, consistency, **checker_args)
+        summaries[name] = summary
         if brief and not as_json:
             say(f"{one_line(name)}\t{_BRIEFLY.get(summary.verdict, 'unknown')}")
         elif not as_json:
             output.result(summary, history, title=one_line(name) if len(histories) > 1 else "")
         if summary.interrupted:
             break
-    summary = together(found) if len(found) > 1 else summary
-    if len(found) > 1 and not any(path.is_dir() for path in paths):
+
+    summary = together(summaries) if len(summaries) > 1 else summary
+    if len(summaries) > 1 and not any(path.is_dir() for path in paths):
         summary = replace(summary, reasons=(*summary.reasons, _SEPARATELY))
         if not as_json:
             say(f"\n{_SEPARATELY}", err=brief)
@@ -183,7 +189,7 @@ def _compiled(patterns: tuple[str, ...]) -> tuple[re.Pattern[str], ...]:
 
 @contextmanager
 def _fast_imports() -> Iterator[None]:
-    """Save a third of a short check's time: numpy starts no threads, and nobody searches the modules for garbage."""
+    """Disable numpy's threads, and garbage collection during imports. That saves a third of a short check's time."""
     os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")
     atexit.register(gc.freeze)
     was_enabled = gc.isenabled()

@@ -71,37 +71,38 @@ def shrink(
     from kingslayer.harness.batch.shrink import run
 
     minutes = options.either(seconds, "minutes", minutes, 1 / 60)
-    tell = partial(say, err=True)
+    log = partial(say, err=True)
     if options.is_typed("to" if exact else "store"):
         raise click.UsageError("--store works only with --exact, and --to only without it")
-    number = where.pop("anomaly", None)
-    if kind and number:
+    anomaly_number = where.pop("anomaly", None)
+    if kind and anomaly_number:
         raise click.UsageError("give either --kind or --anomaly")
     if exact:
-        return _shrink_exact(folder, store, number or kind, 60 * minutes, **where)
+        return _shrink_exact(folder, store, anomaly_number or kind, 60 * minutes, **where)
     with progress.shown(60 * minutes):
-        found = run.shrink(folder, to, tell, kind=number or kind, minutes=minutes, **where)
-    output.lines(found.rates)
-    if found.test is None:
+        shrunk = run.shrink(folder, to, log, kind=anomaly_number or kind, minutes=minutes, **where)
+    output.lines(shrunk.rates)
+    if shrunk.test is None:
         say("The anomaly did not appear again, so there is no test. The stored run still proves it.")
         return 3
-    say(f"test: {found.test}")
-    say(f"next: commit it, fix the bug, and type: {command_line(['kingslayer', 'replay', found.test])}")
-    return 130 if found.is_stopped else 0
+    say(f"test: {shrunk.test}")
+    say(f"next: commit it, fix the bug, and type: {command_line(['kingslayer', 'replay', shrunk.test])}")
+    return 130 if shrunk.is_stopped else 0
 
 
 def _shrink_exact(folder: Path, store: Path, kind: str | int, seconds: float, jobs: int, scheduler: str) -> int:
+    """Search for a run's anomaly in the emulator, print the result, and return the exit code."""
     from kingslayer.harness.batch.place import ExecutorConfig
     from kingslayer.harness.batch.shrink import exact_search as search
     from kingslayer.harness.exact.choice import replay_command
 
     executor = ExecutorConfig(jobs if options.is_typed("jobs") else 0, scheduler)
     output.Console()  # shows what it waits for
-    found = search.find(folder, store, partial(say, err=True), kind=kind, seconds=seconds, executor=executor)
-    if found is None:
+    exact_run = search.find(folder, store, partial(say, err=True), kind=kind, seconds=seconds, executor=executor)
+    if exact_run is None:
         say("The anomaly did not appear in the emulator. The stored run still proves it. Try a longer time with --for.")
         return 3
-    say(f"exact run: {replay_command(found)}")
+    say(f"exact run: {replay_command(exact_run)}")
     return 0
 
 

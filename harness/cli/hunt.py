@@ -91,13 +91,15 @@ def hunt(system: str | None, seconds: float, store: Path, as_json: bool, **flags
     fault_names = split_names(faults)
     if faults and not fault_names:
         fault_names = (NONE,)
-    chosen = Hunt(system or default_system(), split_names(workloads), fault_names, values)
+    settings = Hunt(system or default_system(), split_names(workloads), fault_names, values)
+
     executor = ExecutorConfig(flags["jobs"] or 0, flags["scheduler"])
-    tell = partial(say, err=True)
+    log = partial(say, err=True)
     with progress.shown(seconds):
         results = run.run_hunt(
-            chosen, seconds, store, tell, executor=executor, to=flags["to"], known_file=flags["known"]
+            settings, seconds, store, log, executor=executor, to=flags["to"], known_file=flags["known"]
         )
+
     if as_json:
         say(msgspec.json.encode(results).decode())
         return results.exit_code

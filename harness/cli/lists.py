@@ -39,14 +39,15 @@ def systems(chosen: str | None) -> None:
 
 
 def _print_bugs(system: Any) -> None:
+    """Print the bugs that a system can switch on, grouped by the workloads that can find them."""
     from kingslayer.harness.subjects.cluster.session import workloads_for_bug
 
-    bugs: dict[str, dict[str, str]] = {}
+    bugs_by_title: dict[str, dict[str, str]] = {}
     for bug, summary in info_of(system).bugs.items():
-        able = workloads_for_bug(system, bug)
-        title = "any workload" if able == workloads_for_bug(system, None) else f"--workload {' or '.join(able)}"
-        bugs.setdefault(title, {})[bug] = summary
-    for title, summaries in bugs.items():
+        fitting = workloads_for_bug(system, bug)
+        title = "any workload" if fitting == workloads_for_bug(system, None) else f"--workload {' or '.join(fitting)}"
+        bugs_by_title.setdefault(title, {})[bug] = summary
+    for title, summaries in bugs_by_title.items():
         output.lines(["", *textwrap.wrap(f"--option bug=NAME, with {title}:", columns())])
         for bug, summary in summaries.items():
             output.lines(textwrap.wrap(f"  {bug:29}{summary}", columns(), subsequent_indent=" " * 31))
@@ -79,7 +80,10 @@ def nemeses() -> None:
 
 def _print(name: str, summary: str, traits: Mapping[str, Collection[str]]) -> None:
     """Print a name with its summary, and below it the traits that it has."""
-    texts = [f"{name:14} {summary}", *(f"{'':15}{key}: {', '.join(it)}" for key, it in traits.items() if it)]
+    texts = [
+        f"{name:14} {summary}",
+        *(f"{'':15}{key}: {', '.join(values)}" for key, values in traits.items() if values),
+    ]
     output.lines(output.wrapped(text, sys.stdout, 17) for text in texts)
 
 
@@ -90,6 +94,7 @@ def parameters_of(params: type) -> dict[str, str]:
 
 
 def _kind(kind: inspect.Type) -> str:
+    """Describe the values that a type allows, such as "number" or "one|all"."""
     if isinstance(kind, inspect.LiteralType):
         return "|".join(map(str, kind.values))
     if isinstance(kind, inspect.VarTupleType | inspect.ListType):

@@ -96,11 +96,13 @@ def main() -> None:
     if os.environ.get(completion.VARIABLE):
         cli.main(complete_var=completion.VARIABLE)  # click answers the shell, and exits
     code = run_command()
+
     others = [thread for thread in threading.enumerate() if not thread.daemon and thread is not threading.main_thread()]
     for thread in others:
         thread.join(THREAD_S / len(others))
-    runs = sys.modules.get("kingslayer.harness.signals.interrupt")
-    if any(thread.is_alive() for thread in others) or (runs is not None and runs.left):
+    # A command that has not imported this module cannot have left tasks behind.
+    interrupt = sys.modules.get("kingslayer.harness.signals.interrupt")
+    if any(thread.is_alive() for thread in others) or (interrupt is not None and interrupt.left):
         with contextlib.suppress(OSError):
             sys.stdout.flush()
         os._exit(code)
@@ -150,13 +152,13 @@ def _fail(error: HarnessError) -> int:
 
 def _code(error: HarnessError, code: int) -> int:
     """Return the exit code; with --json, print the error as a result first."""
-    own = [*takewhile(lambda word: word != "--", sys.argv)]  # what follows belongs to another command
-    if "--json" in own:
+    own_arguments = [*takewhile(lambda word: word != "--", sys.argv)]  # what follows belongs to another command
+    if "--json" in own_arguments:
         from kingslayer.api.errors import problem_of
         from kingslayer.history.verdict import Summary
 
         output.json_result(Summary.of_problem(problem_of(error, with_hint=True)))
-    if "--bisect" in own:  # for any lower code, git would blame the commit for a mistake in the command
+    if "--bisect" in own_arguments:  # for any lower code, git would blame the commit for a mistake in the command
         from kingslayer.harness.cli.replay import ABORT
 
         return max(code, ABORT)

@@ -40,13 +40,14 @@ def docs(page: str | None) -> None:
     """
     from kingslayer.api.errors import UsageError
 
-    known = pages()
+    by_name = pages()
     if page is None:
-        for name, path in ({FIRST_PAGE: known[FIRST_PAGE]} | known).items():
+        for name, path in ({FIRST_PAGE: by_name[FIRST_PAGE]} | by_name).items():
             if "/" not in name or path.stem == "README":
-                say(f"{name:26}{path.read_text('utf-8').splitlines()[0].lstrip('# ')}")
+                title = path.read_text("utf-8").splitlines()[0].lstrip("# ")
+                say(f"{name:26}{title}")
         return
     name = page.partition("#")[0].removeprefix("../").removeprefix("docs/").removesuffix(".md")
-    if not (found := known.get(MERGED.get(name, name)) or known.get(f"anomalies/{name}")):
+    if not (page_file := by_name.get(MERGED.get(name, name)) or by_name.get(f"anomalies/{name}")):
         raise UsageError(f"the manual has no page {page!r}", "`kingslayer docs` lists the pages")
-    say(found.read_text("utf-8").rstrip())
+    say(page_file.read_text("utf-8").rstrip())

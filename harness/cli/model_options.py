@@ -14,6 +14,7 @@ from kingslayer.harness.cli import output
 
 
 def _amount(_context: click.Context, _option: click.Parameter, text: str | None) -> Fraction | None:
+    """Parse the decimal number of --total-amount exactly."""
     if text is not None and not text.removeprefix("-").replace(".", "", 1).isdecimal():
         raise click.BadParameter(f"{text!r} is not a valid amount; write a decimal number such as 100 or 99.50")
     return None if text is None else Fraction(text)
@@ -36,6 +37,7 @@ def duration(_context: click.Context, option: click.Parameter, text: str | None)
 
 
 def _no_files(_context: click.Context, _option: click.Parameter, folder: str | None) -> None:
+    """Warn that elle-cli's --directory has no effect."""
     if folder:
         output.warn(f"nothing is written to {folder}; --report FILE writes a page with a picture of each anomaly")
 

@@ -39,7 +39,7 @@ def system(name: str, toml: bool, kind: str | None = None, program: bool = False
         raise UsageError(
             f"{name!r} is not a valid system name", "use up to 40 letters, digits and dashes, such as my-db"
         )
-    names = {"name": name, "module": module, "Name": module.title().replace("_", "")}
+    substitutions = {"name": name, "module": module, "Name": module.title().replace("_", "")}
     toml = toml or kind is not None
     folder = BUILT_IN[kind or "register"].template if toml else "python_system"
     if program and kind not in ("lock", "tasks"):
@@ -47,6 +47,7 @@ def system(name: str, toml: bool, kind: str | None = None, program: bool = False
             "--program needs --kind lock or --kind tasks",
             "`kingslayer docs reference-client-program` has a program for a register",
         )
+
     shipped = resources.files("kingslayer.harness") / "templates"
     templates = {template.name: template for template in (shipped / folder).iterdir()}
     if program:  # it keeps the stand-in server, and replaces the description
@@ -55,10 +56,11 @@ def system(name: str, toml: bool, kind: str | None = None, program: bool = False
         Path(name).mkdir()
         for _, template in sorted(templates.items()):
             path = Path(name, template.name.removesuffix(".in").replace("NAME", module))
-            path.write_text(Template(template.read_text(encoding="utf-8")).substitute(names), encoding="utf-8")
+            path.write_text(Template(template.read_text(encoding="utf-8")).substitute(substitutions), encoding="utf-8")
             say(f"wrote {path}")
     except OSError as error:
         raise UsageError(f"cannot create {name}: {error.strerror}", "choose another name or folder") from error
+
     nodes = 3 if kind in (None, "register") else 1
     say(
         f"\nTry it, and then read {'kingslayer.toml' if toml else 'README.md'}:\n  cd {name}\n  pytest "

@@ -114,7 +114,7 @@ def either(seconds: float | None, name: str, value: T, per_second: float = 1.0) 
 
 
 def as_text(declared: Mapping[str, Option], **short: str) -> Callable[[Command], Command]:
-    """Return a decorator that gives a command flags for some options. It gets them as typed, or None.
+    """Return a decorator that adds flags for some options. The command gets each value unparsed, or None.
 
     Args:
         declared: the options by key.
@@ -135,6 +135,7 @@ def as_text(declared: Mapping[str, Option], **short: str) -> Callable[[Command],
 
 
 def _is_shown(option: Option) -> bool:
+    """Return whether an option's help shows its default."""
     return option.kind is not bool and option.default not in (None, "", msgspec.NODEFAULT)
 
 
@@ -162,6 +163,7 @@ def of_run(
 
 
 def _flag(option: Option, default: Any) -> Callable[[Command], Command]:
+    """Return the click decorator that declares the flag of a run option."""
     if option.kind is bool:
         return click.option(f"{option.flag}/--no{option.flag[1:]}", option.key, default=default, help=option.help)
     declare = partial(click.option, *option.flags, option.key, metavar=option.metavar, help=option.help)

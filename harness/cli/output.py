@@ -119,18 +119,18 @@ def result(summary: Summary, history: History, *, title: str = "", command: str 
     """
     from kingslayer.reports.text import explain
 
-    first, *rest = explain(summary, history, columns())
+    headline, *details = explain(summary, history, columns())
     say(f"\n{title}" if title else "")
-    verdict = partial(say, first, fg=_COLOURS.get(summary.verdict, "yellow"), bold=True)
-    verdict()
-    lines(rest)
+    print_verdict = partial(say, headline, fg=_COLOURS.get(summary.verdict, "yellow"), bold=True)
+    print_verdict()
+    lines(details)
     if summary.store:
         report = Path(summary.store) / "report.html"
-        exists = command or report.is_file()  # after a run, it is written next
-        write = f"To write a report, type: kingslayer report {command_line([summary.store])}"
-        say(f"\nreport: {one_line(str(report))}" if exists else f"\n{write}")
+        has_report = command or report.is_file()  # after a run, it is written next
+        how_to_write = f"To write a report, type: kingslayer report {command_line([summary.store])}"
+        say(f"\nreport: {one_line(str(report))}" if has_report else f"\n{how_to_write}")
     if command or summary.anomalies:  # the first line may have left the window
-        verdict()
+        print_verdict()
     if command:
         say(f"replay: {command}")
 

@@ -104,6 +104,7 @@ def replay(path: Path, until: float | None, store: Path, **flags: Any) -> int:
 
 
 def _is_exact(path: Path) -> bool:
+    """Return whether a path is an exact run or its export. Raise UsageError if it is missing, or a Python test."""
     from kingslayer.harness.batch.shrink.failure import read_record
 
     if not path.exists():
@@ -132,6 +133,7 @@ def _replay_exact(path: Path, scratch: Path, store: Path, until: float | None) -
 
 
 def _replay(request: _Request, scratch: Path) -> int:
+    """Repeat a case or a stored run, print the answer, and return the exit code."""
     from kingslayer.harness.findings.cases import read_case
     from kingslayer.harness.replays import repeating
     from kingslayer.harness.run.store import RunFolder
@@ -162,11 +164,11 @@ def _bisect(request: _Request, scratch: Path) -> int:
 
     case = None
     try:
-        found = None if request.path.is_dir() else read_case(as_before_bisecting(request.path, scratch, _log))
-        if found is None or not found.found.hits:
+        loaded = None if request.path.is_dir() else read_case(as_before_bisecting(request.path, scratch, _log))
+        if loaded is None or not loaded.found.hits:
             what = "the rate of this bug is unknown, so no commit could be called good"
             raise UsageError(what, "`kingslayer shrink RUN` measures it, and writes the case to bisect with")
-        case = found
+        case = loaded
         answer = _repeat(case, request, bisecting_in=scratch).answer
     except Interrupted:
         raise
@@ -186,11 +188,15 @@ def _repeat(case: RegressionCase, request: _Request, bisecting_in: Path | None =
     from kingslayer.reports.text import anomaly_lines
 
     case = case._replace(config=on_build(case.config, request.build))
-    starts = [Path()] if request.path.is_dir() else [Path(), request.path.parent]
+    search_folders = [Path()] if request.path.is_dir() else [Path(), request.path.parent]
     if request.path.resolve().is_relative_to(Path.cwd()):  # a repository may have a description in each folder
-        starts.reverse()
+        search_folders.reverse()
     repeat = partial(repeating.until_decided, store=request.store, jobs=request.jobs, seconds=request.seconds, log=_log)
-    project = bisecting.project_on_commit(case.config, *starts) if bisecting_in else project_of(case.config, *starts)
+    project = (
+        bisecting.project_on_commit(case.config, *search_folders)
+        if bisecting_in
+        else project_of(case.config, *search_folders)
+    )
     with chdir(project):
         repetition = bisecting.repeat_on_commit(case, repeat, bisecting_in, _log) if bisecting_in else repeat(case)
 
@@ -206,19 +212,20 @@ def _repeat(case: RegressionCase, request: _Request, bisecting_in: Path | None =
 
 
 def _answer(repetition: Repetition) -> str:
+    """Return the line that says whether the bug is fixed."""
     counts = repetition.counts()
-    before = repetition.case.found.rate
+    earlier_rate = repetition.case.found.rate
     if repetition.answer == "back":
         return f"INVALID: the bug is still there: {counts}."
     if repetition.answer == "not judged":
         why = repetition.why_unjudged(repetition.unjudged[0]) if repetition.unjudged else "the time was over"
         return f"ERROR: too few runs could be judged: {why}"
-    if not before.hits:
+    if not earlier_rate.hits:
         return f"UNKNOWN: the bug appeared in {counts}, so that may be luck."
     if not repetition.rate.tries:
         return "UNKNOWN: no try has put the bug's promise to the test under each of its faults."
 
-    luck = f"By luck, that happens with a probability of {100 * before.luck(repetition.rate.tries):.2g} %"
+    luck = f"By luck, that happens with a probability of {100 * earlier_rate.luck(repetition.rate.tries):.2g} %"
     if repetition.answer == "gone" and any(not sighting.known for sighting in repetition.others):
         return f"INVALID: the bug appeared in {counts}, but the other anomalies may have the same cause."
     if repetition.answer == "gone":
@@ -227,6 +234,7 @@ def _answer(repetition: Repetition) -> str:
 
 
 def _next_command(repetition: Repetition, path: Path) -> str:
+    """Return what the user should do after a replay; "" if there is no advice."""
     from kingslayer.harness.findings.cases import known_line
 
     case = repetition.case

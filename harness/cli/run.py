@@ -201,12 +201,12 @@ def campaign(
             "`kingslayer systems` shows what each system offers, and `kingslayer workloads` what each workload needs",
         )
     plan = batch_of(rows, flags["seeds"], flags["seconds"])
-    order = [*map(combination, rows)]
+    row_order = [*map(combination, rows)]
     outcomes: list[Outcome] = []
 
     def report(results: Results, done: Sequence[Outcome]) -> None:
         outcomes.extend(done)
-        outcomes.sort(key=lambda outcome: (order.index(outcome.combination), outcome.config.seed))
+        outcomes.sort(key=lambda outcome: (row_order.index(outcome.combination), outcome.config.seed))
         if outcomes and not as_json:
             campaign.show(campaign.rows(outcomes))
         try:
@@ -224,8 +224,8 @@ def campaign(
         say(msgspec.json.encode(campaign.rows(outcomes)).decode())
     if not results.is_finished:
         say("Interrupted. The same command resumes the campaign, and repeats runs that were cut short.", err=True)
-    if results.is_finished and (late := {*order} - {outcome.combination for outcome in outcomes}):
-        output.warn(f"the time budget ran out before {len(late)} of {len({*order})} rows had a run")
+    if results.is_finished and (rows_without_run := {*row_order} - {outcome.combination for outcome in outcomes}):
+        output.warn(f"the time budget ran out before {len(rows_without_run)} of {len({*row_order})} rows had a run")
     return results.strict_exit_code
 
 
@@ -249,13 +249,14 @@ def _night(words: tuple[str, ...], store: Path, as_json: bool, flags: dict[str, 
             "give only that file, and list the systems in it; see `kingslayer docs how-to-hunt`",
         )
     context = click.get_current_context()
-    given = {param.opts[0] for param in context.command.params if options.is_typed(param.name or "")}
-    if others := sorted(given - {"systems", "--for", "--jobs", "--scheduler", "--store", "--json"}):
+    typed_flags = {param.opts[0] for param in context.command.params if options.is_typed(param.name or "")}
+    if forbidden := sorted(typed_flags - {"systems", "--for", "--jobs", "--scheduler", "--store", "--json"}):
         raise UsageError(
-            f"{others[0]} cannot be used when a file describes the campaign", f"set the option in {words[0]} instead"
+            f"{forbidden[0]} cannot be used when a file describes the campaign", f"set the option in {words[0]} instead"
         )
-    tell = partial(say, err=True)
-    results = run.run_night(Path(words[0]), store, tell, flags["jobs"], flags["scheduler"], flags["seconds"])
+
+    log = partial(say, err=True)
+    results = run.run_night(Path(words[0]), store, log, flags["jobs"], flags["scheduler"], flags["seconds"])
     if as_json:
         say(msgspec.json.encode(results).decode())
     else:

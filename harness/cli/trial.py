@@ -50,9 +50,10 @@ def trial(system: str | None, nodes: int | None, **flags: Any) -> int:
         config = replace(config, nodes=info.nodes_min)  # more nodes would hide that a request was lost
     elif not count:
         config = replace(config, nodes=max(NODES, info.nodes_min))
+
     tried = try_system(config, output.Console())
     output.lines(line for calls in tried for line in describe(calls))
-    count = sum(len(found) for calls in tried for found in calls.mistakes.values())
+    count = sum(len(mistakes) for calls in tried for mistakes in calls.mistakes.values())
     say()
     if count:
         say(f"{count} {'mistake' if count == 1 else 'mistakes'} found", fg="red", bold=True)
@@ -88,7 +89,8 @@ def _promise_lines(promised: Mapping[Promise, str]) -> list[str]:
 
 
 def _wrapped(status: str, text: str) -> list[str]:
-    first = f"  {status}".ljust(_INDENT)
+    """Return a message as wrapped lines, with a status such as "ok" in the margin of the first."""
+    margin = f"  {status}".ljust(_INDENT)
     head, *quoted = text.splitlines() or [""]  # further lines are a program's output
-    lines = textwrap.wrap(head, _COLUMNS, initial_indent=first, subsequent_indent=" " * _INDENT)
+    lines = textwrap.wrap(head, _COLUMNS, initial_indent=margin, subsequent_indent=" " * _INDENT)
     return lines + [" " * _INDENT + line for line in quoted]
