@@ -165,17 +165,20 @@ class ContainerFault:
             self.__exit__(None)
 
     def _leave(self) -> None:
+        """Tell the fault's thread to heal, and wait until the thread has ended."""
         self._left.set_result(None)
         self._thread.join()
 
     async def _hold(self) -> None:
+        """Inject the fault, keep it until the `with` block is left, and heal it. This runs in the fault's thread."""
         try:
             async with self._steps as evidence:
                 self._verified.set_result(evidence)
                 await asyncio.wrap_future(self._left)
             self._healed.set_result(None)
         except BaseException as error:
-            (self._healed if self._verified.done() else self._verified).set_exception(error)
+            pending = self._healed if self._verified.done() else self._verified
+            pending.set_exception(error)
 
 
 def _briefly(function: Callable[[], T]) -> T:
@@ -197,15 +200,15 @@ def name_of(given: Any) -> str:
             wrapped = given.get_wrapped_container()
         except Exception:  # its class depends on the version of testcontainers
             wrapped = None
-    found = getattr(wrapped, "id", None) or getattr(wrapped, "ID", None)  # ID: from DockerCompose.get_container
-    if not isinstance(found, str):
+    container_id = getattr(wrapped, "id", None) or getattr(wrapped, "ID", None)  # ID: from DockerCompose.get_container
+    if not isinstance(container_id, str):
         raise UsageError(
             f"containers() got an object of type {type(given).__name__}, which is neither a name "
             "nor a started container",
             'pass each container as a separate argument, such as containers("db", "api"); start a testcontainers '
             "object before you pass it",
         )
-    return found
+    return container_id
 
 
 def _check_range(name: str, value: object, low: float, high: float) -> None:

@@ -95,8 +95,8 @@ def running_now(names: Sequence[str], project: str = "", label: str = "") -> lis
     Raises:
         ClusterError: the Docker engine cannot be used.
     """
-    if not isinstance(why := engine.look(), str):
-        raise ClusterError(why.reason, why.remedy)
+    if not isinstance(probe := engine.look(), str):
+        raise ClusterError(probe.reason, probe.remedy)
     return choose(look(), names, project, label)
 
 
@@ -119,31 +119,33 @@ def choose(up: Sequence[Container], names: Sequence[str], project: str, label: s
             for container in fitting
             if key in container.labels and (not has_value or container.labels[key] == value)
         ]
+
     where = (project and f" in the project {project!r}") + (label and f" with the label {label!r}")
     hint = (
         f"start the container, or choose a running one: {_list(up)}"
         if up
         else "start your containers first; none is running"
     )
-    regular = [
-        container for container in fitting if container.labels.get(ONE_OFF) != "True"
-    ]  # not those of `compose run`
+    # Containers of `compose run` are chosen only by their name or id.
+    regular = [container for container in fitting if container.labels.get(ONE_OFF) != "True"]
     if not names:
         if not regular:
             raise UsageError(f"no container is running{where}", hint)
         return regular
+
     chosen: dict[str, Container] = {}
     for name in names:
-        found = {container.id: container for container in fitting if container.is_called(name)}
-        found |= {container.id: container for container in regular if container.labels.get(SERVICE) == name}
-        if not found:
+        matches = {container.id: container for container in fitting if container.is_called(name)}
+        matches |= {container.id: container for container in regular if container.labels.get(SERVICE) == name}
+        if not matches:
             raise UsageError(f"no container or compose service {name!r} is running{where}", hint)
-        if len({(container.labels.get(PROJECT), container.labels.get(SERVICE)) for container in found.values()}) > 1:
+        services = {(container.labels.get(PROJECT), container.labels.get(SERVICE)) for container in matches.values()}
+        if len(services) > 1:
             raise UsageError(
-                f"{name!r} is ambiguous, because it matches several containers: {_list([*found.values()])}",
+                f"{name!r} is ambiguous, because it matches several containers: {_list([*matches.values()])}",
                 "add project=… to choose a compose project, or give a container id",
             )
-        chosen |= found
+        chosen |= matches
     return list(chosen.values())
 
 
@@ -157,7 +159,7 @@ def _list(containers: Sequence[Container]) -> str:
 
 
 def running(containers: list[Container]) -> list[Container]:
-    """Return these containers.
+    """Return these containers, after checking that each is running.
 
     Raises:
         FaultError: one of them does not run.

@@ -57,7 +57,7 @@ async def helper_of(target: Container, what: Literal["links", "clock"]) -> Async
         options += [f"--pid=container:{target.id}", "--cap-add=SYS_PTRACE", "--network=none"]
         options += ["--security-opt=apparmor=unconfined"]  # Docker's profile may trace only processes that have it, too
         parts = ["foreign_server", "clock"]
-    killed = False
+    helper_died = False
     try:
         async with helper(target.name, options, parts) as node:
             try:
@@ -66,9 +66,10 @@ async def helper_of(target: Container, what: Literal["links", "clock"]) -> Async
                 try:
                     await node.wipe()
                 except AgentGone:
-                    killed = True
+                    helper_died = True
     finally:
-        if killed and same_start(target, *look_at([target])):
+        # A new helper undoes the changes of a dead one, unless they have ended with the target.
+        if helper_died and same_start(target, *look_at([target])):
             async with helper(target.name, options, parts) as successor:
                 await successor.wipe()
 

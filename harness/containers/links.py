@@ -102,7 +102,8 @@ def links_between(these: Sequence[Container], those: Sequence[Container]) -> dic
             f"there is no network link between {names} for the fault to act on",
             "choose at least two different containers that share a Docker network",
         )
-    linked = {name for link in links.values() for name, _ in link}
+
+    linked = {name for pairs in links.values() for name, _ in pairs}
     if these == those and (alone := [container.name for container in these if container.name not in linked]):
         raise UsageError(
             f"{alone[0]} shares no network with the other containers", "leave this container out of the fault"
@@ -127,11 +128,13 @@ async def link_fault(
         await asyncio.gather(*(node.agent.call("foreign_links.prepare") for node in sources))
         for network in networks:
             await network.wait_open(CUT, "test packets are lost even before the fault")
+
         wanted = {"loss": 1.0} if effects is CUT else effects.effects()
         await asyncio.gather(
             *(node.agent.call("foreign_links.shape", sources=ips, effects=wanted) for node, ips in sources.items())
         )
         yield {network.name: await network.verify(effects, "the fault did not take effect") for network in networks}
+
         require_same_start(targets, look_at(targets))
         for network in networks:
             await network.verify(effects, "the fault did not last")
@@ -150,10 +153,11 @@ async def _between(
     """Start a helper for each container that has a link to the other group."""
     by_name = {container.name: container for container in (*these, *those)}
     links = links_between(these, those)
-    peers: dict[str, set[str]] = {}
+    source_ips: dict[str, set[str]] = {}
     for source, name in (link for pairs in links.values() for link in pairs):
-        peers.setdefault(name, set()).update(by_name[source].addresses.values())
-    nodes = {node.name: node for node in await enter_all(stack, (helper_of(by_name[name], "links") for name in peers))}
+        source_ips.setdefault(name, set()).update(by_name[source].addresses.values())
+    helpers = await enter_all(stack, (helper_of(by_name[name], "links") for name in source_ips))
+    nodes = {node.name: node for node in helpers}
     networks = [
         ContainerNetwork(
             network,
@@ -162,7 +166,7 @@ async def _between(
         )
         for network, pairs in links.items()
     ]
-    return {nodes[name]: sorted(ips) for name, ips in peers.items()}, networks
+    return {nodes[name]: sorted(ips) for name, ips in source_ips.items()}, networks
 
 
 async def _around(stack: AsyncExitStack, target: Container) -> tuple[Sources, list[ContainerNetwork]]:

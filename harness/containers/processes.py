@@ -63,7 +63,10 @@ def check_kill(target: Container, up: Sequence[Container]) -> None:
             f"{target.name} was started with --rm, so a kill would remove it", "start it without --rm, or use pause()"
         )
     for other in up:
-        if any(target.is_called(mode.partition("container:")[2]) for mode in (other.network_mode, other.pid_mode)):
+        shares_namespace = any(
+            target.is_called(mode.partition("container:")[2]) for mode in (other.network_mode, other.pid_mode)
+        )
+        if shares_namespace:
             if engine_runs.LABEL in other.labels:
                 raise UsageError(
                     f"killing {target.name} would also end the other fault that is active on this container",
@@ -88,17 +91,17 @@ async def _stopped(targets: Sequence[Container], inject: str, state: str, heal: 
     guard = await LocalProgram.start(["sh", "-c", GUARD, "guard", inject, heal, *(target.id for target in targets)])
     open_programs.add(guard)
 
-    async def others_than(wanted: str) -> list[str]:
+    async def not_in_state(wanted: str) -> list[str]:
         return [f"{container.name} is {container.state}" for container in look_at(targets) if container.state != wanted]
 
     async def wait_for(wanted: str, what: str) -> None:
-        await until(lambda: others_than(wanted), what, guard.last_words().partition("\n")[0] or "see `docker logs`")
+        await until(lambda: not_in_state(wanted), what, guard.last_words().partition("\n")[0] or "see `docker logs`")
 
     try:
         await guard.readline()
         await wait_for(state, f"the {inject} did not take effect")
         yield {target.name: state for target in targets}
-        if wrong := await others_than(state):
+        if wrong := await not_in_state(state):
             raise FaultError(
                 f"the {inject} did not last until the end of its `with` block: {'; '.join(wrong)}",
                 "run `docker events` to see what changed the container's state",

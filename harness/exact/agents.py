@@ -58,6 +58,7 @@ class ForkedAgent:
 
 
 def _become_node(connection: int) -> NoReturn:
+    """In a forked child, enter new namespaces and run the agent, with `connection` as stdin and stdout."""
     try:
         os.setsid()
         for number in (0, 1):
@@ -66,6 +67,7 @@ def _become_node(connection: int) -> NoReturn:
         LIBC.prctl(PR_SET_NAME, NAME.encode(), 0, 0, 0)
         call("unshare", NAMESPACES)
         call("mount", b"none", b"/", None, ALL_PRIVATE, None)
+        # Only the children of this process are in the new PID namespace.
         if os.fork():
             os.wait()
         else:

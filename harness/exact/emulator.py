@@ -87,7 +87,8 @@ def identity() -> str:
 
 def free_mb(meminfo: Path = MEMINFO) -> int:
     """Return the memory that this host has available."""
-    return int(meminfo.read_text().partition("MemAvailable:")[2].split()[0]) >> 10
+    available_kb = int(meminfo.read_text().partition("MemAvailable:")[2].split()[0])
+    return available_kb >> 10
 
 
 def require_memory(meminfo: Path = MEMINFO) -> None:
@@ -119,10 +120,13 @@ class Guest:
         for name, copy in ((parts.kernel, kernel), (parts.initramfs, initramfs)):
             with images.opened(name) as image:
                 copy.write(image.read(images.size_of(name)))
-        layers = [stack.enter_context(images.opened(name)) for name in msgspec.structs.astuple(parts)[2:]]
+        layer_names = msgspec.structs.astuple(parts)[2:]
+        layers = [stack.enter_context(images.opened(name)) for name in layer_names]
+        # A base has only two of the four layers. Empty disks stand in for the others.
         layers += [_unnamed(stack, SLOT_BYTES) for _ in range(4 - len(layers))]
         ram = stack.enter_context(memory.open("rb"))
         ours, theirs = map(stack.enter_context, socket.socketpair())
+
         sharing = "share=off,readonly=on,rom=off" if isinstance(parts, GuestImages) else "share=on"
         firmware = tools.files_of(tools.QEMU) / "usr/share"
         argv = [
@@ -135,6 +139,7 @@ class Guest:
             "-drive", f"if=none,format=qcow2,file.locking=off,file.filename={_path(state)}",
             "-chardev", f"socket,id=qmp,fd={theirs.fileno()}", "-mon", "qmp,mode=control",
         ]  # fmt: skip
+
         passed = (self.box, self._console, kernel, initramfs, *layers, ram, state)
         self._process = subprocess.Popen(  # noqa: S603
             argv, stdin=subprocess.DEVNULL, stdout=self._errors, stderr=self._errors, start_new_session=True,
@@ -144,12 +149,13 @@ class Guest:
         )  # fmt: skip
         stack.enter_context(self._process)
         stack.callback(self._process.kill)
+
         theirs.close()
         ours.settimeout(ANSWER_S)
         self._socket = ours
         self._answers = stack.enter_context(ours.makefile("rb"))
         self._said = 0
-        self._heard = (time.monotonic(), 0.0)
+        self._heard = (time.monotonic(), 0.0)  # the time and QEMU's CPU time at the last progress
         self.ask("qmp_capabilities")
         # Memory and disks are files, so the saved state need not hold them.
         self.ask("migrate-set-capabilities", capabilities=[{"capability": "x-ignore-shared", "state": True}])
@@ -173,15 +179,15 @@ class Guest:
 
     def monitor(self, line: str) -> None:
         """Do a command of QEMU's monitor that prints only errors."""
-        if told := self.ask("human-monitor-command", **{"command-line": line}).strip():
-            raise self._failure(f"the emulator (QEMU) rejected the monitor command {line}: {told}")
+        if error := self.ask("human-monitor-command", **{"command-line": line}).strip():
+            raise self._failure(f"the emulator (QEMU) rejected the monitor command {line}: {error}")
 
     def is_running(self) -> bool:
         """Return False if the guest stands still."""
         return bool(self.ask("query-status")["running"])
 
     def check(self, said: int = 0) -> None:
-        """Check that the guest is well. `said` grows while it makes progress.
+        """Check that the guest is healthy. `said` is a counter that grows while the guest makes progress.
 
         Raises:
             ClusterError: it has ended, hangs, or has run out of memory.
@@ -202,7 +208,8 @@ class Guest:
     def cpu_s(self) -> float:
         """Return the CPU time of QEMU."""
         with contextlib.suppress(OSError):
-            ticks = Path(f"/proc/{self._process.pid}/stat").read_bytes().rpartition(b")")[2].split()[11:13]
+            fields_after_name = Path(f"/proc/{self._process.pid}/stat").read_bytes().rpartition(b")")[2].split()
+            ticks = fields_after_name[11:13]  # utime, stime
             return sum(map(int, ticks)) / os.sysconf("SC_CLK_TCK")
         return 0.0
 
@@ -247,6 +254,7 @@ def restored(parts: GuestImages, instruction_ns: int) -> Iterator[Guest]:
 
 
 def _boot(parts: Base, memory: Path, state: Path) -> None:
+    """Boot a guest until it stops to wait for its job, and save it in the files `memory` and `state`."""
     with progress("booting the guest, once for this image"), contextlib.ExitStack() as stack:
         memory.touch()
         os.truncate(memory, MEMORY_MB << 20)
@@ -265,12 +273,12 @@ def _boot(parts: Base, memory: Path, state: Path) -> None:
 def _disks(layers: Sequence[IO[bytes]], box: IO[bytes]) -> Iterator[str]:
     """Yield the options of the disks. They are persistent memory: a block device would answer in the host's time."""
     for slot, file in enumerate((*layers, box)):
-        backend, device = ("", "") if file is box else (",readonly=on", ",unarmed=on")
+        backend_flags, device_flags = ("", "") if file is box else (",readonly=on", ",unarmed=on")
         yield from (
             "-object",
-            f"memory-backend-file,id=d{slot},size={SLOT_BYTES},share=on,mem-path={_path(file)}{backend}",
+            f"memory-backend-file,id=d{slot},size={SLOT_BYTES},share=on,mem-path={_path(file)}{backend_flags}",
         )
-        yield from ("-device", f"nvdimm,memdev=d{slot},slot={slot}{device}")
+        yield from ("-device", f"nvdimm,memdev=d{slot},slot={slot}{device_flags}")
 
 
 def _unnamed(stack: contextlib.ExitStack, size: int = 0) -> IO[bytes]:

@@ -79,16 +79,16 @@ def keep(path: Path, expected: str = "") -> str:
     """Move a file into the cache, and return its name there.
 
     Raises:
-        ValueError: that would not be the `expected` one.
+        ValueError: the name differs from `expected`.
     """
     with path.open("rb") as file:
-        name = hashlib.file_digest(file, "sha256").hexdigest()
+        digest = hashlib.file_digest(file, "sha256").hexdigest()
     size = path.stat().st_size
-    if expected not in ("", f"{name}-{size}"):
+    if expected not in ("", f"{digest}-{size}"):
         raise ValueError(f"the content of the disk image {expected[:12]} does not match its checksum")
     os.truncate(path, max(size, SLOT_BYTES))
-    path.rename(folder() / f"{name}-{size}")
-    return f"{name}-{size}"
+    path.rename(folder() / f"{digest}-{size}")
+    return f"{digest}-{size}"
 
 
 def size_of(name: str) -> int:
@@ -120,7 +120,7 @@ def layer(what: str, sources: Files, more: Callable[[], Files] = dict, compiled:
     """Return the name of a layer. The same files give the same layer, whatever their times and owners.
 
     Args:
-        what: it holds; for messages.
+        what: describes the layer in messages.
         sources: its files.
         more: returns further files, which follow from the sources and take long to find.
         compiled: a folder of the guest whose Python modules are compiled. The guest would take a hundred times as long.
@@ -146,8 +146,8 @@ def layer(what: str, sources: Files, more: Callable[[], Files] = dict, compiled:
             os.chmod(parent, 0o755)  # noqa: S103
             for name in names if parent.endswith("__pycache__") else ():
                 os.chmod(Path(parent, name), 0o644)
-        plain = ["--quiet", "-T0", "--all-root", "-x-1", "-Uclear"]
-        tools.call([*tools.command("mkfs.erofs"), *plain, partial / "layer", root], what)
+        reproducible_flags = ["--quiet", "-T0", "--all-root", "-x-1", "-Uclear"]
+        tools.call([*tools.command("mkfs.erofs"), *reproducible_flags, partial / "layer", root], what)
         return partial / "layer"
 
     return once(what, sources, build)
@@ -166,27 +166,27 @@ def tree(source: Path, at: str, skip: Callable[[Path], bool] = lambda path: Fals
 
     A link to a file outside is replaced by that file. Compiled Python modules are left out.
     """
-    found: dict[str, Path | SymbolicLink] = {at: source} if at else {}
+    entries: dict[str, Path | SymbolicLink] = {at: source} if at else {}
     top = source.resolve()
     for parent, folders, names in os.walk(source):
         folders[:] = [name for name in folders if name != "__pycache__" and not skip(Path(parent, name))]
         for path in (Path(parent, name) for name in (*folders, *names)):
-            place = f"{at}{str(path)[len(str(source)) :]}"
+            guest_path = f"{at}{str(path)[len(str(source)) :]}"
             if skip(path):
                 continue
             if path.is_symlink() and (target := Path(os.path.realpath(path))).is_relative_to(top):
-                found[place] = SymbolicLink(os.path.relpath(target, os.path.realpath(parent)))
+                entries[guest_path] = SymbolicLink(os.path.relpath(target, os.path.realpath(parent)))
             elif path.is_symlink() and path.is_dir():
-                found[place] = SymbolicLink(str(target))
+                entries[guest_path] = SymbolicLink(str(target))
             elif path.is_file() or path.is_dir():
-                found[place] = path
-    return found
+                entries[guest_path] = path
+    return entries
 
 
 def usage() -> tuple[int, int]:
     """Return the number of images and saved guests in the cache, and their bytes."""
-    found = [path.stat().st_blocks * 512 for path in _stored()]
-    return len(found), sum(found)
+    sizes = [path.stat().st_blocks * 512 for path in _stored()]
+    return len(sizes), sum(sizes)
 
 
 def clean() -> list[str]:
@@ -199,11 +199,13 @@ def clean() -> list[str]:
 
 
 def _stored() -> list[Path]:
-    found = folder().glob("*-*")
-    return [path for path in found if not path.is_symlink()]
+    """Return the images and saved guests in the cache."""
+    entries = folder().glob("*-*")
+    return [path for path in entries if not path.is_symlink()]
 
 
 def _remove(unused_s: float) -> None:
+    """Remove the images that were unused for more than `unused_s`, and the links that then dangle."""
     for path in _stored():
         if time.time() - path.stat().st_mtime > unused_s:
             path.unlink()

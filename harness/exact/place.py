@@ -42,18 +42,18 @@ class Inputs(msgspec.Struct, frozen=True, kw_only=True):
 
 def base() -> Base:
     """Return the images that all runs of this kingslayer share. What is missing is fetched, built and booted."""
-    fetched = (tools.QEMU, tools.KERNEL, tools.PROGRAMS)
+    packages = (tools.QEMU, tools.KERNEL, tools.PROGRAMS)
     names = {}
-    built = (system_files.kernel, system_files.initramfs, system_files.system, system_files.own)
-    with progress.steps(len(fetched) + len(built) + 1) as advance:
-        for part in fetched:  # always all: the job records what was asked for
+    builders = (system_files.kernel, system_files.initramfs, system_files.system, system_files.own)
+    with progress.steps(len(packages) + len(builders) + 1) as advance:
+        for part in packages:  # always all: the job records what was asked for
             tools.files_of(part)
             advance()
-        for name, build in zip(Base.__struct_fields__, built, strict=True):
+        for name, build in zip(Base.__struct_fields__, builders, strict=True):
             names[name] = build()
             advance()
-        emulator.booted(found := Base(**names))
-    return found
+        emulator.booted(base_images := Base(**names))
+    return base_images
 
 
 def parts_of(job: SandboxJob, shared: Base) -> GuestImages:
@@ -110,11 +110,12 @@ class GuestProgram:
         self._is_stopped = False
         self._has_history = False
         self._is_recorded = False
-        self._is_wanted = False
+        self._is_keep_pending = False
 
     def write(self, data: bytes) -> None:
+        """Note a STOP or KEEP message from the harness. `readline` acts on it."""
         self._is_stopped |= data == messages.STOP and not self._is_recorded
-        self._is_wanted |= data == messages.KEEP
+        self._is_keep_pending |= data == messages.KEEP
 
     async def readline(self) -> bytes:
         """Return the guest's next message.
@@ -129,8 +130,8 @@ class GuestProgram:
                     raise Interrupted("the run was stopped within its first second, so there is no history to check")
                 return messages.encode(messages.Recorded(is_stopped=True, failure=None))
             if not self._read():
-                if self._is_wanted and not self._guest.is_running():
-                    self._is_wanted = False
+                if self._is_keep_pending and not self._guest.is_running():
+                    self._is_keep_pending = False
                     os.pwrite(self._guest.box.fileno(), box.SET, box.KEEP_AT)
                     self._guest.ask("cont")
                 self._guest.check(self._at)

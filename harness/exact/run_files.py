@@ -27,26 +27,27 @@ def servers(job: SandboxJob) -> str:
 
 def files(job: SandboxJob) -> str:
     """Return the name of the layer with the user's files, and the programs, libraries and packages that they use."""
-    found = {**_at_their_paths(job.user_files), **dict(_programs(job))}
-    own = [*found.values(), *(Path(name) for name in job.server_files if name.endswith(".py"))]
-    paths = [path for path in own if isinstance(path, Path) and path.is_file()]
+    user_files = {**_at_their_paths(job.user_files), **dict(_programs(job))}
+    sources = [*user_files.values(), *(Path(name) for name in job.server_files if name.endswith(".py"))]
+    paths = [path for path in sources if isinstance(path, Path) and path.is_file()]
     packages = system_files.installed(_distributions(path for path in paths if path.suffix == ".py"))
 
     def libraries() -> Files:
         return system_files.libraries_of(filter(_is_elf, [*paths, *packages.values()]))
 
-    return images.layer("the guest's copy of your files", {**found, **packages}, libraries, system_files.SITE)
+    return images.layer("the guest's copy of your files", {**user_files, **packages}, libraries, system_files.SITE)
 
 
 def _at_their_paths(names: Iterable[str]) -> dict[str, Path | SymbolicLink]:
-    found: dict[str, Path | SymbolicLink] = {}
+    """Return files and folders of this host as the content of a layer, at the same paths in the guest."""
+    content: dict[str, Path | SymbolicLink] = {}
     for name in names:
-        found |= images.tree(Path(name), _in_guest(name))
-    return found
+        content |= images.tree(Path(name), _in_guest(name))
+    return content
 
 
 def _in_guest(path: str) -> str:
-    """Return a path without Debian's links into /usr, which would hide it."""
+    """Map /bin, /sbin, /lib and /lib64 into /usr. In Debian they are links, which would hide a file below them."""
     return re.sub(r"^/(?=(s?bin|lib|lib64)/)", "/usr/", path)
 
 
@@ -54,15 +55,16 @@ def _programs(job: SandboxJob) -> Iterator[tuple[str, Path]]:
     """Yield the programs of this host that a description's commands begin with, unless the guest has its own."""
     if not job.config.system.endswith(".toml"):
         return
-    its_own = {"python", "python3", *(path.name for path in tools.files_of(tools.PROGRAMS).glob("usr/*bin/*"))}
+    guest_programs = {"python", "python3", *(path.name for path in tools.files_of(tools.PROGRAMS).glob("usr/*bin/*"))}
     for word in _first_words(read_toml(Path(job.config.system), dict[str, Any])):
         if word.startswith("/") and shutil.which(word):
             yield _in_guest(word), Path(word)
-        elif "/" not in word and word not in its_own and (found := shutil.which(word)):
-            yield f"/usr/local/bin/{word}", Path(found)
+        elif "/" not in word and word not in guest_programs and (host_path := shutil.which(word)):
+            yield f"/usr/local/bin/{word}", Path(host_path)
 
 
 def _first_words(value: object) -> Iterator[str]:
+    """Yield the first word of each string in a TOML value. In a list, only the first item counts."""
     match value:
         case dict():
             for item in value.values():
@@ -78,8 +80,8 @@ def _distributions(modules: Iterable[Path]) -> list[str]:
     names = {name for path in modules for name in _IMPORT.findall(path.read_text(errors="replace"))}
     if not (names := names - sys.stdlib_module_names - {"kingslayer"}):
         return []
-    known = metadata.packages_distributions()
-    return sorted({path for name in names for path in known.get(name, ())} - {*system_files.DISTRIBUTIONS})
+    providers = metadata.packages_distributions()
+    return sorted({dist for name in names for dist in providers.get(name, ())} - {*system_files.DISTRIBUTIONS})
 
 
 def _is_elf(path: Path) -> bool:

@@ -95,9 +95,10 @@ def system() -> str:
 
     def more() -> Files:
         programs = tree(debian, "", lambda path: path.parent == debian / "usr/share" and path.name != "iproute2")
-        ours = libraries_of(path for path in python.values() if isinstance(path, Path) and _is_program(path))
-        is_newer = tuple(map(int, platform.libc_ver()[1].split(".")[:2])) > tools.LIBC
-        return {**programs, **ours} if is_newer else {**ours, **programs}  # a newer C library serves both
+        host_libraries = libraries_of(path for path in python.values() if isinstance(path, Path) and _is_program(path))
+        has_newer_libc = tuple(map(int, platform.libc_ver()[1].split(".")[:2])) > tools.LIBC
+        # The newer C library wins, because it serves both Debian's programs and this Python.
+        return {**programs, **host_libraries} if has_newer_libc else {**host_libraries, **programs}
 
     settings: Files = {
         "/etc/passwd": b"root:x:0:0::/root:/bin/sh\n",
@@ -131,19 +132,20 @@ def installed(names: Iterable[str]) -> dict[str, Path]:
             continue
         seen.add(name)
         with contextlib.suppress(metadata.PackageNotFoundError):
-            found = metadata.distribution(name)
+            distribution = metadata.distribution(name)
             waiting += [
                 re.split(r"[^\w.-]", requirement)[0]
-                for requirement in found.requires or ()
+                for requirement in distribution.requires or ()
                 if "extra" not in requirement
             ]
-            home = str(found.locate_file(""))
-            for line in (found.read_text("RECORD") or "").splitlines():
-                file = line.rsplit(",", 2)[0]
-                is_record = ".dist-info/" in file and not file.endswith("/METADATA")
-                is_left_out = is_record or file.startswith("..") or "/tests/" in file
-                if not (is_left_out or _NEEDLESS.fullmatch(file)) and os.path.isfile(f"{home}/{file}"):
-                    files[f"{SITE}/{file}"] = Path(home, file)
+
+            site_folder = str(distribution.locate_file(""))
+            for line in (distribution.read_text("RECORD") or "").splitlines():
+                file = line.rsplit(",", 2)[0]  # a line is "path,hash,size"
+                is_install_record = ".dist-info/" in file and not file.endswith("/METADATA")
+                is_left_out = is_install_record or file.startswith("..") or "/tests/" in file
+                if not (is_left_out or _NEEDLESS.fullmatch(file)) and os.path.isfile(f"{site_folder}/{file}"):
+                    files[f"{SITE}/{file}"] = Path(site_folder, file)
     return files
 
 
@@ -152,19 +154,19 @@ def libraries_of(programs: Iterable[Path]) -> dict[str, Path]:
     paths = sorted({os.path.realpath(path) for path in programs})
     argv = ["ldd", *paths]
     env = os.environ | {"LC_ALL": "C"}
-    told = subprocess.run(argv, capture_output=True, errors="replace", env=env).stdout if paths else ""  # noqa: S603
-    found = {Path(match["name"] or match["path"]).name: Path(match["path"]) for match in LIBRARY.finditer(told)}
-    return {f"{LIBRARIES}/{name}": path for name, path in found.items() if os.path.realpath(path) not in paths}
+    output = subprocess.run(argv, capture_output=True, errors="replace", env=env).stdout if paths else ""  # noqa: S603
+    by_name = {Path(match["name"] or match["path"]).name: Path(match["path"]) for match in LIBRARY.finditer(output)}
+    return {f"{LIBRARIES}/{name}": path for name, path in by_name.items() if os.path.realpath(path) not in paths}
 
 
 def _python() -> Files:
     """Return this Python with its standard library and DISTRIBUTIONS."""
     library = Path(sysconfig.get_path("stdlib"))
-    at = str(Path(PYTHON).parents[1] / library.relative_to(sys.base_prefix))
+    guest_stdlib = str(Path(PYTHON).parents[1] / library.relative_to(sys.base_prefix))
     return {
         PYTHON: Path(sys.executable).resolve(),
-        **tree(library, at, _is_needless),
-        f"{at}/sitecustomize.py": f"import sys\nsys.path.append({SITE!r})\n".encode(),
+        **tree(library, guest_stdlib, _is_needless),
+        f"{guest_stdlib}/sitecustomize.py": f"import sys\nsys.path.append({SITE!r})\n".encode(),
         **installed(DISTRIBUTIONS),
         f"{SITE}/cython.py": b"from Cython.Shadow import *\n",
         f"{SITE}/Cython/Shadow.py": Path(str(metadata.distribution("Cython").locate_file("Cython/Shadow.py"))),
@@ -197,6 +199,7 @@ def _modules(files: Path) -> Iterator[bytes]:
 
 def _cpio(name: str, kind: int, data: bytes = b"") -> bytes:
     """Return an entry of an archive in the kernel's format, newc."""
+    # inode, mode, uid, gid, links, mtime, size, four device numbers, length of the name, checksum
     fields = (0, kind | 0o755, 0, 0, 1, 0, len(data), 0, 0, 0, 0, len(name) + 1, 0)
     head = b"070701" + b"".join(b"%08X" % field for field in fields) + name.encode() + b"\0"
     return b"".join(part + bytes(-len(part) % 4) for part in (head, data))

@@ -29,10 +29,10 @@ class _WithDependencies(NamedTuple):
         return str(Packages(SUITE, self.names))
 
     def fetch(self, folder: Path) -> Sequence[Path]:
-        found = Packages(SUITE, self.names).fetch_all(folder)
-        first = next(path for path in found if path.name.startswith(f"{self.names[0]}_"))
-        require_version(Server(self.names[0], self.version, ()), first)
-        return [path for path in found if re.match(self.kept, path.name)]
+        packages = Packages(SUITE, self.names).fetch_all(folder)
+        main_package = next(path for path in packages if path.name.startswith(f"{self.names[0]}_"))
+        require_version(Server(self.names[0], self.version, ()), main_package)
+        return [path for path in packages if re.match(self.kept, path.name)]
 
 
 def _pinned(name: str, version: str, *packages: str, kept: str = "") -> Server:

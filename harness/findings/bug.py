@@ -117,10 +117,11 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
             faults &= with_plain_families(anomaly.circumstances.earlier_faults)
 
         # Beside a late request, the others are only one of several ways to end the hold.
-        late = [name for name in requests if name.startswith(LATE)]
+        late_requests = [name for name in requests if name.startswith(LATE)]
+        # A family that another one implies is dropped, such as `kill` beside `power`.
         return replace(
             self,
-            requests=tuple(sorted(late or requests)),
+            requests=tuple(sorted(late_requests or requests)),
             faults=tuple(sorted(name for name in faults if name not in with_plain_families(faults - {name}))),
         )
 

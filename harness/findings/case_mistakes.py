@@ -39,8 +39,8 @@ def check_keys(path: Path, table: object, valid: Collection[str]) -> None:
 
 def check_names(path: Path, bug: Bug) -> None:
     """Raise UsageError for an unknown name in [bug]. No anomaly could match it, so the bug would seem fixed."""
-    of_table = [name for name in bug.promises if not name.startswith(OTHER)]
-    _check(path, "promises", of_table, [row.name for row in promise_table()])
+    table_promises = [name for name in bug.promises if not name.startswith(OTHER)]
+    _check(path, "promises", table_promises, [row.name for row in promise_table()])
     _check(path, "faults", bug.faults, FAMILIES)
     _check(path, "requests", bug.requests, [*_REQUESTS, *(LATE + name for name in _REQUESTS)])
     if bug.published:
@@ -50,8 +50,8 @@ def check_names(path: Path, bug: Bug) -> None:
 
     # Some checkers name the promise of their anomaly, so its row need not list the kind.
     unknown = [kind for kind in bug.kinds if plain_name(kind) not in kinds()]
-    of_promises = [kind for row in promise_table() if row.name in of_table for kind in row.broken_by]
-    _check(path, "kinds", unknown, of_promises or kinds())
+    kinds_of_promises = [kind for row in promise_table() if row.name in table_promises for kind in row.broken_by]
+    _check(path, "kinds", unknown, kinds_of_promises or kinds())
 
 
 def _has_own_kinds(promise: str) -> bool:
@@ -85,6 +85,7 @@ def line_number(path: Path, key: str, phrases: Sequence[str] = ()) -> int:
 
 
 def _check(path: Path, key: str, names: Sequence[str], valid: Collection[str]) -> None:
+    """Raise UsageError, with the line number, for the first name under `key` that is not valid."""
     for name in names:
         if name not in valid:
             what = f"{path}:{line_number(path, key, [name])}: unknown name {name!r} in `{key}`"
