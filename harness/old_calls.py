@@ -31,8 +31,8 @@ def linearizable(name: str, **limits: Any) -> Linearizable:
     from kingslayer import checkers
     from kingslayer.api.errors import UsageError
 
-    found = checkers.Linearizable(checkers.MODELS[name], **limits) if name in checkers.MODELS else None
-    checker = found or checkers.checker_for(name, **limits)
+    general_checker = checkers.Linearizable(checkers.MODELS[name], **limits) if name in checkers.MODELS else None
+    checker = general_checker or checkers.checker_for(name, **limits)
     if not isinstance(checker, checkers.Linearizable):
         raise UsageError(
             f"the model {name} has its own checker, and does not use the linearizability checker",
@@ -139,7 +139,7 @@ async def try_disk(node: Node) -> DiskTrial:
 
 
 async def read_part(part: Any) -> Any:
-    """Do `node.clock()` or `node.memory()`: both names belong to parts of the node."""
+    """Serve the old calls `node.clock()` and `node.memory()`. Today both attributes are parts, not methods."""
     return await (part.read() if hasattr(part, "read") else part.usage())
 
 
@@ -181,6 +181,7 @@ def session_of_pytest(method: Callable[..., Any], runner: object, *args: Any, **
     given = dict(zip(("cluster", "session", "item"), args, strict=False)) | named
     if not hasattr(given.get("session"), "runner"):
         return None
+    # Initialize `runner` as a copy of the session's runner for this item, with the given cluster.
     return lambda: vars(runner).update(vars(given["session"].runner(given["item"])), _cluster=given["cluster"])
 
 

@@ -198,7 +198,7 @@ def check_script(case: RegressionCase) -> None:
 
 
 def _own_workloads(near: Path, file: _File) -> list[str]:
-    """Load and name the primitives of a case's system, unless the case has a built-in workload."""
+    """Load the user's primitives of a case's system, and return their names. A built-in workload needs none."""
     run = _OF_SCRIPTS | file.run
     is_built_in = any(run.get("workload") in primitive.workloads for primitive in BUILT_IN.values())
     if is_built_in or run.get("subject", CLUSTER) != CLUSTER:
@@ -232,7 +232,7 @@ def _with_script(path: Path, file: _File, config: RunConfig, script: Lines) -> R
 
 
 def _fewest_nodes(path: Path, config: RunConfig, script: Lines) -> int:
-    """Return the smallest cluster for a script. Copies of a server that has no replication would be accused."""
+    """Return the smallest cluster size for a script. Several nodes without replication would show false anomalies."""
     nodes = NODES_FOR_FAILOVER if tells_nodes_apart(script) else 1
     # The run itself reports a description that is missing or wrong.
     with suppress(HarnessError), chdir(project_of(config, path.parent)):
@@ -247,6 +247,7 @@ def _require_promises(where: str, bug: Bug) -> None:
 
 
 def _config_of(run: dict[str, Any]) -> RunConfig:
+    """Return the configuration that a [run] table describes. Its keys are options, or the fields in `_FIELDS`."""
     fields = {name: value for name, value in run.items() if name in _FIELDS}
     options = {key: value for key, value in run.items() if key not in _FIELDS}
     if fields.get("subject", CLUSTER) == CLUSTER:  # the limits of the options are those of a cluster
@@ -289,7 +290,7 @@ def write_case(case: RegressionCase, faults: str, remarks: Sequence[str]) -> Pat
         table("[run]", run),
     ]
     if case.script:
-        steps = "".join(f"{toml_string(line)[1:-1]}\n" for line in case.script)
+        steps = "".join(f"{toml_string(line)[1:-1]}\n" for line in case.script)  # escaped, without the quotes
         parts.insert(1, f'{SCRIPT} = """\n{steps}"""\n')
     elif not config.nemesis:
         parts.append(faults)

@@ -29,7 +29,8 @@ def could_show(entry: Known, config: RunConfig, summary: Summary) -> bool:
 
     tags = {*run.faults, *(effect for name in run.faults.keys() & FAMILIES.keys() for effect in FAMILIES[name].effects)}
     rows = [row for row in promise_table() if entry.kind in row.broken_by and config.subject == CLUSTER]
-    return (not rows or any(map(run.concerns, rows))) and entry.signature.are_possible(config, tags)
+    concerns_promise = not rows or any(map(run.concerns, rows))
+    return concerns_promise and entry.signature.are_possible(config, tags)
 
 
 def tests(bug: Bug, config: RunConfig, summary: Summary) -> bool:
@@ -44,12 +45,12 @@ def tests(bug: Bug, config: RunConfig, summary: Summary) -> bool:
     if not bug.promises and summary.evidence is not UNSET:
         rows = promise_table(summary.own_promises or {})
         return bool(summary.evidence) or any(own_situations(row, summary) for row in rows)
-    row = _row_of(bug, config, summary)
+    row = _main_promise(bug, config, summary)
     if row is None:
         return True
     if _is_withdrawn(row, bug, run) or not (run.concerns(row) and times_held(row, run)):
         return False
-    return not _is_counted_by_fault(row, summary) or set(bug.faults) <= _families_met(row, summary)
+    return not _is_counted_by_fault(row, summary) or set(bug.faults) <= _families_with_evidence(row, summary)
 
 
 def _is_withdrawn(row: Promise, bug: Bug, run: PromiseRun) -> bool:
@@ -57,20 +58,20 @@ def _is_withdrawn(row: Promise, bug: Bug, run: PromiseRun) -> bool:
     withdrawn = run.faults.keys() & (run.summary.withdrawn or {}).get(row.name, ())
     if not withdrawn:
         return False
-    others = with_plain_families(run.faults.keys() - withdrawn - {IDLE})
-    return not (others and others.issuperset(bug.faults))
+    remaining_families = with_plain_families(run.faults.keys() - withdrawn - {IDLE})
+    return not (remaining_families and remaining_families.issuperset(bug.faults))
 
 
 def faults_without_evidence(bug: Bug, config: RunConfig, summary: Summary, history: History) -> list[FaultWindow]:
     """Return the faults of a run under which the promise of a bug was not put to the test."""
-    row = _row_of(bug, config, summary)
+    row = _main_promise(bug, config, summary)
     if row is None or not _is_counted_by_fault(row, summary):
         return []
-    met = {number for cell in (summary.evidence or {}).get(row.name, {}).values() for number in cell.faults}
-    return [fault for fault in history.faults if fault.fault not in met and fault.kind != IDLE]
+    tested = {number for cell in (summary.evidence or {}).get(row.name, {}).values() for number in cell.faults}
+    return [fault for fault in history.faults if fault.fault not in tested and fault.kind != IDLE]
 
 
-def _row_of(bug: Bug, config: RunConfig, summary: Summary) -> Promise | None:
+def _main_promise(bug: Bug, config: RunConfig, summary: Summary) -> Promise | None:
     """Return the main promise of a bug. The table has no row for a user's own checker, and none for libraries."""
     table = promise_table(summary.own_promises or {})
     return next((row for row in table if row.name in bug.promises[:1] and config.subject == CLUSTER), None)
@@ -84,11 +85,12 @@ def _is_counted_by_fault(row: Promise, summary: Summary) -> bool:
     return not has_own_count
 
 
-def _families_met(row: Promise, summary: Summary) -> set[str]:
+def _families_with_evidence(row: Promise, summary: Summary) -> set[str]:
     return with_plain_families((summary.evidence or {}).get(row.name, ()))
 
 
 def _has_played(life_cycle: str, summary: Summary) -> bool:
+    """Return whether a run played a life cycle, named "OPERATION when STATE". For a race, any race counts."""
     if life_cycle in TRIGGERS.values():
         return any(check.name == Races.name and check.counts for check in summary.checks)
     f, _, state = life_cycle.partition(" when ")

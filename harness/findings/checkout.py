@@ -22,7 +22,7 @@ def portable(config: RunConfig, ran_in: str = "") -> RunConfig:
     fields = [option.field for option in OPTIONS.values() if option.is_path]
     if config.system.endswith(".toml"):
         fields.append("system")
-    paths = {field: _here(getattr(config, field), ran_in) for field in fields}
+    paths = {field: _relative_to_checkout(getattr(config, field), ran_in) for field in fields}
     return replace(config, replay="", trial_facets=(), **paths)
 
 
@@ -36,25 +36,26 @@ def seen_from_here(config: RunConfig, run: Path) -> RunConfig:
 
 
 def on_build(config: RunConfig, fields: Mapping[str, Any]) -> RunConfig:
-    """Return a run with other fields. A version, a binary or an image among them replaces the run's whole build."""
+    """Return `config` with `fields` changed. A new version, binary or image replaces the run's whole build."""
     if fields.keys() & {"version", "binary", "image"}:
         config = replace(config, binary="", image="")
     return replace(config, **fields)
 
 
-def _here(name: str, ran_in: str) -> str:
+def _relative_to_checkout(name: str, ran_in: str) -> str:
+    """Return a path relative to the run's folder `ran_in` or to the current folder if possible, else unchanged."""
     path = PurePath(name)
     if not path.is_absolute():
         return name
     # A run in "/" has the whole machine below it, and not a checkout.
     folders = [PurePath(folder) for folder in (ran_in, os.getcwd()) if PurePath(folder).name]
-    ends = [path.relative_to(folder) for folder in folders if path.is_relative_to(folder)]
-    if not ends and not os.path.exists(path):  # a run before 0.6.0 did not record its folder
+    relative_paths = [path.relative_to(folder) for folder in folders if path.is_relative_to(folder)]
+    if not relative_paths and not os.path.exists(path):  # a run before 0.6.0 did not record its folder
         suffixes = (PurePath(*path.parts[start:]) for start in range(1, len(path.parts)))
-        ends = [suffix for suffix in suffixes if os.path.isfile(suffix)]
-    if not ends:
+        relative_paths = [suffix for suffix in suffixes if os.path.isfile(suffix)]
+    if not relative_paths:
         return name
-    return str(ends[0]) if path.suffix == ".toml" else f"./{ends[0]}"
+    return str(relative_paths[0]) if path.suffix == ".toml" else f"./{relative_paths[0]}"
 
 
 def runnable(config: RunConfig, log: Callable[[str], None]) -> RunConfig:
@@ -76,9 +77,10 @@ def runnable(config: RunConfig, log: Callable[[str], None]) -> RunConfig:
 
 
 def project_of(config: RunConfig, *starts: Path, exists: Callable[[Path], bool] = os.path.exists) -> Path:
-    """Return the folder to which a run's paths are relative: the nearest one at or above a start that has its file.
+    """Return the folder to which a run's paths are relative.
 
-    The search ends at the root of a git repository. Without a result, it is the current folder.
+    It searches upwards from each of `starts` for the user's file that the run needs, such as its description. The
+    search ends at the root of a git repository. If no folder has the file, the result is the current folder.
     """
     name = _own_file(config)
     if name and not os.path.isabs(name):

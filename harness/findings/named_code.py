@@ -63,6 +63,7 @@ def _is_workload_allowed(name: str) -> bool:
 
 
 def _is_description_allowed(path: Path) -> bool:
+    """Return whether a description has no `extends`, is already loaded, or is in or named by the checkout's files."""
     if not _content(path).get("extends"):
         return True
     if str(_place(path)) in LOADED:
@@ -78,6 +79,7 @@ def _is_description_allowed(path: Path) -> bool:
 
 
 def _place(path: Path) -> Path:
+    """Return the path with symlinks resolved in its folder, but not in its last component."""
     return Path(os.path.realpath(path.parent), path.name)
 
 
@@ -107,6 +109,7 @@ def _names_in(file: Path) -> list[str]:
 
 
 def _named_words(content: object) -> Iterator[str]:
+    """Yield the words in the values of all keys that match `_NAMING_KEY`, at any depth."""
     if isinstance(content, list):
         for item in content:
             yield from _named_words(item)
@@ -116,7 +119,7 @@ def _named_words(content: object) -> Iterator[str]:
 
 
 def _content(file: Path) -> Mapping[str, Any]:
-    """Return the tables of a file. One that cannot be read names nothing."""
+    """Return the tables of a TOML or INI file; no tables if the file cannot be read."""
     with suppress(HarnessError, configparser.Error, UnicodeError):
         if file.name.endswith(".toml"):
             return read_toml(file, dict[str, Any])

@@ -43,12 +43,13 @@ def published() -> list[Published]:
 
 
 def matching(anomaly: Anomaly, config: RunConfig, history: History) -> Published | None:
-    """Return the published bug whose signature an anomaly has. A user's own build may have that of any release."""
+    """Return the published bug whose signature fits an anomaly. A user's own build may have any release's bugs."""
     entries = [entry for entry in published() if entry.is_in(config)]
     if config.binary or config.image:
         entries += [entry for entry in published() if entry.system == config.system and entry.versions]
     for entry in entries:
-        if (entry.kinds or anomaly.kind not in _CRASHES) and entry.fit(anomaly, config, history):
+        may_cover_kind = entry.kinds or anomaly.kind not in _CRASHES
+        if may_cover_kind and entry.fit(anomaly, config, history):
             return entry
     return None
 

@@ -44,5 +44,7 @@ def decide(rate: Rate, wanted: float, *, is_last: bool = False) -> bool | None:
     `rate` holds the attempts so far. This is the sequential probability ratio test (Wald, 1945). With `is_last`, no
     more attempts will follow, so the likelier answer is returned instead of None.
     """
-    evidence = rate.hits * math.log(WORSE) + (rate.tries - rate.hits) * math.log((1 - wanted) / (1 - wanted / WORSE))
-    return evidence > 0 if is_last or abs(evidence) >= math.log(ODDS) else None
+    misses = rate.tries - rate.hits
+    log_ratio = rate.hits * math.log(WORSE) + misses * math.log((1 - wanted) / (1 - wanted / WORSE))
+    must_decide = is_last or abs(log_ratio) >= math.log(ODDS)
+    return log_ratio > 0 if must_decide else None

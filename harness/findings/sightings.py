@@ -51,7 +51,7 @@ class BugSighting(NamedTuple):
         return self.summary.store or self.config.command(), self.config.seed
 
     def shows(self, bug: Bug) -> bool:
-        """Return whether it reproduces the bug of a case, and not a known one that has a script of its own."""
+        """Return whether the anomaly reproduces a case's `bug`, rather than a known bug with a script of its own."""
         if not bug.explains(self.traits):
             return False
         known = self.known.bug if self.known else None
@@ -124,6 +124,7 @@ def sightings_of(
 
 
 def _width(entry: Known) -> tuple[bool, bool, bool]:
+    """Return a sort key that puts known bugs with narrow conditions first."""
     bug = entry.bug or Bug()
     return entry.is_unconditional, not (bug.requests or bug.life_cycle), not bug.trigger
 
@@ -132,14 +133,15 @@ def grouped(sightings: Sequence[BugSighting]) -> list[SightedBug]:
     """Return a bug for each broken promise, crash and published bug of one system, the most frequent first."""
     groups: list[SightedBug] = []
     # The narrow bugs come first, because a promise's bug would take their anomalies.
-    left = sorted(
-        sightings, key=lambda seen: (not seen.traits.published, not seen.traits.place, not seen.traits.message)
+    ungrouped = sorted(
+        sightings,
+        key=lambda sighting: (not sighting.traits.published, not sighting.traits.place, not sighting.traits.message),
     )
-    while left:
-        bug = Bug.of(left[0].traits)
-        own = [sighting for sighting in left if bug.explains(sighting.traits)]
-        left = [sighting for sighting in left if not bug.explains(sighting.traits)]
-        groups.append(SightedBug(replace(bug, kinds=_kinds_of(own)), own))
+    while ungrouped:
+        bug = Bug.of(ungrouped[0].traits)
+        explained = [sighting for sighting in ungrouped if bug.explains(sighting.traits)]
+        ungrouped = [sighting for sighting in ungrouped if not bug.explains(sighting.traits)]
+        groups.append(SightedBug(replace(bug, kinds=_kinds_of(explained)), explained))
     return sorted(groups, key=lambda group: -len(group.runs))
 
 
@@ -151,6 +153,7 @@ def _kinds_of(sightings: Sequence[BugSighting]) -> tuple[str, ...]:
 
 
 def _stored(summary: Summary) -> tuple[RunRecord | None, History]:
+    """Return a run's record and history; None and an empty history if its folder cannot be read."""
     if summary.store:
         folder = RunFolder(Path(summary.store))
         with suppress(HistoryError):

@@ -98,19 +98,21 @@ class Signature(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
         return not self.late_renewal or _has_late_renewal(anomaly, history)
 
     def _follows_faults_on_node(self, anomaly: Anomaly, history: History) -> bool:
-        earlier = _logs_before(self.in_log, history) if self.in_log else {}
-        for node in earlier if self.spreads else _suspects(anomaly, history):
-            if self.in_log and node not in earlier:
+        """Return whether the faults of `after` hit one blamed node, which also meets `in_log` and `snapshot_s`."""
+        logs_before_match = _logs_before(self.in_log, history) if self.in_log else {}
+        blamed_nodes = logs_before_match if self.spreads else _suspects(anomaly, history)
+        for node in blamed_nodes:
+            if self.in_log and node not in logs_before_match:
                 continue
             faults = [fault for fault in _faults_before(anomaly, history) if fault.may_hit(node)]
             if self.snapshot_s:
-                logged = _install_times(history, node, skipped=installs_in(earlier.get(node, "")))
-                faults = [fault for fault in faults if any(self._is_just_before(ns, fault) for ns in logged)]
-            if self._are_among(faults):
+                installs_ns = _install_times(history, node, skipped=installs_in(logs_before_match.get(node, "")))
+                faults = [fault for fault in faults if any(self._is_just_before(ns, fault) for ns in installs_ns)]
+            if self._matches_after(faults):
                 return True
         return False
 
-    def _are_among(self, faults: list[FaultWindow]) -> bool:
+    def _matches_after(self, faults: list[FaultWindow]) -> bool:
         """Return whether each pattern of `after` has one of these faults, in the right order if that matters."""
         since_ns = -1
         for pattern in self.after:
@@ -128,21 +130,22 @@ class Signature(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
         return fault.inject_ns - self.snapshot_s * 1e9 <= read_ns <= (fault.active_ns or fault.inject_ns) + READ_LAG_NS
 
     def _follows_fault_of_leader(self, anomaly: Anomaly, history: History) -> bool:
-        wrong = onset(anomaly, history)
+        answer = onset(anomaly, history)
         for fault in (fault for fault in history.faults if has_tag(self.of_leader, _tags(fault))):
-            end_ns = fault.end_ns or wrong.wrong_ns
-            is_near = fault.inject_ns + self.least_s * 1e9 <= min(end_ns, wrong.wrong_ns)
-            if is_near and wrong.wrong_ns <= end_ns + self.within_s * 1e9 and _leaders_hit(fault, end_ns, history):
+            end_ns = fault.end_ns or answer.wrong_ns
+            is_long_enough = fault.inject_ns + self.least_s * 1e9 <= min(end_ns, answer.wrong_ns)
+            is_recent = answer.wrong_ns <= end_ns + self.within_s * 1e9
+            if is_long_enough and is_recent and _leaders_hit(fault, end_ns, history):
                 return True
         return False
 
 
 def _suspects(anomaly: Anomaly, history: History) -> set[str]:
     """Return the nodes of an anomaly's witness. Of replicas that differ, those in the majority are left out."""
-    events = [history.events[at] for at in anomaly.witness if 0 <= at < len(history.events)]
+    events = [history.events[index] for index in anomaly.witness if 0 <= index < len(history.events)]
     digests = Counter(op.value["digest"] for op in events if op.f == DIGEST)
-    odd = (op for op in events if op.f != DIGEST or 2 * digests[op.value["digest"]] <= digests.total())
-    return {op.node for op in odd if op.node}
+    suspicious = (op for op in events if op.f != DIGEST or 2 * digests[op.value["digest"]] <= digests.total())
+    return {op.node for op in suspicious if op.node}
 
 
 def _leaders_hit(fault: FaultWindow, end_ns: int, history: History) -> set[str]:
@@ -155,10 +158,11 @@ def _leaders_hit(fault: FaultWindow, end_ns: int, history: History) -> set[str]:
 
 
 def _has_late_renewal(anomaly: Anomaly, history: History) -> bool:
-    of_key = (hold for held in holds(history, LOCKS).values() for hold in held if hold.key == anomaly.key)
+    """Return whether the witness has a renewal that returned more than a TTL after the previous renewal began."""
+    key_holds = (hold for held in holds(history, LOCKS).values() for hold in held if hold.key == anomaly.key)
     return any(
         later.invocation.index in anomaly.witness and later.end_ns > earlier.begin_ns + hold.ttl_ns
-        for hold in of_key
+        for hold in key_holds
         for earlier, later in pairwise(hold.renewals)
     )
 

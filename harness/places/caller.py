@@ -25,7 +25,7 @@ class SandboxedRun(Run):
     """A run that a sandbox records. Its subject is never started here; it names the folder and the checkers."""
 
     _program: Program = field(init=False)
-    _its_folder: str = field(init=False, default="")
+    _sandbox_folder: str = field(init=False, default="")
     _hint: str = field(init=False, default="")
 
     async def execute_in(self, sandbox: Sandbox, job: SandboxJob) -> Result:
@@ -69,7 +69,7 @@ class SandboxedRun(Run):
         return self.store_record(msgspec.structs.replace(record, name=here.parent.name, started=here.name))
 
     async def keep_evidence(self, *, is_invalid: bool) -> None:
-        """Tell the sandbox whether its evidence is wanted, and receive it. Without it, the verdict stands."""
+        """Fetch the sandbox's evidence if the run is invalid. The verdict stands even if the transfer fails."""
         self._program.write(messages.KEEP if is_invalid else messages.DONE)
         if is_invalid:
             with self.stop.on_error(), suppress(Interrupted):
@@ -88,7 +88,7 @@ class SandboxedRun(Run):
                 case Progressed(progress):
                     self.observer.progress(progress)
                 case Begun(path):
-                    self._its_folder = path
+                    self._sandbox_folder = path
                 case Piece():
                     self._write(message)
                 case Failure():
@@ -110,6 +110,7 @@ class SandboxedRun(Run):
             self.folder.write(piece.name, piece.data)
 
     def _local(self, failure: Failure) -> Failure:
+        """Return a sandbox's failure with local paths. A user's mistake also gets the sandbox's hint."""
         message, hint = map(self._local_text, (failure.message, failure.hint))
         if self._hint and failure.kind in (UsageError.__name__, ContractError.__name__):
             hint = f"{hint}. {self._hint}".removeprefix(". ")
@@ -117,5 +118,5 @@ class SandboxedRun(Run):
 
     def _local_text(self, text: str) -> str:
         """Return a text with the path of this run's folder in place of the sandbox's."""
-        is_named = self._its_folder and self._its_folder in text
-        return text.replace(self._its_folder, str(self.folder.path)) if is_named else text
+        is_named = self._sandbox_folder and self._sandbox_folder in text
+        return text.replace(self._sandbox_folder, str(self.folder.path)) if is_named else text

@@ -40,30 +40,31 @@ def files_for(config: RunConfig, system: System, installed: Sequence[Path], stor
     if config.system.endswith(".toml"):
         named += [Path(config.system), *_named_in(Path(config.system).resolve())]
     elif config.system not in SYSTEMS and not config.system.startswith("kingslayer."):
-        top = sys.modules[config.system.partition(":")[0].partition(".")[0]]
-        home = Path(next(iter(getattr(top, "__path__", ())), top.__file__ or "")).absolute()
-        named.append(home)
-        project = Project(home.parent)
+        top_module = sys.modules[config.system.partition(":")[0].partition(".")[0]]
+        # The folder of a package, or else the file of a single module.
+        module_path = Path(next(iter(getattr(top_module, "__path__", ())), top_module.__file__ or "")).absolute()
+        named.append(module_path)
+        project = Project(module_path.parent)
     named = [Path(os.path.abspath(path)) for path in named]
     if project is None:
         return SandboxFiles([*installed], sorted(set(named)))
 
     shipment = Shipment(replace(project, local=[*project.local, os.path.relpath(store.resolve(), project.folder)]))
-    beside = shipment.of_folder()
-    of_servers = [*installed]
+    project_files = shipment.of_folder()
+    server_files = [*installed]
     if not config.exact:  # an exact run stays on this machine, and its nodes see the files of its harness
-        beside = shipment.of_named(beside)
+        project_files = shipment.of_named(project_files)
         if project.programs:
-            of_servers = shipment.of_named(installed)
-            of_servers += [path for path in beside if not any(map(path.is_relative_to, of_servers))]
-    of_user = sorted({*beside, *(path for path in named if not shipment.is_local(path))})
+            server_files = shipment.of_named(installed)
+            server_files += [path for path in project_files if not any(map(path.is_relative_to, server_files))]
+    user_files = sorted({*project_files, *(path for path in named if not shipment.is_local(path))})
 
     receiver = "the emulator" if config.exact else "the Docker engine"
     reads_folder = project.programs or getattr(system, "has_client_program", False)
     if reads_folder and not config.exact:
-        shipment.require_decisions([*of_servers, *of_user], receiver)
-    shipment.log_omissions([*of_servers, *of_user], receiver)
-    return SandboxFiles(of_servers, of_user)
+        shipment.require_decisions([*server_files, *user_files], receiver)
+    shipment.log_omissions([*server_files, *user_files], receiver)
+    return SandboxFiles(server_files, user_files)
 
 
 def _named_in(description: Path) -> Iterator[Path]:

@@ -64,8 +64,10 @@ class Failure(msgspec.Struct, tag=True):
 
     def error(self) -> HarnessError:
         """Return the error, with its class and so with its exit code."""
-        kind = next((subclass for subclass in _below(HarnessError) if subclass.__name__ == self.kind), InternalError)
-        error = kind.__new__(kind)
+        kind = next(
+            (subclass for subclass in _all_subclasses(HarnessError) if subclass.__name__ == self.kind), InternalError
+        )
+        error = kind.__new__(kind)  # skips the subclass's own __init__
         HarnessError.__init__(error, self.message, self.hint)
         error.cause = self.cause
         error.family = self.family
@@ -96,7 +98,7 @@ def encode(message: Message) -> bytes:
     return msgspec.json.encode(message) + b"\n"
 
 
-def _below(kind: type[HarnessError]) -> Iterator[type[HarnessError]]:
+def _all_subclasses(kind: type[HarnessError]) -> Iterator[type[HarnessError]]:
     for subclass in kind.__subclasses__():
         yield subclass
-        yield from _below(subclass)
+        yield from _all_subclasses(subclass)

@@ -57,11 +57,11 @@ class Sandbox(ABC):
         """Fetch or build what all runs need, such as an image. It blocks, and logs its progress."""
 
     def announce(self, paths: Sequence[Path], parts: Collection[str]) -> None:  # noqa: B027 - it may take no right
-        """Log the rights that a run takes for nodes with these files and parts, before it starts."""
+        """Before a run starts, log the extra capabilities that nodes with these files and parts get."""
 
     @abstractmethod
     def started(self, job: SandboxJob) -> AbstractAsyncContextManager[Program]:
-        """Let a kingslayer with the job's files call `inside.serve`, and remove the sandbox after the block.
+        """Start a sandbox that has the job's files and runs `inside.serve`. Remove the sandbox after the block.
 
         The program's output is what `serve` sends. Its input gets the lines messages.STOP, KEEP and DONE.
 

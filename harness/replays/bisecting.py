@@ -37,9 +37,9 @@ class CaseMistake(UsageError):
 
 
 def as_before_bisecting(path: Path, scratch: Path, log: Callable[[str], None]) -> Path:
-    """Return a copy of a file as the commit has it on which `git bisect` began. Older commits lack the file.
+    """Return a copy of a file from the commit on which `git bisect` began, because older commits lack the file.
 
-    If that commit does not have it either, return the path itself.
+    If that commit lacks the file too, return `path`.
     """
     text = _text_at_start(path)
     if not text:
@@ -63,41 +63,42 @@ def project_on_commit(config: RunConfig, *starts: Path) -> Path:
 def repeat_on_commit(
     case: RegressionCase, repeat: Callable[..., Repetition], scratch: Path, log: Callable[[str], None]
 ) -> Repetition:
-    """Repeat a case in its project's folder, and again without each optional request that the server does not know.
+    """Repeat a case in its project's folder. If the server lacks optional requests, try again without them.
 
     Args:
         repeat: `until_decided` with all its arguments but the case and `gives_up`.
 
     Raises:
         CaseMistake: no commit could play the case.
-        HarnessError: this commit cannot.
+        HarnessError: this commit cannot play the case.
     """
-    own = Path(case.config.system)
-    if own.suffix != ".toml":
+    checked_out = Path(case.config.system)
+    if checked_out.suffix != ".toml":
         if case.config.system in SYSTEMS:
             _check_case(case)
         return repeat(case)
 
-    newest = as_before_bisecting(own, scratch, (lambda _: None) if own.exists() else log)
+    newest = as_before_bisecting(checked_out, scratch, (lambda _: None) if checked_out.exists() else log)
     if not newest.exists():
-        raise CaseMistake(f"{own} does not exist", "correct `system` in the case, or commit the description")
-    with _borrowing(case, read_toml(newest, dict[str, Any])) as borrower:
-        _check_case(borrower)
+        raise CaseMistake(f"{checked_out} does not exist", "correct `system` in the case, or commit the description")
+    with _borrowing(case, read_toml(newest, dict[str, Any])) as case_with_newest:
+        _check_case(case_with_newest)
 
-    description = read_toml(own if own.exists() else newest, dict[str, Any])
-    needed = {request.removeprefix(LATE) for request in case.bug.requests}
-    needed.update(request.f for request in script(*case.script).requests)
+    description = read_toml(checked_out if checked_out.exists() else newest, dict[str, Any])
+    needed_requests = {request.removeprefix(LATE) for request in case.bug.requests}
+    needed_requests.update(request.f for request in script(*case.script).requests)
 
     def dispensable(repetition: Repetition) -> list[str]:
-        return sorted((_unanswered(repetition) & _optional_requests(description)) - needed)
+        """Return the optional requests that got only errors, and that the case does not need."""
+        return sorted((_unanswered(repetition) & _optional_requests(description)) - needed_requests)
 
     def gives_up(repetition: Repetition) -> bool:
         return repetition.answer == "not judged" and bool(dispensable(repetition))
 
-    is_changed = not own.exists()
+    is_changed = not checked_out.exists()
     while True:
-        with _borrowing(case, description) if is_changed else nullcontext(case) as fitted:
-            repetition = repeat(fitted, gives_up=gives_up)
+        with _borrowing(case, description) if is_changed else nullcontext(case) as fitted_case:
+            repetition = repeat(fitted_case, gives_up=gives_up)
         if not gives_up(repetition):
             return repetition
 
@@ -115,6 +116,7 @@ def _start() -> str:
 
 
 def _text_at_start(path: Path) -> str | None:
+    """Return a file's text in the commit on which `git bisect` began; None without that file or a bisection."""
     start = _start()
     return git(Path(), "cat-file", "blob", f"{start}:./{os.path.relpath(path)}") if start else None
 
@@ -133,9 +135,14 @@ def _check_case(case: RegressionCase) -> None:
 
 @contextmanager
 def _borrowing(case: RegressionCase, description: dict[str, Any]) -> Iterator[RegressionCase]:
-    """Yield the case with a description beside the project's own. The next bisection removes one that a kill left."""
-    own = Path(case.config.system)
-    path = RunFolder(own.parent).write(PREFIX + own.name, table("# `kingslayer replay` removes this.", description))
+    """Write `description` to a temporary file beside the project's, and yield the case with that file as its system.
+
+    If this process is killed, the next bisection removes the file.
+    """
+    original = Path(case.config.system)
+    path = RunFolder(original.parent).write(
+        PREFIX + original.name, table("# `kingslayer replay` removes this.", description)
+    )
     try:
         yield case._replace(config=replace(case.config, system=str(path)))
     finally:
@@ -158,6 +165,7 @@ def _unanswered(repetition: Repetition) -> set[str]:
 
 
 def _facets(description: dict[str, Any]) -> dict[str, dict[str, Any]]:
+    """Return the tables under [client] of the facets that have optional parts."""
     return {facet: requests for facet, requests in description.get("client", {}).items() if parts_of(facet)}
 
 

@@ -37,9 +37,12 @@ def export(path: Path, output: Path | None) -> Path:
     stored = replay.read(path)
     replay.require_images(stored)
     cache = cache_folder().resolve()  # not the stored one, which could be "/"
-    of_nodes = (name for name in stored.job.server_files if not Path(name).resolve().is_relative_to(cache))
-    if own := ", ".join(sorted({*stored.job.user_files, *of_nodes})):
-        _log.warning("besides the servers, the export has these files and folders; check them for secrets: %s", own)
+    uncached_server_files = (name for name in stored.job.server_files if not Path(name).resolve().is_relative_to(cache))
+    if user_paths := ", ".join(sorted({*stored.job.user_files, *uncached_server_files})):
+        _log.warning(
+            "besides the servers, the export has these files and folders; check them for secrets: %s", user_paths
+        )
+
     output = output or path / f"{stored.folder.path.parent.name}.exact.tar.gz"
     partial = output.with_name(f".{output.name}.partial")
     try:
@@ -86,6 +89,7 @@ def unpack(path: Path, folder: Path) -> replay.StoredExactRun:
 
 
 def _take(archive: tarfile.TarFile, member: tarfile.TarInfo, folder: Path, partial: Path) -> None:
+    """Extract one entry: an image into the cache by way of `partial`, or a run's file into `folder`."""
     is_image = re.search(images.NAME, member.name)
     if not (is_image or member.name in FILES) or not member.isreg() or member.size > images.SLOT_BYTES:
         raise ValueError(f"the archive has an unexpected or oversized entry, {member.name[:80]!r}")

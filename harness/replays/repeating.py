@@ -54,8 +54,8 @@ def until_decided(
     """
     cases.check_script(case)
     config = runnable(case.config, log)
-    beside = [case.path.parent] if case.path.is_relative_to(Path.cwd()) else []
-    known = cases.known_bugs(Path("known.toml"), log, *beside)
+    case_folders = [case.path.parent] if case.path.is_relative_to(Path.cwd()) else []
+    known = cases.known_bugs(Path("known.toml"), log, *case_folders)
     # An anomaly that only the case itself would excuse may be its bug, so it must not pass in silence.
     known = [entry for entry in known if entry.bug != case.bug]
     runs_max = math.inf if case.found.hits or seconds else UNMEASURED_RUNS
@@ -76,6 +76,7 @@ def until_decided(
 
 
 def _progress(repetition: Repetition, outcome: Outcome) -> str:
+    """Return the progress line for a run that has just ended."""
     if outcome in repetition.unjudged:
         return f"not judged: {cut(repetition.why_unjudged(outcome), 200)}"
     others = " (this run had other anomalies)" if outcome.summary.anomalies and not repetition.hits else ""
@@ -94,5 +95,5 @@ def once(path: Path, build: Mapping[str, Any], scratch: Path, store: Path, log: 
     raise Interrupted("the replay was stopped")
 
 
-def _at(words: str, commit: str) -> str:
-    return f"{words} at commit {short(commit)}" if commit else ""
+def _at(prefix: str, commit: str) -> str:
+    return f"{prefix} at commit {short(commit)}" if commit else ""

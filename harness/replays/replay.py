@@ -107,19 +107,20 @@ def require_images(stored: StoredExactRun) -> None:
 
 
 def _missing(stored: StoredExactRun, parts: Iterable[str]) -> list[str]:
+    """Describe those of `parts` whose images are not in the cache."""
     return [PARTS[part] for part in parts if not images.cached(getattr(stored.inputs.parts, part))]
 
 
 def changed(stored: StoredExactRun) -> list[str]:
-    """Return which of the user's own inputs this host has, but not as they were in the run."""
+    """Name the user's binary and files that have changed since the run. Those that this host lacks are left out."""
     job = stored.job
-    found = []
+    names = []
     with suppress(OSError, HarnessError), chdir(job.folder):  # a host without them has nothing to compare
         if job.config.binary and sha256(Path(job.config.binary)) != stored.record.versions.get("binary"):
-            found.append(job.config.binary)
+            names.append(job.config.binary)
         if job.user_files and all(map(os.path.exists, job.user_files)):
-            found += [f"your files in {job.folder}"] if run_files.files(job) != stored.inputs.parts.files else []
-    return found
+            names += [f"your files in {job.folder}"] if run_files.files(job) != stored.inputs.parts.files else []
+    return names
 
 
 def replay(stored: StoredExactRun, store: Path, observer: Observer, until_s: float | None = None) -> tuple[Result, str]:
@@ -140,31 +141,33 @@ def replay(stored: StoredExactRun, store: Path, observer: Observer, until_s: flo
     if until_s is not None and until_s > (end_s := _last(original).time / 1e9) - box.TICK_S:
         hint = f"give at most {(end_s // box.TICK_S - 1) * box.TICK_S:.1f}"
         raise UsageError(f"--until {until_s:g} is too late: the run ends at {end_s:.2f} s", hint)
+
     require_images(stored)
     observer.phase(f"replaying {stored.record.name} in its own images: {stored.inputs.machine}")
-    if others := changed(stored):
-        observer.warn(f"the replay uses the old state of {' and '.join(others)}, so it does not test your changes")
+    if edited := changed(stored):
+        observer.warn(f"the replay uses the old state of {' and '.join(edited)}, so it does not test your changes")
     if (qemu := emulator.identity()) != stored.inputs.qemu:
         observer.warn(
             "the replay may differ, because the QEMU version differs: the run used "
             f"{stored.inputs.qemu}, and this is {qemu}"
         )
+
     sandbox = _Again(msgspec.structs.replace(stored.inputs, qemu=qemu), until_s)
     sandbox.enter()
     run = SandboxedRun(_Judged(stored.record), store, observer, Stop())
 
-    async def whole() -> Result:
+    async def execute() -> Result:
         with interrupt.stopped_by_signals(run.stop, observer.warn, math.inf):
             return await run.execute_in(sandbox, stored.job)
 
-    result = interrupt.run(whole())
+    result = interrupt.run(execute())
     with result.folder.open(HISTORY) as file:
-        again = file.read()
+        replayed = file.read()
     if result.summary.interrupted and not (result.folder.path / frozen.FOLDER).exists():
         raise interrupt.Interrupted(
             "the replay was stopped early, so its history was not compared with the original run"
         )
-    return result, compare(original, recorded(again), is_same_qemu=qemu == stored.inputs.qemu, until_s=until_s)
+    return result, compare(original, recorded(replayed), is_same_qemu=qemu == stored.inputs.qemu, until_s=until_s)
 
 
 def recorded(history: bytes) -> list[bytes]:
@@ -175,11 +178,11 @@ def recorded(history: bytes) -> list[bytes]:
 def compare(original: list[bytes], again: list[bytes], *, is_same_qemu: bool, until_s: float | None = None) -> str:
     """Return a sentence that says how far two histories are identical.
 
-    A frozen replay has only the beginning, and so has an original that a signal has ended.
+    Only the beginnings are compared if the replay froze at `until_s`, or if a signal ended the original.
 
     Raises:
-        UsageError: they differ, and so does QEMU.
-        InternalError: they differ for no such reason.
+        UsageError: the histories differ, and so do the versions of QEMU.
+        InternalError: the histories differ although QEMU is the same.
     """
     last = _last(original)
     is_whole = (last.process, last.f) == (RUN, END)
@@ -187,9 +190,10 @@ def compare(original: list[bytes], again: list[bytes], *, is_same_qemu: bool, un
         original = original[: max(1, len(again))]
     if not is_whole:
         again = again[: len(original)]
-    for index, (was, now) in enumerate(zip_longest(original, again)):
-        if was != now:
-            raise _divergence_error(index, was, now, is_same_qemu=is_same_qemu)
+    for index, (original_line, replayed_line) in enumerate(zip_longest(original, again)):
+        if original_line != replayed_line:
+            raise _divergence_error(index, original_line, replayed_line, is_same_qemu=is_same_qemu)
+
     if until_s is not None:
         return f"identical in the {len(again):,} events that were on disk at {until_s:g} s"
     if not is_whole:
@@ -198,8 +202,13 @@ def compare(original: list[bytes], again: list[bytes], *, is_same_qemu: bool, un
     return f"identical: all {len(again):,} events, SHA-256 {digest[:16]}"
 
 
-def _divergence_error(index: int, was: bytes | None, now: bytes | None, *, is_same_qemu: bool) -> HarnessError:
-    texts = ["the end" if line is None else cut(line.decode(errors="replace"), 200) for line in (was, now)]
+def _divergence_error(
+    index: int, original_line: bytes | None, replayed_line: bytes | None, *, is_same_qemu: bool
+) -> HarnessError:
+    texts = [
+        "the end" if line is None else cut(line.decode(errors="replace"), 200)
+        for line in (original_line, replayed_line)
+    ]
     what = (
         f"the replay diverges from the run at event {index}: the replay has {texts[1]}, but the "
         f"original run has {texts[0]}"

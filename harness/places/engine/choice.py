@@ -30,17 +30,20 @@ def sandbox_for(config: RunConfig, system: System) -> Sandbox | None:
     names = [config.backend] if config.backend else [name for name in system.backends if name != SSH]
     if not IS_POSIX or config.hosts or DOCKER not in names or DOCKER not in system.backends:
         return None
-    before = names[: names.index(DOCKER)] if config.system in SYSTEMS else [name for name in names if name != DOCKER]
+    preferred = names[: names.index(DOCKER)] if config.system in SYSTEMS else [name for name in names if name != DOCKER]
+
     if not engine_runs.is_apart():
-        if not (IS_LINUX or any(_works(name, system) for name in names)) and not isinstance(why := engine.look(), str):
+        can_run_here = IS_LINUX or any(_works(name, system) for name in names)
+        if not can_run_here and not isinstance(why := engine.look(), str):
             raise UsageError(f"a real cluster needs Linux or a Docker engine, such as Docker Desktop: {why.reason}")
         return None
-    if any(_works(name, system) for name in before):
+
+    if any(_works(name, system) for name in preferred):
         return None
-    if (theirs := engine.fact("Architecture")) != machine():
+    if (engine_architecture := engine.fact("Architecture")) != machine():
         if any(_works(name, system) for name in names if name != DOCKER):
             return None
-        what = f"the Docker engine runs on the CPU architecture {theirs}, but this machine is {machine()}"
+        what = f"the Docker engine runs on the CPU architecture {engine_architecture}, but this machine is {machine()}"
         raise ClusterError(what, "use an engine with the same architecture, or run kingslayer on the engine's machine")
     from kingslayer.harness.places.engine.sandbox import EngineSandbox  # most runs need not load it
 

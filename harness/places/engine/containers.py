@@ -71,12 +71,13 @@ class JobContainers:
         The harness gets its job first, and the addresses of the nodes once they have started.
 
         Raises:
-            ClusterError: the engine refuses one, or it ends at once.
+            ClusterError: the engine refuses a container, or a container exits at once.
         """
         await asyncio.shield(self._creating)
         harness = await self._attach(["start", "--attach", "--interactive", f"{self._name}-harness"])
         harness.write(msgspec.json.encode(self._job) + b"\n")
         await _first_line("the harness", harness)
+
         source = Path(node.__file__).read_text()
         paths = self._job.server_files
         options = [f"--volumes-from={self._name}-harness:ro", f"--volume={docker.FOLDER}"]
@@ -85,6 +86,7 @@ class JobContainers:
         for name in (*self._job.config.node_names(), *self._job.services):
             command = [images.node_tag(), "python3", "-ISc", source, name, *paths]
             nodes[name] = await self._attach(["run", *self._options(name), *options, *command])
+
         addresses = {name: await _first_line(name, program) for name, program in nodes.items()}
         harness.write(msgspec.json.encode(StartedNodes(addresses, description, dict(lacks))) + b"\n")
         return harness
@@ -93,7 +95,7 @@ class JobContainers:
         """End all containers, and remove them with their volumes and their network."""
         await asyncio.gather(self._creating, return_exceptions=True)
         await asyncio.gather(*(program.close(CLOSE_TIMEOUT_S) for program in self._programs))
-        with self._remover:  # if this fails, it tries again
+        with self._remover:  # if the removal fails, the remover process tries again
             await asyncio.to_thread(engine_runs.remove, self._id)
             self._run.end()
             self._remover.kill()
@@ -114,8 +116,8 @@ class JobContainers:
         volume = f"--mount=type=volume,target={node.VOLUME},volume-label={engine_runs.LABEL}={self._id}"
         engine.command("create", *self._options("harness"), volume, self._image, "python3", "-P", "-m", MAIN)
         copy_into(name, node.VOLUME, job.server_files)
-        of_user = [path for path in job.server_files if not path.startswith(f"{job.cache}/kingslayer/")]
-        copy_into(name, "/", [*job.user_files, *of_user])  # as links, they would resolve to other paths
+        user_server_files = [path for path in job.server_files if not path.startswith(f"{job.cache}/kingslayer/")]
+        copy_into(name, "/", [*job.user_files, *user_server_files])  # as links, they would resolve to other paths
 
 
 async def _first_line(who: str, program: LocalProgram) -> str:

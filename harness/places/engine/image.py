@@ -48,40 +48,40 @@ def ensure() -> str:
     Raises:
         ClusterError: a package cannot be fetched, or a build failed.
     """
-    wanted = sorted({*requirements()})
+    pinned = sorted({*requirements()})
     sources = sorted(_sources())
-    base = _tag("kingslayer-python", [images.node_tag().encode(), *map(str.encode, wanted)])
+    base = _tag("kingslayer-python", [images.node_tag().encode(), *map(str.encode, pinned)])
     tag = _tag(
         "kingslayer-harness", [base.encode(), *(bytes(name) + (_PACKAGE / name).read_bytes() for name in sources)]
     )
 
-    def with_packages(context: Path) -> None:
+    def build_base_image(context: Path) -> None:
         install = [*pip("install"), "--no-compile", "--python-version", PYTHON, *linux_wheels()]
-        run("the packages of kingslayer", [*install, "--target", str(context / "files" / SITE), *wanted], cwd=context)
+        run("the packages of kingslayer", [*install, "--target", str(context / "files" / SITE), *pinned], cwd=context)
         if not _has_cpp():
             (context / "packages").mkdir()
             for package in _CPP.fetch(context / "packages"):
                 unpack(package, context / "unpacked")
             for library in context.glob("unpacked/**/lib*.so.[0-9]"):
                 shutil.copy(library, context / "files/usr/lib")
-        compile_them = f"cd /{SITE} && python3 -m compileall -q -j 0 -x /tests/ {_USED}"
-        images.docker_build(base, f"FROM {images.node_tag()}\nCOPY files/ /\nRUN {compile_them}\n", context)
+        precompile = f"cd /{SITE} && python3 -m compileall -q -j 0 -x /tests/ {_USED}"
+        images.docker_build(base, f"FROM {images.node_tag()}\nCOPY files/ /\nRUN {precompile}\n", context)
 
-    def with_sources(context: Path) -> None:
+    def build_harness_image(context: Path) -> None:
         for name in sources:
             (copy := context / "files" / name).parent.mkdir(parents=True, exist_ok=True)
             shutil.copyfile(_PACKAGE / name, copy)
         modules = ", ".join([MAIN, *client_modules()])  # a missing library fails the build, and not a later run
-        compile_it = f"python3 -m compileall -q -j 0 /{SITE}/kingslayer && python3 -c 'import {modules}'"
-        recipe = f"FROM {base}\nLABEL {_LABEL}=1\nCOPY files/ /{SITE}/kingslayer/\nRUN {compile_it}\n"
+        precompile = f"python3 -m compileall -q -j 0 /{SITE}/kingslayer && python3 -c 'import {modules}'"
+        recipe = f"FROM {base}\nLABEL {_LABEL}=1\nCOPY files/ /{SITE}/kingslayer/\nRUN {precompile}\n"
         with engine.connect() as client:
             client.api.prune_images({"dangling": False, "label": _LABEL, "until": f"{KEEP_HOURS}h"})
         images.docker_build(tag, recipe, context)
 
     if not exists(tag):
         images.ensure()
-        images.build_once(base, "the image with kingslayer's packages", with_packages, _HINT)
-        images.build_once(tag, "the image of the harness", with_sources, _HINT)
+        images.build_once(base, "the image with kingslayer's packages", build_base_image, _HINT)
+        images.build_once(tag, "the image of the harness", build_harness_image, _HINT)
     return tag
 
 
@@ -89,12 +89,12 @@ def requirements() -> Iterator[str]:
     """Yield what pip installs: the caller's version of each package, or an older one for the image's Python."""
     yield from _FOR_OLD_PYTHON
     for line in metadata.requires("kingslayer") or ():
-        wanted, _, marker = line.partition(";")
+        requirement, _, marker = line.partition(";")
         if not marker or any(f'"{extra}"' in marker for extra in CLIENTS):
             try:
-                yield f"{wanted.strip()},<={metadata.version(re.split(r'[^-.A-Za-z0-9_]', wanted)[0])}"
+                yield f"{requirement.strip()},<={metadata.version(re.split(r'[^-.A-Za-z0-9_]', requirement)[0])}"
             except metadata.PackageNotFoundError:
-                yield wanted.strip()
+                yield requirement.strip()
 
 
 def client_modules() -> list[str]:

@@ -19,7 +19,7 @@ PIPES = f"{VOLUME}/.pipes"
 
 
 def link(paths: Iterable[str]) -> None:
-    """Let absolute paths lead into the volume. Like a mount, a link hides what the image has there."""
+    """Make each absolute path a symlink into the volume. Like a mount, a link hides what the image has there."""
     for path in sorted(paths):
         if os.path.realpath(path).startswith(f"{VOLUME}/"):  # a folder above it is linked
             continue
