@@ -154,7 +154,7 @@ class Collection:
         return (yield)
 
     def _drop_empty(self, config: pytest.Config, items: list[pytest.Item]) -> None:
-        """Deselect the placeholders of tests without cases. pytest has counted them, but they are no gap."""
+        """Deselect the placeholders that pytest makes for tests with no parameter sets. They do not count as gaps."""
         has_cycles = bool(self._cluster.cases(LIFE_CYCLES))
         has_scenarios = self._cluster.has_scenarios
         empty = [
@@ -184,8 +184,8 @@ class Collection:
             chosen = self._short_suite(applicable)
             why_left_out |= {item: selection.LEFT for item in applicable if item not in chosen}
 
-        for item, why in why_left_out.items():
-            item.stash[selection.WHY] = why
+        for item, reason in why_left_out.items():
+            item.stash[selection.WHY] = reason
         config.hook.pytest_deselected(items=[*why_left_out])
         items[:] = [*(item for item in items if not selection.is_case(item)), *chosen]
 

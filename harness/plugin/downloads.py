@@ -41,6 +41,7 @@ class Downloads(logging.Handler):
     def emit(self, record: logging.LogRecord) -> None:
         """Print a log record. Without `repeats`, print each message only once."""
         message = record.getMessage()
+        # A record with `since_s` is a reminder of a slow step. Print it only each time the step's age has doubled.
         if since_s := getattr(record, "since_s", None):
             age_s = time.monotonic() - since_s
             if age_s < self._reminders_s.get(since_s, FIRST_REMINDER_S):

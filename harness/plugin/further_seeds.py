@@ -96,29 +96,30 @@ class FurtherSeeds:
         chooser = LeastEvidence([*by_id], walks, earlier)
         for case in cases:
             chooser.add(FurtherRun(case.nodeid, 0), _summaries(case.user_properties))
-        working = set(by_id)
+        tests_without_error = set(by_id)
 
         def chosen() -> Iterator[FurtherRun]:
-            while working and not (self._pacing.is_late() or request.session.shouldstop):
+            while tests_without_error and not (self._pacing.is_late() or request.session.shouldstop):
                 yield chooser.choose()
 
-        for run in self._when_ready(request, by_id, earlier, chosen()) if cases else ():
-            reported = len(item.user_properties)
-            valid = []
+        ready_runs = self._when_ready(request, by_id, earlier, chosen()) if cases else ()
+        for run in ready_runs:
+            properties_before = len(item.user_properties)
+            valid_summaries = []
             try:
-                valid = [self._repeat(item, by_id[run.test], run.seed_offset)]
+                valid_summaries = [self._repeat(item, by_id[run.test], run.seed_offset)]
             except (pytest.skip.Exception, pytest.xfail.Exception):
                 pass
             except (AnomalyFound, Inconclusive, HarnessError, pytest.fail.Exception) as failure:
                 self._note_for_last_failed(run)
                 yield failure.with_traceback(None)
 
-            attempts = item.user_properties[reported:]
-            chooser.add(run, valid + _summaries(attempts))
+            attempts = item.user_properties[properties_before:]
+            chooser.add(run, valid_summaries + _summaries(attempts))
             if all(attempt.verdict == "error" for attempt in runs_of(attempts)):
-                working.discard(run.test)
+                tests_without_error.discard(run.test)
             else:
-                working.add(run.test)
+                tests_without_error.add(run.test)
 
     def _when_ready(
         self,
@@ -127,10 +128,10 @@ class FurtherSeeds:
         earlier: Sequence[FurtherRun],
         chosen: Iterator[FurtherRun],
     ) -> Iterator[FurtherRun]:
-        """Yield each further run when it has ended in the background, or else when it is its turn to execute."""
-        first = next(iter(cases.values()))
-        if not self._pacing.can_start_ahead(first) or (len(cases) == 1 and shares_cluster(first)):
-            self._pacing.start_shared_cluster(request, first)
+        """Yield the further runs as they end in the background. If they cannot start ahead, yield them unstarted."""
+        first_case = next(iter(cases.values()))
+        if not self._pacing.can_start_ahead(first_case) or (len(cases) == 1 and shares_cluster(first_case)):
+            self._pacing.start_shared_cluster(request, first_case)
             yield from earlier
             yield from chosen
             return
@@ -143,8 +144,8 @@ class FurtherSeeds:
             return config
 
         # Two offsets can give the same seed, which has only six digits.
-        new = itertools.filterfalse(self._pacing.journal.finished, map(plan, chosen))
-        background = self._pacing.run_side_by_side(first, [*map(plan, earlier)], new)
+        new_configs = itertools.filterfalse(self._pacing.journal.finished, map(plan, chosen))
+        background = self._pacing.run_side_by_side(first_case, [*map(plan, earlier)], new_configs)
         for outcome in background.as_completed():
             if run := awaited.pop(key_of(outcome.config), None):  # a second attempt is reported with the first
                 yield run
@@ -161,10 +162,11 @@ class FurtherSeeds:
         except AlreadyValid as valid:
             outcome: Outcome = valid.args[0]
         else:
+            # Remove the run's properties, which name its folder. The run is reported again below, without files.
             last_run = slice(-len(RunProperties._fields), None)
-            (with_folder,) = runs_of(item.user_properties[last_run])
+            (reported_run,) = runs_of(item.user_properties[last_run])
             del item.user_properties[last_run]
-            outcome = Outcome(result.record.config, result.summary, float(with_folder.seconds))
+            outcome = Outcome(result.record.config, result.summary, float(reported_run.seconds))
         add_without_files(item, case.nodeid, outcome)
         return outcome.summary
 

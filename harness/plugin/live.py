@@ -60,8 +60,8 @@ class LiveProgress:
     """
 
     def __init__(self, config: pytest.Config, system: System) -> None:
-        fixed_s = [features.ttl_s or 0.0 for features in info_of(system).features.values()]
-        self._lease_s = max((ttl_s for ttl_s in fixed_s if ttl_s <= AWAITED_S), default=0.0)
+        fixed_ttls_s = [features.ttl_s or 0.0 for features in info_of(system).features.values()]
+        self._lease_s = max((ttl_s for ttl_s in fixed_ttls_s if ttl_s <= AWAITED_S), default=0.0)
         self.until_s: float | None = None
         self._stderr = os.dup(2)
         config.add_cleanup(lambda: os.close(self._stderr))

@@ -103,6 +103,7 @@ class Nightly:
             self._cluster.live.print_line(journal.greeting())
 
     def _identity(self) -> _Identity:
+        """Return a hash of the arguments, settings and conftest files, by which a session finds its journal."""
         config = self._config
         words = [word for word in map(str, config.invocation_params.args) if not word.startswith(_OF_THE_PLACE)]
         modules = {str(getattr(plugin, "__file__", "")) for plugin in config.pluginmanager.get_plugins()}
@@ -135,17 +136,19 @@ class Nightly:
         return report
 
     def _keep_failure(self, test: str, report: pytest.TestReport) -> None:
-        """Store a failure, unless a signal has only kept a known bug from being excused."""
+        """Store a test's failure for a resumed session, unless its interrupted runs showed only known bugs."""
         batch = self._config.stash[BATCH]
         runs = runs_of(report.user_properties) if report.when == "call" else ()
         outcomes = [*filter(None, map(stored_outcome, runs))]
         for outcome in outcomes:
             batch.notice(outcome)
 
-        stopped = [seen for run in outcomes if run.summary.interrupted for seen in run.sightings(batch.known)]
-        if not stopped:
+        interrupted_sightings = [
+            sighting for run in outcomes if run.summary.interrupted for sighting in run.sightings(batch.known)
+        ]
+        if not interrupted_sightings:
             self._failures.by_test[test] = visible(report.longreprtext)
-        elif not all(seen.known for seen in stopped):
+        elif not all(sighting.known for sighting in interrupted_sightings):
             self._failures.cut_short[test] = visible(report.longreprtext)
         with suppress(HarnessError):  # a full disk must not hide pytest's own report
             RunFolder(batch.journal.folder).write_json(_FAILED, self._failures)
@@ -169,11 +172,14 @@ class Nightly:
         return result
 
     def pytest_keyboard_interrupt(self) -> None:
-        """Leave the journal open for the same command. `--stepwise` also interrupts, but to try its test again."""
+        """Leave the journal open, so that the same command resumes the session.
+
+        `--stepwise` also interrupts pytest, but must run its failed test again, so its journal is closed.
+        """
         self._is_interrupted = not getattr(self._config.option, "stepwise", False)
 
     def pytest_sessionfinish(self, exitstatus: int) -> None:
-        """Leave the journal open if pytest could not run the tests, and so report their earlier failures."""
+        """Leave the journal open if pytest could not run the tests, because their earlier failures are unreported."""
         if exitstatus in (pytest.ExitCode.INTERNAL_ERROR, pytest.ExitCode.USAGE_ERROR):
             self._is_interrupted = True
 

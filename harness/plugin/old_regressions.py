@@ -16,7 +16,7 @@ def is_old_regression(item: pytest.Item) -> bool:
 
 
 def nodes_of(item: pytest.Item) -> int | None:
-    """Return the size of the cluster that such a test needs; None for other tests."""
+    """Return the size of the cluster that an old regression test needs; None for other tests."""
     # After the mark, the docstring has the pytest command that runs the test.
     size = re.search(r" --cluster=([1-9]\d?)\b", _module_docstring(item).partition(_MARK)[2])
     return int(size[1]) if size else None

@@ -60,10 +60,10 @@ def declare(parser: pytest.Parser) -> None:
     try:
         for flag, (metavar, text) in _HELP.items():
             default = f" Default: {_DEFAULTS[flag]}." if flag in _DEFAULTS else ""
-            shape: dict[str, Any] = _SWITCH if flag in _SWITCHES else {"metavar": metavar}
+            keywords: dict[str, Any] = _SWITCH if flag in _SWITCHES else {"metavar": metavar}
             if flag in _LISTS:
-                shape["action"] = _JoinRepeated
-            group.addoption(flag, *_ALIASES.get(flag, ()), help=text.replace("%", "%%") + default, **shape)
+                keywords["action"] = _JoinRepeated
+            group.addoption(flag, *_ALIASES.get(flag, ()), help=text.replace("%", "%%") + default, **keywords)
         for flag, text in _MODES.items():
             group.addoption(flag, action="store_true", help=text)
             parser.addini(_ini_name(flag), f"same as {flag}", "bool", default=False)
@@ -148,7 +148,9 @@ def store(config: pytest.Config) -> Path:
 
 
 def known(config: pytest.Config) -> list[Known]:
-    """Return the open cases, and the entries of known.toml. Unless it is typed, that is relative to pytest's rootdir.
+    """Return the open cases, and the entries of known.toml.
+
+    The path of known.toml is relative to pytest's rootdir, unless the command line gives it.
 
     Raises:
         UsageError: the file is malformed, or a file that the user has named does not exist.
@@ -168,8 +170,8 @@ def case_folders(config: pytest.Config) -> list[Path]:
     """Return the folders whose regression cases belong to each session."""
     named: list[Path] = config.getini("cluster_regressions")
     here = config.invocation_params.dir
-    of_description = here / Path(system(config)).parent
-    return named or [folder / "regressions" for folder in (config.rootpath, here, of_description)]
+    description_folder = here / Path(system(config)).parent
+    return named or [folder / "regressions" for folder in (config.rootpath, here, description_folder)]
 
 
 def names_version(config: pytest.Config) -> bool:

@@ -97,7 +97,7 @@ class Pacing:
         self._until_s = time.monotonic() + budget_s - self._last_run_s
         if budget is not None:
             cluster.live.until_s = time.monotonic() + budget_s
-            if reports_results(config) and not getattr(config.option, "tx", None):
+            if reports_results(config) and not getattr(config.option, "tx", None):  # pytest-xdist sets `tx`
                 config.pluginmanager.register(Nightly(cluster, config, budget_s))
 
         self._address = scheduler.address_of(config)
@@ -209,7 +209,7 @@ class Pacing:
     def run_side_by_side(
         self, case: pytest.Item, planned: Sequence[RunConfig], further: Iterable[RunConfig] = ()
     ) -> SideBySide:
-        """Start runs in the background. `case` is any of their tests, which have one rule for second attempts."""
+        """Start runs in the background. `case` may be any of their tests: all share the rule for second attempts."""
         grace_s = 0.0 if self.journal.earlier else FIRST_START_S
         grace_end_s = time.monotonic() + grace_s
         self._background = SideBySide(

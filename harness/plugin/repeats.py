@@ -24,11 +24,11 @@ def shorten_repeats(failures: Iterable[pytest.TestReport], bugs: Sequence[FoundB
         if not report.nodeid.startswith(f"{suite.__name__}::"):
             continue
         stores = {run.store for run in runs_of(report.user_properties) if run.verdict == "invalid"}
-        found = [bug for bug in bugs if not stores.isdisjoint(bug.stores) and _is_proved_by(report, bug)]
-        if found and all(bug in shown for bug in found):
+        proved = [bug for bug in bugs if not stores.isdisjoint(bug.stores) and _is_proved_by(report, bug)]
+        if proved and all(bug in shown for bug in proved):
             report.longrepr = one_line(f"the same bug as above; report: {near(Path(min(stores)) / REPORT)}")
             report.sections.clear()
-        shown += found
+        shown += proved
 
 
 def _is_proved_by(report: pytest.TestReport, found: FoundBug) -> bool:

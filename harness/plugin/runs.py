@@ -296,7 +296,7 @@ def _refuse_cluster_options(values: Mapping[str, Any], system: str | None, seeds
 
 def _with_keywords(signature: inspect.Signature) -> inspect.Signature:
     """Replace a signature's `**kwargs` with one keyword-only parameter for each run option."""
-    *named, _ = signature.parameters.values()
+    *named, _kwargs = signature.parameters.values()
     keys = [
         *(key for key in OPTIONS if key != "workload"),
         *(option.alias for option in OPTIONS.values() if option.alias),

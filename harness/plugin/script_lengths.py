@@ -25,7 +25,7 @@ class ScriptLengths:
         self._failed: dict[str, int] = cache.get(_LENGTHS, {}) if cache else {}
 
     def of(self, run: FurtherRun) -> int:
-        """Return the factor for a run."""
+        """Return a run's factor. Further runs cycle through SCRIPT_LENGTHS; a rerun keeps its failed run's factor."""
         if run.seed_offset:
             return SCRIPT_LENGTHS[(run.seed_offset - 1) % len(SCRIPT_LENGTHS)]
         return self._failed.get(f"{self._cluster.rerun_seeds.get(run.test)} {run.test}", 1)
@@ -36,7 +36,7 @@ class ScriptLengths:
         self._save()
 
     def forget(self, test: str) -> None:
-        """Drop the factor of an older further run, if a test now has the same seed with the usual scripts."""
+        """Drop the stored factor for a test's current seed, if the test now runs with the default script length."""
         if test in self._cluster.rerun_seeds or SCRIPT_LENGTH in self._cluster.config.options:
             return
         if self._failed.pop(f"{self._cluster.seed_of(test)} {test}", None):

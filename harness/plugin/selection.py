@@ -107,9 +107,9 @@ def _is_always(item: pytest.Item, cases: Sequence[pytest.Item]) -> bool:
         return False
 
     # A scenario runs with the workloads that it names. If the system has none of them, it runs with its best one.
-    of_scenario = [case for case in cases if _param(case, "each_scenario") == scenario]
-    preferred = [case for case in of_scenario if _param(case, "each_workload") in workloads]
+    scenario_cases = [case for case in cases if _param(case, "each_scenario") == scenario]
+    preferred = [case for case in scenario_cases if _param(case, "each_workload") in workloads]
     has_scripts = CYCLES in scenarios.shipped(scenario).facts.options
     if has_scripts and _param(item, "each_workload") in unranked():
         return True
-    return item in (preferred or of_scenario[:1])
+    return item in (preferred or scenario_cases[:1])

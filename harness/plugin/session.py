@@ -138,15 +138,15 @@ class ClusterSession:
         return self._testbed.system
 
     def promises(self) -> dict[str, str]:
-        """Return what the system promises, each with what the user must change to have it tested; "" if nothing."""
+        """Map each promise of the system to what the user must change to have it tested; "" if no change is needed."""
         return promises_of(self.system, self.config, self._workloads, self.impossible)
 
     @property
     def has_usual_load(self) -> bool:
         """Whether the user has left the faults, the load and the workloads' options to the suite."""
-        of_workloads = {key for name in self._workloads for key in workloads.find(name)({}).options}
-        is_left_open = {"time_limit", "rate", "concurrency"} <= {*self._requested_config.adapts}
-        return self.has_scenarios and is_left_open and of_workloads.isdisjoint(self._requested_config.options)
+        workload_options = {key for name in self._workloads for key in workloads.find(name)({}).options}
+        is_load_adaptive = {"time_limit", "rate", "concurrency"} <= {*self._requested_config.adapts}
+        return self.has_scenarios and is_load_adaptive and workload_options.isdisjoint(self._requested_config.options)
 
     @property
     def may_race(self) -> bool:

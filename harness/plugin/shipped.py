@@ -174,12 +174,15 @@ class RunShipped(RunWorkload):
             # `small` has the system's settings that make such rare work frequent. The user's own settings win.
             config = replace(config, options={**info_of(find_system(config.system)).small, **config.options})
         config = replace(config, trial_facets=self.trial_facets)
+
         if self.script_length > 1:
             option = {SCRIPT_LENGTH: str(self.script_length)}
             longer = with_options(config, option)
             self._longer_scripts = tuple(pytest_words({"options": option})) if longer != config else ()
             config = longer
-        cycles = SCRIPTED.get(self._test().partition("[")[0])
+
+        test_function = self._test().partition("[")[0]
+        cycles = SCRIPTED.get(test_function)
         return with_options(config, DENSE | ({CYCLES: cycles} if cycles else {}))
 
     def _replay(self) -> str:
@@ -208,7 +211,7 @@ class RunShipped(RunWorkload):
         return result
 
     def _execute(self, config: RunConfig) -> Result:
-        """Wait for the run in the background, if it is there. pytest-timeout's alarm cancels only this run."""
+        """Wait for a run that started ahead, or else execute it here. pytest-timeout's alarm cancels only this run."""
         ahead = self.ahead
         if ahead is None:
             return self._in_this_process(config)
@@ -229,7 +232,9 @@ class RunShipped(RunWorkload):
         return self._took_s or super()._seconds(start_s)
 
     def _stop_session(self, why: str) -> None:
-        if not (self.ahead and self.ahead.executor.is_stopped):  # the later tests first report what their runs found
+        # If the background runs were stopped, the later tests must first report what their runs found.
+        is_background_stopped = self.ahead and self.ahead.executor.is_stopped
+        if not is_background_stopped:
             super()._stop_session(why)
 
     def _run(self, config: RunConfig, execute: Callable[[RunConfig], Result], replay: str) -> Result:

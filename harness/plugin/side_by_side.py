@@ -233,7 +233,7 @@ class SideBySide:
             self._background.result()
 
     def as_completed(self) -> Iterator[Outcome]:
-        """Take each outcome out of `outcomes` when it is there, and yield it."""
+        """Yield the outcomes as the runs end, and remove each from `outcomes`."""
         while not self._background.done() or self.outcomes:
             self._watch(self)
             for _ in range(len(self.outcomes)):

@@ -18,7 +18,7 @@ BATCH: Final[pytest.StashKey[Batch]] = pytest.StashKey()
 
 
 def key_of(config: RunConfig) -> bytes:
-    """Return a key that is equal for equal runs, whichever of them checks the description."""
+    """Return a hashable key of a run. It ignores `trial_facets`, which only adds a check of the description."""
     return msgspec.json.encode(replace(config, trial_facets=()), order="sorted")
 
 

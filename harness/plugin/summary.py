@@ -136,7 +136,7 @@ class SessionSummary:
         if overview.results.new:
             yield f"to mark bugs as known: {command_line(['kingslayer', 'triage', near(self._folder)])}"
             yield f"next: {overview.results.new[0].next_command()}"
-        elif self._is_short and self._has_left_tests():
+        elif self._is_short and self._full_suite_has_more():
             yield "more: -v lists each promise and run; --cluster-full runs the full suite"
 
     def _begin(self) -> None:
@@ -209,7 +209,7 @@ class SessionSummary:
                 yield run.line(), run.verdict
         for line in self._doubts():
             yield f"NOTE     {line}", ""
-        if self._has_left_tests() and not self._is_short:
+        if self._full_suite_has_more() and not self._is_short:
             yield "NOT RUN  the other tests of the full suite; --cluster-full runs them", ""
 
         skipped = [*self._skipped_lines()]
@@ -224,7 +224,7 @@ class SessionSummary:
         for doubt, count in doubts.items():
             yield f"in {amount(count, 'run')}, {doubt}"
 
-    def _has_left_tests(self) -> bool:
+    def _full_suite_has_more(self) -> bool:
         return any(case.state == "not run" and case.why == LEFT for case in self._tally.cases.values())
 
     def _skipped_lines(self) -> Iterator[str]:

@@ -101,7 +101,7 @@ class Tally:
             vars(report)["deleted_runs"] = item.stash[_DELETED]
         if needs_cluster(item):
             vars(report)["needs_cluster"] = True
-            if isinstance(report.longrepr, tuple):
+            if isinstance(report.longrepr, tuple):  # a skip: (file, line, reason)
                 report.longrepr = (*report.longrepr[:2], github.inert(report.longrepr[2]))
         return report
 
