@@ -42,8 +42,8 @@ class ByDesign:
     def __init__(self, design: Design, history: History) -> None:
         self._withdrawals = [*map(Withdrawal.read, design.without)]
         self._reader = CircumstanceReader(history, ())
-        so_far = Summary(verdict="invalid", promises=design.promises, faults=history.fault_outcomes())
-        self._run = PromiseRun(design.workload, so_far)
+        partial_summary = Summary(verdict="invalid", promises=design.promises, faults=history.fault_outcomes())
+        self._run = PromiseRun(design.workload, partial_summary)
         self._losing_faults: set[str] = set()
         self._restarts = {fault.kind for fault in history.faults if fault.has(Effect.RESTARTS)}
 
@@ -59,43 +59,44 @@ class ByDesign:
             self._losing_faults |= self._restarts
             return Verdict(status="valid", checks=(checks.excused(checker, "`without` has withdrawn it", ()),))
 
-        used = Counter[Withdrawal]()
-        left = []
+        use_counts = Counter[Withdrawal]()
+        remaining = []
         for anomaly in (*verdict.anomalies, *verdict.unreported):
             if withdrawal := self._withdrawal_of(anomaly):
-                used[withdrawal] += 1
+                use_counts[withdrawal] += 1
             else:
-                left.append(anomaly)
-        if not used:
+                remaining.append(anomaly)
+        if not use_counts:
             return verdict
 
         results = [check for check in verdict.checks if check.result is not CheckResult.FAILED]
-        for withdrawal, count in used.items():
+        for withdrawal, count in use_counts.items():
             why = f'`without` has "{withdrawal}", which was needed {amount(count, "time")}'
             results.append(checks.excused(checker, why, ()))
         if len(verdict.unreported) >= MAX_UNREPORTED:
             results.append(checks.not_checked(checker, "there are too many anomalies to tell that all are by design"))
         # This checker proves only its first anomalies. Its reasons count the other keys, which may have met no fault.
         # In a user's workload, its name follows that of the workload.
-        if checker.rpartition(".")[2] == Linearizable.name and any(withdrawal.faults for withdrawal in used):
+        if checker.rpartition(".")[2] == Linearizable.name and any(withdrawal.faults for withdrawal in use_counts):
             results += [checks.not_checked(checker, f"{why}; that may not be by design") for why in verdict.reasons]
 
-        shown = min(len(verdict.anomalies), MAX_REPORTED)
+        reported_count = min(len(verdict.anomalies), MAX_REPORTED)
         missing = [check for check in results if check.is_missing]
         return replace(
             verdict,
-            status="invalid" if left else checks.status_of(results),
-            anomalies=tuple(left[:shown]),
-            unreported=tuple(left[shown:]),
+            status="invalid" if remaining else checks.status_of(results),
+            anomalies=tuple(remaining[:reported_count]),
+            unreported=tuple(remaining[reported_count:]),
             checks=tuple(results),
             reasons=tuple(check.why for check in missing[:1]),
             cause=gravest(check.cause for check in missing),
         )
 
     def noted_in(self, summary: Summary) -> Summary:
-        """Return a summary with what was withdrawn, and with the line that would withdraw what it has broken."""
+        """Return the summary with the withdrawn promises, and a suggested `without` line for its anomalies."""
         # Durability has not held if a loss was by design.
         lost = [Withdrawal(row.name) for row in DURABILITY if row.fault in self._losing_faults]
+        # The fault families under which each promise is withdrawn. An empty tuple withdraws the whole promise.
         withdrawn: dict[str, tuple[str, ...]] = {}
         for withdrawal in (*self._withdrawals, *lost):
             earlier = withdrawn.get(withdrawal.promise)
@@ -116,6 +117,7 @@ class ByDesign:
         }
 
     def _withdrawal_of(self, anomaly: Anomaly) -> Withdrawal | None:
+        """Return the entry of `without` that covers an anomaly, if any. For a covered loss, also note its faults."""
         anomaly = self._reader.described(anomaly)
         assert anomaly.circumstances
         promise = promise_broken_by(anomaly, self._run).name

@@ -37,7 +37,9 @@ def evidence_of(
 ) -> dict[str, dict[str, Evidence]]:
     """Return the evidence for the promises with these names, by promise and fault family."""
     evidence: dict[str, dict[str, Evidence]] = {}
-    for (promise, fault), count in tally(history, _pieces(JudgedRun(history, unlimited(checkers), promised))).items():
+    run = JudgedRun(history, unlimited(checkers), promised)
+    counts = tally(history, _pieces(run))
+    for (promise, fault), count in counts.items():
         if promise.name in promised:
             by_fault = evidence.setdefault(promise.name, {})
             by_fault[fault] = Evidence(count.times) if fault == ALL else _with_example(history, count)
@@ -45,18 +47,18 @@ def evidence_of(
 
 
 def _pieces(run: JudgedRun) -> Iterator[Pieces]:
-    """Yield the pieces of each promise. Those of a promise that the service does not make may still show durability."""
+    """Yield the evidence for every promise. Even a promise that the service does not make may show durability."""
     single_pieces: list[EvidencePiece] = []
     for primitive in every().values():
         reading = primitive.reading.loaded(run, primitive)
         if reading is None:
             continue
         for promise in primitive.promises:
-            found = promise.evidence.loaded(reading, promise) if promise.evidence else ()
-            if isinstance(found, Pieces):
-                yield found
+            pieces = promise.evidence.loaded(reading, promise) if promise.evidence else ()
+            if isinstance(pieces, Pieces):
+                yield pieces
             else:
-                single_pieces += found
+                single_pieces += pieces
 
     if single_pieces:
         yield from in_columns(run.history, single_pieces)
@@ -64,6 +66,7 @@ def _pieces(run: JudgedRun) -> Iterator[Pieces]:
 
 
 def _with_example(history: History, count: Count) -> Evidence:
+    """Return a count as Evidence, with a timeline of one example: its two operations, and its fault if any."""
     steps = [_step(history, count.made), _step(history, count.asked)]
     if fault := count.fault:
         steps.append(_Step(fault.inject_ns, fault.end_ns or fault.inject_ns, f"the fault {fault.kind}"))

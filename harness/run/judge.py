@@ -102,7 +102,7 @@ def judge(
         warn: receives the traceback of a checker that crashed, and a warning about a slow check.
     """
     end = end_event(history)
-    early = early_end_remarks(end, is_stopped=interrupted) if of_run else ()
+    early_end = early_end_remarks(end, is_stopped=interrupted) if of_run else ()
 
     start = time.perf_counter()
     by_design = design.applied_to(history) if design else None
@@ -126,7 +126,7 @@ def judge(
     problems += (Problem(Cause.TOO_FEW_OPERATIONS, message) for message in shortfall)
 
     counts = history.counts()
-    all_checks = [*verdict.checks, *_run_checks(history, problems, early, of_run=of_run)]
+    all_checks = [*verdict.checks, *_run_checks(history, problems, early_end, of_run=of_run)]
     status: Literal["valid", "invalid", "unknown", "error"] = checks.status_of(all_checks)
     if problems and status != "invalid":
         status = "error"
@@ -137,7 +137,7 @@ def judge(
     causes = [check.cause for check in all_checks if check.is_missing]
     if interrupted:
         causes.append(Cause.INTERRUPTED)
-    unprovoked = errors_without_fault(history) if of_run else ()
+    unprovoked_errors = errors_without_fault(history) if of_run else ()
     # Evidence rests on the checks: an answer may be wrong in a way that an unfinished one would have found.
     evidence = {}
     if promises and not any(check.cause in _UNFINISHED for check in verdict.checks):
@@ -156,8 +156,8 @@ def judge(
         seconds=Seconds(parse=round(parse_s, 3), check=round(check_s, 3)),
         seed=seed,
         store=None if store is None else str(store),
-        reasons=_counted([*verdict.reasons, *remarks, *early, *remarks_of(history, end), *unprovoked]),
-        errors_without_fault=unprovoked,
+        reasons=_counted([*verdict.reasons, *remarks, *early_end, *remarks_of(history, end), *unprovoked_errors]),
+        errors_without_fault=unprovoked_errors,
         promises=promises or UNSET,
         own_promises=own_promises or UNSET,
         evidence=evidence if promises else UNSET,
@@ -276,9 +276,9 @@ def _check_all(
             if by_design:
                 verdict = by_design.sifted(checker.name, verdict)
             verdicts.append(_with_checks(checker.name, verdict, history, of_run=of_run))
-    left = checkers[len(verdicts) :]
-    if left:
-        verdicts.append(_unfinished(left, store))
+    unfinished = checkers[len(verdicts) :]
+    if unfinished:
+        verdicts.append(_unfinished(unfinished, store))
 
     if of_run:
         # Withhold the anomalies that the set-up could explain, such as a compose service that was not started.
@@ -290,7 +290,7 @@ def _check_all(
         ]
     if not verdicts:  # without a checker there is no evidence
         verdicts = [_with_checks("checkers", Verdict(status="unknown"), history, of_run=of_run)]
-    return merge(verdicts), not left
+    return merge(verdicts), not unfinished
 
 
 def _check(checker: Checker, history: History, warn: Callable[[str], None]) -> Verdict:

@@ -117,8 +117,8 @@ def _without_status(history: History) -> list[str]:
     # Only after the last phase (FINAL) must every node have answered. Before it, a fault may explain the silence.
     if not mistakes or not any((op.process, op.f, op.type) == (RUN, FINAL, "ok") for op in events):
         return []
-    last = {op.node: op.type for op in events if op.f == STATUS and op.type != "invoke"}
-    silent = [str(node) for node, outcome in last.items() if outcome != "ok"]
+    last_outcomes = {op.node: op.type for op in events if op.f == STATUS and op.type != "invoke"}
+    silent = [str(node) for node, outcome in last_outcomes.items() if outcome != "ok"]
     reason = (
         f"the status of {', '.join(silent)} is unknown, so a second leader would have gone unnoticed: status raised"
     )

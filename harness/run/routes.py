@@ -144,7 +144,7 @@ class Route:
     @property
     def is_stuck(self) -> bool:
         """Whether a call has failed on every node even after the recovery time limit, `Routes.bound_ns`."""
-        return any(len(call.failed_late) == len(self._routes.nodes) for call in self._failing.values())
+        return any(len(streak.failed_late) == len(self._routes.nodes) for streak in self._failing.values())
 
     @property
     def stays(self) -> bool:
@@ -158,9 +158,11 @@ class Route:
 
     def is_undecided(self, begun_before_ns: int) -> bool:
         """Return whether a call that began to fail before this time is still failing, and has nodes left to try."""
-        count = len(self._routes.nodes)
-        tried = (streak for streak in self._failing.values() if not streak.is_given_up)
-        return any(streak.since_ns < begun_before_ns and len(streak.failed_late) < count for streak in tried)
+        node_count = len(self._routes.nodes)
+        active_streaks = (streak for streak in self._failing.values() if not streak.is_given_up)
+        return any(
+            streak.since_ns < begun_before_ns and len(streak.failed_late) < node_count for streak in active_streaks
+        )
 
     def succeeded(self, call: Call) -> None:
         """Record a successful call, and reset the failure counts."""
@@ -183,14 +185,14 @@ class Route:
                 value.
         """
         routes = self._routes
-        before = self.node
+        failed_node = self.node
         self._unanswered_in_a_row = 0 if answered else self._unanswered_in_a_row + 1
         if answered or isinstance(reason, NotLeader):
-            routes.answered(before, call)
-        routes.learn_from(before, call, reason)
+            routes.answered(failed_node, call)
+        routes.learn_from(failed_node, call, reason)
 
         untried_here = {
-            f for f, streak in self._failing.items() if streak.key == call.key and before not in streak.failed_late
+            f for f, streak in self._failing.items() if streak.key == call.key and failed_node not in streak.failed_late
         }
         failed_late = self._failed_late(call, began_ns)
         if failed_late:
@@ -202,7 +204,7 @@ class Route:
                 self._move(reason.leader if isinstance(reason, NotLeader) else None, failed_late)
         elif routes.only_leader_serves and not self.stays:
             self._look_for_leader(reason)
-        return self.node != before
+        return self.node != failed_node
 
     def _look_for_leader(self, reason: BaseException | None) -> None:
         """Leave a node that is a follower, or that keeps failing."""

@@ -35,6 +35,8 @@ async def record_own_stalls(recorder: Recorder) -> None:
         if lag_ns > STALL_NS:
             record_stall(recorder, None, begin_ns, now_ns)
             lag_ns = 0
+
+        # Only the excess over a usual gap carries over, so that several short delays in a row add up to a stall.
         lag_ns = max(0, lag_ns - USUAL_NS)
         if not lag_ns:
             begin_ns = now_ns

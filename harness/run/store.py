@@ -186,7 +186,7 @@ class RunFolder:
 
     def logs(self, tail_bytes: int = LOG_BYTES) -> dict[str, dict[str, str]]:
         """Return the last `tail_bytes` of each log, by node and name of the log."""
-        found: dict[str, dict[str, str]] = {}
+        logs_by_node: dict[str, dict[str, str]] = {}
         nodes = self.path / NODES
         for path, file in regular_files(nodes) if nodes.is_dir() else ():
             # A log is nodes/NODE/NAME. A DatedLog is its text, and also knows when each line arrived.
@@ -194,8 +194,8 @@ class RunFolder:
                 with contextlib.suppress(OSError):
                     offset = file.seek(max(0, os.fstat(file.fileno()).st_size - tail_bytes))
                     log = DatedLog.of(file.read(tail_bytes), offset, _arrivals(path))
-                    found.setdefault(path.parent.name, {})[path.name] = log
-        return dict(sorted(found.items()))
+                    logs_by_node.setdefault(path.parent.name, {})[path.name] = log
+        return dict(sorted(logs_by_node.items()))
 
     def _read(self, name: str, kind: type[T]) -> T | None:
         """Decode a JSON file of the run; None if it is missing."""
@@ -236,10 +236,10 @@ class RunFolder:
 
     def _missing_end(self, history: bytes) -> bytes:
         """Return a synthetic `end` event for finished runs of early 0.1.0 builds, which did not record one."""
-        head = self._raw_record()
+        record = self._raw_record()
         # Every build that records an end also writes `format` or the option `replay` into run.json.
         is_early_build = (
-            "format" not in head and isinstance(head.get("config"), dict) and "replay" not in head["config"]
+            "format" not in record and isinstance(record.get("config"), dict) and "replay" not in record["config"]
         )
         if not is_early_build:
             return b""

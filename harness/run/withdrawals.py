@@ -50,7 +50,7 @@ class Withdrawal(NamedTuple):
         return (named - {RESTART}) | _RESTARTS if RESTART in named else named
 
     def covers(self, promise: str, anomaly: Anomaly) -> bool:
-        """Return whether it declares an anomaly of that promise to be by design."""
+        """Return whether this entry declares an anomaly, which breaks `promise`, to be by design."""
         faults = _faults_of(anomaly)
         if self.faults and self.families.isdisjoint(faults):
             return False
@@ -88,13 +88,16 @@ def _faults_of(anomaly: Anomaly) -> Sequence[str]:
 
 
 def _names_of(faults: Sequence[str]) -> set[str]:
-    """Return the names that cover one of these faults. What a kill loses, every other crash loses too."""
+    """Return the names by which `without` can cover any of these faults.
+
+    "restart" replaces "kill", because every other crash loses what a kill loses.
+    """
     names = set(faults) - {"kill"}
     return names if _RESTARTS.isdisjoint(faults) else names | {RESTART}
 
 
 def _fewest(choices: list[set[str]]) -> tuple[str, ...]:
-    """Return few names, such that each set has one of them; none if a set is empty.
+    """Greedily choose few fault names, at least one from each set. If a set is empty, return no names.
 
     If the anomalies cannot tell two faults apart, both are returned.
     """
@@ -103,9 +106,9 @@ def _fewest(choices: list[set[str]]) -> tuple[str, ...]:
     chosen: set[str] = set()
     while choices:
         counts = Counter(name for names in choices for name in names)
-        best = {name for name, count in counts.items() if count == max(counts.values())}
-        if not _RESTARTS.isdisjoint(best):
-            best.discard(RESTART)
-        chosen |= best
-        choices = [names for names in choices if names.isdisjoint(best)]
+        most_common = {name for name, count in counts.items() if count == max(counts.values())}
+        if not _RESTARTS.isdisjoint(most_common):
+            most_common.discard(RESTART)  # a narrower name covers as many sets
+        chosen |= most_common
+        choices = [names for names in choices if names.isdisjoint(most_common)]
     return tuple(sorted(chosen))

@@ -93,7 +93,7 @@ class _Failed(NamedTuple):
 
     @classmethod
     def of(cls, raised: Exception) -> _Failed:
-        """Return the meaning of a client's exception. After any but Definite, the operation may have happened."""
+        """Classify a client's exception. Unless the exception is Definite, the operation may have happened."""
         if isinstance(raised, Definite):
             return cls("fail", raised.error, raised.observed, raised, classify(raised))
         if isinstance(raised, Indefinite):
@@ -435,13 +435,14 @@ class Drive:
         return [worker.context for worker in self._clients]
 
     def beside(self, clients: int, timeout_s: float) -> Drive:
-        """Return further clients for a run with faults. They share only the history with these.
+        """Return a Drive with additional clients, for a run with faults. The two drives share only the history.
 
-        They take the process numbers of the nemesis's first worker, which has a name instead.
+        The new clients take the process numbers of the nemesis's first worker, which has a name and needs none.
         """
         workers = len(self._workers)
         assert workers > len(self._clients)
         drive = Drive(self._recorder, self.routes.nodes, self._make_client, None, clients, timeout_s)
+        # Those numbers begin after the clients' and are `workers` apart. The new clients take them in turn.
         for context in drive.contexts:
             context.process = len(self._clients) + context.worker * workers
             context.workers = clients * workers
@@ -498,21 +499,21 @@ class Drive:
         self._changed = None
         self._is_over = False
         workers = [asyncio.create_task(self._work(worker, source, stop)) for worker in self._workers]
-        others = [asyncio.create_task(self._tick()), asyncio.create_task(stop.wait())]
-        working = asyncio.gather(*workers)
-        tasks: list[asyncio.Future[Any]] = [working, *others]
+        tick_and_stop = [asyncio.create_task(self._tick()), asyncio.create_task(stop.wait())]
+        all_workers = asyncio.gather(*workers)
+        tasks: list[asyncio.Future[Any]] = [all_workers, *tick_and_stop]
         try:
             done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
             for task in done:
                 task.result()
         finally:
             self._is_over = True
-            for running in (*workers, *others):
+            for running in (*workers, *tick_and_stop):
                 running.cancel()
             # A client may ignore its cancellation: do not wait for it any longer.
             await asyncio.wait([*tasks, *workers], timeout=2 * CLOSE_S)
-            if working.done() and not working.cancelled():
-                working.exception()  # asyncio warns of an exception that nobody retrieved
+            if all_workers.done() and not all_workers.cancelled():
+                all_workers.exception()  # asyncio warns of an exception that nobody retrieved
         self._recorder.flush()
 
     async def close(self) -> None:
@@ -550,8 +551,8 @@ class Drive:
             else:
                 context.on_end = []
                 outcome = await worker.perform(step)
-                for ended in listeners:
-                    ended(outcome)
+                for listener in listeners:
+                    listener(outcome)
                 self.wake()
 
             if self._latest is worker:

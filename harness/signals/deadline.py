@@ -32,6 +32,7 @@ class _Deadline:
         self._end_s: float | None = None
 
     def left_s(self) -> float:
+        """Return the remaining time, including the grace period. The first call starts the clock."""
         if self._end_s is None:
             self._end_s = time.monotonic() + self.time_limit_s * (1 + _GRACE_SHARE) + _GRACE_S
         return min(self._end_s - time.monotonic(), threading.TIMEOUT_MAX)
@@ -47,8 +48,9 @@ class _Limited:
         self._is_checking = False
 
     def check(self, history: History) -> Verdict:
+        """Run the checker. At the deadline, a timer sends a signal, whose handler raises _Overrun in the checker."""
         timer = threading.Timer(self._deadline.left_s(), interrupt_main, (BREAK,))
-        before = signal.signal(BREAK, self._interrupt)
+        old_handler = signal.signal(BREAK, self._interrupt)
         try:
             try:
                 self._is_checking = True
@@ -65,7 +67,7 @@ class _Limited:
             timer.cancel()
             if timer.is_alive():
                 timer.join()
-            signal.signal(BREAK, before)
+            signal.signal(BREAK, old_handler)
 
     def _interrupt(self, number: int, frame: FrameType | None) -> None:
         if self._is_checking:

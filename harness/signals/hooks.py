@@ -72,16 +72,20 @@ async def call(system: object, method: str, *args: Any) -> Any:
 
     Raises:
         ContractError: a user's method raised an unexpected exception, or did not return in time.
-        ClusterError: the method says so; or it is one of kingslayer's own systems, and did not return in time.
+        ClusterError: the method raised this error, or a built-in system's method did not return in time.
     """
     with hook(system, method):
         try:
             return await limited(LIMITS_S[method], getattr(system, method), *args)
-        except TookTooLong as late:
-            kind = ContractError if is_users(system) else ClusterError
+        except TookTooLong as timeout:
+            error_class = ContractError if is_users(system) else ClusterError
             hint = HINTS.get(method, "make the method raise ClusterError if a server does not answer")
-            line = f"{hint}. It waited here: {late.place.line}" if late.place is not None and late.place.line else hint
-            raise kind(f"{class_of(system).__name__}.{method} {late}", line) from None
+            full_hint = (
+                f"{hint}. It waited here: {timeout.place.line}"
+                if timeout.place is not None and timeout.place.line
+                else hint
+            )
+            raise error_class(f"{class_of(system).__name__}.{method} {timeout}", full_hint) from None
 
 
 async def limited(limit_s: float, method: Callable[..., Awaitable[T]], *args: Any) -> T:
@@ -163,7 +167,7 @@ def is_users(system: object) -> bool:
     return _is_users_class(class_of(system))
 
 
-@cache  # each status of each node asks
+@cache  # this is called for each status of each node
 def _is_users_class(kind: type) -> bool:
     return kind.__module__.partition(".")[0] != "kingslayer" or info_of(kind).is_described
 

@@ -40,7 +40,7 @@ def stopped_by_signals(stop: Stop, tell: Callable[[str], None], blocked_s: float
 
     Args:
         stop: ends the run early.
-        tell: receives what happens then.
+        tell: receives a message for the user at the first signal.
         blocked_s: how long code may block the event loop. Then the run fails.
 
     Raises:
@@ -52,7 +52,7 @@ def stopped_by_signals(stop: Stop, tell: Callable[[str], None], blocked_s: float
 
     signals = 0
 
-    def stopped() -> None:
+    def on_signal() -> None:
         nonlocal signals
         signals += 1
         if signals > 1:
@@ -61,7 +61,7 @@ def stopped_by_signals(stop: Stop, tell: Callable[[str], None], blocked_s: float
             tell("stopping: healing the faults and checking the history so far (press Ctrl-C again to quit at once)")
             stop.set()
 
-    watchdog = Watchdog(asyncio.get_running_loop(), task, stop, stopped, blocked_s)
+    watchdog = Watchdog(asyncio.get_running_loop(), task, stop, on_signal, blocked_s)
     try:
         yield watchdog
     except Interrupted as interrupted:
@@ -88,14 +88,14 @@ def alarms_end(cancel: Callable[[], object]) -> Iterator[None]:
         return
     raised: list[BaseException] = []
 
-    def later(number: int, frame: FrameType | None) -> None:
+    def defer_exception(number: int, frame: FrameType | None) -> None:
         try:
             handler(number, frame)
         except BaseException as error:
             raised.append(error)
             cancel()
 
-    signal.signal(ALARM, later)
+    signal.signal(ALARM, defer_exception)
     try:
         yield
     finally:
@@ -109,7 +109,7 @@ def require_plain_caller(who: str, *, handles_signals: bool = True) -> None:
     if handles_signals and threading.current_thread() is not threading.main_thread():
         raise UsageError(f"{who} installs signal handlers, so it must be called from the main thread")
     with suppress(RuntimeError):
-        asyncio.get_running_loop()
+        asyncio.get_running_loop()  # raises RuntimeError if no loop is running
         raise UsageError(f"{who} runs its own event loop: call it from a plain function, not from an async one")
 
 
@@ -122,9 +122,7 @@ async def unless(stop: Stop, work: Coroutine[Any, Any, T], *, last: bool = False
     """Await `work`, but cancel it when `stop` is set.
 
     Args:
-        stop: ends the wait.
-        work: what is awaited.
-        last: it is one of the steps that follow an early stop: it may go on for `stop.left_s()`.
+        last: whether `work` is one of the steps that follow an early stop. It may then go on for `stop.left_s()`.
 
     Raises:
         Interrupted: `stop` was set first.
@@ -140,7 +138,8 @@ async def unless(stop: Stop, work: Coroutine[Any, Any, T], *, last: bool = False
         return task.result()
     finally:
         for future in (task, stopper):
-            if not future.cancel() and not future.cancelled():
+            was_done = not future.cancel()
+            if was_done and not future.cancelled():
                 future.exception()  # asyncio warns of an exception that nobody retrieved
         await asyncio.wait({task, stopper}, timeout=2 * END_S)  # code that ignores its cancellation is left alone
 
@@ -181,8 +180,9 @@ def run(work: Coroutine[Any, Any, T], loop: asyncio.AbstractEventLoop | None = N
 
 
 def all_end(loop: asyncio.AbstractEventLoop) -> bool:
-    """Cancel all tasks of a loop that stands still. Return whether they end within END_S."""
+    """Cancel all tasks of a loop that is not running. Return whether they end within END_S."""
     tasks = asyncio.all_tasks(loop)
     for task in tasks:
         task.cancel()
+    # `asyncio.wait` returns (done, pending).
     return not tasks or not loop.run_until_complete(asyncio.wait(tasks, timeout=END_S))[1]

@@ -91,9 +91,9 @@ class Watchdog:
         self._blocked_s = blocked_s
         self._only_interrupt = False
         self._stopped_s: float | None = None
-        self._signals = 0  # that `stopped` was not called for yet
+        self._undelivered_signals = 0
         self._silent_ticks = 0
-        self._cut_s = VERDICT_S  # after a stop
+        self._next_cancel_s = VERDICT_S  # after a stop
         reader, self._writer = socket.socketpair()  # Windows cannot wait for a pipe
         self._writer.setblocking(False)
         self._wakeup = signal.set_wakeup_fd(self._writer.fileno(), warn_on_full_buffer=False)
@@ -116,15 +116,17 @@ class Watchdog:
         self._only_interrupt = True
 
     def _run(self, reader: socket.socket) -> None:
+        """Pass stop signals on to the loop, and check the loop after each quiet tick. This is the watchdog's thread."""
         while True:
-            if select.select([reader], [], [], TICK_S)[0]:
-                numbers = reader.recv(64)
-                if not numbers:
+            readable = select.select([reader], [], [], TICK_S)[0]
+            if readable:
+                numbers = reader.recv(64)  # the wakeup fd gets one byte for each signal
+                if not numbers:  # `close` has closed the writer
                     break
                 for number in numbers:
                     if number in STOPPING:
                         self._stopped_s = self._stopped_s or time.monotonic()
-                        self._signals += 1
+                        self._undelivered_signals += 1
                         self._in_loop(self._deliver)
                 continue
             self._look()
@@ -137,20 +139,21 @@ class Watchdog:
         allowed_s = self._blocked_s if self._stopped_s is None else BLOCKED_AFTER_STOP_S
         if self._silent_ticks * TICK_S > allowed_s:  # in ticks, because this thread may have been stopped as well
             interrupt_main(BREAK)
+
         if self._stopped_s is None:
             return
-        after_s = time.monotonic() - self._stopped_s
-        if after_s > QUIT_S:
+        since_stop_s = time.monotonic() - self._stopped_s
+        if since_stop_s > QUIT_S:
             self._quit()
-        if after_s > self._cut_s:
-            self._cut_s += CUT_AGAIN_S
+        if since_stop_s > self._next_cancel_s:
+            self._next_cancel_s += CUT_AGAIN_S
             if is_computing():
                 interrupt_main(signal.SIGINT)
             else:
                 self._in_loop(self._task.cancel)
 
     def _excuses_import(self) -> bool:
-        """Return whether the main thread is in an import that may block. That happens once, and can take long."""
+        """Return whether to tolerate a blocked loop because of an import, which happens once and can take long."""
         if not self._only_interrupt or self._stopped_s is not None:
             return False
         frames = sys._current_frames()  # noqa: SLF001 - documented, in spite of its name
@@ -161,11 +164,12 @@ class Watchdog:
             self._loop.call_soon_threadsafe(call)
 
     def _deliver(self) -> None:
-        while self._signals:
-            self._signals -= 1
+        while self._undelivered_signals:
+            self._undelivered_signals -= 1
             self._stopped()
 
     def _beat(self) -> None:
+        """Note that the event loop still runs callbacks."""
         self._silent_ticks = 0
 
     def _break(self, number: int, frame: FrameType | None) -> None:
