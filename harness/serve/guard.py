@@ -17,7 +17,7 @@ _ASK: Final = (
 
 
 def is_loopback(host: str) -> bool:
-    """Say whether a name or an address is that of this machine alone."""
+    """Return whether a host is localhost or a loopback address."""
     try:
         return host == "localhost" or ipaddress.ip_address(host.strip("[]")).is_loopback
     except ValueError:
@@ -42,8 +42,9 @@ class Guard:
         self._is_local = is_local
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        own = self._answer(Request(scope)) if scope["type"] == "http" else None
-        await (own or self._app)(scope, receive, send)
+        guard_response = self._answer(Request(scope)) if scope["type"] == "http" else None
+        handler = guard_response or self._app  # a Response is an ASGI app, too
+        await handler(scope, receive, send)
 
     def _answer(self, request: Request) -> Response | None:
         """Return the guard's own answer, or None if the request may pass."""
@@ -51,15 +52,22 @@ class Guard:
         origin = request.headers.get("origin")
         if origin not in (None, f"http://{host}", f"https://{host}"):
             return PlainTextResponse("This server refuses requests that come from other websites.", 403)
-        cookie = f"kingslayer-{request.scope['server'][1]}"  # browsers share cookies between the ports of a host
+
+        server_port = request.scope["server"][1]
+        cookie_name = f"kingslayer-{server_port}"  # browsers share cookies between the ports of a host
         if self._is_token(request.query_params.get("token", "")):
+            # Move the token into a cookie, and redirect to the same URL without it.
             query = urlencode([pair for pair in request.query_params.multi_items() if pair[0] != "token"])
             response = RedirectResponse(f"/{quote(request.scope['path'].lstrip('/'))}?{query}".removesuffix("?"), 303)
-            response.set_cookie(cookie, self._token, httponly=True, samesite="lax")
+            response.set_cookie(cookie_name, self._token, httponly=True, samesite="lax")
             return response
+
         name, _, port = host.rpartition(":")
-        is_free = self._is_local and request.method in ("GET", "HEAD") and is_loopback(name if port.isdigit() else host)
-        return None if is_free or self._is_token(request.cookies.get(cookie, "")) else PlainTextResponse(_ASK, 403)
+        is_local_read = (
+            self._is_local and request.method in ("GET", "HEAD") and is_loopback(name if port.isdigit() else host)
+        )
+        may_pass = is_local_read or self._is_token(request.cookies.get(cookie_name, ""))
+        return None if may_pass else PlainTextResponse(_ASK, 403)
 
     def _is_token(self, given: str) -> bool:
         return secrets.compare_digest(given.encode(errors="replace"), self._token.encode())

@@ -54,15 +54,17 @@ class Index:
             self._changed_ns.clear()
 
     def refresh(self) -> int:
-        """Note which runs came and went, and read the newest of them. Return how many are still to be read."""
+        """Find new and deleted runs, and index a batch of the newest. Return how many runs are still unread."""
         with self._lock:
             if not self._file.exists():
                 self.clear()
-            known = {name for (name,) in self._sql("SELECT DISTINCT name FROM runs")}
-            for name in known | _folders(self._store):
+            indexed_names = {name for (name,) in self._sql("SELECT DISTINCT name FROM runs")}
+            for name in indexed_names | _folders(self._store):
                 self._compare(name)
-            waiting = "SELECT name, started FROM runs WHERE verdict IN (?, ?, ?, ?) ORDER BY started_s DESC LIMIT ?"
-            self._read(self._sql(waiting, (listing.RUNNING, listing.UNFINISHED, listing.BROKEN, listing.NEWER, _BATCH)))
+
+            # Runs without a verdict are read again, because they may have one by now.
+            query = "SELECT name, started FROM runs WHERE verdict IN (?, ?, ?, ?) ORDER BY started_s DESC LIMIT ?"
+            self._read(self._sql(query, (listing.RUNNING, listing.UNFINISHED, listing.BROKEN, listing.NEWER, _BATCH)))
             return self.read_more()
 
     def read_more(self) -> int:
@@ -73,8 +75,8 @@ class Index:
 
     def runs(self, filters: Filters, most: int, skip: int = 0) -> list[Listed]:
         """Return at most `most` runs, the newest first, after `skip` newer ones."""
-        rest = f"ORDER BY started_s DESC LIMIT {most:d} OFFSET {skip:d}"
-        return [Listed(*row) for row in self._select("*", filters, rest)]
+        clauses = f"ORDER BY started_s DESC LIMIT {most:d} OFFSET {skip:d}"
+        return [Listed(*row) for row in self._select("*", filters, clauses)]
 
     def cells(self, filters: Filters) -> list[tuple[dict[str, str], int]]:
         """Return each combination of CHOICES that occurs, with the number of its runs."""
@@ -82,7 +84,7 @@ class Index:
         return [(dict(zip(CHOICES, values, strict=True)), count) for *values, count in rows]
 
     def _compare(self, name: str) -> None:
-        """Compare the runs with one name to those in the index, if their folder has changed."""
+        """If store/`name` has changed, drop its deleted runs from the index, and queue its new runs for reading."""
         try:
             changed_ns = (self._store / name).lstat().st_mtime_ns
         except OSError:
@@ -91,23 +93,29 @@ class Index:
             return
         if time.time_ns() - changed_ns > _SETTLED_NS:
             self._changed_ns[name] = changed_ns
-        there = _folders(self._store / name)
-        known = {started for (started,) in self._sql("SELECT started FROM runs WHERE name = ?", (name,))}
-        self._sql("DELETE FROM runs WHERE name = ? AND started = ?", [(name, started) for started in known - there])
-        self._unread |= dict.fromkeys((name, started) for started in sorted(there - known))
+
+        on_disk = _folders(self._store / name)
+        indexed = {started for (started,) in self._sql("SELECT started FROM runs WHERE name = ?", (name,))}
+        self._sql("DELETE FROM runs WHERE name = ? AND started = ?", [(name, started) for started in indexed - on_disk])
+        self._unread |= dict.fromkeys((name, started) for started in sorted(on_disk - indexed))
 
     def _read(self, runs: list[tuple[str, str]]) -> None:
+        """Read runs, each given as (name, started), from their folders into the index."""
         paths = (self._store.joinpath(*run) for run in runs)
         rows = [listing.read(RunFolder(path)) for path in paths if os.path.isdir(path)]
         self._sql(f"REPLACE INTO runs VALUES ({', '.join('?' * len(Listed._fields))})", rows)  # noqa: S608 (it adds only placeholders)
 
-    def _select(self, columns: str, filters: Filters, rest: str) -> list[Any]:
-        tests = {name: f"{name} = ?" for name in CHOICES} | {"anomaly": "instr(anomaly, ?)"}
-        where = " AND ".join(tests[name] for name in filters) or "true"
-        return self._sql(f"SELECT {columns} FROM runs WHERE {where} {rest}", (*filters.values(),))  # noqa: S608 (values are bound)
+    def _select(self, columns: str, filters: Filters, clauses: str) -> list[Any]:
+        """Return the rows of the runs that match `filters`. `clauses` is the SQL that follows WHERE."""
+        conditions = {name: f"{name} = ?" for name in CHOICES} | {"anomaly": "instr(anomaly, ?)"}
+        where = " AND ".join(conditions[name] for name in filters) or "true"
+        return self._sql(f"SELECT {columns} FROM runs WHERE {where} {clauses}", (*filters.values(),))  # noqa: S608 (values are bound)
 
     def _sql(self, statement: str, values: tuple[Any, ...] | list[Any] = ()) -> list[Any]:
-        """Do a statement once, or for each element of a list, and return its rows."""
+        """Execute a statement, and return its rows. If `values` is a list, execute it once for each element.
+
+        After a database error, delete the index and try once more.
+        """
         with self._lock:
             try:
                 return self._execute(statement, values)

@@ -55,7 +55,7 @@ class Listed(NamedTuple):
 
 
 def is_running(folder: RunFolder) -> bool:
-    """Say whether a run seems to go on."""
+    """Return whether a run seems to be in progress: it has no verdict, and has written recently."""
     return not (folder.path / VERDICT).exists() and abs(time.time() - _written_s(folder)) < SILENT_S
 
 
@@ -66,13 +66,14 @@ def read(folder: RunFolder) -> Listed:
         started_s = datetime.fromisoformat(started).replace(tzinfo=UTC).timestamp()
     except ValueError:
         started_s = _written_s(folder)
-    found = Listed(name, started, started_s, BROKEN, words.cut(name))
+    entry = Listed(name, started, started_s, BROKEN, words.cut(name))
+
     try:
         if record := folder.record():
             config = record.config
             options = (f"{name}={value}" for name, value in (config.facets | config.options).items())
             test = record.test and f"in {record.test}"
-            found = found._replace(
+            entry = entry._replace(
                 system=words.cut(" ".join(filter(None, [config.system, config.version, *options, test])), 200),
                 workload=words.cut(config.workload),
                 faults=words.cut(", ".join(config.nemesis) or config.schedule or "none", 200),
@@ -82,14 +83,16 @@ def read(folder: RunFolder) -> Listed:
         summary = folder.summary()
     except HarnessError as error:
         why = words.cut(error.message.replace(f"{folder.path}/", ""), 160)
-        return found._replace(verdict=NEWER if error.hint == UPGRADE else BROKEN, anomaly=why)
+        return entry._replace(verdict=NEWER if error.hint == UPGRADE else BROKEN, anomaly=why)
+
     if summary is None:
-        return found._replace(verdict=RUNNING if is_running(folder) else UNFINISHED)
-    first = text.name_of(summary.anomalies[0]) if summary.anomalies else summary.error or ""
-    return found._replace(verdict=summary.verdict, anomaly=words.cut(first, 160))
+        return entry._replace(verdict=RUNNING if is_running(folder) else UNFINISHED)
+    headline = text.name_of(summary.anomalies[0]) if summary.anomalies else summary.error or ""
+    return entry._replace(verdict=summary.verdict, anomaly=words.cut(headline, 160))
 
 
 def _written_s(folder: RunFolder) -> float:
+    """Return the modification time of a run's history, or else of its folder; 0 if neither can be read."""
     for path in (folder.path / HISTORY, folder.path):
         with suppress(OSError):
             return path.lstat().st_mtime

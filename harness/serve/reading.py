@@ -38,11 +38,11 @@ def next_events(file: BinaryIO) -> list[tuple[int, Op]]:
     start = file.tell()
     lines = file.readlines(_CHUNK_BYTES)
     if lines and not lines[-1].endswith(b"\n"):
-        file.seek(-len(lines.pop()), 1)
-    places = accumulate(map(len, lines), initial=start)
+        file.seek(-len(lines.pop()), 1)  # back to the start of the incomplete line
+    offsets = accumulate(map(len, lines), initial=start)
     try:
         return [
-            (place, _DECODER.decode(line)) for place, line in zip(places, lines, strict=False) if not line.isspace()
+            (offset, _DECODER.decode(line)) for offset, line in zip(offsets, lines, strict=False) if not line.isspace()
         ]
     except (ValueError, RecursionError) as error:
         message = f"{HISTORY} has a line that is not an event: {error}"
@@ -60,30 +60,32 @@ def table(folder: RunFolder) -> operations.Table:
 
 
 @lru_cache(1)
-def _table(path: Path, _: object) -> operations.Table:
+def _table(path: Path, _cache_key: object) -> operations.Table:
     _table.cache_clear()  # or two tables would be in memory for a while
 
     def events() -> Iterator[tuple[int, Op]]:
         with RunFolder(path).open(HISTORY) as file:
-            while some := next_events(file):
-                yield from some
+            while batch := next_events(file):
+                yield from batch
 
     return operations.tabulate(events())
 
 
 def texts(folder: RunFolder, rows: Sequence[int]) -> list[str]:
     """Return the texts of some rows of the table; "" for a row that does not exist. It raises what `table` does."""
-    found = table(folder)
+    op_table = table(folder)
     with folder.open(HISTORY) as file:
 
-        def event(place: int) -> Op:
-            file.seek(place)
+        def event(offset: int) -> Op:
+            file.seek(offset)
             return _DECODER.decode(file.readline())
 
-        def text(invoke: int, complete: int) -> str:
-            return operations.describe(event(invoke), None if complete == NEVER else event(complete))
+        def text(invoke_offset: int, complete_offset: int) -> str:
+            return operations.describe(
+                event(invoke_offset), None if complete_offset == NEVER else event(complete_offset)
+            )
 
-        return [text(found.invoke[row], found.complete[row]) if row < len(found) else "" for row in rows]
+        return [text(op_table.invoke[row], op_table.complete[row]) if row < len(op_table) else "" for row in rows]
 
 
 def log_lines(folder: RunFolder) -> bytes:
@@ -109,13 +111,16 @@ def report(folder: RunFolder) -> str:
 
 
 def _is_current(report: str) -> bool:
-    """Say whether a report is whole, begins with our policy, and has no further element that could lead elsewhere."""
+    """Return whether a report is complete, and begins with today's head and its Content-Security-Policy.
+
+    It must have no other <meta> element, which could redirect the browser.
+    """
     head = pages.page("base.html").partition("<title>")[0]
     return report.startswith(head) and report.endswith("</html>") and "<meta" not in report[len(head) :].lower()
 
 
 @lru_cache(4)
-def _new_report(path: Path, _: object) -> str:
+def _new_report(path: Path, _cache_key: object) -> str:
     """Make a report in another process, which gives the memory of the whole history back when it ends."""
     argv = [sys.executable, "-P", "-m", "kingslayer.harness.serve.new_report", str(path)]
     done = subprocess.run(argv, capture_output=True, encoding="utf-8", errors="replace")  # noqa: S603 (an argv list)
@@ -127,5 +132,5 @@ def _new_report(path: Path, _: object) -> str:
 
 def _version(folder: RunFolder) -> object:
     """Return a value that changes when the history or the verdict does."""
-    found = [path.lstat() for name in (HISTORY, VERDICT) if (path := folder.path / name).exists()]
-    return tuple((stat.st_size, stat.st_mtime_ns) for stat in found)
+    stats = [path.lstat() for name in (HISTORY, VERDICT) if (path := folder.path / name).exists()]
+    return tuple((stat.st_size, stat.st_mtime_ns) for stat in stats)

@@ -36,17 +36,17 @@ def folder_of(request: Request, path: str | None = None) -> RunFolder:
     """
     path = "{name}/{started}".format_map(request.path_params) if path is None else path
     store: Path = request.app.state.store
-    found = store / path
-    if not os.path.isdir(found) or found.parent.parent != store or found.resolve() != found:
+    folder = store / path
+    if not os.path.isdir(folder) or folder.parent.parent != store or folder.resolve() != folder:
         raise HTTPException(404, f"There is no run {path} in {store}. Was it removed?")
-    return RunFolder(found)
+    return RunFolder(folder)
 
 
 def number(text: str) -> int:
-    """Return a number of the URL.
+    """Parse a whole number from a URL.
 
     Raises:
-        HTTPException: it is none.
+        HTTPException: the text is not a number, or is too long.
     """
     if not text.isdecimal() or len(text) > 12:
         raise HTTPException(400, f"{text[:40]!r} in the URL is not a number.")

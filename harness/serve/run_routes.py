@@ -27,6 +27,7 @@ _PIECE_BYTES: Final = 1 << 20
 
 
 def _investigate(request: Request) -> Response:
+    """Show a run's report, or redirect to the live page while the run is in progress."""
     folder = folder_of(request)
     return RedirectResponse("live", 303) if is_running(folder) else html(reading.report(folder), is_report=True)
 
@@ -38,6 +39,7 @@ def _export(request: Request) -> Response:
 
 
 def _operations(request: Request) -> Response:
+    """Send all rows of a run's table of operations in packed form."""
     return _in_pieces(pack(reading.table(folder_of(request)), slice(None)))
 
 
@@ -46,8 +48,8 @@ def _logs(request: Request) -> Response:
 
 
 def _in_pieces(data: bytes) -> Response:
-    """Return a large answer. In one piece, the server would copy it several times."""
-    pieces = (data[at : at + _PIECE_BYTES] for at in range(0, len(data), _PIECE_BYTES))
+    """Stream a large response in chunks. Sent whole, the data would be copied several times."""
+    pieces = (data[offset : offset + _PIECE_BYTES] for offset in range(0, len(data), _PIECE_BYTES))
     return StreamingResponse(
         pieces, headers={"X-Content-Type-Options": "nosniff"}, media_type="application/octet-stream"
     )
@@ -70,22 +72,23 @@ async def _updates(folder: RunFolder, is_ending: Callable[[], bool]) -> AsyncIte
     """Yield the state of a run as server-sent events, until the run or the server ends."""
     while is_running(folder) and not (folder.path / RUN).exists() and not is_ending():
         await asyncio.sleep(LIVE_S)  # the cluster boots
-    reason = ""
+
+    error_text = ""
     try:
         if record := folder.record():
             live = LiveRun(record)
-            goes_on = True
+            expects_events = True
             with folder.open(HISTORY) as file:
-                while goes_on and not is_ending():
-                    goes_on = is_running(folder)  # asked first, so that the last events are read
+                while expects_events and not is_ending():
+                    expects_events = is_running(folder)  # asked first, so that the last events are read
                     has_more = await asyncio.to_thread(_catch_up, live, file)
                     yield b"data: %s\n\n" % msgspec.json.encode(live.state())
-                    await asyncio.sleep(LIVE_S if goes_on and not has_more else 0)
-                    goes_on |= has_more
+                    await asyncio.sleep(LIVE_S if expects_events and not has_more else 0)
+                    expects_events |= has_more
     except (OSError, HarnessError) as error:
-        reason = f"This run cannot be read: {error}"
+        error_text = f"This run cannot be read: {error}"
     if not is_ending():
-        yield b"event: end\ndata: %s\n\n" % msgspec.json.encode(reason)
+        yield b"event: end\ndata: %s\n\n" % msgspec.json.encode(error_text)
 
 
 def _catch_up(live: LiveRun, file: BinaryIO) -> bool:

@@ -48,17 +48,21 @@ def serve(store: Path, host: str, port: int, tell: Callable[[str], None]) -> Non
             f"{store} is the folder of a single run, but `kingslayer serve` needs the whole store",
             f"give the folder of all runs: {store.resolve().parent.parent}",
         )
+
     app = _application(store.resolve())
     token = secrets.token_urlsafe(16)
     try:
         listener = socket.create_server((host, port), family=socket.AF_INET6 if ":" in host else socket.AF_INET)
     except (OSError, TypeError) as error:
         raise UsageError(f"cannot listen on {host}:{port}: {error}", "choose another --port or --host") from error
+
     guard = Guard(app, token, is_local=is_loopback(host))
     server = uvicorn.Server(uvicorn.Config(guard, log_level="error", ws="none", proxy_headers=False))
     app.state.is_ending = lambda: server.should_exit
     with listener, suppress(KeyboardInterrupt):
-        tell(f"http://{f'[{host}]' if ':' in host else host}:{listener.getsockname()[1]}/?token={token}")
+        url_host = f"[{host}]" if ":" in host else host
+        bound_port = listener.getsockname()[1]
+        tell(f"http://{url_host}:{bound_port}/?token={token}")
         server.run([listener])
 
 
@@ -68,6 +72,7 @@ def _application(store: Path) -> Starlette:
         exception_handlers=dict.fromkeys((HTTPException, HarnessError, OSError, OverflowError), _explain),
         lifespan=_indexing,
     )
+    # Each store and each set of columns has an index file of its own.
     name = hashlib.sha256(os.fsencode(f"{store} {Listed._fields}")).hexdigest()[:16]
     app.state.store = store
     app.state.index = Index(store, cache_folder() / f"index-{name}.sqlite")
@@ -81,7 +86,8 @@ async def _indexing(app: Starlette) -> AsyncIterator[None]:
     async def read() -> None:
         await asyncio.to_thread(app.state.index.refresh)
         while True:
-            await asyncio.sleep(0.01 if await asyncio.to_thread(app.state.index.read_more) else 1)
+            unread = await asyncio.to_thread(app.state.index.read_more)
+            await asyncio.sleep(0.01 if unread else 1)
 
     task = asyncio.create_task(read())
     yield

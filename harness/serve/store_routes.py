@@ -27,6 +27,7 @@ def _filtered(request: Request) -> tuple[Index, dict[str, str], dict[str, Any]]:
     index: Index = request.app.state.index
     pending = index.refresh()
     filters = {name: value for name in (*CHOICES, "anomaly") if (value := request.query_params.get(name))}
+    # A chosen value stays among the choices even if no run has it.
     cells = [filters, *(cell for cell, _ in index.cells({}))]
     choices = {name: sorted({cell[name] for cell in cells if name in cell}) for name in CHOICES}
     return index, filters, {"filters": filters, "choices": choices, "pending": pending}
@@ -41,6 +42,7 @@ def _runs(request: Request) -> Response:
 
 
 def _tests(request: Request) -> Response:
+    """Show the newest runs of each test, that is, of each combination of system, workload and faults."""
     index, filters, form = _filtered(request)
     names = ("system", "workload", "faults")
     tests = [*dict.fromkeys(tuple((name, cell[name]) for name in names) for cell, _ in index.cells(filters))]
@@ -49,6 +51,7 @@ def _tests(request: Request) -> Response:
 
 
 def _campaign(request: Request) -> Response:
+    """Show the counts of verdicts as grids. Each count links to the list of its runs."""
     index, filters, form = _filtered(request)
     entries = [
         CellEntry(**cell, text=f"{count:,} {cell['verdict']}", link=f"/?{urlencode(filters | cell)}")
@@ -67,6 +70,7 @@ def _compare(request: Request) -> Response:
 
 
 def _live(request: Request) -> Response:
+    """Redirect to the live page of the only run in progress, or to a list if there are several."""
     index, _, _ = _filtered(request)
     match index.runs({"verdict": RUNNING}, 2):
         case []:
