@@ -299,7 +299,7 @@ class Cluster:
             return client
 
         features = self.info.features_of(name)
-        needs_receipts = features.new_receipts and not self.info.is_described  # whose clients keep them
+        needs_receipts = features.new_receipts and not self.info.is_described  # described clients keep their own
         receipts = self._receipts.setdefault(name, Receipts()) if needs_receipts else None
         return checked(
             name, client, self.nodes.values(), has_cas=self.info.has_cas, features=features, receipts=receipts
@@ -325,7 +325,8 @@ class Cluster:
             await call(self.system, "start", node)
         except HarnessError as error:
             cause = error.__cause__ if isinstance(error.__cause__, Exception) else error
-            if node.starts == starts_before or is_unexpected(cause):
+            has_not_started = node.starts == starts_before
+            if has_not_started or is_unexpected(cause):
                 raise
 
     @property
@@ -462,7 +463,7 @@ class Cluster:
         return leader_in(await asyncio.gather(*map(self._naming_itself, self.names), return_exceptions=True))
 
     async def _naming_itself(self, name: str) -> NodeStatus:
-        """Return a node's status. A leader is its own leader, also if the status has no such field."""
+        """Return a node's status. If a leader's status names no leader, fill in the node's own name."""
         status = await self.status(name)
         return msgspec.structs.replace(status, leader=name) if status.role == "leader" and not status.leader else status
 

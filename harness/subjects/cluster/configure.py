@@ -85,15 +85,16 @@ def _default_nodes(config: RunConfig) -> int:
 
 
 def with_options(config: RunConfig, wanted: Mapping[str, str]) -> RunConfig:
-    """Return a configuration with those of these options that its workload has, unless the user has chosen them."""
+    """Add those of the `wanted` options that the run's workload offers. The user's own values win."""
     offered = find_workload(config.system, config.workload)({}).options
     return replace(config, options={name: wanted[name] for name in wanted if name in offered} | config.options)
 
 
 def as_stored(config: RunConfig) -> RunConfig:
-    """Return a stored configuration without the scripts that its scenario has gained since.
+    """Turn scripts off for a stored run whose scenario has gained scripts since the run was stored.
 
-    A stored run names its scripts. One that names none has found its bug without them, perhaps by a kept hold.
+    A stored run with scripts names them in its options, and keeps them. Any other run found its bug without scripts,
+    perhaps by a kept hold.
     """
     modes = [shipped(name).facts.options.get(CYCLES) for name in config.nemesis if name in FILES]
     has_gained_scripts = Mode.FAULTS_UNDER_LOAD in modes and config.workload in workloads.WORKLOADS

@@ -40,10 +40,10 @@ def playing(config: RunConfig, scripts: Sequence[Lines]) -> RunConfig:
 
 
 def with_own_faults(config: RunConfig) -> RunConfig:
-    """Return a run with the option `script`, without the default faults and the default time limit.
+    """For a run with the option `script`, replace the default faults and the default time limit by the script's.
 
     Raises:
-        UsageError: it names other faults.
+        UsageError: the run also names other faults.
     """
     if config.nemesis not in ((), ("common",)):
         raise UsageError("a script names its own faults", "remove `nemesis`, and add a step such as `kill leader`")
@@ -61,33 +61,34 @@ def workload_of(lines: Lines, own: Sequence[str] = ()) -> str:
     parsed = script(*lines)
     used = {request.f for request in parsed.requests}
     operations: dict[str, list[str]] = {}
-    # A semaphore has `acquire`, as a lock does, so it comes first. An extension comes after what it extends.
-    new = [name for name in own if not OWN[name].extends]
+    # The first workload wins a tie. A user's primitive comes first, because a semaphore has `acquire` as a lock does.
+    # An extension comes after what it extends.
+    standalone = [name for name in own if not OWN[name].extends]
     built_in = [name for name in workloads.every() if name not in OWN]
-    for name in dict.fromkeys((*new, *built_in, *own)):
+    for name in dict.fromkeys((*standalone, *built_in, *own)):
         workload = workloads.make(name, {})
         if SCRIPT in workload.options:
             all_parts = Features(has=tuple(parts_of(workload.facets[0])))
             operations[name] = [*source_of(name, as_option([lines]), all_parts).operations]
 
-    best = max(operations, key=lambda name: len(used.intersection(operations[name])))
-    valid = operations[best]
-    if used.isdisjoint(valid):
-        valid = [f for names in operations.values() for f in names]
+    best_workload = max(operations, key=lambda name: len(used.intersection(operations[name])))
+    allowed = operations[best_workload]
+    if used.isdisjoint(allowed):
+        allowed = [f for names in operations.values() for f in names]
     for step in parsed.steps:
         try:
             for request in step.requests:
-                check_operation(request.f, valid)
+                check_operation(request.f, allowed)
         except UsageError as error:
             raise ScriptMistake.at(lines, step.line, error) from None
-    return best
+    return best_workload
 
 
 def source_of(workload: str, options: Mapping[str, Any], features: Features | None) -> ScriptSource:
     """Return the source of a run's scripts.
 
     Raises:
-        UsageError: the run can play none.
+        UsageError: the run cannot play scripts.
     """
     source = getattr(workloads.make(workload, options, features), "scripts", None)
     if not isinstance(source, ScriptSource):
@@ -100,7 +101,7 @@ def check_scripts(config: RunConfig, system: System) -> None:
     """Check that a system can play the scripts that a run is given, if any.
 
     Raises:
-        UsageError: it cannot. A ScriptMistake names the step.
+        UsageError: the system cannot play them. A ScriptMistake names the step.
     """
     scripts = given_in(config.options)
     if not scripts:

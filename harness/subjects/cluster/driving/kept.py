@@ -61,7 +61,10 @@ class KeptPlays(SpareState, Generator, Source):
         return self._pool.clients[context.worker].fetch() or Wait(context.time_ns + SECOND_NS, early=True)
 
     async def _visit(self, node: str) -> bool:
-        """Get the next hold first: only the refusal of a node that grants a free key says that the old one is held."""
+        """Take a new hold on a node, and then probe the previous hold. Return whether both steps were conclusive.
+
+        The order matters: a refusal shows that the old key is held only if the node has just granted a free key.
+        """
         play = await self._take(node)
         if play is None:
             return False
@@ -71,19 +74,22 @@ class KeptPlays(SpareState, Generator, Source):
             return False
 
         self._waiting = play
-        self._pool.holders.reverse()
+        self._pool.holders.reverse()  # the other client takes the next hold
         self.ttl_s = timer.ttl_s if timer.ttl_s < math.inf else 0.0
         return True
 
     async def _take(self, node: str) -> Play | None:
-        """Play up to the fault, with the longest time to live that the node accepts."""
+        """Take a hold with the longest TTL that the node accepts, and return its play; None if the node grants none.
+
+        This plays the script's steps before the fault.
+        """
         holder = self._pool.holders[0]
         times = self._stage.times
-        refused_s = math.inf
+        refused_ttl_s = math.inf
         self._drive.set_timeout(CALL_S)
-        for wanted_s in self._wanted_ttls_s:
-            times.long_s = wanted_s
-            if times.seconds(Ttl.LONG) >= refused_s:
+        for wanted_ttl_s in self._wanted_ttls_s:
+            times.long_s = wanted_ttl_s
+            if times.seconds(Ttl.LONG) >= refused_ttl_s:
                 continue
             await self._drive.move(holder.worker, node)
             play = Play(self._kept.before_fault, self._stage, self._kept.source.new_target)
@@ -95,11 +101,14 @@ class KeptPlays(SpareState, Generator, Source):
             self.last_error = f"{node} did not grant it"
             if failed is None or failed.is_undelivered or failed.failure is Failure.TIMEOUT:
                 return None  # that says nothing about the time to live
-            refused_s = times.seconds(Ttl.LONG)
+            refused_ttl_s = times.seconds(Ttl.LONG)
         return None
 
     async def _probe(self, play: Play, node: str, free_grant_s: float) -> bool:
-        """Play on from the fault, and return whether that was conclusive."""
+        """Play the script's steps after the fault, and return whether they show if the hold has survived.
+
+        `free_grant_s` is how long the node took to grant a free key.
+        """
         steps = self._kept.after_fault
         operations = self._kept.source.by_role
         is_rival = steps.requests[0].f == operations.take
@@ -116,4 +125,4 @@ class KeptPlays(SpareState, Generator, Source):
                 return True
             if play.answer.is_ok:
                 return play.answer.value is not None or self._note_miss()
-        return is_rival
+        return is_rival  # both tries failed, which is evidence only if they tried to take the hold

@@ -95,7 +95,9 @@ def of_fastest_node(samples: Sequence[Sample]) -> Sequence[Sample]:
     by_node = defaultdict(list)
     for sample in samples:
         by_node[sample.node].append(sample)
-    serving = [of_node for of_node in by_node.values() if any(sample.outcome == "ok" for sample in of_node)]
+    serving = [
+        node_samples for node_samples in by_node.values() if any(sample.outcome == "ok" for sample in node_samples)
+    ]
     return min(serving, key=latency_s, default=samples)
 
 
@@ -138,7 +140,7 @@ class Meter:
         return (self._now_ns() - self._disturbed_ns) / 1e9
 
     def forget_fastest(self) -> None:
-        """Learn anew how long an answer takes that has not waited."""
+        """Forget the fastest latencies, which are the baseline for the time spent in a queue."""
         self._fastest_s.clear()
 
     def note(self, call: Call, node: str, began_ns: int, outcome: EventType) -> None:
@@ -278,14 +280,14 @@ class Load:
         has_spare_capacity = is_queue_short and successes_s and is_rate_used
         if may_fall and self._is_overloaded(window, previous):
             self._overload_throughput = window.throughput
-            wanted = self._lowered_rate(window, mean_s)
+            wanted_rate = self._lowered_rate(window, mean_s)
         elif has_spare_capacity:
-            wanted = self._raised_rate(window)
+            wanted_rate = self._raised_rate(window)
         else:
-            wanted = self.rate
+            wanted_rate = self.rate
 
-        safe = HEADROOM / mean_s  # even a server that handles one request at a time manages this rate
-        self.rate = min(self._config.rate, max(wanted, safe))
+        safe_rate = HEADROOM / mean_s  # even a server that handles one request at a time manages this rate
+        self.rate = min(self._config.rate, max(wanted_rate, safe_rate))
 
     def _is_overloaded(self, window: LoadSample, previous: LoadSample) -> bool:
         """Return whether requests wait too long, and the previous window confirms that the rate must fall."""

@@ -224,6 +224,7 @@ class Pace:
         step = self._steps[position]
         scripts = None if self._has_given_up else self._scripts
         if scripts:
+            # The scripts treat this fault and the ungated ones that follow it as a single strike.
             later = self._steps[position + 1 :]
             ungated = [*itertools.takewhile(lambda other: other.fault not in self.gates.closed, later)]
             await asyncio.sleep(due_s - self._now_s() - LEAD_S)
@@ -331,7 +332,9 @@ class Pace:
         with suppress(HarnessError):
             if self._cluster.services and await node.state() == "dead":  # it may notice a lost database late
                 await self._cluster.restart(name)
-        if self._starts.pop(name) != node.starts:
+
+        has_restarted = self._starts.pop(name) != node.starts
+        if has_restarted:
             with suppress(HarnessError):  # the run notices by itself when a machine is gone
                 while await self._cluster.why_silent(name) and await node.state() == "running":
                     if self._now_s() >= end_s:
@@ -355,7 +358,7 @@ class Pace:
             return
 
         left_s = due_s - self._now_s()
-        if 0 < spare.ttl_s / 2 < left_s:
+        if 0 < spare.ttl_s / 2 < left_s:  # state with the TTL 0 never expires
             await asyncio.sleep(left_s - LEAD_S)
             await self._renew_spare()
 
@@ -420,11 +423,12 @@ class Pace:
     async def _await_success(self, fs: Collection[str], since_ns: int, when: str) -> None:
         """Wait until an operation in `fs` that began after `since_ns` succeeds. An empty `fs` accepts any."""
         begin_s = self._now_s()
-        latest = self._meter.succeeded_ns
+        succeeded_ns = self._meter.succeeded_ns
         grace_s = self._spare.ttl_s if self._spare else 0.0  # see `read_back`
         if self.player:
             grace_s = max(grace_s, self.player.longest_hold_s)
-        while not (self._has_given_up or any(latest.get(f, -1) >= since_ns for f in fs or latest)):
+
+        while not (self._has_given_up or any(succeeded_ns.get(f, -1) >= since_ns for f in fs or succeeded_ns)):
             waited_s = self._now_s() - begin_s
             may_relax = not self._is_relaxed and "op_timeout" in self.config.adapts
             if waited_s >= max(grace_s + PATIENCE_S, self._patience_s * self._slowdown()):
@@ -433,6 +437,7 @@ class Pace:
                 self._is_relaxed = True  # requests that time out can keep a queue full for ever
                 self._apply_load()
             await asyncio.sleep(POLL_S)
+
         if self._is_relaxed:
             self._is_relaxed = False
             self._apply_load()

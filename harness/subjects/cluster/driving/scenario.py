@@ -161,7 +161,7 @@ def old_holds_s(workload: Workload) -> float:
 
 
 def with_patience(schedule: Schedule, failover_s: float, workload: Workload) -> Schedule:
-    """Let each wait for a write last so long that a wait in vain proves an outage."""
+    """Lengthen each step's wait for a write, so that a timeout proves an outage."""
     within_s = round(MARGIN * outage_bound_s(failover_s) + old_holds_s(workload), 1)
     steps = (replace(step, write_within_s=within_s) if step.write_within_s else step for step in schedule.steps)
     return replace(schedule, steps=tuple(steps))
@@ -236,8 +236,8 @@ def why_unfit(
             return f"it needs the fault `{name}`, which is not in the system's `survives`"
 
     reasons = [why_unplayable(scenario, system, nodes, impossible)]
-    damages = any(Effect.DAMAGES_DATA in family(name).effects for name in scenario.families())
-    if damages and not info.detects_damage:
+    damages_data = any(Effect.DAMAGES_DATA in family(name).effects for name in scenario.families())
+    if damages_data and not info.detects_damage:
         reasons.append(
             "it needs servers that detect damaged files; if yours do, set `detects_damage` in the "
             "system's TOML file or `info`"
@@ -437,10 +437,12 @@ class Reached:
         counts = {NEW_LEADERS: len(elections)} if elections else {}
         planned_waits = sum(bool(step.write_within_s) for step in self.schedule.steps)
         if planned_waits:
-            ended = [op for op in history.non_client_events if (op.f, op.type) == (AWAIT, "ok") and SERVED in op.value]
-            served = sum(op.value.get(SERVED) is True for op in ended)
+            ended_waits = [
+                op for op in history.non_client_events if (op.f, op.type) == (AWAIT, "ok") and SERVED in op.value
+            ]
+            served = sum(op.value.get(SERVED) is True for op in ended_waits)
             counts["served_steps"] = served
-            if self.facts.failover and served < len(ended):
+            if self.facts.failover and served < len(ended_waits):
                 reason = "the cluster did not fail over: no node acknowledged a write while the leader was dead"
                 return Verdict(status="unknown", reasons=(reason,), cause=Cause.UNDECIDED)
             if self.facts.failover:

@@ -49,7 +49,7 @@ def player_of(workload: Workload, config: RunConfig, system: System, run: Run) -
 
 
 def strike_of(steps: Sequence[Step], *, is_last: bool) -> Strike:
-    """Describe the faults from one wait for recovery to the next."""
+    """Summarize for the scripts a group of faults that has no wait for recovery within it."""
     first = steps[0]
     restarting = [step for step in steps if Effect.RESTARTS in FAMILIES[step.kind].effects]
     needs_load = bool(first.when) or FAMILIES[first.kind].waits

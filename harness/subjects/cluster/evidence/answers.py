@@ -37,10 +37,14 @@ class _Duties:
         """Return whether a node has answered nothing since the last heal, although it had to."""
         if attempt.done or node in self.routes.answering:
             return False
-        now = sum(bool(other.done) or not other.why_failed for other in self.first.values())
-        willing = (counts for other, counts in self.routes.early.items() if not self._declines(other, attempt.last))
-        before = sum(any(map(counts.get, self.probe.like)) for counts in willing)
-        return now > 0 and max(now, before) >= self.quorum
+
+        # The node had to answer if some node does now, and a quorum does now or did before the faults.
+        answering_now = sum(bool(other.done) or not other.why_failed for other in self.first.values())
+        early_answers = (
+            counts for other, counts in self.routes.early.items() if not self._declines(other, attempt.last)
+        )
+        answered_before = sum(any(map(counts.get, self.probe.like)) for counts in early_answers)
+        return answering_now > 0 and max(answering_now, answered_before) >= self.quorum
 
     def has_lost_operation(self, node: str, attempt: ProbeAttempt) -> bool:
         """Return whether a node has failed an operation that it used to do, or one about its own grant.
@@ -48,18 +52,18 @@ class _Duties:
         Only successes count here. A follower may refuse a taken lock from its own copy, and yet fail to grant one.
         """
         f = attempt.last
-        early = self.routes.done_early
+        done_early = self.routes.done_early
         # The time before the first fault is too short for each operation on each node. Any change of the life cycle
         # shows that a node was no standby then.
         changes = {done for other in self.first.values() for done in other.done if done != "read"}
-        was_active = not early[node].isdisjoint({f, *changes})
+        was_active = not done_early[node].isdisjoint({f, *changes})
         is_its_job = f in self.routes.done[node] or attempt.has_grant
         if not (was_active and is_its_job):
             return False
 
-        now = sum(f in other.done for other in self.first.values())
-        before = sum(f in done for done in early.values())
-        return now > 0 and max(now, before) >= self.quorum
+        succeeding_now = sum(f in other.done for other in self.first.values())
+        succeeded_before = sum(f in done for done in done_early.values())
+        return succeeding_now > 0 and max(succeeding_now, succeeded_before) >= self.quorum
 
     def is_at_fault(self, node: str, attempt: ProbeAttempt) -> bool:
         """Return whether a probe has failed that had to succeed."""
@@ -68,7 +72,7 @@ class _Duties:
         return self.is_mute(node, attempt) or self.has_lost_operation(node, attempt)
 
     def _declines(self, node: str, f: str) -> bool:
-        """Return whether a healthy node answered some requests but could not do this one, as a read-only replica."""
+        """Return whether, before the faults, a node answered but always failed `f`, as a read-only replica does."""
         routes = self.routes
         return node in routes.early and f in routes.erred_early[node] - routes.done_early[node]
 
@@ -86,29 +90,31 @@ async def require(
     if not routes.answering or len(routes.served) < quorum:  # a checker reports a dead cluster, or a lone server
         return
 
-    expected = routes.served.keys() - routes.answering
+    must_serve = routes.served.keys() - routes.answering
     if probe.has_life_cycle:
-        expected |= routes.served.keys() & routes.done_early.keys()
-    latest = await _probe_all(probe, expected)
-    if not any(attempt.why_failed for attempt in latest.values()):
+        must_serve |= routes.served.keys() & routes.done_early.keys()
+    attempts = await _probe_all(probe, must_serve)
+    if not any(attempt.why_failed for attempt in attempts.values()):
         return
-    others = await _probe_all(probe, set(cluster.names) - expected)
-    duties = _Duties(routes, probe, latest | others, quorum)
+
+    # The other nodes show whether a failure counts against a node.
+    other_attempts = await _probe_all(probe, set(cluster.names) - must_serve)
+    duties = _Duties(routes, probe, attempts | other_attempts, quorum)
 
     async def ask(node: str) -> str:
-        latest[node] = await probe.send(node)
-        return latest[node].why_failed if duties.is_at_fault(node, latest[node]) else ""
+        attempts[node] = await probe.send(node)
+        return attempts[node].why_failed if duties.is_at_fault(node, attempts[node]) else ""
 
-    asks = {node: partial(ask, node) for node, attempt in latest.items() if duties.is_at_fault(node, attempt)}
+    asks = {node: partial(ask, node) for node, attempt in attempts.items() if duties.is_at_fault(node, attempt)}
     for node, silence in (await recovery.silent_nodes(cluster, patience_s, tell=tell, asks=asks)).items():
         recorder.record(f"{READY}:{node}", "invoke", READY, node, None, None)
         if await cluster.why_silent(node):
             diagnosis = silence  # earlier answers count only against a node that still claims to be ready
-        elif duties.is_mute(node, latest[node]):
+        elif duties.is_mute(node, attempts[node]):
             # A node that answered only after the first fault may be a standby that has stepped back.
             diagnosis = replace(silence, answered=routes.served[node], may_stand_by=node not in routes.early)
         else:
-            diagnosis = replace(silence, answered=routes.served[node], operation=latest[node].last)
+            diagnosis = replace(silence, answered=routes.served[node], operation=attempts[node].last)
         recovery.record(cluster, recorder, node, diagnosis)
 
 

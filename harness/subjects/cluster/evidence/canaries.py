@@ -46,6 +46,7 @@ class Canaries(SpareState):
         self._has_lost_one = False
 
     async def _visit(self, node: str) -> bool:
+        """Store a new canary through a node, and read the previous one back. Return whether that was conclusive."""
         if self._has_lost_one:  # that is proof enough
             return True
         try:

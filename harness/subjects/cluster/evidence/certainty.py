@@ -70,7 +70,7 @@ class Certainty:
             return await wait
 
         task = asyncio.create_task(wait)
-        proving = asyncio.create_task(self._until_wait_is_vain())
+        proving = asyncio.create_task(self._until_verdict_is_certain())
         try:
             await asyncio.wait([task, proving], return_when=asyncio.FIRST_COMPLETED)
             if task.done():
@@ -93,7 +93,8 @@ class Certainty:
                 return
             await asyncio.sleep(self._run.recorder.now_ns() / SECOND_NS)
 
-    async def _until_wait_is_vain(self) -> None:
+    async def _until_verdict_is_certain(self) -> None:
+        """Check the history at growing intervals. Return once it proves a crash, or after LONG_S any anomaly."""
         waited_s = 0.0
         while not self.has_ended_wait:
             pause_s = GRACE_S + waited_s
@@ -115,8 +116,8 @@ class Certainty:
         """Return an anomaly of the history so far; a crash if there is one."""
         folder = self._run.folder.path
         async with self._checking:
-            is_settled = self._proof and self._proof.is_crash
-            if not is_settled and (folder / HISTORY).stat().st_size <= HISTORY_BYTES_MAX:
+            has_proved_crash = self._proof and self._proof.is_crash
+            if not has_proved_crash and (folder / HISTORY).stat().st_size <= HISTORY_BYTES_MAX:
                 self._proof = None  # later events may have excused it
                 try:
                     # Without a result the run goes on as usual, and its own check reports any error.
@@ -140,6 +141,7 @@ class Certainty:
         shutil.copyfile(self._run.folder.path / HISTORY, copy.path / HISTORY)
 
     async def _check_copy(self) -> Proof | None:
+        """Judge the copy in a child process, and return its proof. Without a proof, decoding the answer raises."""
         child = await LocalProgram.start(
             [sys.executable, "-c", _CHILD, str(self._run.folder.path), *map(str, sys.path)]
         )

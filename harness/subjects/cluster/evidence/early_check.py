@@ -29,11 +29,11 @@ def main() -> None:
     history = _joined(folder.path / COPY)
 
     design = criteria(record).design
-    of_nodes = judge(history, of_every_run(record), design=design).anomalies
-    crashes = [anomaly for anomaly in of_nodes if anomaly.logged or anomaly.kind == "server crashed"]
-    # A later leader that lasts excuses successors that have exited.
-    certain = [checker for checker in criteria(record).checkers() if not isinstance(checker, Succession)]
-    anomalies = crashes or of_nodes or judge(history, certain, design=design).anomalies
+    node_anomalies = judge(history, of_every_run(record), design=design).anomalies
+    crashes = [anomaly for anomaly in node_anomalies if anomaly.logged or anomaly.kind == "server crashed"]
+    # Succession cannot decide yet: a later leader that lasts would excuse successors that have exited.
+    conclusive_checkers = [checker for checker in criteria(record).checkers() if not isinstance(checker, Succession)]
+    anomalies = crashes or node_anomalies or judge(history, conclusive_checkers, design=design).anomalies
     if anomalies:
         proof = Proof(f"{anomalies[0].kind}: {anomalies[0].summary}", is_crash=bool(crashes))
         sys.stdout.buffer.write(msgspec.json.encode(proof) + b"\n")
@@ -51,5 +51,6 @@ def _joined(copy: Path) -> History:
 
 
 def _end_with_parent() -> None:
+    """Exit when stdin ends, which it does when the parent closes it or dies."""
     os.read(0, 1)
     os._exit(0)

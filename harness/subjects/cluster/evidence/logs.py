@@ -127,10 +127,10 @@ async def _arrivals(node: Node, log: str, recorder: Recorder | None) -> Arrivals
 
 
 def born(restarts_s: Mapping[int, float], offset: int, recorder: Recorder) -> dict[str, int]:
-    """Return {"born_ns": …} for a line that a restarted server wrote, from the restart times by size of the log.
+    """Return {"born_ns": …}, the start of the process that wrote the log line at `offset`; {} for the first process.
 
-    That is when the process started, by which a checker tells which faults can have affected it. A line of the first
-    process gets an empty dict.
+    From this time, a checker tells which faults can have affected the process. `restarts_s` maps the log's size at each
+    restart to the time of that restart.
     """
     earlier = [restart_s for size, restart_s in restarts_s.items() if size <= offset]
     if not earlier:
@@ -141,18 +141,18 @@ def born(restarts_s: Mapping[int, float], offset: int, recorder: Recorder) -> di
 
 async def search(node: Node, log: str, size: int, alarms: Alarms) -> AsyncIterator[Alarm]:
     """Scan a log in chunks, and yield each panic or similar message."""
-    for begin in range(0, size, CHUNK_BYTES):
-        start = max(0, begin - OVERLAP_BYTES)
+    for chunk_start in range(0, size, CHUNK_BYTES):
+        read_start = max(0, chunk_start - OVERLAP_BYTES)
         if size <= CHUNK_BYTES:
             data = await node.read(log)
         else:
-            data = await node.read(log, offset=start, size=begin - start + CHUNK_BYTES + OVERLAP_BYTES)
+            data = await node.read(log, offset=read_start, size=chunk_start - read_start + CHUNK_BYTES + OVERLAP_BYTES)
         # An alarm belongs to the chunk in which its line begins. But if a line is longer than the overlap, that chunk
         # may not have seen the match, so this one reports it.
-        is_in_long_line = b"\n" not in data[: begin - start]
+        is_in_long_line = b"\n" not in data[: chunk_start - read_start]
         for alarm in alarms.find(data):
-            if begin <= start + alarm.at < begin + CHUNK_BYTES or (is_in_long_line and not alarm.at):
-                yield alarm._replace(at=start + alarm.at)
+            if chunk_start <= read_start + alarm.at < chunk_start + CHUNK_BYTES or (is_in_long_line and not alarm.at):
+                yield alarm._replace(at=read_start + alarm.at)
 
 
 async def _capped(alarms: AsyncIterator[Alarm], borders: Sequence[int]) -> list[Alarm]:

@@ -120,13 +120,13 @@ async def compare_data(cluster: Cluster, recorder: Recorder, late: Collection[st
     end_s = loop.time() + (0 if cluster.info.sparse_digests else CATCH_UP_S * slowdown())
     for attempt in itertools.count(1):
         digests = await _digests_of_all(cluster, recorder)
-        expected = [digest for name, digest in digests.items() if digest or name not in late]
-        first = expected[0] if expected else None
-        if first and all(digest == first for digest in expected[1:]):
+        compared = [digest for name, digest in digests.items() if digest or name not in late]
+        first = compared[0] if compared else None
+        if first and all(digest == first for digest in compared[1:]):
             return
 
         # Waiting helps a node that lags, but not nodes that differ at the same revision.
-        is_same_revision = first and all(digest and digest.at == first.at for digest in expected[1:])
+        is_same_revision = first and all(digest and digest.at == first.at for digest in compared[1:])
         if attempt >= ROUNDS and (is_same_revision or loop.time() >= end_s):
             return
         await asyncio.sleep(ROUND_S)
@@ -251,7 +251,7 @@ async def tell_ends(cluster: Cluster, warn: Callable[[str], None]) -> None:
         try:
             if ends := await node.ends():
                 tails = [await node.read(log, tail_bytes=LAST_LINE_BYTES) for log in cluster.system.logs[:1]]
-                last = b"".join(tails).decode(errors="replace").strip().rpartition("\n")[2]
-                warn(f"the server of {node.name} ended with the code {ends[-1].code}" + (f": {last}" if last else ""))
+                line = b"".join(tails).decode(errors="replace").strip().rpartition("\n")[2]
+                warn(f"the server of {node.name} ended with the code {ends[-1].code}" + (f": {line}" if line else ""))
         except HarnessError as error:  # such as a machine that cannot run this server
             warn(f"the machine of {node.name} failed: {error.message}")

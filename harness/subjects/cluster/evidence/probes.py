@@ -95,6 +95,7 @@ class _LifeCycles:
         await self._do("write", self.key, first.value)
 
     async def _do(self, f: str, *arguments: Any) -> Any:
+        """Send a request, and return its result. Skip an operation that has never succeeded in this run."""
         if f not in self.worked:
             return None
         return await self.attempt.do(f, getattr(self.facet, f), *arguments)
@@ -153,6 +154,7 @@ class RecoveryProbe:
         return attempt
 
     async def _play(self, node: str, attempt: ProbeAttempt) -> None:
+        """Send the probe's requests: the read and the life cycle where they exist, or else one change."""
         read = self._routes.read
         if read:
             await self._invoke(node, read, attempt)
@@ -166,6 +168,7 @@ class RecoveryProbe:
             await self._change(node, attempt)
 
     async def _change(self, node: str, attempt: ProbeAttempt) -> None:
+        """Store a canary if the workload has one; else take a hold, or repeat the workload's final change."""
         if canary := traits_of(self._workload).canary:
             attempt.last = "store"
             async with _opened(self._facet(canary.facet, node)) as facet:

@@ -81,13 +81,18 @@ async def look(cluster: Cluster, recorder: Recorder, warn: Callable[[str], None]
     """Record which nodes serve now, before the first fault, and warn about those that do not."""
     for name in cluster.names:
         recorder.record(f"{READY}:{name}", "invoke", READY, name, None, None)
-    whys = await asyncio.gather(*map(cluster.why_silent, cluster.names))
-    is_only_one_ready = len(whys) > 1 and sorted(whys) == ["", *[NOT_READY] * (len(whys) - 1)]
+    reasons = await asyncio.gather(*map(cluster.why_silent, cluster.names))
+
+    # A node that serves has the reason "".
+    is_only_one_ready = len(reasons) > 1 and sorted(reasons) == ["", *[NOT_READY] * (len(reasons) - 1)]
     if is_only_one_ready and is_users(cluster.system):  # a user's `ready` may really ask "do you lead?"
         cluster.only_leader_is_ready = True
-        warn(f"only {cluster.names[whys.index('')]} is ready, so it counts as the leader, and the others as followers")
-        whys = await asyncio.gather(*map(cluster.why_silent, cluster.names))
-    for name, why in zip(cluster.names, whys, strict=True):
+        warn(
+            f"only {cluster.names[reasons.index('')]} is ready, so it counts as the leader, and the others as followers"
+        )
+        reasons = await asyncio.gather(*map(cluster.why_silent, cluster.names))
+
+    for name, why in zip(cluster.names, reasons, strict=True):
         recorder.record(f"{READY}:{name}", "fail" if why else "ok", READY, name, None, None, error=why or None)
         if why:
             warn(f"{name} does not serve requests, although boot() has returned: {why}")
@@ -109,7 +114,9 @@ async def recover(
     for name in cluster.names:
         recorder.record(f"{READY}:{name}", "invoke", READY, name, None, None)
     silent = await silent_nodes(cluster, patience_s, healed=healed, tell=tell)
-    dead = [name for name, silence in silent.items() if silence.state == "dead"]  # first: they may be the reason
+
+    # Dead nodes are recorded first, because they may be why the others do not serve.
+    dead = [name for name, silence in silent.items() if silence.state == "dead"]
     for name in [*dead, *(name for name in cluster.names if name not in dead)]:
         record(cluster, recorder, name, silent.get(name))
     return list(silent)

@@ -21,17 +21,20 @@ _READ_ONLY: Final = re.compile("read-only file ?system|write a readonly database
 
 
 def record(cluster: Cluster, folder: RunFolder, recorder: Recorder, families: Collection[str]) -> None:
-    """Record a doubt if a stored log shows such a write. `families` are those of the run's faults."""
+    """Record a doubt if a log shows a write to a read-only file system outside the node's folder.
+
+    `families` are the fault families of the run.
+    """
     project: Project | None = getattr(cluster.backend, "project", None)
     if cluster.backend.name != "docker" or project is None:
         return
 
     # A fault of the node's own disk gives the same error, and must not excuse what it provokes.
-    required = f"{project.folder}/" if "disk" in parts_for(families, lacks=()) else ""
+    required_path = f"{project.folder}/" if "disk" in parts_for(families, lacks=()) else ""
     logs = folder.logs()
     for name, node in cluster.nodes.items():
         for line in "\n".join(logs.get(name, {}).values()).splitlines():
-            if required in line and node.folder not in line and _READ_ONLY.search(line):
+            if required_path in line and node.folder not in line and _READ_ONLY.search(line):
                 text = (
                     f"{name} could not write a file, because Docker nodes see your machine read-only: "
                     f"{line.strip()[:LINE_CHARS_MAX]}. Let the server write below {{folder}}, or use the backend netns"

@@ -30,7 +30,7 @@ class Reigns:
         self._longest_s = 0.0
 
     def note(self, name: str, status: NodeStatus) -> None:
-        """Take note of a node's answer."""
+        """Extend or end a node's reign by its new status. A new term, or a gap between answers, ends the reign."""
         now_s = self._clock()
         last_s, last_term = self._last.get(name, (now_s, status.term))
         self._last[name] = now_s, status.term
@@ -38,15 +38,19 @@ class Reigns:
         if status.role != "leader" or not is_unbroken:
             self._since_s.pop(name, None)
         if status.role == "leader":
-            self._longest_s = max(self._longest_s, now_s - self._since_s.setdefault(name, now_s))
+            reign_s = now_s - self._since_s.setdefault(name, now_s)
+            self._longest_s = max(self._longest_s, reign_s)
 
     async def wait(self, *, tests_successor: bool) -> None:
-        """Wait until some reign has been as long as `exclusive_s`, and perhaps until the present leader has lasted."""
+        """Wait for a limited time until some reign has been as long as `exclusive_s`.
+
+        With `tests_successor`, also wait until the present leader has led for LASTING_S.
+        """
         info = self._cluster.info
-        longest_s = min(info.exclusive_s + SLACK_S, REIGN_S_MAX) if info.exclusive_s else 0
-        present_s = LASTING_S + SLACK_S if tests_successor else 0
-        end_s = self._clock() + 2 * max(longest_s, present_s) + outage_bound_s(info.failover_s)
-        while (self._longest_s < longest_s or self._present_s() < present_s) and self._clock() < end_s:
+        longest_min_s = min(info.exclusive_s + SLACK_S, REIGN_S_MAX) if info.exclusive_s else 0
+        present_min_s = LASTING_S + SLACK_S if tests_successor else 0
+        end_s = self._clock() + 2 * max(longest_min_s, present_min_s) + outage_bound_s(info.failover_s)
+        while (self._longest_s < longest_min_s or self._present_s() < present_min_s) and self._clock() < end_s:
             await asyncio.sleep(POLL_S)
 
     def _present_s(self) -> float:

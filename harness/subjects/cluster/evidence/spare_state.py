@@ -55,4 +55,4 @@ class SpareState(ABC):
 
     @abstractmethod
     async def _visit(self, node: str) -> bool:
-        """Try both steps on one node, and return whether that was conclusive."""
+        """Store new state and read the previous state back, through one node. Return whether that was conclusive."""

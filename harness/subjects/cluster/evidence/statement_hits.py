@@ -32,11 +32,13 @@ async def record(cluster: Cluster, recorder: Recorder) -> None:
 
 
 async def _clock_ahead_ns(relay: Queries, recorder: Recorder) -> int:
-    """Return how far the relay's clock is ahead of the history's. The fastest of some answers tells it best."""
-    answers = []
+    """Return how far the relay's clock is ahead of the history's, by the sample with the shortest round trip."""
+    samples = []
     for _ in range(CLOCK_LOOKS):
         before_ns = recorder.now_ns()
-        there_ns = int(await relay.now_s() * SECOND_NS)
+        relay_ns = int(await relay.now_s() * SECOND_NS)
         after_ns = recorder.now_ns()
-        answers.append((after_ns - before_ns, there_ns - (before_ns + after_ns) // 2))
-    return min(answers)[1]
+        round_trip_ns = after_ns - before_ns
+        ahead_ns = relay_ns - (before_ns + after_ns) // 2
+        samples.append((round_trip_ns, ahead_ns))
+    return min(samples)[1]

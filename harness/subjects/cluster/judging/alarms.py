@@ -153,8 +153,7 @@ class Alarms:
         lines = last_lines(end.output)
         alarm = next(reversed(self.find(end.output.encode())), None)
 
-        # `stops_by_design` is True if the server may always stop itself, or else lists the exit codes with which it
-        # may.
+        # `stops_by_design` is True if the server may always stop itself, or else lists the allowed exit codes.
         is_listed = not isinstance(self._by_design, bool) and end.code in self._by_design
         code = end.code
         # A start script reports signal N as the code 128 + N. Turn that into -N, as for a server without a script.

@@ -77,23 +77,23 @@ def criteria(record: RunRecord, workload: workloads.Workload | None = None) -> C
 
 
 def _missing_code(record: RunRecord) -> list[str]:
-    """Return the workload or the promises of a stored run whose code neither the command nor this folder names.
+    """Return the names of a stored run's custom workload or promises whose code is not loaded.
 
-    The run may come from anywhere, so nothing is imported because it says so.
+    The run is untrusted. So code is imported only if the command or the current folder names it.
     """
     config = record.config
     if config.workload_file():
         return [] if config.workload in LOADED else [config.workload]
 
-    stored = record.expected.own_promises if record.expected else {}
-    if stored and config.workload not in OWN:
+    stored_promises = record.expected.own_promises if record.expected else {}
+    if stored_promises and config.workload not in OWN:
         with suppress(UsageError):
-            find_system(DESCRIPTION)
-    return [name for name in stored if name not in own_sentences(stored)]
+            find_system(DESCRIPTION)  # loads the primitives that this folder's description names
+    return [name for name in stored_promises if name not in own_sentences(stored_promises)]
 
 
 def _of_every_run(record: RunRecord, workload: workloads.Workload) -> Sequence[Checker]:
-    """Return the checkers of every run. If it keeps holds, their checker takes the place of that of canaries."""
+    """Return the checkers that every run gets. With kept holds, their checker replaces the canaries' checker."""
     checkers = of_every_run(record)
     kept = kept_script_of(workload) if record.expected and record.expected.kept_holds else None
     if kept is None:

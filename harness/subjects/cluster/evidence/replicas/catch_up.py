@@ -87,15 +87,15 @@ class CatchUpWait:
             lags = {name: self._lag(name) for name in self._replicas}
             behind = [lag for lag in lags.values() if lag.at < lag.target]
 
-            is_incomplete = len(lags) < len(self.names) and now_s < begin_s + SILENT_S
+            awaits_silent_node = len(lags) < len(self.names) and now_s < begin_s + SILENT_S
             needs_write = bool(behind) and self._nudged_s is None and now_s > last_attempt_s + NUDGE_S
             # Without a nudge, a longer wait could prove nothing. After one, slow replicas get more time.
-            is_late = now_s > begin_s + self.bound_s * (1 if self._nudged_s is None else PROGRESS_FACTOR)
+            has_timed_out = now_s > begin_s + self.bound_s * (1 if self._nudged_s is None else PROGRESS_FACTOR)
             # If the harness cannot nudge, the caller lets the clients write, and calls again with `was_written`.
-            is_over = is_late or (needs_write and not self.nudge) or any(lag.is_stuck for lag in behind)
+            is_over = has_timed_out or (needs_write and not self.nudge) or any(lag.is_stuck for lag in behind)
             if self.is_disturbed():  # a fault that began during the poll may have caused the lag
                 break
-            if is_over or not (behind or is_incomplete):
+            if is_over or not (behind or awaits_silent_node):
                 self._record(lags)
                 return behind
 

@@ -36,17 +36,19 @@ class LoggedDigests:
         """Compare a logged digest with the first digest that any node logged for the same index."""
         is_repeated = self._latest_index.get(node) == index
         self._latest_index[node] = index
-        other, expected = self._first_by_index.setdefault(index, (node, digest))
+        first_node, first_digest = self._first_by_index.setdefault(index, (node, digest))
         if len(self._first_by_index) > INDEXES_MAX:
             self._first_by_index.popitem(last=False)
-        if other == node or is_repeated:
+        if first_node == node or is_repeated:
             return
-        if digest == expected:
-            self._evidence.agreements.update((node, other))
-        elif index < self._lowest_mismatch.get((node, other), index + 1):
+        if digest == first_digest:
+            self._evidence.agreements.update((node, first_node))
+        elif index < self._lowest_mismatch.get((node, first_node), index + 1):
             # Replicas that have diverged differ from then on, so only the earliest index of each pair is recorded.
-            self._lowest_mismatch[node, other] = index
-            self._evidence.differ(LOGGED, {other: NodeDigest(index, expected), node: NodeDigest(index, digest)})
+            self._lowest_mismatch[node, first_node] = index
+            self._evidence.differ(
+                LOGGED, {first_node: NodeDigest(index, first_digest), node: NodeDigest(index, digest)}
+            )
 
 
 class ReplicaLogs:
@@ -93,7 +95,7 @@ class ReplicaLogs:
             self._record_elections(texts)
 
     def _record_elections(self, texts: list[tuple[str, str]]) -> None:
-        """Record each election that has a term once, however many nodes log it."""
+        """Record each election once, however many nodes log it. Lines without a term are ignored."""
         for line in self._logs.leaders_in(texts):
             election = line.key, line.term, line.leader
             if line.term and election not in self._leaders:

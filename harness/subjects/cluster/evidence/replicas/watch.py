@@ -142,8 +142,8 @@ class ReplicaWatch:
         for _ in range(round(NUDGE_S / POLL_S)):
             if self._unproved_revision is None:
                 break
-            highest = sorted((await self._status_indexes()).values())[-2:]
-            if len(highest) == 2 and highest[0] == highest[1] > self._unproved_revision:
+            top_two = sorted((await self._status_indexes()).values())[-2:]
+            if len(top_two) == 2 and top_two[0] == top_two[1] > self._unproved_revision:
                 self._unproved_revision = None
             else:
                 await asyncio.sleep(POLL_S)
