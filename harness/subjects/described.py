@@ -50,13 +50,13 @@ _ARGUMENTS: Final = {
     "seed": "seed",
 }
 """The options of a run that replace an argument of `Workers` or `JobQueue`."""
-_OF_CLUSTER: Final = ("nodes", "backend", "options")
+_CLUSTER_OPTIONS: Final = ("nodes", "backend", "options")
 _NOT_KEYS: Final = {"connect", "refusals", "processes", "virtual_time", "submit", "worker", "server", "store", "seed"}
 """Their arguments that a description does not have, or has in another form."""
 _REQUIRED: Final = {"leader": (), "lock": (), "semaphore": ("permits",), "jobs": ("submit", "promises")}
 """For each value of `check`, the keys that only it has."""
 _KINDS: Final = {"leader": LEADER, "lock": LOCK, "semaphore": SEMAPHORE}
-_OF_ADDRESS: Final = ("address", "address.host", "address.port")
+_ADDRESS_PLACEHOLDERS: Final = ("address", "address.host", "address.port")
 
 
 class _File(msgspec.Struct, kw_only=True):
@@ -107,25 +107,28 @@ class Described:
         self._file = file
         self._folder = Path(file).absolute().parent
         self._values = dict(values)
-        top = table(read_toml(Path(file), dict[str, Any], f"{PAGE} shows such a file"), _File, file, PAGE)
-        self._name = top.name or default_name(file)
-        self._table, self._arguments = self._read_workers(top.workers)
-        server = None if top.server is None else table(top.server, _ServerTable, f"{file}: [server]", PAGE)
+        document = table(read_toml(Path(file), dict[str, Any], f"{PAGE} shows such a file"), _File, file, PAGE)
+        self._name = document.name or default_name(file)
+        self._table, self._arguments = self._read_workers(document.workers)
+        server = None if document.server is None else table(document.server, _ServerTable, f"{file}: [server]", PAGE)
+
         is_cluster = bool(server and server.system)
-        given = ({} if is_cluster else {"nodes": "count"}) | _ARGUMENTS
-        for key in sorted(values.keys() - {*given, *(_OF_CLUSTER if is_cluster else ()), "schedule"}):
+        argument_by_option = ({} if is_cluster else {"nodes": "count"}) | _ARGUMENTS
+        unsupported = values.keys() - {*argument_by_option, *(_CLUSTER_OPTIONS if is_cluster else ()), "schedule"}
+        for key in sorted(unsupported):
             flags = ", ".join(name_of(OPTIONS[argument]) for argument in _ARGUMENTS)
             raise UsageError(
                 f"{name_of(OPTIONS[key])} cannot be used with {file}, which tests worker programs (it "
                 "has a [workers] table)",
                 f"such a file supports only {flags}",
             )
-        self._arguments |= {argument: values[key] for key, argument in given.items() if key in values}
+        self._arguments |= {argument: values[key] for key, argument in argument_by_option.items() if key in values}
+
         self._server = server and self._read_server(server)
-        of_address = _OF_ADDRESS if server else ()
+        address_placeholders = _ADDRESS_PLACEHOLDERS if server else ()
         self._build = self._words("workers", "build", self._table.build, ())
-        self._program = self._words("workers", "program", self._table.program, (*of_address, "worker"))
-        self._submit = self._words("workers", "submit", self._table.submit, (*of_address, "job"))
+        self._program = self._words("workers", "program", self._table.program, (*address_placeholders, "worker"))
+        self._submit = self._words("workers", "submit", self._table.submit, (*address_placeholders, "job"))
 
     @property
     def check(self) -> str:
@@ -165,48 +168,66 @@ class Described:
         return subject, store
 
     def _read_workers(self, raw: Any) -> tuple[_WorkersTable, dict[str, Any]]:
+        """Validate [workers], and split it into a _WorkersTable and the arguments of `Workers` or `JobQueue`."""
         where = f"{self._file}: [workers]"
-        own = [*_WorkersTable.__struct_fields__]
+        table_keys = [*_WorkersTable.__struct_fields__]
         is_queue = isinstance(raw, dict) and raw.get("check") == "jobs"
-        fields = [
+        argument_fields = [
             field for field in dataclasses.fields(JobQueue if is_queue else Workers) if field.name not in _NOT_KEYS
         ]
+
         if not isinstance(raw, dict) or raw.get("check") not in [*_REQUIRED]:
             raise UsageError(
                 f"{where} does not say what to check", 'write check = "leader", "lock", "semaphore" or "jobs"'
             )
         required = ["program", *_REQUIRED[raw["check"]]]
-        require_keys(raw, ["check", *required, "build", *(field.name for field in fields)], required, where, PAGE)
-        for field in fields:
+        require_keys(
+            raw, ["check", *required, "build", *(field.name for field in argument_fields)], required, where, PAGE
+        )
+        for field in argument_fields:
             if isinstance(field.default, bool) and not isinstance(raw.get(field.name, False), bool):
                 raise UsageError(f"{where} {field.name}: expected true or false", f"see {PAGE}")
-        arguments = {"count": COUNT, "faults": "all"} | {key: value for key, value in raw.items() if key not in own}
-        return table({key: raw[key] for key in own if key in raw}, _WorkersTable, where, PAGE), arguments
 
-    def _read_server(self, found: _ServerTable) -> Server:
-        given = msgspec.structs.asdict(found)
-        if found.system:
-            given |= {key: self._values[key] for key in _OF_CLUSTER if key in self._values}
-            given["options"] = {name: str(value) for name, value in (found.options | given["options"]).items()}
-        for key, known in (("command", ("port", "folder")), ("init", ("port", "folder")), ("setup", _OF_ADDRESS)):
-            given[key] = self._words("server", key, given[key], known)
+        arguments = {"count": COUNT, "faults": "all"} | {
+            key: value for key, value in raw.items() if key not in table_keys
+        }
+        return table({key: raw[key] for key in table_keys if key in raw}, _WorkersTable, where, PAGE), arguments
+
+    def _read_server(self, server: _ServerTable) -> Server:
+        """Build the Server that [server] describes. For a cluster, the run's options override the file."""
+        arguments = msgspec.structs.asdict(server)
+        if server.system:
+            arguments |= {key: self._values[key] for key in _CLUSTER_OPTIONS if key in self._values}
+            arguments["options"] = {name: str(value) for name, value in (server.options | arguments["options"]).items()}
+        for key, placeholders in (
+            ("command", ("port", "folder")),
+            ("init", ("port", "folder")),
+            ("setup", _ADDRESS_PLACEHOLDERS),
+        ):
+            arguments[key] = self._words("server", key, arguments[key], placeholders)
         try:
-            return Server(**given, cwd=self._folder)
+            return Server(**arguments, cwd=self._folder)
         except UsageError as error:
             raise UsageError(f"{self._file}: [server]: {error.message}", f"see {PAGE}") from None
 
-    def _words(self, section: str, key: str, command: Words | None, known: Collection[str]) -> list[str]:
-        """Return the words of a command; none if it is not given."""
+    def _words(self, section: str, key: str, command: Words | None, placeholders: Collection[str]) -> list[str]:
+        """Split a command into words, and reject unknown placeholders. Return [] if there is no command."""
         if command is None:
             return []
         where = f"{self._file}: [{section}] {key}"
         words = templates.words_of(command, where, "begin the command with env")
-        for name in sorted(templates.names_in([word.replace("${", "") for word in words]) - {*known}):
-            lacks = "add the table [server]" if name in _OF_ADDRESS and key in ("program", "submit") else ""
-            choices = (
-                f"choose from {', '.join(f'{{{placeholder}}}' for placeholder in known)}" if known else "remove it"
+        # ${NAME} is a shell variable, not a placeholder.
+        used = templates.names_in([word.replace("${", "") for word in words])
+        for name in sorted(used - {*placeholders}):
+            server_hint = (
+                "add the table [server]" if name in _ADDRESS_PLACEHOLDERS and key in ("program", "submit") else ""
             )
-            raise UsageError(f"{where} has an unknown placeholder {{{name}}}", lacks or choices)
+            choices = (
+                f"choose from {', '.join(f'{{{placeholder}}}' for placeholder in placeholders)}"
+                if placeholders
+                else "remove it"
+            )
+            raise UsageError(f"{where} has an unknown placeholder {{{name}}}", server_hint or choices)
         return words
 
     def _require_program(self, key: str, words: Sequence[str]) -> None:
@@ -214,6 +235,7 @@ class Described:
             require_program(words[0], self._folder, f"{self._file}: [workers] {key}")
 
     def _subject(self, store: Path) -> tuple[Library | QueueSubject, Path]:
+        """Return the run's subject and its store. The subject's replay line is `kingslayer run FILE …`."""
         subject: Library | QueueSubject
         common = self._arguments | {"server": self._server, "store": store}
         if self.check == "jobs":
@@ -226,6 +248,7 @@ class Described:
             subject, store = library_of(
                 Workers(program, processes=True, **common), _KINDS[self.check], self._table.permits
             )
+
         values = self._values | {"seed": subject.config.seed}
         flags = [word for key, option in OPTIONS.items() if key in values for word in option.words(values[key])]
         replay = replay_of(subject.config, command_line(["kingslayer", "run", self._file, *flags]))

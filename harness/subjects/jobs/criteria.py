@@ -31,8 +31,8 @@ class Settings(msgspec.Struct, frozen=True, omit_defaults=True):
 def criteria(record: RunRecord) -> Criteria:
     """Return the checker of each promise."""
     settings = record.settings_as(Settings)
-    every: list[Checker] = [AtLeastOnce(settings.patience, settings.workers), AtMostOnce(), NeverAtTheSameTime()]
+    checkers: list[Checker] = [AtLeastOnce(settings.patience, settings.workers), AtMostOnce(), NeverAtTheSameTime()]
     if settings.period:
-        every = [EveryPeriod(settings.period, settings.patience), OncePerPeriod(settings.period)]
+        checkers = [EveryPeriod(settings.period, settings.patience), OncePerPeriod(settings.period)]
     stats = Stats(min_ok=JOBS_MIN, often=JOBS_MIN) if settings.period else Stats(often=JOBS_MIN)
-    return Criteria(lambda: [checker for checker in every if checker.name in settings.promises], stats)
+    return Criteria(lambda: [checker for checker in checkers if checker.name in settings.promises], stats)

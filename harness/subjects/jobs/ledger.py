@@ -52,7 +52,7 @@ class JobLedger:
         return job in self._submitted_by
 
     def register(self) -> str:
-        """Return the name of the periodic job."""
+        """Register the periodic job, and return its name."""
         self.is_periodic = True
         self._submitted_by["j1"] = SUBMIT
         return "j1"
@@ -62,23 +62,24 @@ class JobLedger:
         return self._submitted_by[job] == PROBE
 
     def began(self, job: str, worker: str) -> None:
-        """Note the beginning of a run."""
+        """Note that a worker began to run a job. A new worker or an unfinished regular job resets the idle time."""
         self.runs += 1
         self.traffic.told(worker, job)
         self._waiting.pop(job, None)
         if worker not in self.ready or not (self.is_probe(job) or job in self._ended):
-            self._wait_anew()
+            self._reset_idle_time()
         self.ready.add(worker)
 
     def stopped(self, job: str, *, at_end: bool) -> None:
-        """Note that a run is over, at the job's end or before."""
+        """Note that a job's run is over, at its end or earlier. The time between finished probes counts as idle."""
         if job in self._ended:
             return
         if not self.is_probe(job):
-            self._wait_anew()
+            self._reset_idle_time()
         elif at_end:
             now_s = self.now_s()
-            self._idle_s += min(now_s - (self._probed_s or now_s), self.patience_s / 10)  # as the checker counts
+            since_last_probe_s = now_s - (self._probed_s or now_s)
+            self._idle_s += min(since_last_probe_s, self.patience_s / 10)  # as the checker counts
             self._probed_s = now_s
         if at_end:
             self._ended.add(job)
@@ -87,7 +88,7 @@ class JobLedger:
     def disturbed(self, workers: Collection[str]) -> None:
         """Note that workers may be starting again."""
         self.ready -= {*workers}
-        self._wait_anew()
+        self._reset_idle_time()
 
     def work(self, time_limit_s: float) -> Script:
         """Submit jobs, so that about one waits for each worker. Then a fault mostly finds a worker inside a job."""
@@ -111,18 +112,21 @@ class JobLedger:
                 return
 
     def _submit(self, f: str, waiting_max: int) -> Script:
+        """Submit a new job, or sleep briefly if `waiting_max` recent jobs have not begun yet."""
         now_s = self.now_s()
         self._waiting = {job: time_s for job, time_s in self._waiting.items() if now_s < time_s + OVERDUE_S}
         if len(self._waiting) >= waiting_max:
             yield LOOK_S
             return
+
         job = f"j{next(self._numbers)}"
         self._submitted_by[job] = f
         self._waiting[job] = now_s
         self.traffic.mark(job)
-        if (yield Call(f, job, job)) == "ok" and f == SUBMIT and job not in self._ended:
+        outcome = yield Call(f, job, job)
+        if outcome == "ok" and f == SUBMIT and job not in self._ended:
             self.missing.add(job)
 
-    def _wait_anew(self) -> None:
+    def _reset_idle_time(self) -> None:
         self._idle_s = 0.0
         self._probed_s = None

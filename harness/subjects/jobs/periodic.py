@@ -40,16 +40,16 @@ class Schedulers(QueueSubject):
         """Wait for the first firing.
 
         Raises:
-            ContractError: none comes, or its worker goes round its link.
+            ContractError: the job does not fire, or its worker bypasses its relay.
         """
         wait_s = START_S + self.settings.period
-        if not await self._fired(1, wait_s):
+        if not await self._await_firings(1, wait_s):
             what = f"no worker called run_job within {wait_s:g} s{self._last_words(self.settings.workers[0])}"
             raise ContractError(what, "make your submit function register a periodic job that calls kingslayer.run_job")
         if self._served:
             self._served.require_used(min(self._ledger.ready))
 
-    async def _fired(self, times: int, within_s: float) -> bool:
+    async def _await_firings(self, times: int, within_s: float) -> bool:
         """Wait until the job has fired this many more times, and return whether it did."""
         count = self._ledger.runs + times
         end_s = time.monotonic() + within_s
@@ -67,5 +67,6 @@ class Schedulers(QueueSubject):
 
     async def finish(self, run: Run, drive: Drive) -> None:
         """Give the schedulers time to take over after the last fault, and to show that they go on."""
-        await self._fired(2, 1.1 * self.settings.patience + 3 * self.settings.period + 1)
+        timeout_s = 1.1 * self.settings.patience + 3 * self.settings.period + 1
+        await self._await_firings(2, timeout_s)
         run.recorder.record(RUN, "info", WATCHED, None, None, None)

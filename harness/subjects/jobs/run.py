@@ -101,31 +101,33 @@ class JobQueue:
         return self._subject(promises, period=float(period))
 
     def _subject(self, promises: Sequence[Promise], name: str = "", period: float = 0.0) -> tuple[QueueSubject, Path]:
-        if (wrong := [promise for promise in promises if promise not in PROMISES]) or not promises:
+        """Validate the arguments, and return the run's subject and its store. A `period` makes the job periodic."""
+        if (unknown := [promise for promise in promises if promise not in PROMISES]) or not promises:
             what = (
-                f"{wrong[0]!r} is not a guarantee that check() knows"
+                f"{unknown[0]!r} is not a guarantee that check() knows"
                 if promises
                 else "check() needs at least one guarantee to test"
             )
             raise UsageError(f"{what}: choose from {', '.join(map(repr, PROMISES))}")
         if not callable(self.submit):
             raise UsageError("the first argument of JobQueue is not a function: give one that submits a job")
+
         values = checks.read_arguments(self)
         command = self._command()
         workload = "-and-".join(promises).replace(" ", "-")
         if period:
             workload = f"periodic-{workload}"
-        usual_s = max(20.0 if values["faults"] else 5.0, PERIODS * period)
-        given = checks.config_of(JOBS, name or _name_of(command), workload, values, usual_s)
-        config, store = varied(given, self.store)
+        default_time_limit_s = max(20.0 if values["faults"] else 5.0, PERIODS * period)
+        given_config = checks.config_of(JOBS, name or _name_of(command), workload, values, default_time_limit_s)
+        config, store = varied(given_config, self.store)
+
         workers = tuple(f"w{number + 1}" for number in range(config.concurrency))
         longest_s = min(self.longest_job, period / 4 or self.longest_job)  # schedulers may skip a job that still runs
         settings = Settings(tuple(promises), workers, float(self.patience), float(longest_s), period)
         server = None if self.server is None else Server.of(self.server)
-        may_go_on = self.time_limit is None and config is given
-        return (Schedulers if period else QueueSubject)(
-            self.submit, command, config, settings, server, may_go_on
-        ), Path(store)
+        may_go_on = self.time_limit is None and config is given_config
+        subject_class = Schedulers if period else QueueSubject
+        return subject_class(self.submit, command, config, settings, server, may_go_on), Path(store)
 
     def _command(self) -> list[str]:
         words = words_of(self.worker, "the worker's command")
@@ -145,6 +147,6 @@ def queue_of(queue: JobQueue, promises: Sequence[Any], name: str, cwd: Path) -> 
 
 
 def _name_of(command: Sequence[str]) -> str:
-    """Return the name of a queue: that of its workers' program, or of what Python runs."""
+    """Name a queue after its workers' program: "celery" for `env A=1 python -m celery worker`."""
     programs = (Path(word).stem for word in command if not re.match(r"-|.*=|(.*/)?(env|python[\d.]*)$", word))
     return next(programs, "queue")

@@ -88,6 +88,7 @@ class JobRuns:
         task.add_done_callback(lambda _: writer.close())
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        """Serve the connection of one job, which first sends the line "JOB-SUFFIX WORKER [DUE_TIME]"."""
         try:
             line = await reader.readuntil()
         except (OSError, EOFError, asyncio.LimitOverrunError):
@@ -104,10 +105,10 @@ class JobRuns:
                 self._ledger.ready.add(worker)
                 await asyncio.sleep(2 * ASK_S)  # or the fastest worker might get all
                 return
-            await self._accompany(job, job + self._dated(due), worker, reader, writer)
+            await self._accompany(job, job + self._due_suffix(due), worker, reader, writer)
 
-    def _dated(self, due: str) -> str:
-        """Return what follows the name of a periodic job that tells when it was due."""
+    def _due_suffix(self, due: str) -> str:
+        """Validate the due time that a job reported. Return it as a suffix for a periodic job's name, or else ""."""
         if due and not re.fullmatch(r"\d{1,15}(\.\d+)?", due):
             raise ContractError(
                 f"a periodic job reported {reprlib.repr(due)} as the time at which it was due: give run_job that time "
@@ -139,17 +140,20 @@ class JobRuns:
         self._ledger.began(job, worker)
         self._latest = worker
         await self._reached(worker, job, "take")
+
         alive_ns = None
-        late = 0
+        answers_after_end = 0
         with suppress(OSError, EOFError):
-            while late < 2:  # a pause may delay the first late answer, and the second shows that the job went on
+            # Ping the job. A pause may delay the first answer after the end; the second shows that the job went on.
+            while answers_after_end < 2:
                 asked_ns = recorder.now_ns()
                 writer.write(b"?")
                 await reader.readexactly(1)
                 alive_ns = asked_ns
-                late += asked_ns >= end_ns
+                answers_after_end += asked_ns >= end_ns
                 await asyncio.sleep(min(ASK_S, (end_ns - recorder.now_ns()) / 1e9))
-        at_end = late == 2
+
+        at_end = answers_after_end == 2
         observed = UNSET if alive_ns is None else {ALIVE: alive_ns}
         error = None if at_end else "the job was cut short"
         recorder.record(process, "ok" if at_end else "fail", RUN, worker, name, name, observed, error)
@@ -160,13 +164,15 @@ class JobRuns:
             await self._reached(worker, job, "give")
 
     async def _reached(self, worker: str, job: str, side: Side) -> None:
-        """Let a fault hit a worker, if it waits for a job to get there."""
+        """Trigger the fault, if any, whose breakpoint is at this side of a job: its beginning or its end."""
         if (stop := self.workers.breakpoint) is not None and stop.point.call == side:
             await stop.reached(worker, f"the job {job}", PLACES[side])
 
     def _length_s(self, job: str) -> float:
+        """Draw how long this run of a job lasts. A probe takes no time once all workers are ready."""
         if self._ledger.is_probe(job):
             return 0.0 if len(self._ledger.ready) == len(self._ledger.workers) else 2 * ASK_S
         self._counts[job] += 1
         random = Random(f"{self._run.subject.config.seed} {job} {self._counts[job]}")  # noqa: S311 - not secret
-        return self._longest_s * random.uniform(*random.choices([*LENGTHS], [*LENGTHS.values()])[0])
+        fraction_range = random.choices([*LENGTHS], [*LENGTHS.values()])[0]
+        return self._longest_s * random.uniform(*fraction_range)

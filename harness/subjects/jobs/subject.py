@@ -88,8 +88,8 @@ class QueueSubject(Subject):
     async def running(self, run: Run) -> AsyncIterator[Started]:
         """Plan the faults, start the server and the workers, and wait until they run jobs."""
         names = self.settings.workers
-        lasts_s = FAULT_SHARE * self.config.interval_s
-        self._plan([CLIENT, *names], lasts_s)
+        fault_duration_s = FAULT_SHARE * self.config.interval_s
+        self._plan([CLIENT, *names], fault_duration_s)
         path = self._path()
         self._run = run
         self._has_begun = False
@@ -97,13 +97,15 @@ class QueueSubject(Subject):
         self._ledger = JobLedger(names, lambda: run.recorder.now_ns() / 1e9, self.settings.patience)
         self._runs = JobRuns(run, self._ledger, self.settings.longest_job)
         workers = self._runs.workers
-        workers.pause_s = lasts_s
+        workers.pause_s = fault_duration_s
+
         async with AsyncExitStack() as stack:
             if self.server:
                 serve = serving(self.server, [CLIENT, *names], FolderOf(run), self._cluster)
                 self._served = await unless(run.stop, stack.enter_async_context(serve))
                 workers.relays = self._served.relays
                 self._ledger.traffic = traffic_of(self.schedule, self._served.relays)
+
             daemons = await stack.enter_async_context(AsyncExitStack())  # they end when no job is recorded any more
             await stack.enter_async_context(self._runs.listening())
             await unless(run.stop, self._begin())
@@ -112,6 +114,7 @@ class QueueSubject(Subject):
                 daemons.push_async_callback(daemon.close)
                 workers.nodes[name] = WorkerProcess(name, daemon)
                 stack.callback(asyncio.create_task(self._keep(workers.nodes[name])).cancel)
+
             await unless(run.stop, self._warm_up())
             self._has_begun = True
             yield Started(
@@ -121,11 +124,16 @@ class QueueSubject(Subject):
                 settings=msgspec.to_builtins(self.settings),
             )
 
-    def _plan(self, slots: Sequence[str], lasts_s: float) -> None:
-        known = worker_faults(in_processes=True, is_async=False) | server_faults(self.server)
-        known |= {STOP_WORKER: "", CANCEL: "kingslayer cannot cancel a job, because the queue is what calls it"}
-        config = replace(self.config, nemesis=tuple(chosen(self.config.nemesis, known)))
-        self.config, self.schedule = planned(config, slots, lasts_s, may_go_on=self.may_go_on, server=self.server)
+    def _plan(self, slots: Sequence[str], fault_duration_s: float) -> None:
+        why_impossible = worker_faults(in_processes=True, is_async=False) | server_faults(self.server)
+        why_impossible |= {
+            STOP_WORKER: "",
+            CANCEL: "kingslayer cannot cancel a job, because the queue is what calls it",
+        }
+        config = replace(self.config, nemesis=tuple(chosen(self.config.nemesis, why_impossible)))
+        self.config, self.schedule = planned(
+            config, slots, fault_duration_s, may_go_on=self.may_go_on, server=self.server
+        )
 
     def _path(self) -> str:
         """Return the PATH of the workers. It begins with the programs of this Python, as if that were activated."""
@@ -136,6 +144,7 @@ class QueueSubject(Subject):
         return path
 
     def _address(self, slot: str) -> list[Address]:
+        """Return the slot's address of the server as a list of one; an empty list if there is no server."""
         return [self._served.address(slot)] if self._served else []
 
     def _command_of(self, name: str, path: str) -> list[str]:
@@ -163,17 +172,20 @@ class QueueSubject(Subject):
             raise ContractError(f"the worker {name} {how_ended(code)} before its first job{self._last_words(name)}")
 
     def _last_words(self, name: str) -> str:
-        said = last_words(self._log(name).read_bytes())
-        return said and f"{said} (see {self._log(name)})"
+        """Return the end of a worker's log and the log's path, for an error message; "" if the log is empty."""
+        log_tail = last_words(self._log(name).read_bytes())
+        return log_tail and f"{log_tail} (see {self._log(name)})"
 
     async def _begin(self) -> None:
         """Do what must come before the start of the workers."""
 
     async def _warm_up(self) -> None:
-        """Submit jobs until each worker has run one. Some may stand by, so the others wait for the patience only.
+        """Submit jobs until each worker has run one.
+
+        Some workers may be on standby, so the wait ends at most `patience` after the first worker is ready.
 
         Raises:
-            ContractError: no job runs, `submit` fails, or somebody goes round its link.
+            ContractError: no job runs, `submit` fails, or the client or a worker bypasses its relay.
         """
         names = self.settings.workers
         ready = self._ledger.ready

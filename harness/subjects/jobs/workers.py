@@ -47,7 +47,7 @@ class WorkerProcess:
             await self._healthy.wait()
 
     async def signal(self, number: int) -> None:
-        """Send a signal to all its processes. It is not started again until `heal`.
+        """Send a signal to all processes of the worker. The worker is not started again until `heal`.
 
         Only the main process gets SIGTERM, as in a container: it decides how its children end.
         """
@@ -63,7 +63,7 @@ class WorkerProcess:
         return self._daemon.state()
 
     async def heal(self) -> None:
-        """End its fault. If that has ended it, wait until it has been started again."""
+        """End the worker's fault. If the fault killed the worker, wait until it has restarted."""
         self._is_killed = self._is_killed and self._daemon.state() == "dead"  # it may outlive a signal
         self._healthy.set()
         while self._is_killed:

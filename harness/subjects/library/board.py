@@ -58,6 +58,7 @@ class ScriptBoard:
         """Return whether a request that begins now is likely to succeed."""
         if method == "claim":
             return any(not self.claims[task] for task in self.waiting)
+        # A leader can renew. A lock that has never refused a request lets its callers wait until they get it.
         return self.is_free or (slot == self.holder if method == "leader" else not self.refusals)
 
     def claimed(self, slot: str, task: str) -> None:
@@ -80,14 +81,15 @@ class ScriptBoard:
         self.spared = None if self.has_died_since else self.spared
 
     def release_refused(self, slot: str) -> None:
-        """Spare a worker, unless another one is or was."""
+        """Keep faults away from a worker whose release was refused, unless another worker is or was spared."""
         if not (self.spared or self.has_died_since):
             self.spared = slot
 
     def loss_of(self, slot: str) -> Callable[[], bool]:
-        """Return a test of whether others have got what a slot has now, or is just being given."""
+        """Return a function that says whether another worker has taken over the slot's current or pending hold."""
         if not self.claims:
-            grants = self.grants
-            return lambda: self.grants > grants and self.holder != slot
-        before = {task: self.claims[task] for task in ([self.held[slot]] if slot in self.held else self.waiting)}
-        return lambda: all(self.claims[task] > count for task, count in before.items())
+            grants_before = self.grants
+            return lambda: self.grants > grants_before and self.holder != slot
+        tasks = [self.held[slot]] if slot in self.held else self.waiting
+        claims_before = {task: self.claims[task] for task in tasks}
+        return lambda: all(self.claims[task] > count for task, count in claims_before.items())

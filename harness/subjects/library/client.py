@@ -78,7 +78,7 @@ class FunctionClient:
         self._unreported: str | None = None  # the task that the worker has claimed, until its next call
         self._worker: Instance | LibraryProcess | None = None
         self._calls_left: int | None = None
-        self._stays = False
+        self._keeps_object = False
         self._alive_ns = 0
         self._asked_ns = 0
         self._carried_bytes = 0
@@ -86,7 +86,7 @@ class FunctionClient:
         self._called: set[str] = set()
         self._last_term = ("", 0)
         self._link = shared.server.relays[slot.name] if shared.server else None
-        self._unanswered: tuple[int, int] | None = None  # the last request: when it was sent, and what was delivered
+        self._unanswered: tuple[int, int] | None = None  # the last request's time, and `link.delivered` then
 
     async def open(self) -> None:
         """Make the object of a new worker, unless the last one stays in use."""
@@ -97,6 +97,7 @@ class FunctionClient:
         self._calls_left = None
         self._called = set()
         self._board.spared = None if self._board.spared == slot.name else self._board.spared
+
         worker = await slot.take()
         self._worker = worker
         self._name = self._board.new_name(slot.name)
@@ -106,6 +107,7 @@ class FunctionClient:
         self._undelivered_ns: list[int] = []
         self._broken = self._link.broken if self._link else 0
         self._unanswered = None
+
         if isinstance(worker, LibraryProcess):
             worker.on_end = partial(self._gone, self._born_ns)
         await worker.open(self._name, *filter(None, [slot.address]))
@@ -115,8 +117,8 @@ class FunctionClient:
 
     async def close(self, is_polite: bool = True) -> None:
         """Close the object, and kill its process if it has one. An object that stays in use is only put aside."""
-        if self._stays:
-            self._stays = False
+        if self._keeps_object:
+            self._keeps_object = False
             self._shared.kept[self._slot.name] = self
             return
         worker = self._worker
@@ -146,6 +148,7 @@ class FunctionClient:
             if self._calls_left < 0:
                 await self._replace()
                 raise NotSent("not sent: the worker was being replaced by a new one")
+
         match call.f:
             case "claim":
                 return await self._claim()
@@ -201,23 +204,24 @@ class FunctionClient:
             raise
         except Exception:
             if self._releases < RELEASES_MAX and not self._is_dead:
-                self._stays = True
+                self._keeps_object = True
                 self._calls_left = 0
                 self._board.unreleased.add(self._slot.name)
             raise
         self._board.is_free |= self._board.holder == self._slot.name
 
-    def _took_over(self, news: str | None) -> None:
-        """Note a grant. If another worker had the last one, this one has heard from the server since the mark."""
+    def _took_over(self, traffic_mark: str | None) -> None:
+        """Note a grant. A new holder must have heard from the server since the traffic was last marked."""
         if self._board.holder != self._slot.name:
-            self._shared.traffic.told(self._slot.name, news)
-            self._shared.traffic.mark(news)
+            self._shared.traffic.told(self._slot.name, traffic_mark)
+            self._shared.traffic.mark(traffic_mark)
 
     async def _claim(self) -> str:
         try:
             task: str | None = await self._call("claim")
         except BaseException as error:
-            self._board.doubts += not (isinstance(error, Definite) or self._is_unheard() or self._is_undelivered())
+            had_no_effect = isinstance(error, Definite) or self._is_unheard() or self._is_undelivered()
+            self._board.doubts += not had_no_effect
             raise
         if task is None:
             raise Definite("no task", None)
@@ -231,6 +235,7 @@ class FunctionClient:
         return task
 
     async def _term(self) -> int:
+        """Return the term in which the elector leads, or raise Definite. Replace a worker whose campaign is over."""
         term: int = await self._call(CAMPAIGN)
         if term == OVER:
             await self._replace()
@@ -242,6 +247,7 @@ class FunctionClient:
         return term
 
     async def _call(self, method: str, *args: str, is_retry: bool = False) -> Any:
+        """Call a method of the user's object, and remember a request that got no answer; see `_note_undelivered`."""
         faults = self._shared.faults
         sent_ns = self._shared.recorder.now_ns()
         next_fault_s = faults.next_s(self._shared.schedule)
@@ -253,7 +259,7 @@ class FunctionClient:
         try:
             answer = await self._send(method, args, None if is_spared else self._shared.workers.breakpoint)
         except Indefinite as reason:
-            self._stays = self._calls_left == CALLS_AFTER_CANCEL and reason.error.startswith(CANCELLED)
+            self._keeps_object = self._calls_left == CALLS_AFTER_CANCEL and reason.error.startswith(CANCELLED)
             is_cut_short = self._is_dead or reason.error.startswith(CANCELLED)  # the relay may not have read it yet
             self._unanswered = None if is_cut_short else sent
             raise
@@ -264,11 +270,11 @@ class FunctionClient:
         except (Exception, asyncio.CancelledError) as error:
             self._unanswered = None if isinstance(error, Definite) else sent
             raise
+
         self._alive_ns = sent_ns
         self._asked_ns = sent_ns if method in ANSWERS else self._asked_ns
-        if (
-            not faults.active() and faults.next_s(self._shared.schedule) == next_fault_s
-        ):  # a fault may keep a request from the relay
+        met_no_fault = not faults.active() and faults.next_s(self._shared.schedule) == next_fault_s
+        if met_no_fault:  # a fault may keep a request from the relay
             self._require_link(method, answer)
         return answer
 
@@ -285,19 +291,19 @@ class FunctionClient:
             server.require_used(self._slot.name, self._carried_bytes if method == "acquire" else 0)
 
     async def _send(self, method: str, args: tuple[str, ...], stop: Breakpoint | None) -> Any:
-        """Call a method, and let it stop at the breakpoint if that is meant for it.
+        """Call a method, and pause the call at the breakpoint `stop` if that applies to the call.
 
-        An async request stops at a wait, before it is known to win. So it stops only if it is likely to, and the others
-        let it go first.
+        An async request stops at an await, before anyone knows whether it will be granted. So it stops only if a grant
+        is likely, and the other requests let it go first.
         """
         assert self._worker is not None
         if method not in self._shared.watched:
             return await self._worker.call(method, args, None)
         aim = self._aim(stop, method) if stop else CallAim()
         turn = self._shared.turn
-        at_wait = self._shared.methods[method] and (aim.request or aim.location.startswith(AWAIT))
+        stops_at_await = self._shared.methods[method] and (aim.request or aim.location.startswith(AWAIT))
         needs_likely_winner = stop and stop.needs_winner and not stop.is_rare
-        must_go_first = needs_likely_winner and at_wait and method in ANSWERS
+        must_go_first = needs_likely_winner and stops_at_await and method in ANSWERS
         if not must_go_first or is_handover(aim.location):
             return await self._watch(method, args, stop, aim)
         try:
@@ -312,16 +318,16 @@ class FunctionClient:
             turn.release()
 
     def _aim(self, stop: Breakpoint, method: str) -> CallAim:
-        """Return where a call stops."""
+        """Return where a call should pause for the breakpoint `stop`. An empty CallAim means nowhere."""
         is_wasted = method not in self._called if stop.is_rare else self._is_late(method)
         if is_wasted or (stop.cancels and not self._shared.methods[method]):
             return CallAim()
         return stop.aim(method, "take" if method in ANSWERS else "give")
 
     async def _watch(self, method: str, args: tuple[str, ...], stop: Breakpoint | None, aim: CallAim) -> Any:
-        """Call a method with a trap, and note the places that it passes.
+        """Call a method with a breakpoint, and note the sites that the call passes.
 
-        The places of an object's first call do not count. They are mostly those of a handshake, and would seem rare.
+        The sites of an object's first call do not count. They mostly belong to a handshake, and would seem rare.
         """
         assert self._worker is not None
         trap = CallBreakpoint(aim, partial(self._reached, stop, method), set())
@@ -337,7 +343,7 @@ class FunctionClient:
             self._called.add(method)
 
     def _is_late(self, method: str) -> bool:
-        """Return whether a call gives back what may have expired. It has little to do, and would waste a trap."""
+        """Return whether a call ends a hold that may have expired. It has too little to do for a breakpoint."""
         timeout_s = self._shared.timeout_s
         age_s = (self._shared.recorder.now_ns() - self._asked_ns) / 1e9
         return method not in (*ANSWERS, "submit") and timeout_s is not None and age_s > timeout_s
@@ -350,6 +356,7 @@ class FunctionClient:
         return is_cancelled
 
     def _gone(self, born_ns: int, is_on_purpose: bool) -> None:
+        """Record that the worker created at `born_ns` is gone. This client may already have a newer worker."""
         recorder = self._shared.recorder
         slot = self._slot.name
         life: dict[str, Any] = {"born_ns": born_ns, "alive_ns": recorder.now_ns() if is_on_purpose else self._alive_ns}
@@ -365,7 +372,10 @@ class FunctionClient:
         recorder.record(f"{GONE}:{slot}", "info", GONE, slot, None, life | unheard)
 
     def _note_undelivered(self) -> None:
-        """Settle the last call. Until the next one, or the object's end, the library might have sent it again."""
+        """Note the last request if it never reached the server.
+
+        The library might resend the request until the next call or the object's end, so this is known only then.
+        """
         if self._unanswered and self._is_undelivered():
             self._undelivered_ns.append(self._unanswered[0])
 

@@ -18,6 +18,7 @@ from kingslayer.options.config import RunRecord
 
 
 def _exclusion(promises: Promises) -> Checker:
+    """Return the checker of mutual exclusion: for an elector, a read-write lock, a semaphore, or a single holder."""
     if promises.deadline is not None:
         return OneBeliever(promises.deadline)
     if promises.permits is None:
@@ -28,7 +29,7 @@ def _exclusion(promises: Promises) -> Checker:
 
 
 def reach(promises: Promises) -> Reach:
-    """Return the checker that says what was not reached."""
+    """Return the checker that reports the situations that the run did not reach."""
     expires = bool(promises.tested_timeout_s) and promises.deadline is None and not promises.is_shared
     return Reach(expires, gives_late=promises.checks_owner and not promises.renews)
 

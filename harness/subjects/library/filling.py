@@ -40,13 +40,16 @@ class Filling:
     _was_full: bool = False
 
     def steps(self, slot: str) -> Script:
-        """Ask for a permit until the semaphore has been full. A worker first leaves the place of its predecessor."""
+        """Queue up and ask for a permit, again and again, until all permits have been held at once."""
+        # The slot's previous worker may still be listed as a holder, or as waiting.
         self._holders.discard(slot)
         self._line = [*(waiting for waiting in self._line if waiting != slot), slot]
         while not self._was_full and self.is_patient():
+            # Wait for this slot's turn, and for the end of the rest between two attempts.
             if self._line[0] != slot or self._end_s <= self.now_s() < self._end_s + REST_S:
                 yield POLL_S
                 continue
+
             if self.now_s() >= self._end_s:
                 self._end_s = self.now_s() + self.attempt_s
             end_s = self._end_s
@@ -59,6 +62,7 @@ class Filling:
             self._line.append(slot)
 
     def _hold(self, slot: str, end_s: float) -> Script:
+        """Keep a permit until the semaphore has been full or the attempt ends, and then release it."""
         self.board.granted(slot)
         self._holders.add(slot)
         self._was_full |= len(self._holders) >= self.permits

@@ -74,18 +74,21 @@ class _Worker:
 
     def __init__(self, channel: Callee) -> None:
         self._channel = channel
-        self._trapped: dict[int, asyncio.Future[bool]] = {}
+        self._paused_calls: dict[int, asyncio.Future[bool]] = {}
 
     def handle(self, message: WorkerRequest | GoOn) -> None:
+        """Start a request, or resume a call that waits at its breakpoint."""
         if isinstance(message, WorkerRequest):
             self._channel.start(message.number, partial(contained, self._call, message))
-        elif (decision := self._trapped.pop(message.number, None)) and not decision.done():
+        elif (decision := self._paused_calls.pop(message.number, None)) and not decision.done():
             decision.set_result(message.is_cancelled)
 
     async def _call(self, request: WorkerRequest) -> Any:
+        """Execute a request. Partial answers report a breakpoint (a str), and the sites that were passed (a set)."""
+
         async def reached(location: str) -> bool:
             decision = asyncio.get_running_loop().create_future()
-            self._trapped[request.number] = decision
+            self._paused_calls[request.number] = decision
             self._channel.send_partial(request.number, location)
             return bool(await decision)
 
@@ -146,6 +149,8 @@ def main() -> None:
     for name in PRELOADED:
         import_module(name)
     harness = socket.socket(fileno=0)
+    # `received` begins with the data and the file descriptors. A descriptor is the socket of a new worker. Without one,
+    # the data is the PID of a worker to remove.
     while (received := socket.recv_fds(harness, 32, 1))[0]:
         if received[1]:
             _fork(received[1][0])

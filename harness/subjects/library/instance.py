@@ -82,7 +82,7 @@ class Campaign:
         self.task = asyncio.create_task(contained(caller.call, partial(campaign, self._started, self._stopped)))
 
     def term(self) -> int:
-        """Return for which time the worker leads now, from 1; 0 if it does not lead; or OVER.
+        """Return the number of the worker's current term, from 1; 0 if it does not lead; or OVER.
 
         Raises:
             Exception: what the campaign raised. Whoever runs it then knows that it does not lead.
@@ -91,6 +91,7 @@ class Campaign:
             self.task.result()
             if self._blocks or (self._terms and not self._leads):
                 return OVER
+        # A campaign that still runs while it leads is the blocking kind, so it is over when it returns.
         self._blocks |= self._leads and not self.task.done()
         return self._terms if self._leads else 0
 
@@ -118,9 +119,11 @@ class Instance:
         """Make the object. Return its methods, each with whether it is async."""
         self._name = name
         self._functions = await self._caller().call(partial(self._recipe.connect, name, *address))
-        found = {method: getattr(self._functions, method, None) for method in METHODS}
+        attributes = {method: getattr(self._functions, method, None) for method in METHODS}
         return {
-            method: inspect.iscoroutinefunction(function) for method, function in found.items() if callable(function)
+            method: inspect.iscoroutinefunction(function)
+            for method, function in attributes.items()
+            if callable(function)
         }
 
     async def call(self, method: str, args: tuple[str, ...], trap: CallBreakpoint | None) -> Any:
@@ -149,6 +152,7 @@ class Instance:
         return answer
 
     async def _answer(self, method: str, args: tuple[str, ...], trap: CallBreakpoint | None) -> Any:
+        """Call a method, and check the type of its result. From a method like `release`, False or 0 is a refusal."""
         answer = await self._caller().call(
             partial(getattr(self._functions, method), *args), trap, gives=method not in ANSWERS
         )
@@ -156,9 +160,9 @@ class Instance:
             if isinstance(answer := plain(answer), int) and not answer:  # False, or a count of no rows
                 raise Definite(REFUSED)
             return None
-        kind, expected = ANSWERS[method]
-        if not isinstance(answer := as_type(answer, kind), kind):
-            raise self._wrong(method, f"returned {reprlib.repr(answer)}: it must return {expected}")
+        expected_type, type_in_words = ANSWERS[method]
+        if not isinstance(answer := as_type(answer, expected_type), expected_type):
+            raise self._wrong(method, f"returned {reprlib.repr(answer)}: it must return {type_in_words}")
         return answer
 
     async def close(self) -> bool:

@@ -101,6 +101,7 @@ class _Forked(LibraryProcess):
         with self._channel.call(number, WorkerRequest(number, method, args, trap.aim if trap else None)) as answers:
             while not (answer := await answers.get()).last:
                 assert trap is not None
+                # A partial answer is either the set of sites that the call passed, or the site at which it waits.
                 if isinstance(answer.value, set):
                     trap.passed.update(answer.value)
                 else:
@@ -204,15 +205,15 @@ async def forking(name: str, recipe: WorkerRecipe) -> AsyncIterator[ForkServer]:
     ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
     command = Supervised((sys.executable, "-u", "-c", PROGRAM, *map(str, sys.path)))
     program = None
-    started = ForkServer(ours, name, pickled)
+    server = ForkServer(ours, name, pickled)
     try:
         with theirs:
             program = await command.spawn(asyncio.create_subprocess_exec, stdin=theirs.fileno())
         await command.started()
-        yield started
+        yield server
     finally:
-        for process in [*started.processes]:
-            started.remove(process)
+        for process in [*server.processes]:
+            server.remove(process)
         command.end()
         ours.close()
         if program is not None:
@@ -225,13 +226,15 @@ def _own_modules() -> Modules:
     A module without a file counts only as the package of one that has a file. A library makes the others by itself,
     as six makes `six.moves`.
     """
-    found = {}
+    locations = {}
     for name, module in [*sys.modules.items()]:
-        known = getattr(module, "__dict__", {})
-        file = known.get("__file__")
-        folders = known.get("__path__")
+        attributes = getattr(module, "__dict__", {})
+        file = attributes.get("__file__")
+        folders = attributes.get("__path__")
         if name.partition(".")[0] not in sys.stdlib_module_names and "-packages" not in str(file):
-            found[name] = (file if isinstance(file, str) else None, folders if isinstance(folders, list) else None)
-    with_file = [name for name, (file, _) in found.items() if file]
-    needed = {name.rsplit(".", up)[0] for name in with_file for up in range(name.count(".") + 1)}
-    return {name: part for name, part in found.items() if name in needed}
+            locations[name] = (file if isinstance(file, str) else None, folders if isinstance(folders, list) else None)
+    with_file = [name for name, (file, _) in locations.items() if file]
+    with_parent_packages = {
+        name.rsplit(".", levels_up)[0] for name in with_file for levels_up in range(name.count(".") + 1)
+    }
+    return {name: location for name, location in locations.items() if name in with_parent_packages}

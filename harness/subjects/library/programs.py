@@ -163,7 +163,7 @@ class _Running(LineProgram, LibraryProcess):
             self._end(is_killed=self._may_exit())
 
     def _may_exit(self) -> bool:
-        """Return whether an exit is a part of its protocol now."""
+        """Return whether the protocol allows the program to exit now."""
         return False
 
     def _end(self, is_killed: bool) -> None:
@@ -202,7 +202,7 @@ class _Elector(_Running):
         return self._launcher.program.methods
 
     async def call(self, method: str, args: tuple[Any, ...], trap: CallBreakpoint | None) -> int:
-        """Return for which time the worker leads now, from 1; 0 if it does not lead."""
+        """Return the number of the worker's current term, from 1; 0 if it does not lead."""
         await self._awake.wait()
         return self._terms if self.leads and not (self.has_ended or self.is_over) else 0
 
@@ -278,9 +278,9 @@ class _Lock(_Running):
         return method == "acquire" or None
 
     def _watching(self, trap: CallBreakpoint | None) -> AbstractContextManager[None]:
-        """Let a fault come between two requests of a call. The program's code is hidden, but its link shows them.
+        """Let a fault come between two requests of a call. The program's code is hidden, but its relay sees them.
 
-        The link holds the second request back, so the server sees a worker that was hit just before it sent that one.
+        The relay holds the later request back. To the server, the worker was hit just before it sent that request.
         """
         if trap is None or (link := self._launcher.links.get(self._slot)) is None:
             return nullcontext()
@@ -298,9 +298,9 @@ class _Lock(_Running):
 
     async def _take_lock(self) -> dict[str, Any]:
         """Return the grant, with its key as in the protocol of client programs."""
-        asked = {"key": self._launcher.key, "ttl_s": self._launcher.promises.timeout or FOR_EVER_S}
-        grant = await self._result(self._acquire, asked)
-        return asked | (grant if isinstance(grant, dict) else {})
+        request = {"key": self._launcher.key, "ttl_s": self._launcher.promises.timeout or FOR_EVER_S}
+        grant = await self._result(self._acquire, request)
+        return request | (grant if isinstance(grant, dict) else {})
 
     async def _result(self, method: str, arguments: Mapping[str, Any]) -> Any:
         """Send a request, and return the value of its answer.
@@ -387,8 +387,10 @@ class Launcher:
         if slot in self.crashed:
             self.crashed.remove(slot)
             await asyncio.sleep(RETRY_S)
-        name = f"{slot}-{self.key.rpartition('-')[2]}-{next(self._numbers)}"
-        running = (_Elector if self.program.elects else _Lock)(self, slot, name, address)
+        run_id = self.key.rpartition("-")[2]
+        name = f"{slot}-{run_id}-{next(self._numbers)}"
+        program_class = _Elector if self.program.elects else _Lock
+        running = program_class(self, slot, name, address)
         self._started = [*(program for program in self._started if not program.life.done()), running]
         try:
             await running.started()
@@ -411,12 +413,12 @@ class Launcher:
         """
         waits = {asyncio.create_task(program.ready()): program for program in self._started}
         try:
-            _, late = await asyncio.wait(waits, timeout=self.start_s)
+            _, pending = await asyncio.wait(waits, timeout=self.start_s)
         finally:
             for task in waits:
                 task.cancel()
-        if late:
-            raise next(program for task, program in waits.items() if task in late).why_not_ready()
+        if pending:
+            raise next(program for task, program in waits.items() if task in pending).why_not_ready()
         self.has_begun = True
 
     async def close(self) -> None:

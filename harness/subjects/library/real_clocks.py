@@ -33,10 +33,10 @@ def _is_users(frame: FrameType) -> bool:
     return frame.f_globals.get("__name__", "").partition(".")[0] not in _TRUSTED
 
 
-def _of_executor(frame: FrameType) -> ContractError:
+def _executor_error(frame: FrameType) -> ContractError:
     """Return the error for a call of run_in_executor. A task that is only `to_thread` has no frame of the user's."""
-    inside = takewhile(lambda entry: entry[0].f_code.co_name != "run_forever", walk_stack(frame))
-    place = next((f" at {caller.f_code.co_filename}:{line}" for caller, line in inside if _is_users(caller)), "")
+    loop_frames = takewhile(lambda entry: entry[0].f_code.co_name != "run_forever", walk_stack(frame))
+    place = next((f" at {caller.f_code.co_filename}:{line}" for caller, line in loop_frames if _is_users(caller)), "")
     what = f"asyncio.to_thread or run_in_executor{place} runs a thread in real time, but this run uses virtual time"
     return ContractError(what, "call the function directly if it does not block, or leave out virtual_time")
 
@@ -47,17 +47,17 @@ def refusing_real_clocks(fail: Callable[[Exception], None]) -> Iterator[None]:
 
     def look(frame: FrameType, event: str, function: Any) -> None:
         if event == "call" and frame.f_code is _IN_EXECUTOR:
-            sys.setprofile(before)
-            fail(_of_executor(frame))
+            sys.setprofile(previous_profiler)
+            fail(_executor_error(frame))
         elif event == "c_call" and function in _INSTEAD and _is_users(frame):
-            sys.setprofile(before)
+            sys.setprofile(previous_profiler)
             call = f"{function.__name__}() at {frame.f_code.co_filename}:{frame.f_lineno}"
             hint = f"use {_INSTEAD[function]}; or leave out virtual_time"
             fail(ContractError(f"{call} reads the real clock, but this run uses virtual time", hint))
 
-    before = sys.getprofile()
+    previous_profiler = sys.getprofile()
     sys.setprofile(look)
     try:
         yield
     finally:
-        sys.setprofile(before)
+        sys.setprofile(previous_profiler)

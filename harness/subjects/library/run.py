@@ -141,6 +141,7 @@ class Workers:
         return checks.complete(lambda: self._subject(kind, permits), depth=2)
 
     def _subject(self, kind: LibraryKind, permits: int | None = 1) -> tuple[Library, Path]:
+        """Validate the arguments, and return the run's subject and its store."""
         self._require_usable()
         values = checks.read_arguments(self)
         if kind is SEMAPHORE and not (type(permits) is int and 0 < permits < values["count"]):
@@ -148,15 +149,17 @@ class Workers:
                 f"permits={permits!r} is not valid: give a whole number that is at least 1 and less than the number "
                 f"of workers (count={self.count})"
             )
+
         timeout_s = values.get("timeout")
-        usual_s = max(20.0, 5 * (timeout_s or 0)) if values["faults"] else 5.0
-        given = checks.config_of("library", self._name, kind.name, values, usual_s)
-        config, store = varied(given, self.store)
+        default_time_limit_s = max(20.0, 5 * (timeout_s or 0)) if values["faults"] else 5.0
+        given_config = checks.config_of("library", self._name, kind.name, values, default_time_limit_s)
+        config, store = varied(given_config, self.store)
         if self.renews and not (timeout_s and kind in (LOCK, CLAIMS)):
             raise UsageError(
                 "renews=True works only with check_lock and check_claims, and only if you also set timeout to the "
                 "length of a lease in seconds"
             )
+
         promises = Promises(
             timeout_s,
             bool(self.checks_owner),
@@ -168,7 +171,7 @@ class Workers:
         )
         server = None if self.server is None else Server.of(self.server)
         recipe = WorkerRecipe(self.connect, self._refusals, values["virtual_time"])
-        may_go_on = self.time_limit is None and config is given
+        may_go_on = self.time_limit is None and config is given_config
         return Library(recipe, kind, config, promises, self.processes, server, may_go_on), Path(store)
 
     def _require_usable(self) -> None:

@@ -96,6 +96,7 @@ class Slot:
         if self._starting is None or self._starting.done():
             self._remove()
             self._starting = asyncio.create_task(self._start(self._starter))
+            # Retrieve the exception, so that asyncio does not log it if the caller was cancelled.
             self._starting.add_done_callback(lambda task: task.cancelled() or task.exception())
         await asyncio.shield(self._starting)
 

@@ -133,6 +133,7 @@ class Library(Subject):
                 serve = serving(self.server, names, FolderOf(run), self._cluster)
                 server = await unless(run.stop, stack.enter_async_context(serve))
                 workers.relays = server.relays
+
             starter = await stack.enter_async_context(self._starting(run, server))
             handovers = None if server else Handovers()  # a server hands over by a message, as it answers any request
             for name in names:
@@ -140,12 +141,15 @@ class Library(Subject):
                     name, server.address(name) if server else None, self.recipe, starter, handovers
                 )
                 stack.push_async_callback(workers.nodes[name].close)
-            methods = self._accept(await unless(run.stop, self._await_methods(workers.nodes[names[0]], board)))
+
+            available_methods = await unless(run.stop, self._await_methods(workers.nodes[names[0]], board))
+            methods = self._accept(available_methods)
             self._plan(workers, methods)
             workers.loss_of = (
                 board.loss_of if self.checked is not ELECTOR else lambda slot: lambda: board.holder != slot
             )
             await unless(run.stop, _prepare(workers, starter))
+
             run.recorder.methods = {"lead": self.checked.required[0]}  # the first use of the recorder starts the clock
             faults = nemesis_of(workers, server)
             timeout_s = self.promises.tested_timeout_s
@@ -163,6 +167,7 @@ class Library(Subject):
             )
 
     def _starting(self, run: Run, server: Served | None) -> AbstractAsyncContextManager[WorkerStarter | None]:
+        """Return the context that provides the workers' processes. It yields None if workers share this process."""
         if isinstance(self.recipe.connect, WorkerCommand):
             return launching(self.recipe.connect, self.promises, run, server.relays if server else {})
         return forking(self.config.system, self.recipe) if self.in_processes else nullcontext()
@@ -187,8 +192,8 @@ class Library(Subject):
         try:
             return await limited(self.promises.patience, worker.open, *arguments)
         except Exception as error:
-            said = error.error if isinstance(error, OpError) else describe(error)
-            what = error if isinstance(error, TookTooLong) else f"raised {said}"
+            error_text = error.error if isinstance(error, OpError) else describe(error)
+            what = error if isinstance(error, TookTooLong) else f"raised {error_text}"
             raise ContractError(f"{self._call_of_class} {what}") from error
         finally:
             with suppress(TookTooLong, OpError):
@@ -199,7 +204,7 @@ class Library(Subject):
     def _call_of_class(self) -> str:
         return f"{self.config.system}(worker{'' if self.server is None else ', address'})"
 
-    def _accept(self, found: Mapping[str, bool]) -> dict[str, bool]:
+    def _accept(self, available: Mapping[str, bool]) -> dict[str, bool]:
         """Decide whether the class elects by callbacks. Return the methods that the run will call.
 
         Raises:
@@ -207,8 +212,8 @@ class Library(Subject):
         """
         name = self.config.system
         promises = self.promises
-        if self.checked is LEADER and CAMPAIGN in found and "leader" not in found:
-            if not (found[CAMPAIGN] or "close" in found or self.in_processes):
+        if self.checked is LEADER and CAMPAIGN in available and "leader" not in available:
+            if not (available[CAMPAIGN] or "close" in available or self.in_processes):
                 raise UsageError(
                     f"kingslayer cannot stop {name}.campaign while it blocks a thread: pass processes=True, or add a "
                     "close() method that makes it return"
@@ -221,28 +226,32 @@ class Library(Subject):
                 "the argument `deadline` applies only to a leader election class with a campaign() "
                 "method: use `timeout` instead"
             )
+
         kind = self.checked
-        if missing := [method for method in kind.required if method not in found]:
+        if missing := [method for method in kind.required if method not in available]:
             lacks = "leader or campaign" if kind is LEADER else ", ".join(missing)
             raise ContractError(f"{self._call_of_class} returned an object that lacks a required method: {lacks}")
-        return {method: found[method] for method in (*kind.required, *kind.optional) if method in found}
+        return {method: available[method] for method in (*kind.required, *kind.optional) if method in available}
 
     def _plan(self, workers: WorkerGroup[Slot], methods: Mapping[str, bool]) -> None:
-        """Plan the faults, and tell the workers their times."""
+        """Plan the faults, and derive the interval, a call's timeout and the workers' waits from the promises."""
         promises = self.promises
         has_calls = self.checked is not ELECTOR
-        known = worker_faults(self.in_processes, has_calls and any(methods.values())) | server_faults(self.server)
-        families = chosen(self.config.nemesis, known)
-        least_s = CLUSTER_INTERVAL_S if self._cluster else INTERVAL_MIN_S
-        interval_s = self.config.interval_s or round(max(least_s, 2 * promises.loss_s), 3)
+        has_async_calls = has_calls and any(methods.values())
+        why_impossible = worker_faults(self.in_processes, has_async_calls) | server_faults(self.server)
+        families = chosen(self.config.nemesis, why_impossible)
+
+        min_interval_s = CLUSTER_INTERVAL_S if self._cluster else INTERVAL_MIN_S
+        interval_s = self.config.interval_s or round(max(min_interval_s, 2 * promises.loss_s), 3)
         workers.loss_s = promises.overtime_s
         workers.overlap_s = 0.0 if promises.deadline is None else promises.deadline + OVERLAP_S
         long_hold_s = LONG_TIMEOUTS * (promises.timeout or 0) if promises.renews else 0
-        call_s = max(  # a call outlasts its pause, and another worker's long hold
+        op_timeout_s = max(  # a call outlasts its pause, and another worker's long hold
             promises.patience + long_hold_s,
             interval_s + workers.loss_s if "pause-worker" in families else 0,
         )
-        self.config = replace(self.config, nemesis=tuple(families), interval_s=interval_s, op_timeout_s=call_s)
+
+        self.config = replace(self.config, nemesis=tuple(families), interval_s=interval_s, op_timeout_s=op_timeout_s)
         self.config, self.schedule = planned(
             self.config,
             [*workers.nodes],
@@ -257,12 +266,12 @@ class Library(Subject):
         workers.reach_s = 1 + (promises.tested_timeout_s or promises.longest_hold_s) if has_calls else 0.0
 
     def _cancels(self) -> set[bool]:
-        """Return for the families that come inside calls whether they cancel them."""
+        """Return a set with True if a planned fault cancels calls, and False if one hits calls in another way."""
         kinds = {step.kind for step in self.schedule.steps} if self.checked is not ELECTOR else set()
         return {kind == CANCEL for kind in kinds if family(kind).role is Role.WORKER}
 
     def _watched(self, methods: Mapping[str, bool]) -> list[str]:
-        """Return the methods in whose calls faults can come."""
+        """Return the methods whose calls a planned fault can hit. Only async calls can be cancelled."""
         return [
             name for name, is_async in methods.items() if any(is_async or not cancels for cancels in self._cancels())
         ]
@@ -316,7 +325,7 @@ class Library(Subject):
         return criteria(record)
 
     def explained(self, summary: Summary, history: History) -> Summary:
-        """Add a remark if threads may have caused an anomaly. Drop those about too little evidence: it is enough."""
+        """If there are anomalies, drop complaints about too little evidence, and say if threads may be the cause."""
         if not summary.anomalies:
             return summary
         unreached = reach(self.promises).check(history).reasons

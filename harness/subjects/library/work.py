@@ -86,7 +86,7 @@ FIRST_BEHAVIOURS: Final = (
 
 
 def newcomers(slots: Sequence[str]) -> list[str]:
-    """Return the slots that start late."""
+    """Return the slots that start late: the last three eighths, and at least one."""
     return [*slots[-max(1, 3 * len(slots) // 8) :]]
 
 
@@ -128,22 +128,22 @@ class WorkerScripts:
     _brief_term: int = 0
     _progress_s: float = 0.0
     _calm_s: float = -math.inf
-    _faulty_s: float = -math.inf
-    _lull_s: float = 0.0
+    _fault_seen_s: float = -math.inf
+    _lull_end_s: float = 0.0
     _asked_s: float = 0.0
     _stalled_s: float = 0.0
     _outlasted_s: float = 0.0
     _grants: int = 0
     _is_handed_over: bool = False
     _resigns: bool = False
-    _provoked: object = None
-    _modes: Counter[bool] = field(default_factory=Counter)
+    _provoked_breakpoint: object = None
+    _grants_by_is_read: Counter[bool] = field(default_factory=Counter)
     _overdue: int = 0
-    _slow_s: float = math.inf
+    _overtime_max_s: float = math.inf
     _lapses: list[bool] = field(default_factory=list)
-    _is_renewing: bool = False
+    _is_in_long_hold: bool = False
     _probe: str = ""
-    _believed_s: dict[str, float] = field(default_factory=dict)
+    _last_led_s: dict[str, float] = field(default_factory=dict)
     _behaviours: Iterator[str] = field(default_factory=lambda: iter(FIRST_BEHAVIOURS))
     _filling: Filling = field(init=False)
 
@@ -151,7 +151,7 @@ class WorkerScripts:
         permits = self.promises.permits or 1
         attempt_s = self.promises.longest_hold_s
         self.board.claims_expire = bool(self.promises.tested_timeout_s)
-        self._filling = Filling(self.board, permits, attempt_s, self.now_s, self._patient)
+        self._filling = Filling(self.board, permits, attempt_s, self.now_s, self._keeps_waiting)
 
     def start(self, steps: Callable[[WorkerScripts, str, Random], Script], slot: str, random: Random) -> Script:
         """Return the script of a new worker. If a fault made its predecessor hang, the wait begins again."""
@@ -166,8 +166,10 @@ class WorkerScripts:
         has_won = False
         yield from self._arrive(slot)
         while (submits := self._running() or len(board.claims) < GRANTS_MIN or self._renews()) or self._is_left():
-            if not (self._running() or self._patient()):
+            if not (self._running() or self._keeps_waiting()):
                 return
+
+            # Submit a task: for the backlog before a kill, as the probe, or at random while few tasks wait.
             if self._is_kill_near() and len(board.waiting) < BACKLOG * len(board.present):
                 if (yield from self._submit(board.new_name("t"))):
                     continue
@@ -176,6 +178,7 @@ class WorkerScripts:
                 yield from self._submit(self._probe)
             elif submits and random.random() < (1 if self._is_rush() else 1 / 2) / (1 + len(board.waiting) / 2):
                 yield from self._submit(board.new_name("t"))
+
             yield self._next_round_s(has_won)
             if has_won := (yield Call("claim")) == "ok":
                 task = board.held[slot]
@@ -197,7 +200,7 @@ class WorkerScripts:
         while self._needs_grant():
             yield self._next_round_s(has_won)
             if has_won := (yield Call("acquire", None, mode := self._mode(random))) == "ok":
-                self._modes[mode == READ] += not self._is_rush()
+                self._grants_by_is_read[mode == READ] += not self._is_rush()
                 is_last = self._granted(slot)
                 yield from self._hold(slot, Call("release"), random)
                 if is_last:
@@ -233,32 +236,35 @@ class WorkerScripts:
         A program campaigns from its start. So the slot of a dead leader is watched, too: its new worker may win. Some
         programs are killed as soon as they lead: they may not have set up the expiry of their lease yet.
         """
-        since_s = None
-        is_last = False
-        has_left = False
-        while since_s is not None or self._needs_grant():
-            if since_s is None:
+        leads_since_s = None
+        is_last_term = False
+        has_ended_last_term = False
+        while leads_since_s is not None or self._needs_grant():
+            if leads_since_s is None:
                 self._believers.discard(slot)
             yield from self._await_poll(slot)
             if (yield Call("lead")) != "ok":
-                since_s = None
+                leads_since_s = None
                 continue
-            if since_s is None and self._is_brief_term_due():
+
+            if leads_since_s is None and self._is_brief_term_due():
                 self.board.granted(slot)
                 self._brief_term = self._terms
                 self._progress_s = self.now_s()
                 yield Call("die")
                 continue
+
             self._believers.add(slot)
-            self._terms += since_s is None
-            self._believed_s[slot] = self.now_s()
-            if len(self._believed_s) == 1:  # the others wait for as long as the first term lasts
+            self._terms += leads_since_s is None
+            self._last_led_s[slot] = self.now_s()
+            if len(self._last_led_s) == 1:  # the others wait for as long as the first term lasts
                 self._progress_s = self.now_s()
-            if since_s is None:
-                since_s = self.now_s()
-                is_last = self._granted(slot, least=0)
-                self._is_handed_over |= has_left
-            if self._may_go(slot, since_s):
+            if leads_since_s is None:
+                leads_since_s = self.now_s()
+                is_last_term = self._granted(slot, least=0)
+                self._is_handed_over |= has_ended_last_term
+
+            if self._may_end_term(slot, leads_since_s):
                 self._resigns = "resign" in self.methods and not self._resigns
                 if self._resigns and (yield Call("resign")) == "ok":
                     yield from self._await_successor(slot)
@@ -267,12 +273,15 @@ class WorkerScripts:
                 if not self._is_handed_over:
                     self._believers.discard(slot)
                     yield Call("die")
-                since_s = None
+                leads_since_s = None
                 self._progress_s = self.now_s()
-                has_left = is_last
+                has_ended_last_term = is_last_term
 
     def _is_brief_term_due(self) -> bool:
-        """Return whether to kill the next leader at once. That must hide no second leader, and rob no fault of one."""
+        """Return whether to kill the next leader at once.
+
+        The kill must not hide a second leader, or leave the next fault without a leader to hit.
+        """
         if self.leads is None or not self._terms or self._believers or self._is_handed_over:
             return False
         is_turn = not self._brief_term or (self._running() and self._terms >= self._brief_term + BRIEF_TERM_EVERY)
@@ -293,13 +302,19 @@ class WorkerScripts:
         """Return what to ask a read-write lock for. At the end only writers ask, so that a stuck reader shows."""
         if self.promises.permits is not None:
             return None
-        share = READERS[int(self.now_s() / READERS_S) % len(READERS)] if self._running() or self._lacks_modes() else 0
-        return READ if random.random() < share else WRITE
+        read_share = (
+            READERS[int(self.now_s() / READERS_S) % len(READERS)] if self._running() or self._lacks_modes() else 0
+        )
+        return READ if random.random() < read_share else WRITE
 
     def _lacks_modes(self) -> bool:
         """Return whether a read-write lock has had too few readers or writers, and there is still time for more."""
         is_in_time = self.now_s() < max(self.promises.time_limit, self._calm_s) + self.promises.patience
-        return self.promises.permits is None and min(self._modes[True], self._modes[False]) < GRANTS_MIN and is_in_time
+        return (
+            self.promises.permits is None
+            and min(self._grants_by_is_read[True], self._grants_by_is_read[False]) < GRANTS_MIN
+            and is_in_time
+        )
 
     def _until_next(self, period_s: float) -> float:
         """Return the time until the next multiple of a period. Rounded to 0, it would stop virtual time."""
@@ -313,18 +328,21 @@ class WorkerScripts:
             if (yield Call("lead")) == "ok":
                 return
 
-    def _may_go(self, slot: str, since_s: float) -> bool:
+    def _may_end_term(self, slot: str, since_s: float) -> bool:
         """Return whether an elector's term may end: no fault is meant for it, and no second leader would be missed."""
         now_s = self.now_s()
         timeout_s = self.promises.timeout or 0
         overlap_s = (self.promises.deadline or 0) + OVERLAP_S
-        self._faulty_s = now_s if self.next_fault_s() <= now_s else self._faulty_s
-        if now_s - self._faulty_s < OVERLAP_S / 2:  # a leader that was paused has not been asked again yet
+        self._fault_seen_s = now_s if self.next_fault_s() <= now_s else self._fault_seen_s
+        if now_s - self._fault_seen_s < OVERLAP_S / 2:  # a leader that was paused has not been asked again yet
             return False
-        if any(other != slot and now_s - at_s < OVERLAP_S / 3 for other, at_s in self._believed_s.items()):
+
+        has_rival = any(other != slot and now_s - at_s < OVERLAP_S / 3 for other, at_s in self._last_led_s.items())
+        if has_rival:
             return not self._running() and now_s > self._progress_s + 2 * overlap_s
+
         term_s = 1.5 * timeout_s + OVERLAP_S / 2
-        if not self._running() and len(self._believed_s) > 1:  # the first leader must show that it renews
+        if not self._running() and len(self._last_led_s) > 1:  # the first leader must show that it renews
             return now_s - since_s > OVERLAP_S / 2 and now_s - self._calm_s > term_s  # leases from before a heal end
         return min(now_s - since_s, self.next_fault_s() - now_s) > term_s
 
@@ -354,13 +372,13 @@ class WorkerScripts:
 
     def _is_left(self) -> bool:
         """Return whether a task must still be handed out, or a long hold needs workers that ask for its task."""
-        return bool(self.board.waiting) or self._is_renewing
+        return bool(self.board.waiting) or self._is_in_long_hold
 
     def _is_kill_near(self) -> bool:
         """Return whether a kill of the server is about to come, or only waits for the end of an earlier fault."""
-        next_s = self.next_fault_s()
-        due = (at_s for at_s in self.kills_s if next_s <= at_s < self.now_s() + BACKLOG_S)
-        return any(at_s > next_s or not self.is_cut_off() for at_s in due)
+        next_fault_s = self.next_fault_s()
+        near_kills_s = (at_s for at_s in self.kills_s if next_fault_s <= at_s < self.now_s() + BACKLOG_S)
+        return any(at_s > next_fault_s or not self.is_cut_off() for at_s in near_kills_s)
 
     def _needs_probe(self) -> bool:
         """Return whether tasks are overdue, and the queue may have dropped them because their workers died too often.
@@ -392,15 +410,18 @@ class WorkerScripts:
             while self.is_cut_off() and self.now_s() < until_s:
                 yield ROUND_S
             yield 2 * ROUND_S
-            refusals = board.refusals
+            refusals_before = board.refusals
             settled_s = self.now_s() + SETTLE_S
-            while not self.promises.checks_owner and board.refusals == refusals and self.now_s() < settled_s:
+            while not self.promises.checks_owner and board.refusals == refusals_before and self.now_s() < settled_s:
                 yield ROUND_S
             # The next fault would excuse a refusal, and without an expiry nothing else can show that the lock is stuck.
             is_fault_near = self.has_links and self.next_fault_s() < self.now_s() + 3 * ROUND_S
             if self.promises.timeout or board.holder != slot or not is_fault_near:
                 break
-        is_taken = board.holder == slot and (board.refusals > refusals or not (refusals or self.is_cut_off()))
+
+        is_taken = board.holder == slot and (
+            board.refusals > refusals_before or not (refusals_before or self.is_cut_off())
+        )
         if self.promises.checks_owner or (is_taken and not self.promises.is_shared):
             yield Call("release", None, AGAIN)
 
@@ -409,32 +430,33 @@ class WorkerScripts:
         return self.promises.renews and max(map(self._lapses.count, (True, False))) < LAPSES_MIN
 
     def _hold_long(self, slot: str) -> Script:
-        """Keep something for many timeouts, or until another worker gets it."""
+        """Keep a hold for many timeouts, or until another worker gets it. Note whether the lease lapsed."""
         is_lost = self.board.loss_of(slot)
-        self._is_renewing = True
+        self._is_in_long_hold = True
         until_s = self.now_s() + LONG_TIMEOUTS * (self.promises.timeout or 0)
         while not is_lost() and self.now_s() <= until_s:
             self._progress_s = self.now_s()
             yield ROUND_S
         yield ROUND_S
         self._lapses.append(is_lost())
-        self._is_renewing = False
+        self._is_in_long_hold = False
 
     def _hold_too_long(self, slot: str, timeout_s: float, random: Random) -> Script:
-        """Keep something until the next holder is at work. A lease may last longer than its timeout."""
+        """Keep a hold past its timeout, until the next holder is at work. A lease may outlast its timeout."""
         is_lost = self.board.loss_of(slot)
         until_s = self.now_s() + timeout_s
-        until_s += min(self._slow_s, self.promises.overtime_s, self.promises.patience / 3)
+        until_s += min(self._overtime_max_s, self.promises.overtime_s, self.promises.patience / 3)
         self._overdue += 1
         yield timeout_s
         while not is_lost() and self.now_s() < until_s:
             yield ROUND_S / 2
-        self._slow_s = self._slow_s if is_lost() else 0.0
+        # If nobody took over during the overtime, later slow holders do not wait beyond the timeout.
+        self._overtime_max_s = self._overtime_max_s if is_lost() else 0.0
         yield random.uniform(0, ROUND_S)
         self._overdue -= 1
 
     def _dying(self, task: str | None) -> Call:
-        """Return the end of a holder that gives nothing back."""
+        """Return the call by which a holder dies without ending its hold. Note its task, if any, as abandoned."""
         if task is not None:
             self.board.abandoned(task)
         return Call("die", task)
@@ -442,18 +464,20 @@ class WorkerScripts:
     def _hold(self, slot: str, ending: Call, random: Random) -> Script:
         """Keep what the worker got for a while, and end the hold."""
         timeout_s = self.promises.tested_timeout_s
-        stop = self.awaits_rare_site()
+        rare_breakpoint = self.awaits_rare_site()
         is_calm = self.now_s() > self._calm_s + CALM_TIMEOUTS * (self.promises.timeout or 0) + SETTLE_S
         if self.board.spared == slot:
             yield ending
             yield ROUND_S
         elif self.board.spared:
+            # Die while the spared worker lives: its object may wrongly renew this holder's lease.
             self.board.has_died_since = True
             yield self._dying(ending.key)
-        elif timeout_s and stop is not None and stop is not self._provoked:  # much rare code cleans up after the dead
-            self._provoked = stop
+        elif timeout_s and rare_breakpoint is not None and rare_breakpoint is not self._provoked_breakpoint:
+            # Rarely run code often cleans up after dead holders, so die once for each such breakpoint.
+            self._provoked_breakpoint = rare_breakpoint
             yield self._dying(ending.key)
-        elif self._renews() and not (self._is_renewing or self._running()) and is_calm:
+        elif self._renews() and not (self._is_in_long_hold or self._running()) and is_calm:
             yield from self._hold_long(slot)
             yield ending
             yield ROUND_S
@@ -463,20 +487,23 @@ class WorkerScripts:
 
     def _behave(self, slot: str, ending: Call, random: Random) -> Script:
         """Hold something as the next fault needs it, or else in one of the usual ways."""
-        if (length_s := self._before_kill_s()) is not None:
+        if (length_s := self._hold_before_kill_s()) is not None:
             yield length_s
             yield ending
             yield ROUND_S
             return
-        if ending.key is None and self.promises.tested_timeout_s and self._is_awaited():
-            yield from self._outlast(self._is_awaited)
+
+        if ending.key is None and self.promises.tested_timeout_s and self._has_delayed_worker():
+            yield from self._outlast(self._has_delayed_worker)
             yield ending
             yield ROUND_S
             return
+
         if self._is_rush() and ending.f != "die":
             yield 0.001 if random.random() < 0.1 else 0.0  # even so, the answers of others are read first
             yield ending
             return
+
         timeout_s = self.promises.tested_timeout_s
         longest_s = self.promises.longest_hold_s
         drawn = random.choices([*BEHAVIOURS], [*BEHAVIOURS.values()])[0] if self._running() else "brief"
@@ -503,27 +530,32 @@ class WorkerScripts:
         yield ending
         yield ROUND_S  # or the fastest worker would win every round
 
-    def _is_awaited(self) -> bool:
-        """Return whether a worker is paused or too slow. What it does next must meet a holder."""
+    def _has_delayed_worker(self) -> bool:
+        """Return whether a worker is paused or holds for too long. Its next call should meet another holder."""
         return self._overdue > 0 or self.is_paused()
 
-    def _before_kill_s(self) -> float | None:
-        """Return the length of a hold that begins just before a kill of the server: the last one outlasts that."""
+    def _hold_before_kill_s(self) -> float | None:
+        """Return the length of a hold that begins shortly before a kill of the server; None if no kill is near.
+
+        These holds are short, except the last one, which outlasts the kill.
+        """
         now_s = self.now_s()
         longest_s = min(self.promises.longest_hold_s, KILL_HOLD_S)
-        left_s = min((at_s - now_s for at_s in self.kills_s if at_s >= max(now_s, self._outlasted_s)), default=math.inf)
-        if left_s >= longest_s / 4:
-            return ROUND_S if left_s < 1.5 * longest_s else None
+        until_kill_s = min(
+            (at_s - now_s for at_s in self.kills_s if at_s >= max(now_s, self._outlasted_s)), default=math.inf
+        )
+        if until_kill_s >= longest_s / 4:
+            return ROUND_S if until_kill_s < 1.5 * longest_s else None
         self._outlasted_s = now_s + 2 * longest_s  # others need a turn, too
         return longest_s
 
     def _begin_lull(self, ending: Call, length_s: float) -> None:
         """Let nobody ask for the lock or the leadership for a while, unless a fault needs their requests."""
         if ending.key is None and (end_s := self.now_s() + length_s) < self.next_fault_s():
-            self._lull_s = end_s
+            self._lull_end_s = end_s
 
     def _outlast(self, goes_on: Callable[[], bool]) -> Script:
-        """Wait while something goes on and for some more rounds, but no longer than the longest hold."""
+        """Wait while `goes_on()` is true, and four more rounds, but no longer than the longest hold."""
         longest_s = self.promises.longest_hold_s
         until_s = self.now_s() + longest_s
         while goes_on() and self.now_s() < until_s - 4 * ROUND_S:
@@ -544,21 +576,27 @@ class WorkerScripts:
 
     def _needs_grant(self) -> bool:
         """Return whether to go on asking. A new holder after the time limit shows that nothing is stuck."""
-        return self._running() or (not self._is_handed_over and self._patient())
+        return self._running() or (not self._is_handed_over and self._keeps_waiting())
 
-    def _patient(self) -> bool:
-        """Return whether to go on waiting. Like the checker, this counts a gap for a tenth of the wait at most."""
+    def _keeps_waiting(self) -> bool:
+        """Return whether to go on waiting for progress after the time limit.
+
+        As in the checker, a gap between two requests counts for at most a tenth of the wait. The rest of the gap is
+        a stall, and extends the wait.
+        """
         now_s = self.now_s()
         wait_s = self.promises.wait_s
-        since_s = max(self.promises.time_limit, self._calm_s, self._progress_s)
-        since_s = max(since_s, min(self.board.outage_s, since_s + OUTAGE_WAITS_MAX * wait_s))
-        gap_s = now_s - max(since_s, self._asked_s)
-        self._stalled_s = (self._stalled_s if self._asked_s > since_s else 0.0) + max(0.0, gap_s - wait_s / 10)
+        wait_start_s = max(self.promises.time_limit, self._calm_s, self._progress_s)
+        wait_start_s = max(wait_start_s, min(self.board.outage_s, wait_start_s + OUTAGE_WAITS_MAX * wait_s))
+
+        gap_s = now_s - max(wait_start_s, self._asked_s)
+        self._stalled_s = (self._stalled_s if self._asked_s > wait_start_s else 0.0) + max(0.0, gap_s - wait_s / 10)
         self._asked_s = now_s
-        return now_s < since_s + 1.2 * wait_s + 1 + min(self._stalled_s, STALLS_S_MAX)
+        return now_s < wait_start_s + 1.2 * wait_s + 1 + min(self._stalled_s, STALLS_S_MAX)
 
     def _next_round_s(self, has_won: bool) -> float:
+        """Return the delay until a worker's next request. In a rush, the last winner asks again at once."""
         if not self._is_rush():
-            begin_s = max(self.now_s(), self._lull_s)
+            begin_s = max(self.now_s(), self._lull_end_s)
             return begin_s + ROUND_S - begin_s % ROUND_S - self.now_s()
         return 0.0 if has_won else self._until_next(RUSH_ROUND_S)

@@ -60,6 +60,7 @@ class ThreadCaller:
         return await self._task.run(partial(self._on_loop, lambda: result, trap, gives))
 
     async def _on_loop(self, function: Callable[[], Any], trap: CallBreakpoint | None, gives: bool) -> Any:
+        """Call a function on the event loop, and await its result, if necessary, under the breakpoint `trap`."""
         if gives and self._handovers:
             await self._handovers.begin()
         result = function()
@@ -76,6 +77,7 @@ class ThreadCaller:
         self._calls.put(None)
 
     def _in_thread(self, function: Callable[[], Any], trap: CallBreakpoint | None) -> asyncio.Future[Any]:
+        """Queue a plain function for the thread. At a breakpoint, the thread waits for the event loop."""
         if trap is not None:
             loop = asyncio.get_running_loop()
             reached = partial(contained, trap.reached)

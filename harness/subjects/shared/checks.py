@@ -52,7 +52,7 @@ def config_of(subject: str, system: str, workload: str, values: Mapping[str, Any
     Args:
         subject, system, workload: as in RunConfig.
         values: the values of its options, as `read_arguments` returns them.
-        time_limit_s: its default.
+        time_limit_s: the default time limit.
     """
     seed = values.get("seed")
     test = current_test()
@@ -79,22 +79,22 @@ def read_arguments(arguments: object) -> dict[str, Any]:
     """Return the values of the options that the class `Workers` or `JobQueue` declares, by key.
 
     Raises:
-        UsageError: one is wrong, or the caller cannot do a run.
+        UsageError: an argument is wrong, or the caller cannot do a run.
     """
-    who = type(arguments).__name__
+    class_name = type(arguments).__name__
     options = options_of(type(arguments))
     given = {key: getattr(arguments, option.field) for key, option in options.items()}
     values: dict[str, Any] = {}
     for key, option in options.items():
-        wrong = UsageError(f"{key}={given[key]!r} is not valid: {option.help[0].lower()}{option.help[1:-1]}")
+        usage_error = UsageError(f"{key}={given[key]!r} is not valid: {option.help[0].lower()}{option.help[1:-1]}")
         is_missing = given[key] is None and option.default is not None
         if is_missing or (isinstance(given[key], str) and option.kind is not tuple):
-            raise wrong
+            raise usage_error
         try:
             values |= read_values({key: option}, {key: given[key]})
         except UsageError:
-            raise wrong from None
-    require_plain_caller(who)
+            raise usage_error from None
+    require_plain_caller(class_name)
     return values
 
 
@@ -104,7 +104,7 @@ def complete(prepare: Callable[[], tuple[Subject, Path]], depth: int) -> Summary
     A warning names the user's line, which is `depth` calls above this one.
 
     Raises:
-        AnomalyFound, Inconclusive: it is not.
+        AnomalyFound, Inconclusive: the run is not valid.
         HarnessError: the run cannot be done.
     """
     __tracebackhide__ = True
@@ -119,22 +119,29 @@ def complete(prepare: Callable[[], tuple[Subject, Path]], depth: int) -> Summary
 
 
 def _required_valid(result: Result, stacklevel: int) -> Summary:
-    """Return the summary of a valid run, and raise for any other. A run with something to tell gets a report."""
+    """Return the summary of a valid run, and raise otherwise. Write a report for a failure or a warning."""
     __tracebackhide__ = True
     summary = result.summary
     history = result.history
     if summary.interrupted:
         raise KeyboardInterrupt
-    usual = [*stall_remarks(history), *unhit(history), *(exception_remarks(history) if history.faults else ())]
-    kinds = {fault.kind for fault in history.faults}
-    usual += missed_remarks(history) if kinds >= {missed.kind for missed in history.missed} else ()
-    doubts = [reason for reason in summary.reasons if reason not in usual]
+
+    routine_remarks = [
+        *stall_remarks(history),
+        *unhit(history),
+        *(exception_remarks(history) if history.faults else ()),
+    ]
+    injected_kinds = {fault.kind for fault in history.faults}
+    routine_remarks += missed_remarks(history) if injected_kinds >= {missed.kind for missed in history.missed} else ()
+    doubts = [reason for reason in summary.reasons if reason not in routine_remarks]
     if summary.verdict == "valid" and not doubts:
         return summary
+
     report = f"report: {write_report(result.folder, history, summary)}"
     if summary.verdict == "valid":
         warnings.warn(visible(f"the run is valid, but {'; '.join(doubts)}; {report}"), stacklevel=stacklevel)
         return summary
+
     lines = [name_of(anomaly) for anomaly in summary.anomalies[:1]]  # pytest's summary shows the first line
     lines += explain(summary, history, columns() - len("E       "), most=1)
     lines += ["", report, f"seed: {summary.seed}", f"replay: {result.record.config.command()}"]

@@ -28,7 +28,7 @@ def words_of(command: Command, what: str) -> list[str]:
     """Return the words of a command. `what` names it in a message.
 
     Raises:
-        UsageError: there are none.
+        UsageError: the command is empty or malformed.
     """
     try:
         words = shlex.split(command) if isinstance(command, str) else [*map(str, command)]
@@ -45,8 +45,8 @@ def last_words(output: bytes) -> str:
     Indented lines are passed over, because they are mostly a stack trace below the error.
     """
     lines = output.decode(errors="replace").strip().splitlines()
-    said = next((line for line in reversed(lines) if line[:1].strip()), "")
-    return f": {one_line(cut(said.strip(), 200))}" if said else ""
+    last_line = next((line for line in reversed(lines) if line[:1].strip()), "")
+    return f": {one_line(cut(last_line.strip(), 200))}" if last_line else ""
 
 
 async def complete(argv: Sequence[str], **options: Any) -> None:

@@ -39,7 +39,7 @@ OF_MESSAGES: Final = ("lose-request", "lose-answer", "cut")
 
 
 def on(role: Role) -> list[str]:
-    """Return the families that hit any node, in their form for one role."""
+    """Return the families that can hit any kind of node, named for one role, such as "kill-worker"."""
     return [f"{name}-{role}" for name, fault_family in reversed(FAMILIES.items()) if fault_family.fits_any_node]
 
 
@@ -77,19 +77,21 @@ def chosen(names: Sequence[str], known: Mapping[str, str]) -> list[str]:
     Raises:
         UsageError: a name is unknown, or the run can have none of its families.
     """
-    found: list[str] = []
+    families: list[str] = []
     for name in names:
         if name not in (choices := {**groups(), **known}):
             raise UsageError(f"there is no fault {name!r}: choose from {', '.join(choices)}")
         members = [member for member in groups().get(name, [name]) if member in known]
-        if all(known[member] for member in members):
-            reasons = {known[member]: member for member in reversed(members)}
+        is_impossible = all(known[member] for member in members)
+        if is_impossible:
+            first_by_reason = {known[member]: member for member in reversed(members)}
             why = "; ".join(
-                f"{member}: {reason}" if member != name else reason for reason, member in reversed(reasons.items())
+                f"{member}: {reason}" if member != name else reason
+                for reason, member in reversed(first_by_reason.items())
             )
             raise UsageError(f"faults={name!r} cannot be used in this test: {why}")
-        found += (member for member in members if not known[member])
-    return [*dict.fromkeys(found)]
+        families += (member for member in members if not known[member])
+    return [*dict.fromkeys(families)]
 
 
 def planned(
@@ -116,35 +118,39 @@ def planned(
     Raises:
         UsageError: the time limit or the interval is too short, or the file of the schedule is wrong.
     """
-    at_points = {name for name in config.nemesis if has_points and family(name).role is Role.WORKER}
-    turns = {name: len(FIRST_POINTS) if name in at_points else 1 for name in config.nemesis if may_go_on}
+    breakpoint_families = {name for name in config.nemesis if has_points and family(name).role is Role.WORKER}
+    turns = {name: len(FIRST_POINTS) if name in breakpoint_families else 1 for name in config.nemesis if may_go_on}
     servers = server.node_names if server else []
     turns |= {name: len(FIRST_TARGETS) for name in on(Role.SERVER) if servers and name in turns}
+
     style = Style(nodes, config.nemesis, lasts_s=lasts_s, turns=turns, aim=partial(_aim, nodes, servers, has_sites))
     schedule = plan_run(config, style=style)
-    late = [math.ceil(step.stop_s) for step in schedule.steps if step.start_s >= config.time_limit_s]
-    return (replace(config, time_limit_s=float(max(late))) if late and not config.schedule else config), schedule
+    late_ends_s = [math.ceil(step.stop_s) for step in schedule.steps if step.start_s >= config.time_limit_s]
+    must_extend = late_ends_s and not config.schedule
+    return (replace(config, time_limit_s=float(max(late_ends_s))) if must_extend else config), schedule
 
 
 def traffic_of(schedule: Schedule, relays: Mapping[str, RelayLink]) -> WorkerTraffic:
-    """Return what watches the links, if a fault of the run depends on them."""
+    """Return a WorkerTraffic, which watches the relays only if a fault of the run needs them."""
     return WorkerTraffic(relays if any(family(step.kind).needs_relays for step in schedule.steps) else {})
 
 
 def _aim(nodes: Sequence[str], servers: Sequence[str], has_sites: bool, random: Random) -> Aim:
-    """The first fault of a family, and half of the others, hit the holder."""
-    points_of = {"pause-worker": random.sample(FIRST_POINTS, len(FIRST_POINTS))}
+    """Return a function that aims each fault. The first of a family, and half of the others, hit the holder."""
+    points_by_family = {"pause-worker": random.sample(FIRST_POINTS, len(FIRST_POINTS))}
 
-    def aim(step: Step, earlier: int) -> Step:
+    def aim(step: Step, earlier_count: int) -> Step:
         params = step.params
-        points = points_of.get(step.kind, FIRST_POINTS)
+        points = points_by_family.get(step.kind, FIRST_POINTS)
         if servers and family(step.kind).role is Role.SERVER:
-            return aimed_at_cluster(step, earlier, servers, random)
-        if step.kind == KILL_SERVER and earlier % 3 < 2:
+            return aimed_at_cluster(step, earlier_count, servers, random)
+        if step.kind == KILL_SERVER and earlier_count % 3 < 2:
             return replace(step, stop_s=round(step.start_s + RESTART_S, 3))
-        if "call" in params and earlier < len(points):
-            params = params | {"call": points[earlier][0], "request": points[earlier][1]}
-        elif "target" in params and (not earlier or random.random() < 0.5):
+
+        if "call" in params and earlier_count < len(points):
+            # Each of the first faults takes one of FIRST_POINTS: the kind of call, and the number of its request.
+            params = params | {"call": points[earlier_count][0], "request": points[earlier_count][1]}
+        elif "target" in params and (not earlier_count or random.random() < 0.5):
             params = params | {"target": LEADER, "nodes": [LEADER], "otherwise": random.choice(nodes)}
         elif step.kind in OF_MESSAGES:
             params = params | {"target": "all", "nodes": [*nodes], "otherwise": ""}

@@ -34,7 +34,7 @@ def python_arguments(config: RunConfig) -> list[str]:
     or a test of pytest elsewhere in the same project.
 
     Raises:
-        UsageError: it names none.
+        UsageError: the replay line names no such file.
     """
     words: list[str] = []
     with suppress(ValueError):
@@ -47,14 +47,18 @@ def python_arguments(config: RunConfig) -> list[str]:
             "this run was not started from a test or a script, so it cannot be repeated",
             "move the code that starts the run into a .py file, and run that file",
         )
+
     here = Path.cwd()
     files = (Path(os.path.abspath(root / name)) for root in (here, *here.parents))  # pytest's root may be above
-    near = (file for file in files if file.is_relative_to(here) or (words[0] == "pytest" and _is_own_test(file, here)))
-    if (file := next((path for path in near if path.is_file()), None)) is None:
+    allowed = (
+        file for file in files if file.is_relative_to(here) or (words[0] == "pytest" and _is_own_test(file, here))
+    )
+    if (file := next((path for path in allowed if path.is_file()), None)) is None:
         raise UsageError(
             f"the run was started from {name}, which is not in the current folder or its subfolders",
             f"change to the folder from which the run was started with this command: {config.replay}",
         )
+
     path = f"./{os.path.relpath(file, here)}"
     if is_described:
         return ["-c", _COMMAND, "run", path, *words[2:]]
@@ -62,7 +66,10 @@ def python_arguments(config: RunConfig) -> list[str]:
 
 
 def _is_own_test(file: Path, here: Path) -> bool:
-    """Say whether a file is a test that shares a project with this folder: a folder of the user's, but not the home."""
+    """Return whether `file` is a test in the same project as the folder `here`.
+
+    Their common folder must belong to the user, must not be world-writable, and must not be or contain the home folder.
+    """
     require_posix("repeating a test")
     project = Path(os.path.commonpath([file, here]))
     is_own = project.stat().st_uid == os.getuid() and not project.stat().st_mode & stat.S_IWOTH
@@ -85,7 +92,7 @@ class _Tests(SubjectKind):
         return True
 
     def respelled(self, config: RunConfig) -> RunConfig:
-        """A single check keeps its replay line, and gets its other changes as a variation."""
+        """Rebuild a whole test's replay line. A single check keeps its line, and gets changes as a Variation."""
         replay = f"{SEED}={config.seed} {command_line(['pytest', config.system])}"
         return config if config.workload else replace(config, replay=replay)
 

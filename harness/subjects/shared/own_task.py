@@ -19,7 +19,10 @@ class OwnTask:
         self._is_over = False
 
     async def run(self, call: Callable[[], Awaitable[Any]]) -> Any:
-        """Return the result of a call. While an earlier call, such as a campaign, runs, it gets the caller's task."""
+        """Run a call in the long-lived task, and return its result.
+
+        While an earlier call, such as a campaign, occupies that task, the call runs in the caller's task instead.
+        """
         if self._outcome is not None or self._is_over:
             return await call()
         if self._task is None or self._task.done():
@@ -28,6 +31,7 @@ class OwnTask:
         outcome = asyncio.get_running_loop().create_future()
         self._outcome = outcome
         self._wake.set()
+
         while not outcome.done():
             try:
                 await asyncio.shield(outcome)
@@ -37,7 +41,9 @@ class OwnTask:
                     self._outcome = None
                 if self._outcome is not outcome:
                     raise
+                # Pass the cancellation on to the running call, and go on waiting for its outcome.
                 self._cancels += self._task.cancel()
+
         result, error = outcome.result()
         if error is not None:
             raise error
@@ -49,6 +55,7 @@ class OwnTask:
         self._wake.set()
 
     async def _serve(self) -> None:
+        """Run the calls one by one, until `end` is called or the task is cancelled from outside."""
         assert self._task is not None
         while not self._task.cancelling() and (self._next or not self._is_over):
             if self._next is None or self._outcome is None:
@@ -63,6 +70,8 @@ class OwnTask:
                 raise
             except BaseException as error:
                 self._outcome.set_result((None, error))
+
+            # These cancellations were meant for the call, and must not end the task.
             for _ in range(self._cancels):
                 self._task.uncancel()
             self._outcome = None

@@ -33,18 +33,20 @@ def server_faults(server: Server | None) -> dict[str, str]:
     Raises:
         UsageError, ClusterError: the server's container is not there.
     """
-    found = dict.fromkeys(GROUPS[CONNECTIONS], "" if server else 'it needs server="host:port"')
+    why_impossible = dict.fromkeys(GROUPS[CONNECTIONS], "" if server else 'it needs server="host:port"')
     can_stop = server and (server.command or server.container or server.system)
-    found |= dict.fromkeys(on(Role.SERVER), "" if can_stop else "it needs a Server with a command or a container")
+    why_impossible |= dict.fromkeys(
+        on(Role.SERVER), "" if can_stop else "it needs a Server with a command or a container"
+    )
     is_cluster = server and server.system and server.nodes > 1
-    found[PARTITION_SERVER] = "" if is_cluster else "it needs a Server with a system of several nodes"
+    why_impossible[PARTITION_SERVER] = "" if is_cluster else "it needs a Server with a system of several nodes"
     if server and server.container:
         container = container_of(server)
         try:
             check_kill(container, find.look())
         except UsageError as error:
-            found[KILL_SERVER] = error.message
-    return found
+            why_impossible[KILL_SERVER] = error.message
+    return why_impossible
 
 
 class Served(ABC):
@@ -74,7 +76,7 @@ class Served(ABC):
         return True
 
     def require_used(self, slot: str, before_bytes: int = 0) -> None:
-        """Check the link of a slot whose worker must have talked to the server since the link had carried this much.
+        """Check that a slot's link has carried more than `before_bytes`, after its worker talked to the server.
 
         Raises:
             ContractError: the link has carried nothing more, so its faults would hit nothing.

@@ -61,7 +61,7 @@ class Address(str):
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 
     def at(self, ip: str, port: int) -> Address:
-        """Return it with another host and port. The name localhost stays, because a certificate may be made for it."""
+        """Return a copy with another host and port. The name localhost stays, because a certificate may name it."""
         netloc = urlsplit(self if "://" in self else f"//{self}").netloc
         user, at, _ = netloc.rpartition("@")
         return Address(self.replace(netloc, f"{user}{at}{self.host if self.host == 'localhost' else ip}:{port}", 1))
@@ -154,15 +154,17 @@ class Server:
             )
 
     def _check_address(self) -> None:
-        has_port = any(PORT in word for word in self.command_with(PORT, FOLDER))
-        if has_port != (PORT in self.address or not self.address):
+        """Check that the address is valid, and that both or neither of address and command have `{port}`."""
+        command_has_port = any(PORT in word for word in self.command_with(PORT, FOLDER))
+        address_has_port = PORT in self.address or not self.address
+        if command_has_port != address_has_port:
             what = (
                 f"use the placeholder {PORT} in both the address and the command, or in neither"
                 if self.address
                 else f"give an address, {_EXAMPLE}"
             )
             raise UsageError(f"the server's address is not known: {what}")
-        self.address_with(1)
+        self.address_with(1)  # raises if the address is malformed
 
     @classmethod
     def of(cls, given: str | Server) -> Server:
@@ -195,4 +197,4 @@ def _filled(command: Command, port: int | str, folder: str) -> list[str]:
 def addressed(words: Sequence[str], address: Address) -> list[str]:
     """Return a command with the values of `{address}`, `{address.host}` and `{address.port}`."""
     values = {ADDRESS: address, "{address.host}": address.host, "{address.port}": str(address.port)}
-    return [re.sub("|".join(map(re.escape, values)), lambda found: values[found[0]], word) for word in words]
+    return [re.sub("|".join(map(re.escape, values)), lambda match: values[match[0]], word) for word in words]

@@ -51,7 +51,7 @@ class ServerCluster:
 
     @property
     def versions(self) -> dict[str, str]:
-        """Those of the backend and the system, for run.json."""
+        """The versions of the backend and the system, for run.json."""
         return {"backend": self._backend.describe(), self.system.name: self.system.version}
 
     @asynccontextmanager
@@ -70,20 +70,20 @@ class ServerCluster:
             await interrupt.certainly(self._end(logs))
 
     async def ways(self, slots: Sequence[str]) -> dict[str, Way]:
-        """Return the arguments of each slot's relay. It has an address of this host for each node."""
+        """Return the arguments of each slot's relay. A relay has one loopback address for each node."""
         targets = [(node.ip, port) for node in self.nodes.values() for port in await ports_of(node)]
-        # Other runs have relays with the same ports.
+        # Other runs have relays with the same ports, so start at a random address.
         first = secrets.randbelow(1 << 20)
-        count = len(self.nodes)
+        node_count = len(self.nodes)
         return {
             slot: Way(
                 targets,
                 aliases={
                     node.ip: loopback(len(node.ip), number)
-                    for number, node in enumerate(self.nodes.values(), first + at * count)
+                    for number, node in enumerate(self.nodes.values(), first + slot_index * node_count)
                 },
             )
-            for at, slot in enumerate(slots)
+            for slot_index, slot in enumerate(slots)
         }
 
     async def leader(self) -> str | None:
@@ -117,22 +117,25 @@ class ServerCluster:
 
 
 def cluster_of(server: Server | None, seed: int) -> ServerCluster | None:
-    """Return the cluster of a server that is one. It raises what ServerCluster does."""
+    """Return a ServerCluster if the server names a system, or else None. Raises the same errors as ServerCluster."""
     return ServerCluster(server, seed) if server and server.system else None
 
 
 def _system(server: Server, seed: int) -> ServerSystem:
+    """Validate and instantiate the built-in system that a Server names, restricted to local backends."""
     name, _, version = server.system.partition(":")
-    if name not in SYSTEMS or not issubclass(kind := resolve_name(SYSTEMS[name]), ServerSystem):
+    if name not in SYSTEMS or not issubclass(system_class := resolve_name(SYSTEMS[name]), ServerSystem):
         known = (system_name for system_name, path in SYSTEMS.items() if issubclass(resolve_name(path), ServerSystem))
         raise UsageError(
             f"the server's `system` is {name!r}, which is not a built-in system that can be used here: choose "
             f"from {', '.join(known)}"
         )
-    if unknown := [option for option in server.options if option not in kind.info.options]:
-        raise UsageError(f"{name} has no option {unknown[0]!r}: choose from {', '.join(kind.info.options)}")
-    if server.nodes < kind.info.nodes_min:
-        raise UsageError(f"{name} needs at least {kind.info.nodes_min} nodes, but the server has nodes={server.nodes}")
-    system: ServerSystem = kind(version, {"seed": seed, **server.options})
+    if unknown := [option for option in server.options if option not in system_class.info.options]:
+        raise UsageError(f"{name} has no option {unknown[0]!r}: choose from {', '.join(system_class.info.options)}")
+    if server.nodes < system_class.info.nodes_min:
+        raise UsageError(
+            f"{name} needs at least {system_class.info.nodes_min} nodes, but the server has nodes={server.nodes}"
+        )
+    system: ServerSystem = system_class(version, {"seed": seed, **server.options})
     system.backends = [backend for backend in system.backends if backend in LOCAL_BACKENDS]
     return system

@@ -42,10 +42,10 @@ class ServerNode:
         self.address = address
 
     async def start(self) -> Target:
-        """Let the server run, and return its IP address and its port when it takes connections.
+        """Start the server if necessary, and return its IP address and port once it accepts connections.
 
         Raises:
-            UsageError, ClusterError: it does not.
+            UsageError, ClusterError: the server accepts no connections.
         """
         try:
             return await _connect(self.address)
@@ -204,11 +204,13 @@ async def node_of(server: Server, log_path: Callable[[], Path]) -> AsyncIterator
     """Yield the node of a server, which is not started yet. Only a server with a command asks for its log.
 
     Raises:
-        UsageError: there is no such container, or something else listens where the command shall.
+        UsageError: there is no such container, or something else listens at the command's address.
     """
+    # Let the kernel choose a free port.
     with socket.create_server((LOOPBACK, 0)) as listener:
         port = listener.getsockname()[1]
     address = server.address_with(port)
+
     node: CommandNode | ContainerNode
     daemon = None
     folder = ""
@@ -290,10 +292,10 @@ async def _try_setup(server: Server, address: Address, caller: ThreadCaller) -> 
 
 
 async def _connect(address: Address, keep_s: float = 0.0) -> Target:
-    """Open a connection, and return where it led.
+    """Open a connection, and return the IP address and the port of its peer.
 
     Raises:
-        OSError: that failed, or it was closed within `keep_s`, as Docker's proxy does while no server is behind it.
+        OSError: the connection failed, or was closed within `keep_s`, as by Docker's proxy without a server.
     """
     async with asyncio.timeout(CONNECT_S):
         reader, writer = await asyncio.open_connection(address.host, address.port)

@@ -25,20 +25,20 @@ class WorkerTraffic:
         self._silent = 0
 
     def mark(self, news: Hashable) -> None:
-        """Note that no worker can know of some news yet."""
+        """Note each link's byte count before any worker can know of `news`, such as a new task."""
         if self._relays:
             self._marks[news] = {slot: link.carried_bytes for slot, link in self._relays.items()}
 
     def told(self, slot: str, news: Hashable) -> None:
-        """Note that a worker knows of some news.
+        """Note that a worker knows of `news`, and whether its link has carried bytes since the `mark`.
 
         Raises:
             ContractError: most news came while the worker's link carried nothing.
         """
-        if (marks := self._marks.pop(news, None)) is None:
+        if (bytes_at_mark := self._marks.pop(news, None)) is None:
             return
         self._told += 1
-        self._silent += self._relays[slot].carried_bytes == marks[slot]
+        self._silent += self._relays[slot].carried_bytes == bytes_at_mark[slot]
         if self._silent >= SILENT_MIN and 2 * self._silent > self._told:
             raise ContractError(
                 f"the worker {slot} bypasses the address that it was given, so connection faults cannot reach "

@@ -75,7 +75,7 @@ class _Steps:
         self._has_stopped = False
 
     def stop_at(self, stack: Sequence[_Frame]) -> str:
-        """Take the next step. Return its place if the call stops there, and else ""."""
+        """Note the call's next request or wait. Return its location if the call must stop there, or else ""."""
         location = self._place(stack)
         self._last = stack
         self._left = self._left - 1
@@ -95,7 +95,10 @@ class _Steps:
         return ""
 
     def _place(self, stack: Sequence[_Frame]) -> str:
-        """Return "" for the first request, before which nothing has happened, and for the parts of one statement."""
+        """Return the location between the last step and this one: the first frame in which their stacks differ.
+
+        Return "" for the first request, before which nothing has happened, and for the parts of one statement.
+        """
         if not stack or (self._last is None and not self._prefix):
             return ""
         if self._last is None or stack == self._last:
@@ -108,13 +111,15 @@ class _Steps:
 
 
 def call_plain(function: Callable[[], Any], trap: CallBreakpoint, stop: Callable[[str], object]) -> Any:
-    """Return the result of a plain function, and call `stop` with the place at which the trap stops it."""
+    """Return the result of a plain function. If it reaches the breakpoint, call `stop` with the location."""
     with _watching(_Steps(trap, trap.aim.request), stop):
         return function()
 
 
 @contextmanager
 def _watching(requests: _Steps, stop: Callable[[str], object]) -> Iterator[None]:
+    """Inside the block, detect requests with a profiler hook, and call `stop` before the chosen one."""
+
     def watch(frame: FrameType, event: str, called: Any) -> None:
         if event == "c_call":
             is_request = _is_request(called.__name__, called.__self__)
@@ -123,12 +128,12 @@ def _watching(requests: _Steps, stop: Callable[[str], object]) -> Iterator[None]
         if is_request and (location := requests.stop_at(_stack(frame))):
             stop(location)
 
-    before = sys.getprofile()
+    previous_profiler = sys.getprofile()
     sys.setprofile(watch)
     try:
         yield
     finally:
-        sys.setprofile(before)
+        sys.setprofile(previous_profiler)
 
 
 def _is_request(name: str, owner: object) -> bool:
@@ -151,7 +156,7 @@ class Handovers:
         self.waiters: list[_AsyncCall] = []
 
     async def begin(self) -> None:
-        """Announce that the caller gives something to the waiters, without another wait in between."""
+        """Announce that the caller hands a lock or a task to the waiters before its next await."""
         for waiter in self.waiters:
             waiter.meets_handover = True
         if self.waiters and (location := self.waiters[0].stop_at_handover(BEFORE_HANDOVER)):
@@ -159,10 +164,10 @@ class Handovers:
 
 
 async def call_async(call: Awaitable[Any], trap: CallBreakpoint, handovers: Handovers | None = None) -> Any:
-    """Return the result of an async call. With `handovers`, it is one of their waiters.
+    """Return the result of an async call. The call is registered as a waiter in `handovers`, if given.
 
     Raises:
-        Indefinite: the trap has cancelled it.
+        Indefinite: a fault cancelled the call at its breakpoint.
     """
     trapped = _AsyncCall(call, trap)
     waiters = handovers.waiters if handovers else []
@@ -194,6 +199,7 @@ class _AsyncCall:
         self.is_over = False
 
     async def ask(self, location: str) -> None:
+        """Report that the call has reached its breakpoint, and cancel the call if the fault asks for that."""
         if await self._trap.reached(location) and not (self.is_over or self.cancelled_at):
             self.cancelled_at = location
             self.task.cancel()
@@ -204,6 +210,7 @@ class _AsyncCall:
         return location if self._trap.aim.includes(location) and not self.cancelled_at else ""
 
     def __await__(self) -> Generator[Any, None, Any]:
+        """Drive the user's coroutine from await to await. At the breakpoint, also wait for the fault's decision."""
         trap = self._trap
         steps = self._call.__await__()
         requests = _Steps(trap, 0)
@@ -215,6 +222,7 @@ class _AsyncCall:
                     awaited = steps.send(None) if error is None else steps.throw(error)
             except StopIteration as end:
                 return end.value
+
             location = waits.stop_at(_stack_of_wait(self._call))
             error = None
             self.meets_handover = False
@@ -223,6 +231,7 @@ class _AsyncCall:
                 yield awaited
             except BaseException as raised:
                 error = raised
+
             if self.meets_handover and not (error or decision) and (location := self.stop_at_handover(AFTER_HANDOVER)):
                 decision = asyncio.create_task(self.ask(location))
             if decision is not None and not decision.done():
@@ -242,7 +251,7 @@ def _stack(frame: FrameType | None) -> list[_Frame]:
 
 
 def _stack_of_wait(call: object) -> list[_Frame]:
-    """Return the same frames of a call that waits."""
+    """Return the frames of a suspended coroutine, outermost first, without those of the standard library."""
     frames = []
     while isinstance(call, types.CoroutineType) and call.cr_frame is not None:
         frames.append(call.cr_frame)
@@ -263,5 +272,5 @@ def _line(stack: Sequence[_Frame]) -> str:
 
     A library's innermost line is the same for all its requests, so it tells a reader nothing.
     """
-    own = [frame for frame in stack if _INSTALLED.isdisjoint(Path(frame.code.co_filename).parts)]
-    return "".join(map(str, own[-1:] or stack[:1]))
+    user_frames = [frame for frame in stack if _INSTALLED.isdisjoint(Path(frame.code.co_filename).parts)]
+    return "".join(map(str, user_frames[-1:] or stack[:1]))

@@ -67,8 +67,9 @@ def varied(config: RunConfig, store: str | os.PathLike[str]) -> tuple[RunConfig,
 
 def replay_of(config: RunConfig, command: str) -> str:
     """Return the replay line of a run that another command repeats. It keeps the variation that the run had."""
-    first = config.words()[0].removeprefix(f"{VARIATION}=")
-    return command if first == config.words()[0] else f"{VARIATION}={command_line([first])} {command}"
+    variation = config.words()[0].removeprefix(f"{VARIATION}=")
+    has_no_variation = variation == config.words()[0]
+    return command if has_no_variation else f"{VARIATION}={command_line([variation])} {command}"
 
 
 def _name(config: RunConfig) -> str:
