@@ -330,6 +330,7 @@ def _check_info(config: RunConfig, system: System) -> None:
     if config.nodes < info.nodes_min:
         what = f"{system.name} needs at least {info.nodes_min} nodes, but the run has {config.nodes}"
         raise UsageError(what, f"ask for {info.nodes_min} nodes or more")
+
     for name in load_primitives(system):
         primitive = OWN[name]
         if isinstance(primitive, ClassPrimitive):
@@ -339,6 +340,7 @@ def _check_info(config: RunConfig, system: System) -> None:
         elif name not in system.facets:
             hint = "add it to `facets`; the client of an extension also has the methods of what it extends"
             raise UsageError(f"{config.system} has the primitive {name!r}, but no facet of that name", hint)
+
     check_entries(info.withdrawn(), [row.name for row in promise_table()], config.system)
     if not info.is_described:
         return
@@ -508,9 +510,10 @@ def _cas_shortcoming(system: System) -> str:
 def fitting_workloads(system: System) -> list[str]:
     """Return a system's default workloads. Those ON_REQUEST, such as `log`, count only if no other fits."""
     unfit = workloads.BUILT_ON_CAS if _cas_shortcoming(system) else ()
-    own = load_primitives(system)
-    of_others = OWN.keys() - own  # their workloads may need only facets that this system has, too
-    names = [name for name in workloads.fitting(system.facets) if name not in (*unfit, *of_others)]
+    system_primitives = load_primitives(system)
+    # The workloads of another system's primitives may need only facets that this system has, too.
+    foreign_primitives = OWN.keys() - system_primitives
+    names = [name for name in workloads.fitting(system.facets) if name not in (*unfit, *foreign_primitives)]
     return names or [name for name in workloads.ON_REQUEST if name in system.facets]
 
 

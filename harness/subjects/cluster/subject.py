@@ -455,14 +455,14 @@ class ClusterSubject(Subject):
         return [lead, self._pace.play_scripts(drive), *jobs, *self._aim.jobs(drive.routes, self._watcher)]
 
     async def _end_faults_when_certain(self) -> None:
-        """Skip the remaining faults of a long run that has an anomaly. A time limit of the user's is kept."""
+        """Skip the remaining faults of a long run that has an anomaly, but not before the user's time limit."""
         if self.config.schedule:  # a replay may be about a later anomaly
             return
         gates = self._pace.gates
         planned = {step.fault for step in self.schedule.steps}
-        granted_s = 0 if "time_limit" in self.config.adapts else self.config.time_limit_s
+        user_limit_s = 0 if "time_limit" in self.config.adapts else self.config.time_limit_s
         await self._pace.certainty.watch(
-            granted_s + LONG_S, lambda: bool(planned - gates.injected - gates.over), gates.abandon
+            user_limit_s + LONG_S, lambda: bool(planned - gates.injected - gates.over), gates.abandon
         )
 
     def _make_canaries(self, recorder: Recorder) -> Canaries | None:

@@ -64,8 +64,8 @@ async def _boot(testbed: Session, config: RunConfig) -> None:
 async def _keeps_no_data(cluster: Cluster) -> bool:
     """Return whether plain replicas have written no file after some load on each of them, and a clean shutdown."""
     system = cluster.system
-    is_open = has_plain_replicas(system) and not is_stateless(system)
-    if not is_open or not isinstance(system, DescribedSystem) or await _has_data(cluster, system):
+    needs_check = has_plain_replicas(system) and not is_stateless(system)
+    if not needs_check or not isinstance(system, DescribedSystem) or await _has_data(cluster, system):
         return False
 
     nodes = cluster.nodes.values()

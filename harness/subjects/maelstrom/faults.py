@@ -37,15 +37,15 @@ def plan_faults(config: RunConfig, nodes: Sequence[str]) -> Schedule:
     Raises:
         UsageError: a family is not possible, or the file of the schedule is wrong.
     """
-    if strange := [name for name in config.nemesis if name not in possible()]:
-        raise UsageError(f"--nemesis {strange[0]} is not valid", f"choose among {', '.join(possible())}, or none")
+    if unsupported := [name for name in config.nemesis if name not in possible()]:
+        raise UsageError(f"--nemesis {unsupported[0]} is not valid", f"choose among {', '.join(possible())}, or none")
     families = tuple(name for name in config.nemesis if len(nodes) > 1 or name != PARTITION)
     style = Style(nodes, possible(), "partitions {}", overhang_s=OVERHANG_S, aim=partial(_aim, nodes))
     return plan_run(replace(config, nemesis=families), style=style)
 
 
 def _aim(nodes: Sequence[str], random: Random) -> Aim:
-    """Nobody knows which node leads, so no fault aims at the leader."""
+    """Return a function that draws the targets of a fault. It never aims at the leader, which is unknown."""
 
     def aim(step: Step, earlier: int) -> Step:
         if step.kind == PARTITION:

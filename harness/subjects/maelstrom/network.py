@@ -121,22 +121,24 @@ class MaelstromNetwork:
             return
         options = self._options
         packet = Packet(Envelope(self.sent, src, dest, msgspec.Raw(_encode(body))), sender or src, line, self._now_ns())
-        of_servers = src not in self._clients and dest not in self._clients
+        is_between_servers = src not in self._clients and dest not in self._clients
+
         self.sent += 1
-        self.sent_by_servers += of_servers
+        self.sent_by_servers += is_between_servers
         kind = body.get("type")
         is_counted = isinstance(kind, str) and (kind in self.sent_by_type or len(self.sent_by_type) < TYPES_MAX)
         self.sent_by_type[str(kind) if is_counted else "others"] += 1
         if options.log_net_send:
             self._log(f"send {_encode(packet.message).decode()}")
+
         if options.loss and src != dest and {src, dest} <= self._nodes:
             packet.lost = self._random.random() < options.loss
-        if of_servers and options.latency:
+        if is_between_servers and options.latency:
             delay_s = options.latency / 1000 * _SPREADS[options.latency_dist](self._random)
             self._wait(len(packet.message.body))
             self._loop.call_later(delay_s, self._arrive_late, packet)
         else:
-            self._arrive(packet, of_servers)
+            self._arrive(packet, is_between_servers)
 
     def set_unread(self, node: str, count: int) -> None:
         """Note how many bytes a node has not yet read."""
@@ -149,8 +151,8 @@ class MaelstromNetwork:
         self._waiting_bytes += more_bytes
         if self._waiting_bytes > WAITING_BYTES_MAX and self._is_open:
             self.close()
-            node, count = max(self._unread_bytes.items(), key=lambda item: item[1], default=("", 0))
-            where = f"for node {node} to read them" if 2 * count > self._waiting_bytes else "in the network"
+            node, unread_bytes = max(self._unread_bytes.items(), key=lambda item: item[1], default=("", 0))
+            where = f"for node {node} to read them" if 2 * unread_bytes > self._waiting_bytes else "in the network"
             what = (
                 f"the nodes flood each other: more than {size_in_words(WAITING_BYTES_MAX)} of "
                 f"messages are waiting {where}"

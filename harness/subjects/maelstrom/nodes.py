@@ -78,9 +78,10 @@ class ProgramNode:
         """Do nothing: there are no connections."""
 
     async def send(self, targets: Sequence[str], *, count: int = 1, size: int = 100) -> None:
-        """Ask the network what becomes of messages to these nodes. The programs see nothing of that."""
+        """Count test messages to these nodes as delivered or dropped. The programs never receive them."""
         for other in (self._group.nodes[name] for name in targets):
-            (other.unheard if self._network.blocks(self.ip, other.ip) else other.heard)[self.ip] += count
+            counts = other.unheard if self._network.blocks(self.ip, other.ip) else other.heard
+            counts[self.ip] += count
 
     async def received(self) -> Mapping[str, Arrivals]:
         """Return the test messages since the last call."""

@@ -78,15 +78,16 @@ class Options(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @classmethod
     def parse(cls, given: Mapping[str, Any]) -> Options:
-        """Return the options with these values. A number may be a text, and None stands for the default.
+        """Return the options with these values. A number may be a string, and None stands for the default.
 
         Raises:
             UsageError: a name or a value is wrong.
         """
-        rest = {name: value for name, value in given.items() if name != "args"}
-        rest |= {"availability": 1.0} if rest.get("availability") == "total" else {}
-        rest |= {"concurrency": str(rest["concurrency"])} if type(rest.get("concurrency")) is int else {}
-        values = {"seed": secrets.randbelow(10**6)} | read_values(OPTIONS, rest, lambda option: option.flag)
+        raw = {name: value for name, value in given.items() if name != "args"}
+        raw |= {"availability": 1.0} if raw.get("availability") == "total" else {}
+        raw |= {"concurrency": str(raw["concurrency"])} if type(raw.get("concurrency")) is int else {}
+
+        values = {"seed": secrets.randbelow(10**6)} | read_values(OPTIONS, raw, lambda option: option.flag)
         if "bin" not in values:
             raise UsageError("no node program was given to test", "give its path with --bin")
         if not isinstance(args := given.get("args") or (), list | tuple):

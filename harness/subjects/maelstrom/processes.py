@@ -101,7 +101,7 @@ class _Node(asyncio.SubprocessProtocol):
         self._stop = stop
         self._loop = asyncio.get_running_loop()
         self._input = bytearray()
-        self._rests = {1: bytearray(), 2: bytearray()}
+        self._partial_lines = {1: bytearray(), 2: bytearray()}
         self._lines = 0
         self._held: list[Packet] | None = None
         self._encode_into = msgspec.json.Encoder().encode_into
@@ -115,22 +115,23 @@ class _Node(asyncio.SubprocessProtocol):
         self._network.receivers[self._name] = self._receive_init
 
     def pipe_data_received(self, fd: int, data: bytes) -> None:
+        """Split output into lines: stdout goes to the network, and stderr to the log."""
         with self._stop.on_error():
-            rest = self._rests[fd]
-            rest += data
-            if self.is_needed and (b"\n" in data or len(rest) > LINE_BYTES_MAX):
-                lines = bytes(rest).split(b"\n")
-                rest[:] = lines.pop() if len(lines) > 1 else b""
-                take = self._send if fd == 1 else self._echo
+            buffer = self._partial_lines[fd]
+            buffer += data
+            if self.is_needed and (b"\n" in data or len(buffer) > LINE_BYTES_MAX):
+                lines = bytes(buffer).split(b"\n")
+                buffer[:] = lines.pop() if len(lines) > 1 else b""
+                handle_line = self._send if fd == 1 else self._echo
                 for line in lines:
-                    take(line)
+                    handle_line(line)
 
     def process_exited(self) -> None:
         self._exited.set()
         self._loop.call_later(LAST_OUTPUT_S, self._report_exit)
 
     def release(self) -> None:
-        """Let the process end from now on."""
+        """Report an exit that has already happened, and accept any later exit."""
         self._report_exit()
         self.is_needed = False
 
@@ -143,15 +144,16 @@ class _Node(asyncio.SubprocessProtocol):
         self._network.set_unread(self._name, 0)
 
     def _send(self, line: bytes) -> None:
+        """Send a line of stdout as a message. Raise ContractError if the line is malformed and not blank."""
         self._lines += 1
         if self._held is not None:
             self._end_hold()
-        found = _parse(line, self._network.receivers)
-        if not isinstance(found, str):
-            self._network.send(found.src, found.dest, found.body, self._name, self._lines)
+        parsed = _parse(line, self._network.receivers)
+        if not isinstance(parsed, str):
+            self._network.send(parsed.src, parsed.dest, parsed.body, self._name, self._lines)
         elif line.strip():
             hint = "print one message on each line of stdout, and everything else on stderr"
-            raise ContractError(malformed(self._name, self._lines, line, found), hint if "JSON" in found else "")
+            raise ContractError(malformed(self._name, self._lines, line, parsed), hint if "JSON" in parsed else "")
 
     def _echo(self, line: bytes) -> None:
         self._log.write(line + b"\n")
@@ -185,8 +187,10 @@ class _Node(asyncio.SubprocessProtocol):
         self._network.set_unread(self._name, self._stdin.get_write_buffer_size())
 
     def _report_exit(self) -> None:
+        """Fail the run if the process has exited unexpectedly, and quote the cause from the end of its log."""
         if self.is_needed and not self.may_end and (code := self._process.get_returncode()) is not None:
-            self._log.seek(max(0, self._log.seek(0, os.SEEK_END) - 4096))
+            log_bytes = self._log.seek(0, os.SEEK_END)
+            self._log.seek(max(0, log_bytes - 4096))
             cause = _cause(self._log.read().decode(errors="replace"))
             message = f"node {self._name} {how_ended(code)} before the test was over"
             message += f"; it wrote to stderr: {cut(cause, SHOWN_CHARS)}" if cause else ""
@@ -234,7 +238,7 @@ class Processes:
                 raise failure
 
     async def start(self, name: str) -> None:
-        """Start the process of a node. It must not run.
+        """Start the process of a node that is not running.
 
         Raises:
             UsageError: the program does not start.

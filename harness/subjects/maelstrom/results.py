@@ -32,17 +32,18 @@ def store_results(result: Result, figures: Statistics, store: Path) -> None:
     Raises:
         ClusterError, OSError: the store cannot be written.
     """
-    members = _members(result, figures)
-    lines = (f"{edn_writer.write(Keyword(name))} {edn_writer.write(_keyed(value))}" for name, value in members.items())
+    fields = _members(result, figures)
+    lines = (f"{edn_writer.write(Keyword(name))} {edn_writer.write(_keyed(value))}" for name, value in fields.items())
     result.folder.write(RESULTS, "{" + ",\n ".join(lines) + "}\n")
-    (place := store / result.record.config.workload).mkdir(exist_ok=True)
-    link = place / f".latest-{result.folder.path.name}"
-    link.symlink_to(os.path.relpath(result.folder.path, place))
-    link.replace(place / "latest")
+
+    (workload_folder := store / result.record.config.workload).mkdir(exist_ok=True)
+    new_link = workload_folder / f".latest-{result.folder.path.name}"
+    new_link.symlink_to(os.path.relpath(result.folder.path, workload_folder))
+    new_link.replace(workload_folder / "latest")
 
 
 def _members(result: Result, figures: Statistics) -> dict[str, Any]:
-    """Return the members that Maelstrom's documentation describes. As there, the verdict is the last one."""
+    """Return the fields of results.edn that Maelstrom documents. As in Maelstrom, the verdict comes last."""
     summary = result.summary
     valid = _VALID.get(summary.verdict, Keyword("unknown"))
     workload: dict[str, Any] = {
@@ -69,7 +70,7 @@ def _counts(ops: OpCounts) -> dict[str, Any]:
 
 
 def _keyed(value: Any) -> Any:
-    """Return a value whose maps have keywords in place of texts as keys."""
+    """Return a value whose maps have keywords in place of strings as keys."""
     if not isinstance(value, dict):
         return value
     return {Keyword(name) if isinstance(name, str) else name: _keyed(item) for name, item in value.items()}

@@ -107,6 +107,7 @@ class _Programs(Subject):
                     f"{word} begins with a typographic dash, so it is not a flag, and goes to the nodes as an argument"
                 )
                 self._complaints.remark(word, f"{what}; type it as --{word.lstrip(''.join(_DASHES) + '-')}")
+
         with (run.folder.path / JOURNAL).open("xb", buffering=1 << 16) as journal:
             network = MaelstromNetwork(options, run.recorder.now_ns, journal, show, run.stop)
             self._network = network
@@ -190,18 +191,22 @@ class _Programs(Subject):
     def explained(self, summary: Summary, history: History) -> Summary:
         """Add figures, diagrams and tracebacks. A storm of messages explains a stall better than the machine does."""
         figures = statistics(history, self._network, self._workload.stable_latencies_ns(history))
-        firsts = {anomaly.kind: anomaly for anomaly in reversed(summary.anomalies)}.values()
+        first_of_each_kind = {anomaly.kind: anomaly for anomaly in reversed(summary.anomalies)}.values()
         with suppress(KeyboardInterrupt), interruptible():  # the verdict stands without diagrams
             anomalies = (
-                self._with_messages(anomaly, history) if anomaly in firsts else anomaly for anomaly in summary.anomalies
+                self._with_messages(anomaly, history) if anomaly in first_of_each_kind else anomaly
+                for anomaly in summary.anomalies
             )
             summary = replace(summary, anomalies=tuple(anomalies))
             if not summary.anomalies:
                 with self._journal() as journal:
                     figures = replace(figures, first_messages=first_messages(history, journal))
+
         stalled = stall_remarks(history)
-        if (stalled or summary.verdict != "valid") and (why := storm(figures)):
-            summary = replace(summary, reasons=(why, *(reason for reason in summary.reasons if reason not in stalled)))
+        if (stalled or summary.verdict != "valid") and (storm_remark := storm(figures)):
+            summary = replace(
+                summary, reasons=(storm_remark, *(reason for reason in summary.reasons if reason not in stalled))
+            )
         tracebacks = traceback_remarks(self._folder, self._options.names) if summary.verdict != "valid" else []
         return replace(summary, statistics=figures, reasons=(*tracebacks, *summary.reasons))
 

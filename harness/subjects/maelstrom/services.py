@@ -83,14 +83,17 @@ class Sequential:
 
     def answer(self, client: str, request: Body) -> Body:
         versions = self._versions[freeze(request.get("key"))]
-        state = self._random.randint(max(self._met[client], self._newest - self._states + 1), self._newest)
-        _, old = versions[bisect_right(versions, state, key=itemgetter(0)) - 1]
-        new, reply = _apply(old, request)
-        if not _same(old, new):
-            new, reply = _apply(versions[-1][1], request)
+        oldest_allowed = max(self._met[client], self._newest - self._states + 1)
+        state = self._random.randint(oldest_allowed, self._newest)
+        _, old_value = versions[bisect_right(versions, state, key=itemgetter(0)) - 1]
+        new_value, reply = _apply(old_value, request)
+        if not _same(old_value, new_value):
+            # A change must apply to the newest state.
+            newest_value = versions[-1][1]
+            new_value, reply = _apply(newest_value, request)
             state = self._newest + 1
             self._newest = state
-            versions.append((state, new))
+            versions.append((state, new_value))
         self._met[client] = state
         return reply
 
@@ -107,12 +110,13 @@ class LastWriteWins:
 
     def answer(self, client: str, request: Body) -> Body:
         replicas = self._replicas[freeze(request.get("key"))]
-        source, target, met = self._random.choices(range(REPLICAS), k=3)
+        source, target, serving = self._random.choices(range(REPLICAS), k=3)
+        # Replicate between two random replicas: the later write wins.
         replicas[target] = max(replicas[source], replicas[target], key=itemgetter(0))
-        value, reply = _apply(replicas[met][1], request)
+        value, reply = _apply(replicas[serving][1], request)
         if reply["type"] in ("write_ok", "cas_ok"):
             self._clock += 1
-            replicas[met] = (self._clock, value)
+            replicas[serving] = (self._clock, value)
         return reply
 
 

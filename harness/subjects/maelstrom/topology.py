@@ -10,18 +10,24 @@ def topology(shape: str, nodes: Sequence[str]) -> dict[str, list[str]]:
     """Return the neighbours of each node in a grid, line, tree (also tree2, tree3, tree4) or total graph."""
     count = len(nodes)
     return {
-        node: [nodes[other] for other in _around(shape, at, count) if 0 <= other < count and other != at]
-        for at, node in enumerate(nodes)
+        node: [nodes[other] for other in _around(shape, index, count) if 0 <= other < count and other != index]
+        for index, node in enumerate(nodes)
     }
 
 
-def _around(shape: str, at: int, count: int) -> Iterable[int]:
+def _around(shape: str, index: int, count: int) -> Iterable[int]:
+    """Return the indexes of a node's neighbours. They may be out of range, or include the node itself."""
     if shape == "total":
         return range(count)
     if shape == "line":
-        return (at - 1, at + 1)
+        return (index - 1, index + 1)
     if shape == "grid":
         side = math.ceil(math.sqrt(count))
-        return (at + side, at - side, *(other for other in (at + 1, at - 1) if other // side == at // side))
+        return (
+            index + side,
+            index - side,
+            *(other for other in (index + 1, index - 1) if other // side == index // side),
+        )
     children = int(shape.removeprefix("tree") or 2)
-    return ((at - 1) // children, *range(at * children + 1, (at + 1) * children + 1))
+    parent = (index - 1) // children
+    return (parent, *range(index * children + 1, (index + 1) * children + 1))

@@ -46,26 +46,32 @@ def messages_of(
     ops = [op for op in history.operations() if any(event.index in events for event in op.events)][-OPERATIONS_MAX:]
     if not ops:
         return ()
+
     end_ns = max(op.events[-1].time for op in ops)
     window = [packet for packet in journal if ops[0].begin_ns <= packet.sent_ns <= end_ns]
     blamed = guilty(anomaly, Events(history).spans(anomaly.witness))
     chosen: dict[int, Message] = {}
+
     for op in ops:
         node = op.invocation.node
         later = [packet for packet in window if packet.sent_ns >= op.begin_ns]
         during = [packet for packet in later if packet.arrived_ns <= min(op.end_ns, end_ns)]
         # A worker sends its request right after it has recorded the invocation.
         client = min(later, key=lambda packet: packet.message.id).sender if later else ""
-        own = [packet for packet in during if client in _ends(packet)]
-        others = [packet for packet in during if node in _ends(packet) and not _ends(packet).isdisjoint(services)]
-        between = [packet for packet in later if packet.sender in nodes and packet.message.dest in nodes]
-        others += _ways(op, between, {op.invocation.node for op in ops})
-        for packet in (*own, *[*{id(other): other for other in others}.values()][: SERVER_MESSAGES_MAX // len(ops)]):
+        client_packets = [packet for packet in during if client in _ends(packet)]
+        server_packets = [
+            packet for packet in during if node in _ends(packet) and not _ends(packet).isdisjoint(services)
+        ]
+        between_nodes = [packet for packet in later if packet.sender in nodes and packet.message.dest in nodes]
+        server_packets += _ways(op, between_nodes, {op.invocation.node for op in ops})
+
+        distinct = [*{id(other): other for other in server_packets}.values()]
+        for packet in (*client_packets, *distinct[: SERVER_MESSAGES_MAX // len(ops)]):
             sender, dest = (op.who if end == client else end for end in (packet.sender, packet.message.dest))
-            reply = next((sent for sent in own if sent.message.dest == client), None)
-            wrong = packet is reply and blamed is not None and blamed.index == op.invocation.index
+            reply = next((sent for sent in client_packets if sent.message.dest == client), None)
+            is_wrong_reply = packet is reply and blamed is not None and blamed.index == op.invocation.index
             times = (packet.sent_ns, packet.arrived_ns)
-            chosen[packet.message.id] = Message(sender, dest, *times, _text(packet), packet.lost, wrong)
+            chosen[packet.message.id] = Message(sender, dest, *times, _text(packet), packet.lost, is_wrong_reply)
     return tuple(chosen[number] for number in sorted(chosen))
 
 
@@ -85,24 +91,30 @@ def _ways(op: Operation, packets: Sequence[Packet], goals: Collection[str | None
     written = [part for part in call.value if part[0] != "r"] if call.f == "txn" else call.value
     numbers = _numbers([call.key, written])
     during = [packet for packet in packets if packet.sent_ns <= op.events[-1].time]
-    reached: dict[str | None, list[Packet]] = {call.node: []}
-    missed: dict[str | None, list[Packet]] = {}
+
+    # For each node, find the first chain of messages that brought the numbers there, or was lost on its last hop.
+    delivered_paths: dict[str | None, list[Packet]] = {call.node: []}
+    lost_paths: dict[str | None, list[Packet]] = {}
     for packet in packets if _numbers(written) else during:  # a read leaves nothing that could spread later
-        way = reached.get(packet.sender)
+        path = delivered_paths.get(packet.sender)
         dest = packet.message.dest
-        found = missed if packet.lost else reached
-        has_earlier_way = dest in reached or dest in found
-        if way is None or has_earlier_way:
+        paths = lost_paths if packet.lost else delivered_paths
+        has_earlier_path = dest in delivered_paths or dest in paths
+        if path is None or has_earlier_path:
             continue
-        is_sent_too_early = way and packet.sent_ns < way[-1].arrived_ns
+        is_sent_too_early = path and packet.sent_ns < path[-1].arrived_ns
         if not is_sent_too_early and numbers <= _numbers(_content(packet)):
-            found[dest] = [*way, packet]
-    yield from (packet for dest, way in (*missed.items(), *reached.items()) if dest in goals for packet in way)
+            paths[dest] = [*path, packet]
+
+    # Yield the paths to `goals`, then the answered paths with their replies, and then the lost paths.
+    yield from (
+        packet for dest, path in (*lost_paths.items(), *delivered_paths.items()) if dest in goals for packet in path
+    )
     replies = {(sent.sender, sent.message.dest, str(_body(sent).get("in_reply_to", ""))): sent for sent in during}
-    for way in filter(None, reached.values()):
-        if reply := replies.get((way[-1].message.dest, way[-1].sender, str(_body(way[-1]).get("msg_id")))):
-            yield from (*way, reply)
-    yield from (packet for way in missed.values() for packet in way)
+    for path in filter(None, delivered_paths.values()):
+        if reply := replies.get((path[-1].message.dest, path[-1].sender, str(_body(path[-1]).get("msg_id")))):
+            yield from (*path, reply)
+    yield from (packet for path in lost_paths.values() for packet in path)
 
 
 def _ends(packet: Packet) -> set[str]:

@@ -39,12 +39,12 @@ def first_traceback(log: str) -> str:
 
 def traceback_remarks(folder: RunFolder, nodes: Iterable[str]) -> list[str]:
     """Return a remark on the first node that logged a traceback, which also names the others; nothing if none did."""
-    found = {node: traceback for node in nodes if (traceback := first_traceback(_ends(folder.path / log_of(node))))}
-    if not found:
+    by_node = {node: traceback for node in nodes if (traceback := first_traceback(_ends(folder.path / log_of(node))))}
+    if not by_node:
         return []
-    first, *others = found
+    first, *others = by_node
     who = f"node {first}" + (f" (and {cut(', '.join(others))})" if others else "")
-    return [f"{who} wrote a traceback to stderr: {found[first]}; see {folder.path / log_of(first)}"]
+    return [f"{who} wrote a traceback to stderr: {by_node[first]}; see {folder.path / log_of(first)}"]
 
 
 def _ends(log: Path) -> str:

@@ -177,7 +177,8 @@ class LinKv(MaelstromWorkload):
     """Clients read, write and compare-and-set the keys 0, 1, … No value is written to a key twice."""
 
     def generator(self) -> Generator:
-        return on_keys(itertools.count, min(self._options.clients, 2 * len(self._options.names)), self._on_key)
+        clients_per_key = min(self._options.clients, 2 * len(self._options.names))
+        return on_keys(itertools.count, clients_per_key, self._on_key)
 
     @staticmethod
     def _on_key(key: int) -> Generator:
@@ -246,7 +247,8 @@ class TxnRwRegister(MaelstromWorkload):
 
     async def perform(self, node: MaelstromConnection, call: Call) -> Any:
         parts = await node.ask({"type": "txn", "txn": call.value}, self._TXN)
-        if [[f, key, None if f == "r" else value] for f, key, value in parts] != call.value:
+        without_read_values = [[f, key, None if f == "r" else value] for f, key, value in parts]
+        if without_read_values != call.value:
             raise node.malformed('all reads and writes of the request in "txn", in their order')
         # Programs in Go often read a missing key as 0, and no client writes 0.
         return [(f, key, None if value == 0 else value) for f, key, value in parts]
@@ -298,7 +300,7 @@ class KafkaWorkload(MaelstromWorkload):
         return stagger(0.002, script(self._catch_up))
 
     def _catch_up(self, random: Random) -> Script:
-        """Poll the logs to their ends: fast while that gets further, then slowly for one more recovery time."""
+        """Poll the logs to their ends: fast while polls make progress, then slowly for one more recovery time."""
         self._final_s = self._final_s or time.monotonic()
         while behind := [key for key, end in self._sent.items() if self._polled[key] < end]:
             if (idle_s := time.monotonic() - max(self._final_s, self._progress_s)) > max(
@@ -319,12 +321,13 @@ class KafkaWorkload(MaelstromWorkload):
         return {"offset": offset}
 
     async def _poll(self, node: MaelstromConnection, keys: Sequence[str]) -> Body:
+        """Poll keys from this client's positions, commit the offsets that came back, and advance the positions."""
         starts = {key: self._positions[node.name, key] for key in keys}
-        found = await node.ask({"type": "poll", "offsets": starts}, self._MSGS) or {}
-        msgs = {key: pairs for key, pairs in found.items() if pairs}
-        if lasts := {key: max(offset for offset, _ in pairs) for key, pairs in msgs.items()}:
-            await node.ask({"type": "commit_offsets", "offsets": lasts})
-        for key, last in lasts.items():
+        polled = await node.ask({"type": "poll", "offsets": starts}, self._MSGS) or {}
+        msgs = {key: pairs for key, pairs in polled.items() if pairs}
+        if last_offsets := {key: max(offset for offset, _ in pairs) for key, pairs in msgs.items()}:
+            await node.ask({"type": "commit_offsets", "offsets": last_offsets})
+        for key, last in last_offsets.items():
             self._positions[node.name, key] = max(self._positions[node.name, key], last + 1)
             if self._polled[key] <= last:
                 self._polled[key] = last + 1

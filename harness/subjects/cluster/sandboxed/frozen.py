@@ -113,8 +113,9 @@ def _threads(pid: int) -> str:
     lines.append("  thread, name: number of its system call, arguments, stack pointer, program counter")
     for task in sorted((process / "task").iterdir(), key=lambda path: int(path.name)):
         name, call = ((task / file).read_text(errors="replace").strip() for file in ("comm", "syscall"))
-        number = (task / "status").read_bytes().partition(b"NSpid:")[2].splitlines()[0].split()[-1]  # as on its node
-        lines.append(f"  {int(number)} {name}: {call}")
+        ids_by_namespace = (task / "status").read_bytes().partition(b"NSpid:")[2].splitlines()[0].split()
+        id_on_node = ids_by_namespace[-1]
+        lines.append(f"  {int(id_on_node)} {name}: {call}")
     return "\n".join(lines) + "\n"
 
 
