@@ -98,7 +98,7 @@ class TrialCalls:
         """Make a facet and open it.
 
         Raises:
-            Stopped: that failed.
+            AnswerMissing: the facet could not be made or opened.
         """
         with self.noting("open", needed=True):
             facet = make()
@@ -110,7 +110,7 @@ class TrialCalls:
         """Call a method, and return its answer. `although` says why the call must succeed.
 
         Raises:
-            Stopped: it raised an exception.
+            AnswerMissing: the method raised an exception.
         """
         with self.noting(method, needed=True, although=although):
             async with asyncio.timeout(CALL_S):
@@ -131,8 +131,8 @@ class TrialCalls:
 
     def equal(self, method: str, returned: Any, expected: Any, after: str) -> None:
         """Note a mistake if a method returned another value than expected."""
-        kept = (returned, type(returned)) == (expected, type(expected))
-        self.require(method, kept, f"returned {returned!r} and not {expected!r} {after}")
+        is_equal = (returned, type(returned)) == (expected, type(expected))
+        self.require(method, is_equal, f"returned {returned!r} and not {expected!r} {after}")
 
     def require(self, method: str, kept: bool, text: str) -> None:
         """Note a mistake unless the rule was kept."""
@@ -155,9 +155,9 @@ class TrialCalls:
         """Note what goes wrong inside the block as a mistake of a method.
 
         Raises:
-            Stopped: something went wrong that the next calls need.
+            AnswerMissing: the block failed, and its result is `needed`.
         """
-        found = self.mistakes.setdefault(method, [])
+        mistakes = self.mistakes.setdefault(method, [])
         self.last = method
         try:
             with listening() as self._exchanges[method]:
@@ -166,7 +166,7 @@ class TrialCalls:
         except (Blocked, SystemExit, Exception) as error:
             if isinstance(error, AnswerMissing):
                 raise
-            found.append(_mistake(error, although, self._exchange(method)))
+            mistakes.append(_mistake(error, although, self._exchange(method)))
         if needed:
             raise AnswerMissing
 
@@ -183,6 +183,7 @@ def _mistake(error: BaseException, although: str, exchange: tuple[str, ...]) -> 
 
 
 def _unexpected(error: BaseException) -> Mistake:
+    """Describe an exception that is not a regular outcome of an operation."""
     if isinstance(error, Blocked):
         place = error.place
         where = f"at {Path(place.filename).name}:{place.lineno}: {place.line}"

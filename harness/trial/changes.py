@@ -78,7 +78,7 @@ class ChangingMethods(NamedTuple):
 
 
 def _key(text: str) -> str:
-    """Return a key for this text alone, in which the proxy does not find the text."""
+    """Derive a key from the end of a marker text. With the whole text, the proxy would find the marker in the key."""
     return f"try {text[-8:]}"
 
 
@@ -101,10 +101,11 @@ async def _committed(keyspace: Any, text: str) -> bool:
 
 
 async def _is_locked(lock: Any, text: str) -> bool:
+    """Return whether the lock named `text` is held, by trying to take it."""
     try:
         grant = await lock.try_acquire(text, TTL_S)
     except Definite:
-        await lock.release(await lock.try_acquire(_word(), TTL_S))  # fails if the reason was another one
+        await lock.release(await lock.try_acquire(_word(), TTL_S))  # raises if free locks are refused, too
         return True
     await lock.release(grant)
     return False
@@ -116,6 +117,7 @@ async def _leads(election: Any, text: str) -> bool:
 
 
 async def _was_put(watch: Any, text: str) -> bool:
+    """Return whether the marker's key exists, by deleting it and putting it back."""
     if await watch.delete(_key(text)) is None:
         return False
     await watch.put(_key(text), text)
@@ -231,7 +233,7 @@ OF_MEMBERSHIP: Final = ChangingMethods(
 
 
 def changes_of(kind: str, features: Features) -> ChangingMethods:
-    """Return the changes of a facet. Without a method that shows a change, nothing can be proved about it."""
+    """Return a facet's changing methods, without those whose effect this service cannot show."""
     changes: ChangingMethods = BUILT_IN[kind].client.changes.loaded
     if kind == "tasks" and WHOLE_PROTOCOL not in facts_of(kind, features):
         submit = ChangingMethod("submit", lambda tasks, text: tasks.submit(plain_task(text, TTL_S)), _has_status)

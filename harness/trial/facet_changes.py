@@ -37,13 +37,13 @@ async def prove(
     with suppress(AnswerMissing):
         await _reach(changes, calls, proxies, connect)
         calls.forget_exchanges()
-        sound = [change for change in changes.all if _is_provable(change, calls)]
-        proofs = (SentOnceProof(change, changes.answers, proxies, connect, hang_s, settle_s) for change in sound)
+        provable = [change for change in changes.all if _is_provable(change, calls)]
+        proofs = (SentOnceProof(change, changes.answers, proxies, connect, hang_s, settle_s) for change in provable)
         await asyncio.gather(*(_note(proof, calls) for proof in proofs))
 
 
 def _is_provable(change: ChangingMethod, calls: TrialCalls) -> bool:
-    """Return whether the method has made no mistake so far, and can make the change. That of a cas creates a key."""
+    """Return whether the method has made no mistake so far, and can make the change. A cas must create a key."""
     can_create = calls.info.has_cas and calls.info.cas_creates
     return not calls.mistakes.get(change.method) and (can_create or change.method != "cas")
 
@@ -52,7 +52,7 @@ async def _reach(changes: ChangingMethods, calls: TrialCalls, proxies: Proxies, 
     """Ask the server through a proxy. A client that blocks the event loop gets no reply there.
 
     Raises:
-        Stopped: that failed.
+        AnswerMissing: the client does not work through the proxy.
     """
     async with proxies.one() as proxy:
         facet = connect(proxy.address.partition(":")[0])
@@ -68,7 +68,7 @@ async def _reach(changes: ChangingMethods, calls: TrialCalls, proxies: Proxies, 
 
 
 async def _note(proof: SentOnceProof, calls: TrialCalls) -> None:
-    """Do a proof, and note what came out."""
+    """Run a proof, and record it as proved, skipped or a mistake."""
     method = proof.change.method
     try:
         await proof.run()

@@ -115,20 +115,21 @@ async def _try_cas(calls: TrialCalls, client: Any) -> None:
 async def try_lock(calls: TrialCalls, make: Make) -> None:
     """Take a lock with one client, and then with another client of the same node."""
     client = await calls.open(make)
-    two = await calls.open(make)
+    other_client = await calls.open(make)
     grant = await use_lock(_CheckingCaller(calls, client), calls.key, TTL_S, waits=True)
     await calls.expect("is_held", client, grant, returns=False, after="after the lock was given back")
-    take = "try_acquire" if calls.has("try_acquire") else "acquire"
-    other = await calls.call(take, two, calls.key, TTL_S)
-    calls.require(take, other.id != grant.id, f"gave two clients the same id {grant.id!r}")
+
+    method = "try_acquire" if calls.has("try_acquire") else "acquire"
+    other_grant = await calls.call(method, other_client, calls.key, TTL_S)
+    calls.require(method, other_grant.id != grant.id, f"gave two clients the same id {grant.id!r}")
     if grant.token is not None:
-        grew = other.token is not None and other.token > grant.token
-        calls.require(take, grew, f"returned the token {other.token} after {grant.token}: tokens must grow")
+        grew = other_grant.token is not None and other_grant.token > grant.token
+        calls.require(method, grew, f"returned the token {other_grant.token} after {grant.token}: tokens must grow")
     if calls.has("try_acquire"):
         await calls.refuse("try_acquire", client, calls.key, TTL_S, because="another client held the lock")
-    await calls.call("release", two, other)
+    await calls.call("release", other_client, other_grant)
     await calls.call("close", client)
-    await calls.call("close", two)
+    await calls.call("close", other_client)
 
 
 async def try_election(calls: TrialCalls, make: Make) -> None:
@@ -177,6 +178,7 @@ async def try_watch(calls: TrialCalls, make: Make) -> None:
     calls.require("put", second > first, f"returned revision {second} after {first}: it must grow with every change")
     newest = await calls.call("revision", client)
     calls.require("revision", newest >= second, f"returned {newest}, and the last change had revision {second}")
+
     with calls.noting("watch"), suppress(StoresNothing):
         async with asyncio.timeout(CALL_S):
             try:
@@ -186,6 +188,7 @@ async def try_watch(calls: TrialCalls, make: Make) -> None:
         calls.equal("watch", (change.key, change.revision), ("try/a", first), "first, when it began there")
         calls.require("watch", change.value in (1, UNSET), f"returned the value {change.value!r} and not 1")
     calls.equal("cancel", len(await calls.call("cancel", client)), 0, "as the number of changes after the end")
+
     deleted = await calls.call("delete", client, "try/a")
     calls.require("delete", (deleted or 0) > second, f"returned revision {deleted} after {second}: it must grow")
     calls.equal("delete", await calls.call("delete", client, "try/a"), None, "for a key that did not exist")
@@ -209,15 +212,18 @@ async def try_tasks(calls: TrialCalls, make: Make) -> None:
     with calls.noting("submit"), suppress(Definite):  # a service may refuse the same id, or ignore it
         await client.submit(Task("try 1"))
     calls.equal("status", await _state(calls, client), "submitted", "as the state of a new task")
+
     claim = await calls.call("claim", client, "w1", [], "try 1")
     calls.equal("claim", (claim.task, claim.worker), ("try 1", "w1"), "as the task and its worker")
     calls.equal("status", await _state(calls, client), "claimed", "as the state of a claimed task")
     if calls.has("heartbeat"):
         await calls.call("heartbeat", client, claim)
+
     offered = await calls.call("offer", client, claim, "w2")
     stolen = await calls.call("steal", client, offered, "w3", [])
     for method, before, after in (("offer", claim, offered), ("steal", offered, stolen)):
         calls.require(method, after.epoch > before.epoch, f"returned epoch {after.epoch} after {before.epoch}")
+
     await calls.call("complete", client, stolen, 7)
     calls.equal("status", await _state(calls, client), "completed", "as the state of a completed task")
     await calls.call("submit", client, Task("try 2", timeout_s=TTL_S))
@@ -265,10 +271,10 @@ async def try_transactions(calls: TrialCalls, make: Make) -> None:
     key = f"{calls.key} a"
     other = f"{calls.key} b"
     parts = [["r", key, None], ["w", key, 1], ["append", other, 2], ["r", other, None]]
-    told = await calls.call("transact", client, parts)
-    calls.equal("transact", [*map(list, told)], [["r", key, None], *parts[1:3], ["r", other, [2]]], "for new keys")
-    told = await calls.call("transact", client, [["r", key, None], ["r", other, None]])
-    calls.equal("transact", [*map(list, told)], [["r", key, 1], ["r", other, [2]]], "after 1 and [2] were written")
+    result = await calls.call("transact", client, parts)
+    calls.equal("transact", [*map(list, result)], [["r", key, None], *parts[1:3], ["r", other, [2]]], "for new keys")
+    result = await calls.call("transact", client, [["r", key, None], ["r", other, None]])
+    calls.equal("transact", [*map(list, result)], [["r", key, 1], ["r", other, [2]]], "after 1 and [2] were written")
     await calls.call("close", client)
 
 
@@ -277,18 +283,21 @@ async def try_keyspace(calls: TrialCalls, make: Make) -> None:
     client = await calls.open(make)
     await _first_calls(calls, client)
     key = calls.key
-    after = f"{calls.key}!"
+    range_end = f"{calls.key}!"
     put = await calls.call("commit", client, [Compare(key, 0), Put(key, [1])])
     entry = Entry(key, [1], put.revision)
-    both = [Compare(key, put.revision), Range(key, after)]
-    read = await calls.call("commit", client, both)
+
+    compare_and_read = [Compare(key, put.revision), Range(key, range_end)]
+    read = await calls.call("commit", client, compare_and_read)
     calls.equal("commit", list(read.parts[1].entries), [entry], "for a range after [1] was put")
     calls.require("commit", read.revision >= put.revision, f"returned revision {read.revision} after {put.revision}")
     await calls.refuse("commit", client, [Compare(key, 0), Put(key, 2)], because="the key existed")
-    deleted = await calls.call("commit", client, [Delete(key, after)])
+
+    deleted = await calls.call("commit", client, [Delete(key, range_end)])
     calls.equal("commit", list(deleted.parts[0].entries), [entry], "as what was deleted")
     calls.require("commit", deleted.revision > put.revision, "returned no greater revision after a deletion")
-    calls.equal("commit", len((await calls.call("commit", client, [Range(key, after)])).parts[0].entries), 0, "then")
+    reread = await calls.call("commit", client, [Range(key, range_end)])
+    calls.equal("commit", len(reread.parts[0].entries), 0, "then")
     await calls.call("close", client)
 
 

@@ -29,8 +29,8 @@ class Following:
         self._clients: dict[str, Any] = {self._node: make(self._node)}
 
     def __getattr__(self, method: str) -> Any:
-        found = getattr(self._clients[self._node], method)
-        return found if method in STAYING else lambda *args: self._call(method, *args)
+        attribute = getattr(self._clients[self._node], method)
+        return attribute if method in STAYING else lambda *args: self._call(method, *args)
 
     async def close(self) -> None:
         """Close the client of each node."""
@@ -38,15 +38,16 @@ class Following:
             await client.close()
 
     async def _call(self, method: str, *args: Any) -> Any:
-        left = [node for node in self._nodes if node != self._node]
+        """Call a method. After NotLeader, go on to the named leader or else the next node, trying each node once."""
+        untried = [node for node in self._nodes if node != self._node]
         is_first = True
         while True:
             try:
                 result = await getattr(self._clients[self._node], method)(*args)
             except NotLeader as refusal:
-                if not left:
+                if not untried:
                     raise
-                left.remove(node := refusal.leader if refusal.leader in left else left[0])
+                untried.remove(node := refusal.leader if refusal.leader in untried else untried[0])
                 await self._go_to(node)
                 is_first = False
             else:

@@ -73,9 +73,9 @@ class ClientUnderTest:
         return facet
 
     async def settle(self, facet: Facet) -> None:
-        """Return when the same client gets replies again. By then it has sent again whatever it would send again.
+        """Wait until the client gets replies again, for at most `settle_s`. By then it has done any retries.
 
-        A client that does not connect again sends nothing any more, but it gets time for it.
+        A client that never reconnects sends nothing more, but it gets the full time to do so.
         """
         with suppress(TimeoutError):
             async with asyncio.timeout(self.settle_s):
@@ -108,7 +108,7 @@ class ClientUnderTest:
             How often the change arrived.
 
         Raises:
-            Broken: the change arrived more often, or the call said something else.
+            RuleBroken: the change arrived too often, or the call reported a wrong outcome.
         """
         await self.settle(facet)
         marked = self.proxy.marked
@@ -143,7 +143,7 @@ async def reply_lost_then_cut(subject: ClientUnderTest, invoke: Invoke, key: str
 
 
 async def reply_lost_then_gone(subject: ClientUnderTest, invoke: Invoke, key: str) -> int:
-    """The same, but then nobody listens any more. The refused connection does not prove that nothing was sent."""
+    """The reply is lost, and then nobody listens. A refused connection does not prove that nothing was sent."""
     facet, pending = await reply_lost(subject, invoke, key)
     await subject.proxy.stop()
     outcome = await subject.outcome(pending)
@@ -206,7 +206,7 @@ CHECKS_WITHOUT_COUNT: Final = (*CHECKS[:-1], request_lost_then_silence)
 
 
 async def request_lost(subject: ClientUnderTest, invoke: Invoke, key: str) -> tuple[Any, asyncio.Future[Any]]:
-    """Return a client and its request, which was sent and is lost, as all that the client sends after it."""
+    """Start a call whose request is lost, like all later ones. Return the client and the pending call."""
     facet = await subject.open()
     subject.proxy.lose(requests=True)
     pending = _started(invoke(facet, key))

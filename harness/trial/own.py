@@ -34,7 +34,7 @@ class OwnTrial:
         self._begin_ns = time.monotonic_ns()
 
     async def run(self, connect: Callable[[], Facet]) -> None:
-        """Send each operation on a key of its own. Raise Stopped if a call gets no answer."""
+        """Send each operation on a key of its own. Raise AnswerMissing if a call gets no answer."""
         keys = self._keys
         client = OwnClient(await self._calls.open(connect), keys.signatures)
         for f in dict.fromkeys((keys.first_f, *self._primitive.operations)):
@@ -58,8 +58,9 @@ class OwnTrial:
                 await self._send(client, self._keys.granting_fs[0], key)
 
     async def _send(self, client: OwnClient, f: str, key: Key, although: str = "") -> None:
-        """Make a call. A refusal is a mistake only if `although` says why."""
-        call = self._keys.call(f, key, "a", next(reversed(key.grants["a"]), None))
+        """Make a call. A refusal is a mistake only if `although` says why the call must succeed."""
+        latest_grant = next(reversed(key.grants["a"]), None)
+        call = self._keys.call(f, key, "a", latest_grant)
         self._record("invoke", call, call.value)
         with self._calls.noting(f, needed=True, although=although):
             try:

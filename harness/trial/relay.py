@@ -66,7 +66,7 @@ class Proxy(Relay):
         self._count_number = 0
 
     def lose(self, *, requests: bool = False, replies: bool = False) -> None:
-        """Lose these from now on, and forget what was seen before."""
+        """Choose whether requests and replies are dropped from now on, and reset the counts and the events."""
         self.lose_requests = requests
         self.lose_replies = replies
         self._passing = self.spare
@@ -80,7 +80,7 @@ class Proxy(Relay):
             first: number of the request with which losing begins, and from which on `requests` and `replies` are set.
         """
         data = text.encode()
-        # Base64 has three forms of a text, by its place. Characters at the ends also depend on what is around it.
+        # Base64 has three forms of a text, by its offset. The first and last characters depend on their neighbours.
         coded = [base64.b64encode(b"\0" * start + data)[(4 if start else 0) :].rstrip(b"=")[:-1] for start in range(3)]
         self._marks = (data, data.hex().encode(), *coded)
         self._first = first
@@ -94,21 +94,22 @@ class Proxy(Relay):
         self._count_number += 1
 
     def passing(self, connection: RelayedConnection, direction: Direction, data: bytes) -> bytes:
-        """Count a piece, and return what gets through."""
+        """Count a chunk of traffic, and return the bytes to forward: none if the chunk is dropped."""
         from_server = direction == "answers"
         if from_server:
             self._requests.pop(connection, None)
-            data = data.replace(*self._told)
+            data = data.replace(*self._told)  # the proxy's address in place of the server's
         else:
             self._count(self._requests[connection], data)
+
         if self.marked < self._first:
             return data
-        lost = self.lose_replies if from_server else self.lose_requests
-        if lost and self._passing:
+        is_dropped = self.lose_replies if from_server else self.lose_requests
+        if is_dropped and self._passing:
             self._passing -= 1
             return data
         (self.replies if from_server else self.requests).set()
-        return b"" if lost else data
+        return b"" if is_dropped else data
 
     def _count(self, request: _Request, data: bytes) -> None:
         """Count the request if the mark ends in this part of it."""

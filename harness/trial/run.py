@@ -94,7 +94,7 @@ def try_system(config: RunConfig, observer: Observer) -> Sequence[TrialCalls]:
 
 
 def promised(config: RunConfig) -> dict[Promise, str]:
-    """Return what a system promises, each with the change without which it cannot be tested, if any."""
+    """Return a system's promises, each with what the user must change to make it testable, if anything."""
     system = system_of(config)
     names = [*fitting_workloads(system), *(name for name in ON_REQUEST if name in system.facets)]
     changes = promises_of(system, config, names, {})
@@ -104,12 +104,13 @@ def promised(config: RunConfig) -> dict[Promise, str]:
 async def _try(
     cluster: Cluster, config: RunConfig, observer: Observer, watchdog: Watchdog
 ) -> Sequence[TrialCalls] | None:
-    """Return what was found; None if the system may have only one node."""
+    """Boot the cluster, and return the trials of its facets and of itself; None if it may support only one node."""
     try:
         async with asyncio.timeout(LIMIT_S):
             if not await _boot(cluster, observer):
                 return None
             watchdog.only_interrupt(BLOCK_S)
+
             node, answers = await _serving_node(cluster, config)
             clients = {name: partial(_client, name, cluster, config, node) for name in _facets_to_try(cluster)}
             tried = {name: TrialCalls(name, cluster.names, cluster.info) for name in clients}
@@ -119,6 +120,7 @@ async def _try(
                 await try_facet(calls, partial(Following, make, order, calls.followed), observer)
             for name, answered in answers.items():
                 note(tried[name], answered)
+
             observer.phase("losing requests and replies")
             await _prove([(calls, clients[name]) for name, calls in tried.items()], cluster, cluster.nodes[node])
             observer.phase("trying the cluster")
@@ -172,11 +174,11 @@ def _facets_to_try(cluster: Cluster) -> list[str]:
 
 
 def _client(name: str, cluster: Cluster, config: RunConfig, node: str, ip: str = "") -> Facet:
-    """Return a client of a node, or of what takes its place at this address."""
-    at = copy.copy(cluster)
+    """Return a client of a node. With `ip`, the client connects to that address, such as a proxy's, instead."""
+    view = copy.copy(cluster)
     if ip:
-        at.nodes = {**cluster.nodes, node: cast(Node, NodeAddress(node, ip, cluster.nodes[node].folder))}
-    return at.facet(name, node, config.options)
+        view.nodes = {**cluster.nodes, node: cast(Node, NodeAddress(node, ip, cluster.nodes[node].folder))}
+    return view.facet(name, node, config.options)
 
 
 async def try_facet(calls: TrialCalls, make: Callable[[], Any], observer: Observer) -> None:
@@ -201,7 +203,7 @@ async def try_facet(calls: TrialCalls, make: Callable[[], Any], observer: Observ
                 await trial(calls, connect)
         except UnknownTask as error:
             calls.note_mistake("claim", f"failed: {error}")
-        except (LookupError, TypeError, ValueError, AttributeError):  # a trial has taken the last result apart
+        except (LookupError, TypeError, ValueError, AttributeError):  # the trial could not unpack the last result
             what = f"returned a result of the wrong form. The method's contract is: {rule(calls.kind, calls.last)}"
             calls.note_mistake(calls.last, what)
     missing = [
@@ -226,7 +228,7 @@ async def _prove(tried: Sequence[tuple[TrialCalls, Make]], cluster: Cluster, nod
             await prove(calls, proxies, connect)
 
     opened = [(calls, make) for calls, make in tried if calls.kind in BUILT_IN and not calls.mistakes["open"]]
-    for alone, at_once in ((False, AT_ONCE), (True, 1)):  # a cluster changes its members one by one
+    for is_membership, at_once in ((False, AT_ONCE), (True, 1)):  # a cluster changes its members one by one
         proxies = Proxies(node, ports, at_once)
-        group = [entry for entry in opened if (entry[0].kind == "membership") is alone]
+        group = [entry for entry in opened if (entry[0].kind == "membership") is is_membership]
         await asyncio.gather(*(prove_facet(calls, make, proxies) for calls, make in group))

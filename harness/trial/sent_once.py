@@ -91,7 +91,7 @@ class SentOnceProof:
         """Do all checks.
 
         Raises:
-            Broken, Blocked: the client made a mistake.
+            RuleBroken, Blocked: the client made a mistake.
             Exception: nothing can be said about the client.
         """
         requests = await self._examine()
@@ -143,31 +143,30 @@ class SentOnceProof:
                 return False
             return await _is_made(subject, marker)
 
-    async def _check(self, check: Check, first: int, requests: int) -> int:
+    async def _check(self, check: Check, first_lost: int, request_count: int) -> int:
         """Do one check. Return whether the change was made.
 
         A mistake must be found twice: the client that asks for the change may have trouble with its connection, too.
 
         Args:
-            check: which one.
-            first: number of the request with which losing begins.
-            requests: how many the call needs.
+            first_lost: the number of the request with which losing begins.
+            request_count: how many requests the call needs.
 
         Raises:
-            Broken: the client broke a rule.
+            RuleBroken: the client broke a rule.
         """
         try:
-            return await self._check_once(check, first, requests)
+            return await self._check_once(check, first_lost, request_count)
         except RuleBroken as broken:
-            await self._check_once(check, first, requests)
+            await self._check_once(check, first_lost, request_count)
             raise Unprovable(f"the result was not repeatable: in only one of two attempts, the call {broken}") from None
 
-    async def _check_once(self, check: Check, first: int, requests: int) -> int:
+    async def _check_once(self, check: Check, first_lost: int, request_count: int) -> int:
         async with self._subject() as (subject, text):
             try:
-                return await check(subject, self._marked(subject, first), text)
+                return await check(subject, self._marked(subject, first_lost), text)
             except Resent as resent:
-                if 0 < resent.marked <= requests:
+                if 0 < resent.marked <= request_count:
                     raise
                 # The client may have made sure that the first request had no effect, before it sent a new one.
                 raise Unprovable(
@@ -175,25 +174,25 @@ class SentOnceProof:
                     "whether the client's retry was safe"
                 ) from None
 
-    def _marked(self, subject: ClientUnderTest, first: int) -> Invoke:
-        """Return a function that makes the change. Losing begins with this one of the requests that have its text."""
+    def _marked(self, subject: ClientUnderTest, first_lost: int) -> Invoke:
+        """Return a function that makes the change. Losing begins with the marked request number `first_lost`."""
 
         async def invoke(facet: Any, text: str) -> Any:
-            subject.proxy.mark(text, first)
+            subject.proxy.mark(text, first_lost)
             return await self.change.invoke(facet, text)
 
         return invoke
 
     @asynccontextmanager
     async def _subject(self) -> AsyncIterator[tuple[ClientUnderTest, str]]:
-        """Put clients behind a proxy, and prepare the change with this text. Undo it at the end."""
+        """Prepare a change, and yield a client behind a proxy with the change's marker. Then undo the change."""
         async with self.proxies.one() as proxy, asyncio.timeout(LIMIT_S):
-            other = self.connect(self.proxies.ip)
-            await other.open()
-            text = await self._prepared(other)
+            direct_client = self.connect(self.proxies.ip)
+            await direct_client.open()
+            text = await self._prepared(direct_client)
 
             async def arrivals(text: str) -> int:
-                return int(await self.change.made(other, text))
+                return int(await self.change.made(direct_client, text))
 
             try:
                 yield (
@@ -210,26 +209,26 @@ class SentOnceProof:
                 )
             finally:
                 async with asyncio.timeout(PATIENCE_S):
-                    await self.change.undo(other, text)
-                    await other.close()
+                    await self.change.undo(direct_client, text)
+                    await direct_client.close()
 
-    async def _prepared(self, other: Any) -> str:
+    async def _prepared(self, direct_client: Any) -> str:
         """Prepare the change for a new text whose key this node leads, and return the text."""
         for _ in range(KEYS_MAX):
             with suppress(NotLeader):
-                await self.change.prepare(other, text := self.change.text())
+                await self.change.prepare(direct_client, text := self.change.text())
                 return text
         raise Unprovable(f"the node is not the leader for any of the {KEYS_MAX} keys that were tried")
 
 
 async def _all(tries: Iterable[Awaitable[T]]) -> list[T]:
     """Return all results. If there are errors, raise the one that explains the others."""
-    found = await asyncio.gather(*tries, return_exceptions=True)
+    results = await asyncio.gather(*tries, return_exceptions=True)
     for kind in (Blocked, Resent, RuleBroken, BaseException):
-        for error in found:
+        for error in results:
             if isinstance(error, kind):
                 raise error
-    return cast(list[T], found)
+    return cast(list[T], results)
 
 
 async def _is_made(subject: ClientUnderTest, text: str) -> bool:

@@ -40,6 +40,7 @@ async def ask_all(kind: str, make: Callable[[str], Facet], nodes: Sequence[str],
 
 
 async def _ask(kind: str, make: Callable[[str], Facet], node: str, features: Features) -> BaseException | None:
+    """Make one change, or else a plain request, through a node. Return the exception; None if it succeeded."""
     changes = changes_of(kind, features)
     async with closing(make) as connect:
         try:

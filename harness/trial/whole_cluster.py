@@ -23,7 +23,7 @@ POLL_S: Final = 0.05
 
 
 async def try_cluster(cluster: Cluster, options: Mapping[str, Any], serving: str) -> TrialCalls:
-    """Return what was found. `serving` is a node that serves clients."""
+    """Try the nodes' status, their shared state, each admin action and a restart. `serving` serves clients."""
     calls = TrialCalls("cluster", cluster.names, cluster.info)
     calls.skipped += [doubt.text for doubt in cluster.doubts if doubt.is_always_shown]
     for name in cluster.names if cluster.has_status else ():
@@ -43,6 +43,7 @@ async def try_cluster(cluster: Cluster, options: Mapping[str, Any], serving: str
 
 
 async def _try_sharing(calls: TrialCalls, cluster: Cluster, options: Mapping[str, Any], serving: str) -> None:
+    """Check that two nodes share their state, rather than each forming a cluster of its own."""
     pair = [serving, *(name for name in cluster.names if name != serving)][:2]
     kind = facet_to_probe(cluster.system.facets)
     if kind is None or len(pair) < 2:
@@ -57,26 +58,30 @@ async def _try_sharing(calls: TrialCalls, cluster: Cluster, options: Mapping[str
 
 
 async def _try_restart(calls: TrialCalls, cluster: Cluster, name: str) -> None:
+    """Kill and restart a node's server, and note a mistake if it does not become ready again."""
     node = cluster.nodes[name]
-    ask = partial(cluster.why_silent, name)
-    if await ask():
+    why_silent = partial(cluster.why_silent, name)
+    if await why_silent():
         calls.skipped.append(f"restart: not tried, because {name} is not ready before it, either")
         return
+
     calls.mistakes["restart"] = []
     await node.signal(SIGKILL)
     while await node.state() != "dead":
         await asyncio.sleep(POLL_S)
+
     end_s = asyncio.get_running_loop().time() + RESTART_S
     try:
         await cluster.restart(name)
     except HarnessError as error:
         calls.note_mistake("restart", f"of {name} failed: {_why(error)}")
         return
-    while await ask() and await node.state() != "dead":
+
+    while await why_silent() and await node.state() != "dead":
         if asyncio.get_running_loop().time() >= end_s:
             break
         await asyncio.sleep(POLL_S)
-    for silence in (await silent_nodes(cluster, POLL_S, healed=False, asks={name: ask})).values():
+    for silence in (await silent_nodes(cluster, POLL_S, healed=False, asks={name: why_silent})).values():
         what = f"of {name} failed: its server is {silence.state}, and must start again with the same command and data"
         calls.note_mistake("restart", "\n".join([what, *silence.log]))
 
