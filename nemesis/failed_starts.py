@@ -44,15 +44,18 @@ class FailedStarts:
         self._clock = asyncio.get_running_loop().time
 
     async def play(self, wanted: Sequence[str] | None) -> None:
-        """Let each of these steps of a start fail once; with None, or if none of them comes, each step."""
-        usual = (await self._relays.report()).seen
+        """Restart the replicas until each `wanted` step of their start has failed once.
+
+        If `wanted` is None, or none of its steps occurs, let every step fail once.
+        """
+        routine = (await self._relays.report()).seen
         end_s = self._clock() + ROUNDS_S
         hits = 0
         while not self.is_complete and self._clock() < end_s:
             await self._restart(wanted)
             # The first request may open the first connection, or load a script. The other actions hit the usual work.
-            await self._relays.arm(START, self._names, wanted, spared=[*usual, *_LATER_CONNECTIONS])
-            if not await self._resumes(usual):
+            await self._relays.arm(START, self._names, wanted, spared=[*routine, *_LATER_CONNECTIONS])
+            if not await self._resumes(routine):
                 break
 
             earlier_hits = hits

@@ -167,17 +167,19 @@ async def send_bursts(
     """
     receivers = {name for _, name in tallies}
     counts = {link: FEW_PACKETS if link in few else burst.count for link in tallies}
-    targets: dict[tuple[str, int], list[str]] = {}
+    ips_by_sender_and_count: dict[tuple[str, int], list[str]] = {}
     for (source, name), count in counts.items():
-        targets.setdefault((source, count), []).append(ends[name].ip)
+        ips_by_sender_and_count.setdefault((source, count), []).append(ends[name].ip)
 
     await asyncio.gather(
-        *(ends[name].probes.send(ips, count=count, size=burst.size) for (name, count), ips in targets.items())
+        *(
+            ends[name].probes.send(ips, count=count, size=burst.size)
+            for (name, count), ips in ips_by_sender_and_count.items()
+        )
     )
     await asyncio.sleep(burst.wait_s)
-    arrivals_by_receiver = dict(
-        zip(receivers, await asyncio.gather(*(ends[name].probes.received() for name in receivers)), strict=True)
-    )
+    arrivals = await asyncio.gather(*(ends[name].probes.received() for name in receivers))
+    arrivals_by_receiver = dict(zip(receivers, arrivals, strict=True))
     for (source, name), tally in tallies.items():
         tally.add(counts[source, name], arrivals_by_receiver[name].get(ends[source].ip))
 

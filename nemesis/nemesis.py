@@ -282,7 +282,8 @@ class Nemesis:
                 names = list(self._nodes.nodes)
                 if leader is None and self._fallback:
                     leader = self._fallback.leader(episode)
-                self._ranks[episode] = dict(zip(names, sorted(names, key=lambda name: name != leader), strict=True))
+                leader_first = sorted(names, key=lambda name: name != leader)
+                self._ranks[episode] = dict(zip(names, leader_first, strict=True))
         return self._ranks[episode]
 
     async def _heal(self, number: int) -> dict[str, Any]:

@@ -203,11 +203,13 @@ def stages(sites: Mapping[str, Site], action: str, nth: int, salt: str) -> list[
     frequent = {name: site.visits for name, site in sites.items() if site.visits > RARE_VISITS_MAX}
     # A server that is still starting has no recent visits, so its earlier ones stand in.
     steady = {name: site.recent for name, site in sites.items() if site.recent} or frequent
+
     least_tested_first = sorted(
         steady, key=lambda name: (sites[name].hits, sites[name].visits, _tie_breaker(name, salt))
     )
     fewest_hits = sites[least_tested_first[0]].hits if least_tested_first else 0
     already_tested = {name for name, site in sites.items() if site.hits > fewest_hits and action in site.actions}
+
     rare = WaitPhase(
         RARE_STAGE_END,
         but=tuple(name for name in sites if name in steady or name in frequent or name in already_tested),
@@ -241,16 +243,23 @@ def awaited(
     # While frequent sites offer good untested crashes, a long wait is not worth its time; see SHORT_PERIOD_S.
     is_busy = any(map(_is_commit, frequent)) and not all(site.hits for site in frequent.values())
     period_s_max = SHORT_PERIOD_S if is_busy else PERIOD_S_MAX
+
     candidates: list[SweepPosition] = []
     for name, site in sites.items():
         is_worth_waiting = 0 < site.period_s <= period_s_max or (site.recent and _is_commit(name))
         if action in CRASHES and is_worth_waiting:
             candidates += _untested_positions(name, site, sides)
 
-    def rank(turn: SweepPosition) -> tuple[int, ...]:
+    def rank(position: SweepPosition) -> tuple[int, ...]:
         """Prefer earlier calls, then rare sites, then renames and truncations, then the preferred side."""
-        is_steady = sites[turn.site].visits > RARE_VISITS_MAX
-        return turn.nth, is_steady, not _is_commit(turn.site), sides.index(turn.is_after), _tie_breaker(turn.site, salt)
+        is_steady = sites[position.site].visits > RARE_VISITS_MAX
+        return (
+            position.nth,
+            is_steady,
+            not _is_commit(position.site),
+            sides.index(position.is_after),
+            _tie_breaker(position.site, salt),
+        )
 
     return min(candidates, key=rank, default=None)
 
@@ -455,21 +464,21 @@ class AtPoint:
 
         The other nodes tell which sites exist and were tested, but not what the targets are doing now.
         """
-        watched = await asyncio.gather(*(points.sites() for points in self._points.values()))
-        others = await asyncio.gather(*(points.sites() for points in self._other_points))
-        earlier = (
+        target_sites = await asyncio.gather(*(points.sites() for points in self._points.values()))
+        other_sites = await asyncio.gather(*(points.sites() for points in self._other_points))
+        without_recency = (
             {name: msgspec.structs.replace(site, recent=0, period_s=0.0) for name, site in other.items()}
-            for other in others
+            for other in other_sites
         )
-        return {name: site for name, site in summed([*watched, *earlier]).items() if self._may_hit(name)}
+        return {name: site for name, site in summed([*target_sites, *without_recency]).items() if self._may_hit(name)}
 
     def _choose_stages(self, sites: Mapping[str, Site]) -> list[WaitPhase]:
         """Return the stages of the wait, and decide whether the fault strikes before or after the call."""
         params = self._params
         salt = f"{params.hold_ms}"  # random for each fault, and the same in a replay
-        turn = awaited(sites, self._action, salt, self._sides) if self._during == "work" else None
-        if turn:
-            self._is_after = turn.is_after
+        position = awaited(sites, self._action, salt, self._sides) if self._during == "work" else None
+        if position:
+            self._is_after = position.is_after
         else:  # the sides alternate from hit to hit
             hits = sum(site.hits for site in sites.values())
             self._is_after = sorted(self._sides)[hits % len(self._sides)]
@@ -479,11 +488,11 @@ class AtPoint:
             rare = rare._replace(nth=params.nth, but=())
         elif self._during != "work" and not params.pattern:  # a pattern may leave fewer sites than nth
             rare = rare._replace(nth=params.nth)
-        elif turn:  # an extra stage waits for the periodic work, and postpones the others
-            site = turn.site
+        elif position:  # an extra stage waits for the periodic work, and postpones the others
+            site = position.site
             self._waits_s[site] = round(max(PERIODS * sites[site].period_s, params.within_s), 1)
-            first = WaitPhase(self._waits_s[site] / params.within_s, turn.nth, site)
-            return [first, *(stage._replace(until=first.until + stage.until) for stage in (rare, *later))]
+            periodic = WaitPhase(self._waits_s[site] / params.within_s, position.nth, site)
+            return [periodic, *(stage._replace(until=periodic.until + stage.until) for stage in (rare, *later))]
         return [rare, *later]
 
     def _armed_action(self) -> str:

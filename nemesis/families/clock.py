@@ -185,13 +185,14 @@ class ClockFault:
         A lost skew is reported only after the clocks are restored, so that the error leaves no node with a wrong time.
         """
         nodes = self._cluster.nodes
-        last = await self._read_clocks()
+        last_readings = await self._read_clocks()
         for _ in range(LAST_POLLS):
-            lost = self._lost_skews(last) if self._verified else []  # a skew that never came is reported already
+            # A skew that never took effect has been reported already.
+            lost = self._lost_skews(last_readings) if self._verified else []
             if not lost:
                 break
             await asyncio.sleep(measure.PAUSE_S)  # a server that was just started is not skewed at once
-            last = await self._read_clocks()
+            last_readings = await self._read_clocks()
 
         self._verified = False
         self._losses += lost
@@ -201,7 +202,7 @@ class ClockFault:
         self._losses = []
         if lost:
             raise measure.FaultLost(f"the clock skew was lost before the fault was healed: {'; '.join(lost)}", HINT)
-        return {"last_ms": _offsets(last, self._params.clocks[0])} | evidence
+        return {"last_ms": _offsets(last_readings, self._params.clocks[0])} | evidence
 
     async def _measure(self, *, skewed: bool) -> dict[str, Any]:
         """Poll until the servers' clocks are skewed as planned, or else restored, and return their offsets.
@@ -255,12 +256,12 @@ class ClockFault:
         read = await asyncio.gather(*(self._cluster.nodes[name].clock.read() for name in self._targets))
         return dict(zip(self._targets, read, strict=True))
 
-    def _lost_skews(self, last: Mapping[str, Sequence[ProcessClocks]]) -> list[str]:
+    def _lost_skews(self, readings: Mapping[str, Sequence[ProcessClocks]]) -> list[str]:
         """Return a message for each process whose clock no longer has the planned skew."""
-        problems = [objection for name, clocks in last.items() for objection in _mismatches(name, clocks)]
+        problems = [objection for name, clocks in readings.items() for objection in _mismatches(name, clocks)]
         return problems + [
             f"process {clocks.pid} of {name} no longer has a skewed clock"
-            for name, processes in last.items()
+            for name, processes in readings.items()
             for clocks in processes
             if not self._has_planned_skew(clocks)
         ]

@@ -153,7 +153,7 @@ class DiskFault(Combining):
         return evidence | await restart_dead(self._cluster, self._left_alone())
 
     def _left_alone(self) -> list[str]:
-        """Return the target nodes whose servers no other fault has stopped or killed. That fault brings them back."""
+        """Return the target nodes, without those whose servers another fault has stopped and will bring back."""
         others = [neighbour for neighbour in self.neighbours() if "servers" in neighbour.family.resources]
         return [name for name in self._targets if not any(name in other.nodes for other in others)]
 

@@ -130,15 +130,19 @@ class LagFault(CrashPoint):
         loop = asyncio.get_running_loop()
         await self._until_it_serves()  # or the calls of its start would be taken for those of the catch-up
         await self._points[self._name].watch(params.watched())
-        before = summed(await asyncio.gather(*(points.sites() for points in self._other_points)))
+        sites_before = summed(await asyncio.gather(*(points.sites() for points in self._other_points)))
+
         await self._pause.inject()
         await self._pause.verify()
         start_s = loop.time()
         await asyncio.gather(asyncio.sleep(self._behind_s), self._fill_log())
         self._evidence["paused_s"] = round(loop.time() - start_s, 1)
-        now = summed(await asyncio.gather(*(points.sites() for points in self._other_points)))
+
+        sites_after = summed(await asyncio.gather(*(points.sites() for points in self._other_points)))
         routine_sites = tuple(
-            name for name, site in now.items() if name not in before or site.visits > before[name].visits
+            name
+            for name, site in sites_after.items()
+            if name not in sites_before or site.visits > sites_before[name].visits
         )
         # With `after`, counting starts at the first site that is not routine. The second stage lasts for the rest of
         # the wait.

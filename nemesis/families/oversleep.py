@@ -95,6 +95,7 @@ def next_function(traces: Sequence[Set[str]], followers: Set[str], hits: Mapping
     leader_only = sorted(name for name in run_by_leader - followers if all(name in trace for trace in traces))
     if not leader_only:
         return ""
+
     fewest_hits = min(hits.get(name, 0) for name in leader_only)
     candidates = [name for name in leader_only if hits.get(name, 0) == fewest_hits]
     follower_methods = Counter(filter(None, map(_receiver, followers - run_by_leader)))
@@ -168,7 +169,7 @@ class Oversleep:
             site = await self._trace_and_choose()
             if site:
                 return site
-            # Tracing slows the leader down, which may cost it its office.
+            # Tracing slows the leader down, which may cost it the leadership.
             if await self._names_successor(self._others):
                 raise Definite(f"{self._target} does not lead after the tracing; a narrower `pattern` disturbs it less")
             if loop.time() >= deadline_s:
@@ -190,9 +191,8 @@ class Oversleep:
         await every((points.disarm() for points in self._points.values()), "could not stop tracing the servers")
         follower_sites = summed([await self._points[name].sites() for name in self._others])
         hits = {name: site.hits for name, site in summed([leader_sites, follower_sites]).items()}
-        return next_function(
-            traces, {name for name, site in follower_sites.items() if site.recent}, hits, self._params.seed
-        )
+        run_by_followers = {name for name, site in follower_sites.items() if site.recent}
+        return next_function(traces, run_by_followers, hits, self._params.seed)
 
     async def _replace_leader(self) -> None:
         """Isolate the leader until another node leads, then wait for it to learn of its successor.

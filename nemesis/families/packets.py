@@ -108,16 +108,19 @@ class PacketFault(Combining):
             return objections(tallies, lambda _, tally: tally.shaped(params, burst.spread_ms))
 
         polls = await until(find_mismatches, "the fault did not take effect on test packets between the nodes", HINT)
+
         counts = {
-            name: (await self._nodes[name].packets.shaped()).links for name, senders in self._senders.items() if senders
+            receiver: (await self._nodes[receiver].packets.shaped()).links
+            for receiver, senders in self._senders.items()
+            if senders
         }
         cut_links = [
-            (source, name)
-            for name, senders in self._senders.items()
-            for source in senders
-            if (source, name) not in tallies
+            (sender, receiver)
+            for receiver, senders in self._senders.items()
+            for sender in senders
+            if (sender, receiver) not in tallies
         ]
-        unshaped = sorted(name for source, name in cut_links if self._nodes[source].ip not in counts[name])
+        unshaped = sorted(receiver for sender, receiver in cut_links if self._nodes[sender].ip not in counts[receiver])
         if unshaped:
             raise FaultError(f"{unshaped[0]} has no packet-shaping rule for a link that a partition has cut", HINT)
 
@@ -133,8 +136,8 @@ class PacketFault(Combining):
         )
 
         async def leftovers() -> list[str]:
-            left = {name: (await node.packets.shaped()).rules for name, node in self._nodes.items()}
-            return [f"{name} still has packet-shaping rules" for name, rules in left.items() if rules]
+            rules_by_node = {name: (await node.packets.shaped()).rules for name, node in self._nodes.items()}
+            return [f"{name} still has packet-shaping rules" for name, rules in rules_by_node.items() if rules]
 
         return await wait_healed(self._nodes, self._links(), self._params, leftovers)
 
@@ -142,9 +145,9 @@ class PacketFault(Combining):
         """Return the affected links that test packets can measure: those that no active partition has cut."""
         cut = cut_by(self.neighbours())
         return [
-            (source, name)
-            for name, senders in self._senders.items()
-            for source in sorted(senders.difference(cut.get(name, ())))
+            (sender, receiver)
+            for receiver, senders in self._senders.items()
+            for sender in sorted(senders.difference(cut.get(receiver, ())))
         ]
 
 

@@ -134,18 +134,18 @@ async def measure_links(
     An open link may also delay or lose packets, so one arrival at any time is enough for it.
     """
     names = {node.ip: name for name, node in nodes.items()}
-    opened: dict[str, set[str]] = {name: set() for name in nodes}
+    ever_heard: dict[str, set[str]] = {name: set() for name in nodes}
     drops: dict[str, dict[str, int]] = {}
 
     async def check_receiver(name: str) -> list[str]:
         """Return how the packets that one node has received and dropped contradict `cut`."""
         blocked = cut.get(name, frozenset())
         heard = {names[ip] for ip in await nodes[name].probes.received() if ip in names}
-        opened[name] |= heard - blocked
+        ever_heard[name] |= heard - blocked
         # Once every cut link has counted a drop, the firewall's counters need not be read again.
         if name not in drops or {source for source, count in drops[name].items() if count} != blocked:
             drops[name] = {names[ip]: count for ip, count in (await nodes[name].links.dropped()).items() if ip in names}
-        return _mismatches(name, heard | opened[name], drops[name], blocked, nodes.keys() - {name})
+        return _mismatches(name, heard | ever_heard[name], drops[name], blocked, nodes.keys() - {name})
 
     async def find_mismatches() -> list[str]:
         await _concurrently(node.probes.send([ip for ip in names if ip != node.ip]) for node in nodes.values())
@@ -185,17 +185,17 @@ def _mismatches(
 
 def _describe(fault: FaultWindow) -> str:
     """Describe a partition for reports: `into halves: n1 n3 | n2 n4 n5`, or the blocked links if it has no sides."""
-    sides: dict[frozenset[str], list[str]] = {}
+    nodes_by_unheard: dict[frozenset[str], list[str]] = {}
     unheard = fault.links("unheard")
     for node, sources in sorted(unheard.items()):
-        sides.setdefault(sources, []).append(node)
+        nodes_by_unheard.setdefault(sources, []).append(node)
     # The partition has clean sides if each group is cut off from exactly the nodes outside it.
-    if all(sources == unheard.keys() - side for sources, side in sides.items()):
-        where = " | ".join(" ".join(side) for side in sorted(sides.values(), key=len))
+    if all(sources == unheard.keys() - side for sources, side in nodes_by_unheard.items()):
+        where = " | ".join(" ".join(side) for side in sorted(nodes_by_unheard.values(), key=len))
     else:
         where = "; ".join(
             f"{' '.join(side)} {'does' if len(side) == 1 else 'do'} not hear {' '.join(sorted(sources))}"
-            for sources, side in sides.items()
+            for sources, side in nodes_by_unheard.items()
         )
     heal = f"{plain(fault.params['heal'])} heal" if fault.params.get("heal") else ""
     return sentences.joined(sentences.listing(fault, but=("heal", "unheard", "shares"), where=where or None), heal)

@@ -177,8 +177,8 @@ class ProcessFault:
         """
         for crash_loop in self._crash_loops:
             crash_loop.cancel()
-        ends = await asyncio.gather(*self._crash_loops, return_exceptions=True)
-        failed = [end for end in ends if isinstance(end, Exception)]
+        loop_results = await asyncio.gather(*self._crash_loops, return_exceptions=True)
+        errors = [result for result in loop_results if isinstance(result, Exception)]
         rounds = await self._cycle_counts()
         if self._params.share:
             await every(
@@ -193,17 +193,17 @@ class ProcessFault:
                 (self._nodes[name].memory.unlimit() for name in self._targets), "could not remove the memory limit"
             )
 
-        before = await states(self._nodes, self._targets)
+        states_before = await states(self._nodes, self._targets)
         # A server that has survived a limit of its memory may fail of it at any later time.
         # Recording a log's size ends the part in which panics are excused, so only dead servers get that.
-        evidence = await self._log_sizes([name for name in self._targets if before[name] == "dead"])
+        evidence = await self._log_sizes([name for name in self._targets if states_before[name] == "dead"])
         evidence |= await restart_dead(self._cluster, self._targets)
         self._crash_loops = []
-        if failed:
-            raise FaultLost(f"the crash loop ended early: {failed[0]}", "look at these nodes' logs") from failed[0]
+        if errors:
+            raise FaultLost(f"the crash loop ended early: {errors[0]}", "look at these nodes' logs") from errors[0]
 
         if self._params.action == "memory":
-            evidence["became"] = before
+            evidence["became"] = states_before
         if rounds:
             evidence["rounds"] = rounds
         return evidence

@@ -81,10 +81,10 @@ class RollingRestart:
         leader = await self._cluster.leader()
         # The present leader goes last, so that it leads the catch-up and is among the nodes that end afterwards.
         order = sorted(self._params.order, key=lambda name: name == leader)
-        minority = (len(order) - 1) // 2
+        minority_size = (len(order) - 1) // 2
         successor = order[0]
-        behind = order[1 : 1 + minority]
-        self._killed_last = order[-minority:]
+        behind = order[1 : 1 + minority_size]
+        self._killed_last = order[-minority_size:]
 
         # Only one of the minority goes first, so that a larger cluster commits writes while the successor is down.
         for name in (behind[0], successor):
@@ -99,7 +99,7 @@ class RollingRestart:
 
         await self._kill(self._killed_last)
         await restart_dead(self._cluster, behind)
-        await self._let_serve(order[:-minority])
+        await self._let_serve(order[:-minority_size])
 
         details = {
             "nodes": self._killed,

@@ -118,6 +118,7 @@ class AtStatements:
             report = await self._relays.report()
         elif report.seen or not report.has_unparsed:  # skip the sweep only if all traffic so far was unreadable
             report = await self._sweep(report, end_s)
+
         if report.has_unparsed and self._action != START:
             kind, fallback = self._query_fault()
             self._fallback = fallback
@@ -171,7 +172,7 @@ class AtStatements:
         return revived
 
     async def _sweep(self, report: StatementReport, end_s: float) -> StatementReport:
-        """Hit statements until that time, and then only those that are still owed a hit."""
+        """Hit statements until `end_s`, and then only those that are still owed a hit."""
         wanted = self._selected(report)
         while True:
             await self._arm(wanted)
@@ -198,9 +199,10 @@ class AtStatements:
         return [name for name, seen in report.seen.items() if seen.can_conflict or self._action != "conflict"]
 
     def _selected(self, report: StatementReport) -> Sequence[str] | None:
-        """Return the statements to hit; None for all. A fix often replaces the statement that its regression names.
+        """Return the statements to hit; None for all.
 
-        So if none of the named statements has been seen, all are hit. Otherwise a regression test would pass untested.
+        If none of the named statements has been seen, all are hit: a fix often replaces the statement that its
+        regression test names, and that test would otherwise pass without a fault.
         """
         names = self._params.statements
         return None if report.seen.keys().isdisjoint(names) else names
@@ -212,11 +214,15 @@ class AtStatements:
         owed = []
         for name in self._fitting(report):
             seen = report.seen[name]
-            idle_s = [] if self._action in seen.actions else [seen.idle_s]
+            # For each hit that is still owed, how long ago the statement was last seen.
+            unhit_idle_s = [] if self._action in seen.actions else [seen.idle_s]
             if self._action == "silence":  # it hits each statement on each replica
-                idle_s = [seconds for source, seconds in seen.idle_s_of.items() if (source, name) not in report.hits]
+                unhit_idle_s = [
+                    seconds for source, seconds in seen.idle_s_of.items() if (source, name) not in report.hits
+                ]
+
             patience_s = HANDLER_RECENT_S if seen.spared >= HANDLER_VISITS else RECENT_S + seen.gap_s
-            is_expected = idle_s and min(*idle_s, since_restart_s) < patience_s
+            is_expected = unhit_idle_s and min(*unhit_idle_s, since_restart_s) < patience_s
             if name in wanted and is_expected:
                 owed.append(name)
         return owed

@@ -39,13 +39,13 @@ def roles(nodes: Sequence[str]) -> dict[str, Sequence[str]]:
     "old-side" and "new-side" are minorities, each of which forms a majority with "pivot". A scenario written for three
     nodes therefore also works on five. In smaller clusters, one node has several roles.
     """
-    side = max(1, (len(nodes) - 1) // 2)
+    minority_size = max(1, (len(nodes) - 1) // 2)
     return {
         "old-leader": nodes[:1],
-        "old-side": nodes[:side],
-        "pivot": nodes[side:-side] or nodes[-1:],
-        "middle": nodes[side : side + 1] or nodes[-1:],
-        "new-side": nodes[-side:],
+        "old-side": nodes[:minority_size],
+        "pivot": nodes[minority_size:-minority_size] or nodes[-1:],
+        "middle": nodes[minority_size : minority_size + 1] or nodes[-1:],
+        "new-side": nodes[-minority_size:],
         "follower": nodes[-1:],
     }
 
