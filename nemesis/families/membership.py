@@ -119,7 +119,7 @@ class MembershipFault:
 
         def mismatch_of(name: str, members: frozenset[str] | BaseException) -> str:
             if isinstance(members, BaseException):
-                return f"{name} does not report its members: {members or type(members).__name__}"
+                return f"{name} does not report its members: {str(members) or type(members).__name__}"
             known = members & nodes.keys()  # clients may add members that are not nodes
             return "" if known == wanted else f"{name} reports the members {', '.join(sorted(known))}"
 
