@@ -24,7 +24,7 @@ class _Appends(NamedTuple):
     """All appends, in their order.
 
     Attributes:
-        number, key: int64[appends], as in Parts.
+        number, key: int64[appends], as in MicroOperations.
         places: for each list, by element, the place of the append here.
         is_last: bool[appends], whether the transaction appended nothing more to this list.
         previous: int64[appends], the place of the transaction's append to this list before it; -1: there is none.
@@ -45,10 +45,10 @@ class _Reads(NamedTuple):
     A transaction can see several versions only at levels that allow this. Otherwise its first read counts.
 
     Attributes:
-        number, key: int64[reads], as in Parts.
+        number, key: int64[reads], as in MicroOperations.
         versions: what each saw.
         is_update: bool[reads], whether the transaction also appended to the list.
-        part: int64[reads], the place in Parts.
+        part: int64[reads], the place in MicroOperations.
     """
 
     number: Numbers
@@ -221,7 +221,7 @@ def _seen(
 
     Args:
         number, key: identify the transaction and the list.
-        parts: its parts on that list: the place in Parts, whether it is a read, and the value.
+        parts: its parts on that list: the place in MicroOperations, whether it is a read, and the value.
         facts: take the findings.
         is_repeatable: the level lets it see a single version, so only the first one is returned.
     """

@@ -24,7 +24,7 @@ class _Table(NamedTuple):
     """All parts, sorted by transaction and key, and the versions that they saw or wrote.
 
     Attributes:
-        number, key: int64[parts], as in Parts.
+        number, key: int64[parts], as in MicroOperations.
         is_read: bool[parts].
         version: int64[parts].
         key_of: int64[versions], the key of each version.
@@ -32,7 +32,7 @@ class _Table(NamedTuple):
         values: hashable.
         writer: int64[versions]; -1: no transaction here.
         is_initial: bool[versions].
-        part: int64[parts], the place in Parts.
+        part: int64[parts], the place in MicroOperations.
     """
 
     number: Numbers

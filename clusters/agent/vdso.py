@@ -94,7 +94,7 @@ class VdsoImage:
         """Return the vDSO of this process. Every process has the same one.
 
         Raises:
-            AgentRefusal: clocks cannot be skewed on this machine, or see Image.
+            AgentRefusal: clocks cannot be skewed on this machine, or see VdsoImage.
         """
         architecture = architectures.own()
         with open("/proc/self/mem", "rb") as memory:

@@ -42,7 +42,7 @@ PIECE_BYTES: Final = 1 << 16
 FRAME_BYTES_MAX: Final = 1 << 30
 """What is longer is not a message. One entry holds all requests that came during a flush, so it can be long."""
 ENTRIES_BYTES_MAX: Final = 8 << 20
-"""An AppendEntries has as many entries as fit into this, and one at least. The leader notices, and sends the others."""
+"""An AppendEntries ends with the entry that crosses this size. The leader notices, and sends the others."""
 
 _HEAD: Final = struct.Struct("<IB")
 """The number of bytes after the length, and the kind."""

@@ -52,7 +52,7 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
         requests: what the holders in its shrunk script send, such as "late release".
         faults: the fault families of its shrunk case.
         life_cycle: the late call that a case of release 0.6.0 names, such as "release when finished".
-        message, place: as in Traits. They identify a crash, whatever has led to it.
+        message, place: as in AnomalyTraits. They identify a crash, whatever has led to it.
         published: the name of a published bug. That bug's signature then decides which anomalies belong to it.
     """
 

@@ -130,7 +130,7 @@ class ClientUnderTest:
 Check = Callable[[ClientUnderTest, Invoke, str], Awaitable[int]]
 """Loses something of a call, and returns how often its change arrived. The text is the key for `invoke`.
 
-Raises Broken if the client broke a rule.
+Raises RuleBroken if the client broke a rule.
 """
 
 

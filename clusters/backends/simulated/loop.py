@@ -69,7 +69,7 @@ class SimulatedLoop(Agenda, asyncio.SelectorEventLoop):  # type: ignore[misc]  #
     def close(self) -> None:
         super().close()
         if any(process.is_watched for process in self._owners):
-            gc.unfreeze()  # see Process.end
+            gc.unfreeze()  # see SimulatedProcess.end
             gc.collect()  # Python would never do so by itself, because each freeze resets its counters
 
     def wake(self) -> None:

@@ -1,8 +1,8 @@
 """The first calls of each facet: a short sequence that exercises a client on a healthy cluster.
 
-The boot of a described system and `kingslayer try` both make these calls, each with its own Caller. A boot rejects only
-mistakes in the description: any other wrong result may be a bug of the server, which the checkers must judge.
-`try` checks every result, and then makes further calls.
+The boot of a described system and `kingslayer try` both make these calls, each with its own FacetCaller. A boot
+rejects only mistakes in the description: any other wrong result may be a bug of the server, which the checkers must
+judge. `try` checks every result, and then makes further calls.
 
 A run follows the boot, so these calls change only keys of their own. They only read state that all clients share: the
 revision, the members and the queue.

@@ -60,7 +60,7 @@ class RedlockLock(PolledLock):
         Otherwise the key is deleted again.
 
         Raises:
-            Held: another client holds it.
+            LockTaken: another client holds it.
             Indefinite: the servers that did not answer could make a majority, and may keep the key.
         """
         grant_id = secrets.token_hex(8)

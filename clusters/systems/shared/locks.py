@@ -34,5 +34,5 @@ class PolledLock(ABC):
         """Take the lock if it is free.
 
         Raises:
-            Held: another client holds it.
+            LockTaken: another client holds it.
         """

@@ -100,6 +100,6 @@ class Connection:
         """Add the member with the line `joining`, or remove the number `leaving`, if the members have this version.
 
         Raises:
-            Definite, Indefinite: see Session.call.
+            Definite, Indefinite: see ZooKeeperSession.call.
         """
         await (await self.connected()).call(Reconfig(joining, leaving, None, version))

@@ -72,7 +72,7 @@ class Sessions(Connection):
             wait: wait until the node can be created.
 
         Raises:
-            Held: the node exists, and `wait` is false.
+            LockTaken: the node exists, and `wait` is false.
         """
         id_, session = await self.begin(ttl_s)
         try:

@@ -97,7 +97,7 @@ def read_toml(path: Path, kind: type[T]) -> T:
 
 
 def series_of(night: Night, path: Path) -> list[SeedSeries]:
-    """Expand the [[runs]] tables into one Series for each combination of system, workload and faults.
+    """Expand the [[runs]] tables into one SeedSeries for each combination of system, workload and faults.
 
     Raises:
         UsageError: a key, a name or a version is unknown, or a series is there twice.

@@ -154,7 +154,7 @@ class PoolTrials:
 
         Raises:
             Interrupted: it was interrupted.
-            GaveUp: none of the first runs could be judged.
+            SearchAborted: none of the first runs could be judged.
         """
         configs = [self._next_config(case) for case in cases]
         for outcome in self._pool.in_order(configs, self._budget.start_s + self._budget.seconds):
