@@ -48,8 +48,10 @@ def listing(fault: FaultWindow, *more: str, but: Collection[str] = (), where: st
     if where is None:
         where = plain(params.get("nodes"))
     targets = ": ".join(filter(None, (" ".join(head), where)))
-    rest = (f"{name.replace('_', ' ')} {plain(item)}" for name, item in params.items() if name not in {*_COMMON, *but})
-    return joined(targets, moment(params), *rest, *more, plain(params.get("note")))
+    other_params = (
+        f"{name.replace('_', ' ')} {plain(item)}" for name, item in params.items() if name not in {*_COMMON, *but}
+    )
+    return joined(targets, moment(params), *other_params, *more, plain(params.get("note")))
 
 
 def measured(evidence: Any) -> str:

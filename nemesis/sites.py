@@ -138,11 +138,10 @@ class Sites:
 
         # The first stage waits at all sites except `but`. The next, if any, names one steady site. The last one takes
         # any site; it is dropped, because the caller has a fallback of its own.
-        rare, *steady, _ = stages(known, action, nth=1, salt=salt)
-        due = tuple(name for name in known if name not in rare.but)
-        return SiteChoice(
-            due, tuple(name for name in self._visits if name not in due), steady[0].site if steady else ""
-        )
+        rare_stage, *steady_stages, _ = stages(known, action, nth=1, salt=salt)
+        rare_sites = tuple(name for name in known if name not in rare_stage.but)
+        other_sites = tuple(name for name in self._visits if name not in rare_sites)
+        return SiteChoice(rare_sites, other_sites, steady_stages[0].site if steady_stages else "")
 
     def never_hit(self, cancels: Iterable[bool]) -> list[str]:
         """Return the code locations at which a fault could have been injected but never was, the rarest first.

@@ -10,7 +10,7 @@ from kingslayer.primitives.registry import every
 
 
 def ranked(entries: Iterable[str]) -> list[str]:
-    """Return the workloads that a scenario's list of traits and workloads means, each at its first place."""
+    """Expand the traits in a scenario's list into workloads. Keep the order, and drop duplicates."""
     names = []
     for entry in entries:
         if entry in list(Trait):
@@ -26,6 +26,7 @@ def unranked() -> list[str]:
 
 
 def _of_trait(trait: Trait) -> list[str]:
+    """Return the built-in workloads that have a trait, ordered by the rank of their primitives."""
     names = []
     for primitive in sorted(BUILT_IN.values(), key=lambda primitive: primitive.rank):
         if trait in primitive.traits:

@@ -273,6 +273,7 @@ class _Source(Source):
         return fault.call(now_s)
 
     def _skip_the_rest(self) -> None:
+        """Cancel the faults that have not begun, and let the injected ones skip their wait for a write."""
         for fault in self._faults:
             if fault.state == "planned":
                 fault.state = "done"
@@ -293,9 +294,9 @@ class _Source(Source):
 
     def _set_clock(self, planned_s: float, context: Context) -> None:
         """Move the whole schedule, so that this planned time is now."""
-        start_ns = self._start_ns
+        old_start_ns = self._start_ns
         self._start_ns = context.time_ns - int(planned_s * SECOND_NS)
-        self._gates.delay_s += (self._start_ns - start_ns) / SECOND_NS
+        self._gates.delay_s += (self._start_ns - old_start_ns) / SECOND_NS
 
     def _ended(self, fault: _FaultProgress, outcome: EventType) -> None:
         """Advance a fault whose call has completed, and tell the run about its progress through the gates."""

@@ -146,9 +146,9 @@ def _fixed(
                 HINT,
             )
 
-    faults = partial(fixed_steps, path, tables.fault, nodes, RUN_S_MAX, random)
+    draw_episode = partial(fixed_steps, path, tables.fault, nodes, RUN_S_MAX, random)
     # The last episode gets its rest before the time limit, too.
-    steps = repeated(faults, episode.first, episode.rest, time_limit_s - episode.rest)
+    steps = repeated(draw_episode, episode.first, episode.rest, time_limit_s - episode.rest)
     end_s = max(step.stop_s for step in steps)
     if end_s > latest_s:
         message = f"{path}: the first episode ends at {end_s:g} s, which is too late for a run of {time_limit_s:g} s"
@@ -210,11 +210,12 @@ def _phases(
             "give a longer --time-limit, or remove `seconds` from one phase so that it takes the remaining time",
         )
 
-    rest_s = (time_limit_s - explicit_s) / max(1, sum(table.seconds is None for table in tables))
+    phases_without_length = sum(table.seconds is None for table in tables)
+    default_length_s = (time_limit_s - explicit_s) / max(1, phases_without_length)
     start_s = 0.0
     phases = []
     for number, table in enumerate(tables, 1):
-        stop_s = start_s + (rest_s if table.seconds is None else table.seconds)
+        stop_s = start_s + (default_length_s if table.seconds is None else table.seconds)
         try:
             phase = _phase(table, start_s, stop_s, interval_s, every)
             plan([phase], [], nodes, Random(0))  # noqa: S311 - only to find mistakes of this phase

@@ -59,15 +59,15 @@ def tells_nodes_apart(lines: Lines) -> bool:
 
 
 def line_of(step: Step, nodes: int) -> str:
-    """Return a planned fault as the step of a script."""
+    """Format a planned fault as a script's line, such as `kill leader lasts=5`, for a cluster of `nodes` nodes."""
     family = FAMILIES[step.kind]
     params = {name: value for name, value in step.params.items() if name not in _OF_NODES}
     target = params.pop(_target_field(family), "")
     first_nodes = [*step.params.get("nodes", step.params.get("order", ()))][:1]
-    is_first_rank = target == "one" and step.episode and first_nodes == ["n1"]
+    hits_episode_leader = target == "one" and step.episode and first_nodes == ["n1"]
     if target and nodes == 1:
         target = "all"
-    elif target == "isolate-leader" or is_first_rank:
+    elif target == "isolate-leader" or hits_episode_leader:
         target = LEADER
 
     lasts_s = round(step.when.lasts_s if step.when else step.stop_s - step.start_s, 2)
@@ -78,12 +78,14 @@ def line_of(step: Step, nodes: int) -> str:
 
 
 def _table_of(line: str, start_s: float, nodes: Sequence[str], random: Random) -> FaultTable:
+    """Parse a script's line, such as `partition halves lasts=5`, into a [[fault]] table."""
     name, *words = line.split()
     if name not in FAMILIES:
         hint = f"write a request as `ACTOR: OPERATION`, a wait as `wait until MOMENT`, or one of {', '.join(FAMILIES)}"
         raise UsageError(f"unknown fault {name!r}", hint)
     family = FAMILIES[name]
     family.check_count(len(nodes))
+
     target = " ".join(word for word in words if "=" not in word)
     pairs = (word.split("=", 1) for word in words if "=" in word)
     arguments = {key: _value_of(text) for key, text in pairs}
@@ -97,22 +99,23 @@ def _table_of(line: str, start_s: float, nodes: Sequence[str], random: Random) -
     return FaultTable(kind=name, at=start_s, lasts=lasts_s, params=params, episode=1)
 
 
-def _target_params(family: Family, target: str, nodes: int) -> dict[str, str]:
+def _target_params(family: Family, target: str, node_count: int) -> dict[str, str]:
+    """Return the parameter for a script's target word: "leader" gives a partition {"shape": "isolate-leader"}."""
     field = _target_field(family)
     if not field:
         if target:
             raise UsageError(f"{family.name} has no target", f"remove {target!r}")
         return {}
 
-    values: dict[str, str] = {name: name for name in sizes(nodes)}
+    value_by_target: dict[str, str] = {name: name for name in sizes(node_count)}
     if field == "shape":
-        values = {LEADER: "isolate-leader"} | {name: name for name in get_args(Shape)}
+        value_by_target = {LEADER: "isolate-leader"} | {name: name for name in get_args(Shape)}
     if family.name == "packets":
-        values["all"] = "all"
-    if target not in values:
-        what = f"unknown target {target!r}" if target else "the fault needs a target"
-        raise UsageError(what, f"choose one of {', '.join(values)}")
-    return {field: values[target]}
+        value_by_target["all"] = "all"
+    if target not in value_by_target:
+        message = f"unknown target {target!r}" if target else "the fault needs a target"
+        raise UsageError(message, f"choose one of {', '.join(value_by_target)}")
+    return {field: value_by_target[target]}
 
 
 def _target_field(family: Family) -> str:
@@ -121,11 +124,13 @@ def _target_field(family: Family) -> str:
 
 
 def _usual_s(family: Family, target: str) -> float:
+    """Return how long a fault lasts if its line has no `lasts=`."""
     is_plain_restart = Effect.RESTARTS in family.effects and not family.waits
     return RESTART_S if is_plain_restart and target == "all" else LASTS_S
 
 
 def _value_of(text: str) -> Any:
+    """Parse an argument as JSON, or else keep it as a string. NaN and Infinity stay strings."""
     try:
         return json.loads(text, parse_constant=str)
     except (ValueError, RecursionError):
