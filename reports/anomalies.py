@@ -71,15 +71,15 @@ def views(
         lines: the logs of the nodes.
     """
     events = Events(history)
-    found = []
+    anomaly_views = []
     for number, anomaly in enumerate(anomalies, 1):
-        told = clues(anomaly, history, events, faults)
-        every = told.spans
-        wrong = proof.guilty(anomaly, every)
-        shown = {wrong, *latest([span for span in every if span is not wrong], SPANS_MAX - 1)}
-        spans = tuple(span for span in every if span in shown)
-        marks = Marks(wrong, words.cut(proof.mismatch(anomaly), 70), anomaly.holds or ())
-        found.append(
+        anomaly_clues = clues(anomaly, history, events, faults)
+        all_spans = anomaly_clues.spans
+        wrong_span = proof.guilty(anomaly, all_spans)
+        shown = {wrong_span, *latest([span for span in all_spans if span is not wrong_span], SPANS_MAX - 1)}
+        spans = tuple(span for span in all_spans if span in shown)
+        marks = Marks(wrong_span, words.cut(proof.mismatch(anomaly), 70), anomaly.holds or ())
+        anomaly_views.append(
             AnomalyView(
                 number=number,
                 kind=words.cut(anomaly.kind),
@@ -87,18 +87,18 @@ def views(
                 summary=words.cut(words.sentence(anomaly.summary), 4000),
                 key=None if anomaly.key is None else words.key_text(anomaly.key),
                 spans=spans,
-                left_out=len(every) - len(spans),
+                left_out=len(all_spans) - len(spans),
                 steps=proof.steps(anomaly, spans, history.clock),
-                circle=proof.circle(anomaly, every),
-                drawing=draw(spans, told.faults, tints, history.clock, marks),
-                cycle=draw_cycle(anomaly.cycle or (), every),
+                circle=proof.circle(anomaly, all_spans),
+                drawing=draw(spans, anomaly_clues.faults, tints, history.clock, marks),
+                cycle=draw_cycle(anomaly.cycle or (), all_spans),
                 messages=draw_messages(anomaly.messages or ()),
-                clues=(*told.sentences, *naming_lines(anomaly, every, history, lines)),
-                is_lost=told.is_lost,
+                clues=(*anomaly_clues.sentences, *naming_lines(anomaly, all_spans, history, lines)),
+                is_lost=anomaly_clues.is_lost,
                 is_alarm=is_alarm(anomaly, history),
             )
         )
-    return tuple(found)
+    return tuple(anomaly_views)
 
 
 def groups(anomalies: Sequence[AnomalyView], of_workers: bool = False) -> tuple[AnomalyGroup, ...]:
@@ -107,17 +107,18 @@ def groups(anomalies: Sequence[AnomalyView], of_workers: bool = False) -> tuple[
     for anomaly in anomalies:
         by_kind.setdefault(anomaly.kind, []).append(anomaly)
     return tuple(
-        AnomalyGroup(_title(kind, same), about(kind, of_workers), tuple(same)) for kind, same in by_kind.items()
+        AnomalyGroup(_title(kind, of_kind), about(kind, of_workers), tuple(of_kind))
+        for kind, of_kind in by_kind.items()
     )
 
 
-def _title(kind: str, same: Sequence[AnomalyView]) -> str:
+def _title(kind: str, anomalies: Sequence[AnomalyView]) -> str:
     """Return the heading for the anomalies of one kind, such as "stale read, 3 keys"."""
     title = kind
-    if len(same) != 1:
-        have_distinct_keys = len({anomaly.key for anomaly in same}) == len(same)
+    if len(anomalies) != 1:
+        have_distinct_keys = len({anomaly.key for anomaly in anomalies}) == len(anomalies)
         unit = "keys" if have_distinct_keys else "times"
-        title += f", {len(same)} {unit}"
-    if any(anomaly.is_lost for anomaly in same):
+        title += f", {len(anomalies)} {unit}"
+    if any(anomaly.is_lost for anomaly in anomalies):
         title += LOST
     return title

@@ -31,18 +31,21 @@ class Applied:
 def applied(history: History, anomalies: Iterable[Anomaly]) -> Applied | None:
     """Return the data of the plot; None if no node has reported an applied index."""
     lines: dict[str, list[tuple[int, int | None]]] = defaultdict(list)
-    last: dict[str, int] = {}
-    blamed = {index: anomaly for anomaly in anomalies for index in anomaly.witness}
+    last_applied: dict[str, int] = {}
+    anomaly_by_event = {index: anomaly for anomaly in anomalies for index in anomaly.witness}
     partings = []
     for op in history.non_client_events:
         node = op.node or ""
         index = op.value.get("revision") if op.f == STATUS and isinstance(op.value, dict) else op.value
         if op.f in (STATUS, APPLIED) and type(index) is int and abs(index) < 1 << 63:
             lines[node].append((op.time, index))
-            last[node] = index
-        elif (op.f, op.type) == (STATUS, "info") and node in last:
+            last_applied[node] = index
+        elif (op.f, op.type) == (STATUS, "info") and node in last_applied:
             lines[node].append((op.time, None))
-        elif op.f in (DIGEST, CATCH_UP) and op.index in blamed and node in last:
-            partings.append((op.time, last[node], words.cut(f"{node}: {blamed[op.index].summary}", 200)))
+        elif op.f in (DIGEST, CATCH_UP) and op.index in anomaly_by_event and node in last_applied:
+            partings.append(
+                (op.time, last_applied[node], words.cut(f"{node}: {anomaly_by_event[op.index].summary}", 200))
+            )
+
     thinned = {node: points[:: 1 + len(points) // POINTS_MAX] for node, points in sorted(lines.items())}
     return Applied(thinned, partings) if thinned else None

@@ -33,20 +33,22 @@ def offsets(history: History, nodes: Iterable[str], end_ns: int) -> tuple[Offset
         end_ns: the end of the history.
     """
     faults = [fault for fault in history.faults if fault.has(Effect.SKEWS_CLOCKS)]
-    every = list(nodes)
+    all_nodes = list(nodes)
     if not faults:
         return ()
-    planned: dict[str, list[tuple[int, float]]] = {node: [(0, 0.0)] for node in every}
+
+    planned: dict[str, list[tuple[int, float]]] = {node: [(0, 0.0)] for node in all_nodes}
     for fault in faults:
         stop_ns = fault.heal_ns if fault.heal_ns is not None else end_ns
-        for node in fault.nodes_hit(every):
+        for node in fault.nodes_hit(all_nodes):
             planned[node] += [(fault.inject_ns, 0.0), *_line(fault, stop_ns), (stop_ns, 0.0)]
-    measured: dict[str, list[tuple[int, float]]] = {node: [] for node in every}
-    for time_ns, told in _told(history, {fault.fault for fault in faults}):
-        for node, offset_ms in told.items():
+
+    measured: dict[str, list[tuple[int, float]]] = {node: [] for node in all_nodes}
+    for time_ns, offsets_ms in _told(history, {fault.fault for fault in faults}):
+        for node, offset_ms in offsets_ms.items():
             if node in measured and isinstance(offset_ms, int | float):
                 measured[node].append((time_ns, float(offset_ms)))
-    return tuple(Offsets(node, (*planned[node], (end_ns, 0.0)), tuple(measured[node])) for node in every)
+    return tuple(Offsets(node, (*planned[node], (end_ns, 0.0)), tuple(measured[node])) for node in all_nodes)
 
 
 def _line(fault: FaultWindow, stop_ns: int) -> list[tuple[int, float]]:
@@ -55,23 +57,25 @@ def _line(fault: FaultWindow, stop_ns: int) -> list[tuple[int, float]]:
     start_ns = fault.inject_ns
     if params.get("shape") == "drift":
         return [(start_ns, 0.0), (stop_ns, _number(params, "rate") * (stop_ns - start_ns) / 1e6)]
-    steps = [_number(params, "offset_ms")]
-    length_ns = max(1, stop_ns - start_ns)
+
+    offsets_ms = [_number(params, "offset_ms")]
+    step_ns = max(1, stop_ns - start_ns)
     if params.get("shape") == "strobe":
-        steps = [*steps, 0.0]
-        length_ns = round(_number(params, "period_s") * SECOND_NS / 2)
+        offsets_ms = [*offsets_ms, 0.0]
+        step_ns = round(_number(params, "period_s") * SECOND_NS / 2)
     elif params.get("shape") == "walk" and isinstance(params.get("walk_ms"), list | tuple):
-        steps = [float(step) for step in params["walk_ms"]]
-        length_ns = round(_number(params, "period_s") * SECOND_NS)
-    if not steps or length_ns <= 0:
+        offsets_ms = [float(step) for step in params["walk_ms"]]
+        step_ns = round(_number(params, "period_s") * SECOND_NS)
+    if not offsets_ms or step_ns <= 0:
         return []
-    count = math.ceil((stop_ns - start_ns) / length_ns)
-    stride = 1 + count // STEPS_MAX | 1  # odd, so that both values of a strobe remain
+
+    step_count = math.ceil((stop_ns - start_ns) / step_ns)
+    stride = (1 + step_count // STEPS_MAX) | 1  # odd, so that both values of a strobe remain
     corners = []
-    for at in range(0, count, stride):
-        offset_ms = steps[at % len(steps)]
-        corners += [(start_ns + at * length_ns, offset_ms)]
-        corners += [(min(stop_ns, start_ns + (at + stride) * length_ns), offset_ms)]
+    for step in range(0, step_count, stride):
+        offset_ms = offsets_ms[step % len(offsets_ms)]
+        corners += [(start_ns + step * step_ns, offset_ms)]
+        corners += [(min(stop_ns, start_ns + (step + stride) * step_ns), offset_ms)]
     return corners
 
 

@@ -56,21 +56,25 @@ def clues(anomaly: Anomaly, history: History, events: Events, faults: Sequence[F
         return Clues(spans, (), ())
     if is_alarm(anomaly, history):
         return _of_alarm(spans[0], onset(anomaly, history), faults, clock)
-    found = _by_time(anomaly, history, events, faults, spans)
-    told = story(anomaly, timed, history, events)
-    hit = hits(anomaly, history)
-    if not hit:
-        return replace(found, sentences=(*found.sentences, *told))
-    said = [
+
+    time_clues = _by_time(anomaly, history, events, faults, spans)
+    key_story = story(anomaly, timed, history, events)
+    hit_calls = hits(anomaly, history)
+    if not hit_calls:
+        return replace(time_clues, sentences=(*time_clues.sentences, *key_story))
+
+    sentences = [
         line
-        for fault, call in hit
+        for fault, call in hit_calls
         for line in _named(f"This fault hit the {call.invocation.f} of {call.invocation.node}", [fault], clock)
     ]
-    struck = [fault for fault, _ in hit]
-    others = [fault for fault in found.faults if fault not in struck and fault in active_faults(timed, faults)]
-    if others:
-        said += _named("Also active", others, clock)
-    return Clues(found.spans, (*struck, *others), (*said, *told))
+    direct_faults = [fault for fault, _ in hit_calls]
+    other_faults = [
+        fault for fault in time_clues.faults if fault not in direct_faults and fault in active_faults(timed, faults)
+    ]
+    if other_faults:
+        sentences += _named("Also active", other_faults, clock)
+    return Clues(time_clues.spans, (*direct_faults, *other_faults), (*sentences, *key_story))
 
 
 def _by_time(
@@ -81,24 +85,31 @@ def _by_time(
     clock = history.clock
     wrong = proof.guilty(anomaly, timed) or timed[-1]
     before, after = _around(anomaly, wrong, history)
-    if anomaly.kind == "stuck" and all(span.outcome != "ok" for span in spans) and (grant := _last_grant(before)):
-        spans = events.spans([*anomaly.witness, *(op.invocation.index for op in grant)])
-        return _of_stuck(spans, grant[0], before, faults, clock)
-    right = _last_right(before, after) if anomaly.kind == "stale read" else None
-    lost = _lost(right, after, faults, clock) if right else ""
+    if anomaly.kind == "stuck" and all(span.outcome != "ok" for span in spans) and (grant_ops := _last_grant(before)):
+        spans = events.spans([*anomaly.witness, *(op.invocation.index for op in grant_ops)])
+        return _of_stuck(spans, grant_ops[0], before, faults, clock)
+
+    last_right = _last_right(before, after) if anomaly.kind == "stale read" else None
+    loss_sentence = _lost(last_right, after, faults, clock) if last_right else ""
     active = active_faults(timed, faults)
     if len(active) <= 1 or not (history.faults and clock.unit):
-        return Clues(spans, (*active[-SUSPECTS_MAX:],), (*_lines(lost), *_during(timed, faults, clock)), bool(lost))
-    more = [event.index for event in right.events] if right else []
-    began = onset(structs.replace(anomaly, witness=(*anomaly.witness, *more)), history)
-    if began.right_ns is None and timed[0] is not wrong and timed[0].outcome == "ok":  # a node's own words
-        began = began._replace(right_ns=min(timed[0].ends[0], began.wrong_ns))
-    suspects, sentences = _narrowed(began, active, clock)
-    return Clues(spans, suspects, (*_lines(lost), *sentences), bool(lost))
+        return Clues(
+            spans,
+            (*active[-SUSPECTS_MAX:],),
+            (*_lines(loss_sentence), *_during(timed, faults, clock)),
+            bool(loss_sentence),
+        )
+
+    last_right_events = [event.index for event in last_right.events] if last_right else []
+    anomaly_onset = onset(structs.replace(anomaly, witness=(*anomaly.witness, *last_right_events)), history)
+    if anomaly_onset.right_ns is None and timed[0] is not wrong and timed[0].outcome == "ok":  # a node's own words
+        anomaly_onset = anomaly_onset._replace(right_ns=min(timed[0].ends[0], anomaly_onset.wrong_ns))
+    suspects, sentences = _narrowed(anomaly_onset, active, clock)
+    return Clues(spans, suspects, (*_lines(loss_sentence), *sentences), bool(loss_sentence))
 
 
 def is_alarm(anomaly: Anomaly, history: History) -> bool:
-    """Say whether an anomaly is one line of a server's log, or one end of a server."""
+    """Return whether an anomaly's witness is a single log line or exit of a server."""
     if len(anomaly.witness) != 1 or not 0 <= anomaly.witness[0] < len(history.events):
         return False
     op = history.events[anomaly.witness[0]]
@@ -109,18 +120,22 @@ def _lines(sentence: str) -> tuple[str, ...]:
     return (sentence,) if sentence else ()
 
 
-def _of_alarm(span: WitnessSpan, began: Onset, faults: Sequence[FaultWindow], clock: TimeUnit) -> Clues:
-    """Its event was recorded at the end of the run, long after the alarm."""
-    at_ns = began.wrong_ns
-    (text,) = clock.texts(began.wrong_ns)
+def _of_alarm(span: WitnessSpan, alarm_onset: Onset, faults: Sequence[FaultWindow], clock: TimeUnit) -> Clues:
+    """Return the clues to an alarm.
+
+    The span is moved to the alarm's true time, because its event was recorded only at the end of the run.
+    """
+    at_ns = alarm_onset.wrong_ns
+    (time_text,) = clock.texts(alarm_onset.wrong_ns)
     begins = (at_ns, span.begins[1])
     ends = (at_ns, span.ends[1])
-    span = replace(span, start_ns=at_ns, end_ns=at_ns, begins=begins, ends=ends, start=text, end=text)
-    suspects = sorted(began.faults, key=lambda fault: fault.inject_ns)
-    said = f"It happened by {words.moment(at_ns, clock)}."
+    span = replace(span, start_ns=at_ns, end_ns=at_ns, begins=begins, ends=ends, start=time_text, end=time_text)
+
+    suspects = sorted(alarm_onset.faults, key=lambda fault: fault.inject_ns)
+    sentence = f"It happened by {words.moment(at_ns, clock)}."
     if faults and not suspects:
-        said += " No fault came before it."
-    return Clues((span,), (*suspects,), (said, *(_named("Just before", suspects, clock) if suspects else ())))
+        sentence += " No fault came before it."
+    return Clues((span,), (*suspects,), (sentence, *(_named("Just before", suspects, clock) if suspects else ())))
 
 
 def _of_stuck(
@@ -130,33 +145,53 @@ def _of_stuck(
     faults: Sequence[FaultWindow],
     clock: TimeUnit,
 ) -> Clues:
-    said = f"The last known grant came at {words.moment(grant.end_ns, clock)}."
-    later = [op for op in before if op.row > grant.row and op.invocation.f in roles.CONTESTED_TAKES]
-    if unknown := sum(op.outcome == "info" for op in later):
-        said += f" After it, {words.amount(unknown, 'request')} had an unknown outcome, and may have been granted."
-    since = [fault for fault in faults if fault.end_ns is None or fault.end_ns >= grant.begin_ns][:SUSPECTS_MAX]
-    return Clues(spans, (*since,), (said, *(_named("Then came", since, clock) if since else ())))
+    """Return the clues to a stuck lock: its last known grant, possible later grants, and the faults since then."""
+    sentence = f"The last known grant came at {words.moment(grant.end_ns, clock)}."
+    later_takes = [op for op in before if op.row > grant.row and op.invocation.f in roles.CONTESTED_TAKES]
+    if unknown_count := sum(op.outcome == "info" for op in later_takes):
+        sentence += (
+            f" After it, {words.amount(unknown_count, 'request')} had an unknown outcome, and may have been granted."
+        )
+
+    suspects = [fault for fault in faults if fault.end_ns is None or fault.end_ns >= grant.begin_ns][:SUSPECTS_MAX]
+    return Clues(spans, (*suspects,), (sentence, *(_named("Then came", suspects, clock) if suspects else ())))
 
 
 def _narrowed(
-    began: Onset, active: Sequence[FaultWindow], clock: TimeUnit
+    anomaly_onset: Onset, active: Sequence[FaultWindow], clock: TimeUnit
 ) -> tuple[tuple[FaultWindow, ...], list[str]]:
-    """Return the faults between the last right answer and the first wrong one, or the nearest ones, and sentences."""
-    wrong = f"the first wrong answer came at {words.moment(began.wrong_ns, clock)}"
-    right = (
-        "" if began.right_ns is None else f"The proof's last right answer came at {words.moment(began.right_ns, clock)}"
+    """Return the suspected faults, and sentences about them.
+
+    The suspects are the faults between the last right answer and the first wrong one. If there are none or too many,
+    the nearest faults are taken.
+    """
+    wrong_phrase = f"the first wrong answer came at {words.moment(anomaly_onset.wrong_ns, clock)}"
+    right_phrase = (
+        ""
+        if anomaly_onset.right_ns is None
+        else f"The proof's last right answer came at {words.moment(anomaly_onset.right_ns, clock)}"
     )
-    said = f"{right}, and {wrong.replace('answer came', 'one')}." if right else words.sentence(wrong)
+    sentence = (
+        f"{right_phrase}, and {wrong_phrase.replace('answer came', 'one')}."
+        if right_phrase
+        else words.sentence(wrong_phrase)
+    )
+
     between = [
         fault
         for fault in active
-        if fault.inject_ns <= began.wrong_ns and (fault.end_ns is None or fault.end_ns >= (began.right_ns or 0))
+        if fault.inject_ns <= anomaly_onset.wrong_ns
+        and (fault.end_ns is None or fault.end_ns >= (anomaly_onset.right_ns or 0))
     ]
     if 0 < len(between) <= SUSPECTS_MAX:
-        return (*between,), [said, *_named("Active in this time" if right else "Active until then", between, clock)]
-    suspects = sorted(began.faults, key=lambda fault: fault.inject_ns)
+        return (*between,), [
+            sentence,
+            *_named("Active in this time" if right_phrase else "Active until then", between, clock),
+        ]
+
+    suspects = sorted(anomaly_onset.faults, key=lambda fault: fault.inject_ns)
     title = f"The nearest of {len(between)} faults" if between else "No fault was active then. Just before"
-    return (*suspects,), [said, *(_named(title, suspects, clock) if suspects else ())]
+    return (*suspects,), [sentence, *(_named(title, suspects, clock) if suspects else ())]
 
 
 def _during(spans: Sequence[WitnessSpan], faults: Sequence[FaultWindow], clock: TimeUnit) -> list[str]:
@@ -183,9 +218,10 @@ def _around(anomaly: Anomaly, wrong: WitnessSpan, history: History) -> tuple[lis
     rows = next((rows for key, rows in history.by_key() if freeze(key) == freeze(anomaly.key)), None)
     if rows is None:
         return [], []
-    at = int(history.columns.invoke[rows].searchsorted(wrong.begins[1]))
-    before = rows[max(0, at - _AROUND_MAX) : at]
-    after = rows[at : at + _AROUND_MAX]
+    invocation_index = wrong.begins[1]
+    wrong_position = int(history.columns.invoke[rows].searchsorted(invocation_index))
+    before = rows[max(0, wrong_position - _AROUND_MAX) : wrong_position]
+    after = rows[wrong_position : wrong_position + _AROUND_MAX]
     return [history.operation(row) for row in before], [history.operation(row) for row in after]
 
 
@@ -194,18 +230,21 @@ def _last_grant(before: Sequence[Operation]) -> list[Operation]:
     grants = [op for op in before if op.answer and op.invocation.f in roles.CONTESTED_TAKES]
     if (grant := max(grants, key=lambda op: op.end_ns, default=None)) is None:
         return []
-    own = [op for op in before if op.invocation.process == grant.invocation.process and op.row > grant.row]
-    return [grant, *[op for op in own if op.invocation.f not in roles.CONTESTED_TAKES][-1:]]
+    holder_ops = [op for op in before if op.invocation.process == grant.invocation.process and op.row > grant.row]
+    follow_ups = [op for op in holder_ops if op.invocation.f not in roles.CONTESTED_TAKES]
+    return [grant, *follow_ups[-1:]]
 
 
 def _last_right(before: Sequence[Operation], after: Sequence[Operation]) -> Operation | None:
     """Return the last operation on a register that succeeded before the wrong read began, with another value."""
-    if not (after and after[0].invocation.f == "read" and (answer := after[0].answer)):
+    if not (after and after[0].invocation.f == "read" and (wrong_answer := after[0].answer)):
         return None
     if any(op.invocation.f not in _OF_REGISTERS for op in (*before, *after)):
         return None
-    done = (op for op in before if op.answer and op.end_ns <= after[0].begin_ns and _left(op) != answer.value)
-    return max(done, key=lambda op: op.end_ns, default=None)
+    candidates = (
+        op for op in before if op.answer and op.end_ns <= after[0].begin_ns and _left(op) != wrong_answer.value
+    )
+    return max(candidates, key=lambda op: op.end_ns, default=None)
 
 
 def _left(done: Operation) -> Any:
@@ -245,13 +284,14 @@ def _lost(right: Operation, after: Sequence[Operation], faults: Sequence[FaultWi
     seen = list(_seen(after))
     if any(seen_value == value for _, seen_value in seen):
         return ""
-    is_built_on = any(op.answer and op.invocation.f == "cas" and old == _left(wrong) for op, old in seen)
-    between = [
+
+    cas_used_old_value = any(op.answer and op.invocation.f == "cas" and old == _left(wrong) for op, old in seen)
+    faults_between = [
         fault for fault in faults if fault.inject_ns <= wrong.end_ns and (fault.end_ns or wrong.end_ns) >= right.end_ns
     ]
-    apart = (fault for fault in between if fault.has(Effect.CUTS_LINKS) or fault.has(Effect.PAUSES))
-    is_apart = any((fault.end_ns or wrong.end_ns) >= wrong.begin_ns for fault in apart)
-    if is_built_on or (any(fault.has(Effect.RESTARTS) for fault in between) and not is_apart):
+    isolating_faults = (fault for fault in faults_between if fault.has(Effect.CUTS_LINKS) or fault.has(Effect.PAUSES))
+    was_isolated = any((fault.end_ns or wrong.end_ns) >= wrong.begin_ns for fault in isolating_faults)
+    if cas_used_old_value or (any(fault.has(Effect.RESTARTS) for fault in faults_between) and not was_isolated):
         at = f" at {words.moment(right.end_ns, clock)}" if clock.unit else ""
         return f"The value was {words.cut(words.full_text(value), 40)}{at}. That write is lost: no later answer has it."
     return ""

@@ -71,20 +71,22 @@ def draw_cycle(links: Sequence[Link], spans: Sequence[WitnessSpan]) -> CycleDraw
     Returns:
         None if there is no cycle.
     """
-    who = {span.index: f"{span.process} {span.node}".strip() for span in spans}
-    if not links or any(link.source not in who for link in links):
+    client_by_event = {span.index: f"{span.process} {span.node}".strip() for span in spans}
+    if not links or any(link.source not in client_by_event for link in links):
         return None
+
     labels = [words.cut(link.reason, _LABEL_CHARS) for link in links]
     boxes = []
     arrows = []
     x = 1.0
     for number, (link, label) in enumerate(zip(links, labels, strict=True), 1):
-        width = CHAR_PX * len(who[link.source]) + 2 * _PAD_PX
-        boxes.append(Box(x, width, f"T{number}", who[link.source]))
+        width = CHAR_PX * len(client_by_event[link.source]) + 2 * _PAD_PX
+        boxes.append(Box(x, width, f"T{number}", client_by_event[link.source]))
         x += width
         if number < len(links):
             arrows.append(Arrow(x, CHAR_PX * len(label) + 3 * _PAD_PX, label))
             x += arrows[-1].width
+
     bottom = _TOP_PX + _BOX_PX
     back_y = bottom + _RETURN_PX
     right = max(x, CHAR_PX * len(labels[-1]) + boxes[0].width)

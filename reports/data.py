@@ -136,17 +136,21 @@ def build(record: RunRecord | None, history: History, summary: Summary, logs: Lo
     """
     injected = faults_of(history)
     tints = tints_of(injected)
-    seen = {op.node for op in (history.non_client_events if record else history.events) if op.node}
-    nodes = list(dict.fromkeys([*(record.nodes if record else ()), *sorted(seen, key=lambda node: (len(node), node))]))
+    seen_nodes = {op.node for op in (history.non_client_events if record else history.events) if op.node}
+    nodes = list(
+        dict.fromkeys([*(record.nodes if record else ()), *sorted(seen_nodes, key=lambda node: (len(node), node))])
+    )
+
     origin_ns, plotted = (0, history) if record else _from_zero(history)
     plots = series(plotted)
-    lines = merge(logs, record.epoch_ns if record else 0, plots.duration_s)
-    shown = views(summary.anomalies, history, injected, tints, lines)
+    log_lines = merge(logs, record.epoch_ns if record else 0, plots.duration_s)
+    anomaly_views = views(summary.anomalies, history, injected, tints, log_lines)
     alarms = [
         Mark(anomaly.spans[0].node, anomaly.spans[0].start_ns - origin_ns, anomaly.summary, is_anomaly=True)
-        for anomaly in shown
+        for anomaly in anomaly_views
         if anomaly.is_alarm
     ]
+
     return ReportData(
         title=(record.test or record.name) if record else history.source,
         subtitle=_subtitle(record, plotted),
@@ -155,7 +159,7 @@ def build(record: RunRecord | None, history: History, summary: Summary, logs: Lo
         origin_ns=origin_ns,
         plotted=plotted,
         headline=_headline(summary, history, plots.duration_s if history.clock.unit else 0.0),
-        anomalies=shown,
+        anomalies=anomaly_views,
         series=plots,
         latency_caption=_latency_caption(plots),
         lanes=lanes(plotted, nodes, faults_of(plotted), alarms),
@@ -174,12 +178,16 @@ def build(record: RunRecord | None, history: History, summary: Summary, logs: Lo
         ),
         exceptions=exceptions(history),
         run=_run(record, history, summary, command),
-        logs=lines,
+        logs=log_lines,
     )
 
 
 def _from_zero(history: History) -> tuple[int, History]:
-    """Return the time of the first event and the history since then, if its clock did not begin with it."""
+    """Return the plots' origin in ns, and the history with its times counted from that origin.
+
+    The origin is 0 if the first event lies in the first half of the time from 0 to the last event. Otherwise, as with
+    Unix times, the origin is the first event.
+    """
     first_ns = next((op.time for op in history.events if op.process != INITIAL), 0)
     if not first_ns or 0 < 2 * first_ns <= history.events[-1].time:
         return 0, history
@@ -188,13 +196,13 @@ def _from_zero(history: History) -> tuple[int, History]:
 
 def tints_of(faults: Iterable[FaultWindow]) -> dict[str, int]:
     """Return the number of the colour of each kind of fault."""
-    kinds = {fault.kind: fault for fault in faults}
+    fault_by_kind = {fault.kind: fault for fault in faults}
     tints: dict[str, int] = {}
     for tint, effect in enumerate(_FAMILIAR):
-        if first := next((kind for kind, fault in kinds.items() if fault.has(effect)), None):
-            tints.setdefault(first, tint)
-    others = [kind for kind in kinds if kind not in tints]
-    return tints | {kind: at % TINTS for at, kind in enumerate(others, len(_FAMILIAR))}
+        if first_kind := next((kind for kind, fault in fault_by_kind.items() if fault.has(effect)), None):
+            tints.setdefault(first_kind, tint)
+    others = [kind for kind in fault_by_kind if kind not in tints]
+    return tints | {kind: number % TINTS for number, kind in enumerate(others, len(_FAMILIAR))}
 
 
 def _subtitle(record: RunRecord | None, history: History) -> str:
@@ -205,7 +213,8 @@ def _subtitle(record: RunRecord | None, history: History) -> str:
     options = (f"{name}={value}" for name, value in config.options.items())
     system = words.cut(" ".join([config.system, config.version, *options]).strip(), 200)
     backend = f" on {config.backend}" if config.backend else ""
-    nodes = words.amount(len(record.nodes.keys() - {CLIENT}) or config.nodes, vocabulary(history).place)
+    node_count = len(record.nodes.keys() - {CLIENT}) or config.nodes
+    nodes = words.amount(node_count, vocabulary(history).place)
     return f"{system} · {nodes}{backend} · workload {config.workload} · seed {config.seed} · started {_when(record)}"
 
 
@@ -216,17 +225,17 @@ def _when(record: RunRecord) -> str:
 
 def _headline(summary: Summary, history: History, duration_s: float) -> Headline:
     ops = summary.ops
-    keys = len(history.columns.keys)
+    key_count = len(history.columns.keys)
     verified = sum(fault.verified for fault in summary.faults)
-    share = f"{100 * ops.ok / ops.invoke:.1f} % of all" if ops.invoke else "no operation"
+    ok_share = f"{100 * ops.ok / ops.invoke:.1f} % of all" if ops.invoke else "no operation"
     rate = f"{ops.invoke / duration_s:,.0f} per second" if ops.invoke and duration_s else ""
     check_s = summary.seconds.check
     tiles = (
         ("operations", f"{ops.invoke:,}", rate),
-        ("ok", f"{ops.ok:,}", share),
+        ("ok", f"{ops.ok:,}", ok_share),
         ("fail", f"{ops.fail:,}", "did not happen"),
         ("info", f"{ops.info:,}", "may have happened"),
-        ("keys", f"{keys:,}", ""),
+        ("keys", f"{key_count:,}", ""),
         *([("faults verified", f"{verified} of {len(summary.faults)}", "")] if summary.store or summary.faults else []),
         ("checked in", f"{check_s:.2f} s" if check_s else "—", words.cut(summary.engine, 40)),
         *(figures(summary.statistics) if summary.statistics else ()),
@@ -254,6 +263,7 @@ def _latency_caption(plots: Series) -> str:
 
 
 def _fault(fault: FaultWindow, tints: Mapping[str, int], nodes: list[str], *, measured: bool) -> FaultView:
+    """Return a fault's row in the table. `measured` is False for a fault that another tool recorded."""
     evidence = evidence_text(fault)
     if not measured:
         status = "recorded"

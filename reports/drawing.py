@@ -143,15 +143,17 @@ class Axis:
 
     def x(self, moment: Instant) -> float:
         """Return the position of a moment; those outside of the axis are at its edges."""
-        at = bisect_left(self.moments, moment)
-        if at == len(self.moments):
+        after = bisect_left(self.moments, moment)
+        if after == len(self.moments):
             return self.right
-        if self.moments[at][0] == moment[0]:
-            return self.xs[at]
-        if not at:
+        if self.moments[after][0] == moment[0]:
+            return self.xs[after]
+        if not after:
             return 0.0
-        (start_ns, _), (stop_ns, _) = self.moments[at - 1 : at + 1]
-        return self.xs[at - 1] + (moment[0] - start_ns) / (stop_ns - start_ns) * (self.xs[at] - self.xs[at - 1])
+
+        (start_ns, _), (stop_ns, _) = self.moments[after - 1 : after + 1]
+        fraction = (moment[0] - start_ns) / (stop_ns - start_ns)
+        return self.xs[after - 1] + fraction * (self.xs[after] - self.xs[after - 1])
 
 
 def draw(
@@ -175,20 +177,24 @@ def draw(
     if not spans:
         return None
     axis = _axis(spans, marks.holds)
-    names = list(dict.fromkeys((span.process, span.node) for span in spans))
-    left = 14.0 + CHAR_PX * max(len(process) + (len(node) + 1 if node else 0) for process, node in names)
+    row_names = list(dict.fromkeys((span.process, span.node) for span in spans))
+    left = 14.0 + CHAR_PX * max(len(process) + (len(node) + 1 if node else 0) for process, node in row_names)
     bands, top = _bands(active_faults(spans, faults), axis, left, tints, clock)
-    marked = {held.event for held in marks.holds} | ({marks.guilty.index} if marks.guilty and marks.note else set())
-    tall = {(span.process, span.node) for span in spans if span.index in marked}
+
+    annotated_events = {held.event for held in marks.holds} | (
+        {marks.guilty.index} if marks.guilty and marks.note else set()
+    )
+    tall_rows = {(span.process, span.node) for span in spans if span.index in annotated_events}
     rows = {}
     bottom = top
-    for name in names:
+    for name in row_names:
         y = bottom + 7
         bottom += _ROW_PX
-        if name in tall:
+        if name in tall_rows:
             bottom += _BELOW_PX
         rows[name] = ProcessRow(y, bottom, *name)
-    ys = {span.index: rows[span.process, span.node].y for span in spans}
+
+    y_by_event = {span.index: rows[span.process, span.node].y for span in spans}
     return Drawing(
         width=left + axis.right,
         height=bottom + 38,
@@ -196,84 +202,96 @@ def draw(
         bottom=bottom,
         left=left,
         rows=tuple(rows.values()),
-        bars=tuple(_bar(span, ys[span.index], axis, left, spans) for span in spans),
+        bars=tuple(_bar(span, y_by_event[span.index], axis, left, spans) for span in spans),
         bands=bands,
         ticks=_ticks(axis, left, clock),
         cuts=tuple(Cut(cut.x + left, cut.text) for cut in axis.cuts if clock.unit),
         unit=clock.unit,
-        stripes=tuple(_stripes(marks, ys, axis, left)),
+        stripes=tuple(_stripes(marks, y_by_event, axis, left)),
         marks=marks,
     )
 
 
 def _period(held: Held, moments: Sequence[Instant]) -> tuple[Instant, Instant]:
-    """Return the ends of a hold: after all events at the time of its beginning, before all at the time of its end."""
+    """Return the instants at which a hold begins and ends.
+
+    Among events with equal times, the hold begins at the last event and ends at the first.
+    """
     begin = max((moment for moment in moments if moment[0] == held.begin_ns), default=(held.begin_ns, 0))
-    return begin, min((moment for moment in moments if moment[0] == held.end_ns), default=(held.end_ns, 0))
+    end = min((moment for moment in moments if moment[0] == held.end_ns), default=(held.end_ns, 0))
+    return begin, end
 
 
-def _stripes(marks: Marks, ys: Mapping[int, float], axis: Axis, left: float) -> Iterator[Stripe]:
-    """Yield a stripe for each hold, and on it the part that overlaps another hold, or else the guilty operation."""
+def _stripes(marks: Marks, y_by_event: Mapping[int, float], axis: Axis, left: float) -> Iterator[Stripe]:
+    """Yield two stripes for each hold: the whole hold with its label, and the clashing part without a label.
+
+    The clashing part is where the holds overlap. A single hold clashes with the guilty operation.
+    """
     periods = [_period(held, axis.moments) for held in marks.holds]
     if len(periods) == 1 and marks.guilty:
         periods.append((marks.guilty.begins, marks.guilty.ends))
     for held, period in zip(marks.holds, periods, strict=False):
-        if held.event in ys:
+        if held.event in y_by_event:
             overlap = max(begin for begin, _ in periods), min(end for _, end in periods)
             for (begin, end), label in ((period, held.what), (overlap, "")):
                 x = axis.x(begin)
-                yield Stripe(left + x, ys[held.event] + BAR_PX + 3, max(axis.x(end) - x, 3), label, not label)
+                yield Stripe(left + x, y_by_event[held.event] + BAR_PX + 3, max(axis.x(end) - x, 3), label, not label)
 
 
 def _axis(spans: Sequence[WitnessSpan], holds: Sequence[Held]) -> Axis:
     """Give each interval between two moments the width that labels need, and share the rest by duration."""
-    ends = [moment for span in spans for moment in (span.begins, span.ends)]
-    moments = sorted({*ends, *(moment for held in holds for moment in _period(held, ends))})
-    pieces = list(itertools.pairwise(moments))
-    lengths_ns = [stop[0] - start[0] for start, stop in pieces]
-    busy = [any(span.begins <= start and span.ends >= stop for span in spans) for start, stop in pieces]
+    span_ends = [moment for span in spans for moment in (span.begins, span.ends)]
+    moments = sorted({*span_ends, *(moment for held in holds for moment in _period(held, span_ends))})
+    intervals = list(itertools.pairwise(moments))
+    lengths_ns = [stop[0] - start[0] for start, stop in intervals]
+    busy = [any(span.begins <= start and span.ends >= stop for span in spans) for start, stop in intervals]
     busy_ns = sum(itertools.compress(lengths_ns, busy))
-    is_cut = [not on and length > _IDLE_SHARE * busy_ns for length, on in zip(lengths_ns, busy, strict=True)]
+    is_cut = [not is_busy and length > _IDLE_SHARE * busy_ns for length, is_busy in zip(lengths_ns, busy, strict=True)]
+
     widths = [_CUT_PX if cut else _STEP_PX for cut in is_cut]
+    # The last width is the right margin, into which an operation with an unknown outcome fades.
     widths.append(_FADE_PX if any(span.outcome == "info" for span in spans) else _PAD_PX)
     for span in sorted(spans, key=lambda span: span.ends[0] - span.begins[0]):
         last = len(widths) if span.outcome == "info" else moments.index(span.ends)
         _widen(widths, moments.index(span.begins), last, len(span.label) * CHAR_PX + 18)
     for held in holds:
-        first, last = map(moments.index, _period(held, ends))
+        first, last = map(moments.index, _period(held, span_ends))
         _widen(widths, first, last, len(held.what) * CHAR_PX + 8)
-    spare = max(0.0, _PLOT_PX - sum(widths))
+
+    spare_px = max(0.0, _PLOT_PX - sum(widths))
     shares = [0 if cut else length or 1 for length, cut in zip(lengths_ns, is_cut, strict=True)]
     for at, share in enumerate(shares):
-        widths[at] += spare * share / sum(shares)
+        widths[at] += spare_px * share / sum(shares)
+
     xs = [*itertools.accumulate(widths, initial=_PAD_PX)]
     cuts = [Cut(xs[at] + widths[at] / 2, words.duration(length)) for at, length in enumerate(lengths_ns) if is_cut[at]]
     return Axis(tuple(moments), tuple(xs[:-1]), xs[-1], tuple(cuts))
 
 
-def _widen(widths: list[float], first: int, last: int, need: float) -> None:
-    """Widen the intervals first..last in proportion, until a label of `need` pixels fits."""
+def _widen(widths: list[float], first: int, last: int, needed_px: float) -> None:
+    """Widen the intervals first..last in proportion, until a label of `needed_px` pixels fits."""
     if first >= last:
         return
-    have = sum(widths[first:last])
-    if have < need:
+    current_px = sum(widths[first:last])
+    if current_px < needed_px:
         for at in range(first, last):
-            widths[at] *= need / have
+            widths[at] *= needed_px / current_px
 
 
 def _bar(span: WitnessSpan, y: float, axis: Axis, left: float, spans: Sequence[WitnessSpan]) -> Bar:
+    """Return an operation's bar. With an unknown outcome, the bar reaches the next one in its row, or the edge."""
     start = axis.x(span.begins)
     fades = span.outcome == "info"
     if fades or span.end_ns is None:
-        later = [axis.x(other.begins) for other in spans if _follows(other, span)]
-        end = min(later, default=axis.right)
+        later_starts = [axis.x(other.begins) for other in spans if _follows(other, span)]
+        end = min(later_starts, default=axis.right)
     else:
         end = axis.x(span.ends)
-    gave_up = left + axis.x(span.ends) if fades and span.end_ns is not None else None
+    gave_up_x = left + axis.x(span.ends) if fades and span.end_ns is not None else None
     when = f" ({span.start} to {span.end})" if span.start else ""
     title = f"{span.process} {span.node}: {span.asked}, {span.outcome_text}{when}"
     title = f"{span.process}: {span.asked}" if span.is_initial else title
-    return Bar(left + start, y, end - start, span.label, span.outcome, fades, gave_up, title, span.index)
+    return Bar(left + start, y, end - start, span.label, span.outcome, fades, gave_up_x, title, span.index)
 
 
 def _follows(other: WitnessSpan, span: WitnessSpan) -> bool:
@@ -290,10 +308,11 @@ def _bands(
         x = axis.x((fault.inject_ns, 0))
         end = axis.right if fault.end_ns is None else axis.x((fault.end_ns, 0))
         label = words.cut(f"#{fault.fault} {fault_text(fault)}", 64)
-        length = len(label) * CHAR_PX
-        label_x = max(0.0, min(x + 4, axis.right - length))
-        line = next((at for at, used in enumerate(line_ends) if used + 8 <= label_x), len(line_ends))
-        line_ends[line : line + 1] = [label_x + length]
+        label_px = len(label) * CHAR_PX
+        label_x = max(0.0, min(x + 4, axis.right - label_px))
+        # Put the label on the first line that has room. The slice assignment appends a line if none has.
+        line = next((at for at, line_end in enumerate(line_ends) if line_end + 8 <= label_x), len(line_ends))
+        line_ends[line : line + 1] = [label_x + label_px]
         title = f"{fault_text(fault)}{words.period(clock, fault.inject_ns, fault.end_ns)}"
         y = 14 + _BAND_LABEL_PX * line
         bands.append(Band(left + x, max(end - x, 2.0), label, left + label_x, y, tints[fault.kind], title))
@@ -301,13 +320,14 @@ def _bands(
 
 
 def _ticks(axis: Axis, left: float, clock: TimeUnit) -> tuple[Tick, ...]:
+    """Return a tick for each moment. A tick has no text if the text does not fit, or would repeat an earlier one."""
     ticks: list[Tick] = []
-    free_from = 0.0
+    free_from_x = 0.0
     for time, x in zip(clock.texts(*(time_ns for time_ns, _ in axis.moments)), axis.xs, strict=True):
         text = time.removesuffix(clock.unit).rstrip()
-        half = len(text) * CHAR_PX / 2
-        fits = (x - half >= free_from or not ticks) and x + half <= axis.right
+        half_width = len(text) * CHAR_PX / 2
+        fits = (x - half_width >= free_from_x or not ticks) and x + half_width <= axis.right
         fits = fits and all(tick.text != text for tick in ticks)
         ticks.append(Tick(left + x, text if fits else ""))
-        free_from = x + half + 8 if fits else free_from
+        free_from_x = x + half_width + 8 if fits else free_from_x
     return tuple(ticks)

@@ -38,52 +38,58 @@ def of_operations(history: History, anomalies: Sequence[Anomaly]) -> Excerpt:
     """Return the keys with anomalies in full, all operations around the anomalies, and a sample of the others."""
     table = tabulate(enumerate(history.events))
     in_witness = np.isin(table.event, [index for anomaly in anomalies for index in anomaly.witness])
-    named = {freeze(anomaly.key) for anomaly in anomalies}
-    keys = [code for code, key in enumerate(table.keys) if freeze(key) in named]
-    guilty = np.flatnonzero(np.isin(table.key, [*keys, *table.key[in_witness]]))
-    moments_s = table.start_s[in_witness]
-    share = 1
+    anomaly_keys = {freeze(anomaly.key) for anomaly in anomalies}
+    key_codes = [code for code, key in enumerate(table.keys) if freeze(key) in anomaly_keys]
+    guilty_rows = np.flatnonzero(np.isin(table.key, [*key_codes, *table.key[in_witness]]))
+    witness_times_s = table.start_s[in_witness]
+
+    # Halve the number of rows until the packed data fits.
+    divisor = 1
     while True:
-        kept = guilty[_chosen(table.start_s[guilty], moments_s, GUILTY_MAX // share)]
-        rows = np.union1d(kept, _chosen(table.start_s, moments_s, OPERATIONS_MAX // share))
+        kept = guilty_rows[_chosen(table.start_s[guilty_rows], witness_times_s, GUILTY_MAX // divisor)]
+        rows = np.union1d(kept, _chosen(table.start_s, witness_times_s, OPERATIONS_MAX // divisor))
         packed = _packed(pack(table, rows, _texts(history, table, rows)))
         if len(packed) <= _OPERATIONS_CHARS_MAX:
             break
-        share *= 2
-    which = "an even sample"
-    if len(guilty):
-        whole = "all on the keys with an anomaly, " if len(kept) == len(guilty) else ""
-        which = f"{whole}those around each anomaly, and an even sample of the rest"
-    note = f"This file has {len(rows):,} of {len(table):,} operations: {which}. {_WHOLE}"
+        divisor *= 2
+
+    selection = "an even sample"
+    if len(guilty_rows):
+        whole = "all on the keys with an anomaly, " if len(kept) == len(guilty_rows) else ""
+        selection = f"{whole}those around each anomaly, and an even sample of the rest"
+    note = f"This file has {len(rows):,} of {len(table):,} operations: {selection}. {_WHOLE}"
     return Excerpt(packed, note if len(rows) < len(table) else "")
 
 
 def of_logs(lines: Sequence[Line], anomalies: Sequence[AnomalyView]) -> Excerpt:
     """Return the lines around the anomalies and at the end, and a sample of the others."""
     times_s = np.array([line.time_s for line in lines], np.float64)
-    moments_s = np.array([*(anomaly.steps[-1].time_ns / 1e9 for anomaly in anomalies if anomaly.steps), *times_s[-1:]])
-    most = LINES_MAX
+    anomaly_times_s = (anomaly.steps[-1].time_ns / 1e9 for anomaly in anomalies if anomaly.steps)
+    moments_s = np.array([*anomaly_times_s, *times_s[-1:]])
+    lines_max = LINES_MAX
     while True:
-        kept = [lines[row] for row in _chosen(times_s, moments_s, most).tolist()]
+        kept = [lines[row] for row in _chosen(times_s, moments_s, lines_max).tolist()]
         packed = _packed(msgspec.json.encode(kept))
         if len(packed) <= _LINES_CHARS_MAX:
             break
-        most //= 2
+        lines_max //= 2
     note = f"This file has {len(kept):,} of {len(lines):,} lines. {_WHOLE}"
     return Excerpt(packed, note if len(kept) < len(lines) else "")
 
 
-def _chosen(times_s: NDArray[np.float64], moments_s: NDArray[np.float64], most: int) -> Rows:
-    """Return at most `most` rows, in order: half of them are nearest to the moments, the others are a sample."""
-    if len(times_s) <= most:
+def _chosen(times_s: NDArray[np.float64], moments_s: NDArray[np.float64], rows_max: int) -> Rows:
+    """Return at most `rows_max` rows, in order: half of them are nearest to the moments, the others are a sample."""
+    if len(times_s) <= rows_max:
         return np.arange(len(times_s))
-    sample = np.random.default_rng(0).choice(len(times_s), most, replace=False)
+    sample = np.random.default_rng(0).choice(len(times_s), rows_max, replace=False)
     if not len(moments_s):
         return np.sort(sample)
+
     bounds = np.concatenate([[-np.inf], np.sort(moments_s), [np.inf]])
     after = np.searchsorted(bounds, times_s)
     distance = np.minimum(times_s - bounds[after - 1], bounds[after] - times_s)
-    return np.union1d(np.argpartition(distance, most // 2)[: most // 2], sample[: most // 2])
+    nearest = np.argpartition(distance, rows_max // 2)[: rows_max // 2]
+    return np.union1d(nearest, sample[: rows_max // 2])
 
 
 def _texts(history: History, table: Table, rows: Rows) -> list[str]:

@@ -40,16 +40,17 @@ def faults_of(history: History) -> tuple[FaultWindow, ...]:
 
 
 def _of_other_tools(history: History) -> tuple[FaultWindow, ...]:
-    found: list[FaultWindow] = []
+    """Return the faults of another tool's nemesis. An action ends the matching open faults, or may begin a fault."""
+    faults: list[FaultWindow] = []
     for action in _actions(op for op in history.non_client_events if op.process == FOREIGN_NEMESIS):
-        ended = [at for at, fault in enumerate(found) if fault.end_ns is None and _ends(action.f, fault.kind)]
-        for at in ended:
-            found[at] = replace(found[at], heal_ns=action.begin_ns, end_ns=action.end_ns)
+        ended = [number for number, fault in enumerate(faults) if fault.end_ns is None and _ends(action.f, fault.kind)]
+        for number in ended:
+            faults[number] = replace(faults[number], heal_ns=action.begin_ns, end_ns=action.end_ns)
         if not ended and _first_word(action.f) in _ENDED_BY:
             note = words.cut(_plain(action.value), 60)
             params = {"note": note} if note else {}
-            found.append(FaultWindow(len(found), action.f, params, action.begin_ns, action.end_ns))
-    return tuple(found)
+            faults.append(FaultWindow(len(faults), action.f, params, action.begin_ns, action.end_ns))
+    return tuple(faults)
 
 
 def _actions(events: Iterator[Op]) -> Iterator[_Action]:
@@ -69,9 +70,9 @@ def _actions(events: Iterator[Op]) -> Iterator[_Action]:
 
 def _ends(action: str, fault: str) -> bool:
     """Say whether an action ends a fault: `stop-partition` ends `start-partition`, and so does `stop`."""
-    about = action.partition("-")[2]
-    subject = fault.partition("-")[2]
-    names_other_fault = about and subject and about != subject
+    action_suffix = action.partition("-")[2]
+    fault_suffix = fault.partition("-")[2]
+    names_other_fault = action_suffix and fault_suffix and action_suffix != fault_suffix
     return _first_word(action) in _ENDED_BY[_first_word(fault)] and not names_other_fault
 
 

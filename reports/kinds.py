@@ -36,9 +36,9 @@ def plain_name(kind: str) -> str:
 
 def about(kind: str, of_workers: bool = False) -> AnomalyKind:
     """Return the texts of a kind. They are empty for a kind of a user's own checker."""
-    found = kinds().get(plain_name(kind), AnomalyKind("", "", ""))
+    texts = kinds().get(plain_name(kind), AnomalyKind("", "", ""))
     return (
-        AnomalyKind(found.topic, found.library_rule or found.rule, found.library_cause or found.cause)
+        AnomalyKind(texts.topic, texts.library_rule or texts.rule, texts.library_cause or texts.cause)
         if of_workers
-        else found
+        else texts
     )

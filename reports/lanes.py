@@ -53,48 +53,53 @@ def lanes(
     history: History, nodes: Iterable[str], faults: Iterable[FaultWindow], alarms: Sequence[Mark] = ()
 ) -> tuple[Lane, ...]:
     """Return a lane for each of `nodes`, and for each other node that reported a status. `alarms` are anomalies."""
-    taken = {(alarm.node, alarm.time_ns) for alarm in alarms}
-    marks = [*alarms, *(mark for mark in _ends(history) if (mark.node, mark.time_ns) not in taken)]
+    alarm_places = {(alarm.node, alarm.time_ns) for alarm in alarms}
+    marks = [*alarms, *(mark for mark in _ends(history) if (mark.node, mark.time_ns) not in alarm_places)]
+
     answers: dict[str, list[Op]] = {node: [] for node in nodes}
-    asked: dict[str, Op] = {}
+    last_request: dict[str, Op] = {}
     for op in history.non_client_events:
         if op.f != STATUS or op.node is None:
             continue
         if op.type == "invoke":
-            asked[op.node] = op
+            last_request[op.node] = op
         else:
-            answers.setdefault(op.node, []).append(asked.get(op.node, op) if op.type == "info" else op)
-    hit = {node: tuple(fault for fault in faults if node in fault.nodes_hit(answers)) for node in answers}
+            # A node that did not answer counts as silent from the time of the request.
+            answers.setdefault(op.node, []).append(last_request.get(op.node, op) if op.type == "info" else op)
+
+    faults_by_node = {node: tuple(fault for fault in faults if node in fault.nodes_hit(answers)) for node in answers}
     return tuple(
-        Lane(node, _segments(told), hit[node], tuple(mark for mark in marks if mark.node == node))
-        for node, told in answers.items()
+        Lane(node, _segments(statuses), faults_by_node[node], tuple(mark for mark in marks if mark.node == node))
+        for node, statuses in answers.items()
     )
 
 
 def _ends(history: History) -> Iterator[Mark]:
+    """Yield a mark for each recorded exit of a server."""
     for op in history.non_client_events:
         end = op.value if (op.f, op.type) == (ENDED, "ok") and isinstance(op.value, dict) else {}
         if op.node and isinstance(time_ns := end.get("time_ns"), int):
             yield Mark(op.node, time_ns, f"the server ended with code {end.get('code')}", is_anomaly=False)
 
 
-def _segments(told: list[Op]) -> tuple[Segment, ...]:
+def _segments(statuses: list[Op]) -> tuple[Segment, ...]:
+    """Turn one node's statuses into segments, and merge adjacent segments that show the same state."""
     segments: list[Segment] = []
-    for op, after in itertools.zip_longest(told, told[1:]):
-        end_ns = op.time if after is None else min(after.time, op.time + _HOLDS_NS)
-        seen = _segment(op, end_ns)
-        if segments and _same(segments[-1], seen):
+    for op, next_op in itertools.zip_longest(statuses, statuses[1:]):
+        end_ns = op.time if next_op is None else min(next_op.time, op.time + _HOLDS_NS)
+        segment = _segment(op, end_ns)
+        if segments and _same(segments[-1], segment):
             segments[-1] = _segment_until(segments[-1], end_ns)
         else:
-            segments.append(seen)
+            segments.append(segment)
     return tuple(segments)
 
 
 def _segment(op: Op, end_ns: int) -> Segment:
     if op.type != "ok" or not isinstance(op.value, dict):
         return Segment(op.time, end_ns, SILENT, error=op.error)
-    said = op.value
-    return Segment(op.time, end_ns, str(said.get("role", "unknown")), said.get("term"), said.get("leader"))
+    status = op.value
+    return Segment(op.time, end_ns, str(status.get("role", "unknown")), status.get("term"), status.get("leader"))
 
 
 def _same(first: Segment, other: Segment) -> bool:

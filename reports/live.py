@@ -52,12 +52,12 @@ class LiveRun:
         self._has_ended = False
 
     def add(self, events: Iterable[Op]) -> None:
-        """Take the next events."""
+        """Count the next events. When the time bins run out, merge them in pairs."""
         for op in events:
             self._now_s = max(self._now_s, op.time / SECOND_NS)
             while self._now_s >= _BINS * self._bin_s:
-                halved = self._counts[::2] + self._counts[1::2]
-                self._counts = np.concatenate([halved, np.zeros_like(halved)])
+                merged = self._counts[::2] + self._counts[1::2]
+                self._counts = np.concatenate([merged, np.zeros_like(merged)])
                 self._bin_s = 2 * self._bin_s
             if isinstance(op.process, int):
                 self._count(op.process, op)
@@ -68,6 +68,7 @@ class LiveRun:
             self._has_ended = (op.process, op.f) == (RUN, END)
 
     def _count(self, process: int, op: Op) -> None:
+        """Count a client's completion in the current time bin: by outcome and, if it is ok, by latency class."""
         if op.type == "invoke":
             self._began_ns[process] = op.time
             return
@@ -75,7 +76,8 @@ class LiveRun:
         counts[OUTCOMES.index(op.type)] += 1
         latency_us = max(1.0, (op.time - self._began_ns.pop(process, op.time)) / 1e3)
         if op.type == "ok":
-            counts[len(OUTCOMES) + min(int(math.log10(latency_us) * _CLASSES_PER_DECADE), _CLASSES - 1)] += 1
+            latency_class = min(int(math.log10(latency_us) * _CLASSES_PER_DECADE), _CLASSES - 1)
+            counts[len(OUTCOMES) + latency_class] += 1
 
     def state(self) -> dict[str, Any]:
         """Return what live.js shows: a sentence, the ring of nodes as HTML, and the plots.
@@ -104,15 +106,22 @@ class LiveRun:
         return f"{self._now_s:.1f} s of {self._record.config.time_limit_s:g} s: {counts}. {now}"
 
     def _series(self) -> Series:
+        """Return the rates of each time bin, and its median and p99 latency as estimated from the latency classes."""
         counts = self._counts[: max(1, int(self._now_s / self._bin_s))]  # the last bin is not full yet
-        below = counts[:, len(OUTCOMES) :].cumsum(axis=1)
-        classes = np.array([(below >= share * below[:, -1:]).argmax(axis=1) for share in (0.5, 0.99)])
-        quantiles_ms = np.where(below[:, -1] > 0, 10 ** ((classes + 0.5) / _CLASSES_PER_DECADE - 3), np.nan)
+        cumulative = counts[:, len(OUTCOMES) :].cumsum(axis=1)
+        quantile_classes = np.array(
+            [(cumulative >= share * cumulative[:, -1:]).argmax(axis=1) for share in (0.5, 0.99)]
+        )
+        # Take the middle of each class. The 3 in the exponent converts µs to ms.
+        quantiles_ms = np.where(
+            cumulative[:, -1] > 0, 10 ** ((quantile_classes + 0.5) / _CLASSES_PER_DECADE - 3), np.nan
+        )
         middles_s = ((np.arange(len(counts)) + 0.5) * self._bin_s).astype(np.float32)
         rates = (counts[:, : len(OUTCOMES)].T / self._bin_s).astype(np.float32)
         return Series(self._now_s, self._bin_s, middles_s, rates, quantiles_ms, (), 0)
 
     def _ring(self, active: Sequence[FaultWindow]) -> str:
+        """Return the HTML that shows the nodes on a circle, with their roles and the links that are cut."""
         names = [*self._record.nodes]
         stopped = {
             name: state
@@ -121,15 +130,19 @@ class LiveRun:
             if fault.has(effect)
             for name in fault.nodes_hit(names)
         }
+
         nodes = []
         for at, name in enumerate(names):
-            said = {"role": stopped[name]} if name in stopped else self._statuses.get(name, {})
-            term = "" if said.get("term") is None else words.cut(f"term {said['term']}", 12)
+            status = {"role": stopped[name]} if name in stopped else self._statuses.get(name, {})
+            term = "" if status.get("term") is None else words.cut(f"term {status['term']}", 12)
             angle = 2 * math.pi * at / len(names)
             x = _RADIUS_PX * math.sin(angle)
             y = -_RADIUS_PX * math.cos(angle)
-            nodes.append(RingNode(name, words.cut(str(said.get("role", "")), 12), term, x, y))
+            nodes.append(RingNode(name, words.cut(str(status.get("role", "")), 12), term, x, y))
+
         unheard = [link for fault in active for link in fault.links("unheard").items()]
-        cut = {frozenset((name, source)) for name, sources in unheard for source in sources}
-        links = [(node, other, frozenset((node.name, other.name)) in cut) for node, other in combinations(nodes, 2)]
+        cut_links = {frozenset((name, source)) for name, sources in unheard for source in sources}
+        links = [
+            (node, other, frozenset((node.name, other.name)) in cut_links) for node, other in combinations(nodes, 2)
+        ]
         return page("ring.html", nodes=nodes, links=links)

@@ -81,15 +81,16 @@ def _lines(node: str, text: str, epoch_s: float, duration_s: float) -> Iterator[
     # Many logs do not name their time zone. But a log begins when the run begins, or else it ends when the run ends.
     zones_s = [round(lead_s / _ZONE_S) * _ZONE_S for lead_s in (0, stamps_s[0], stamps_s[-1] - duration_s)]
     zone_s = max(zones_s, key=lambda zone_s: sum(fits(stamp_s - zone_s) for stamp_s in stamps_s))
+
     time_s = min(0.0, next((stamp_s - zone_s for stamp_s in stamps_s if fits(stamp_s - zone_s)), 0.0))
-    for (stamp_s, rest, fields), (_, arrived_ns) in zip(parsed, lines, strict=True):
-        own_s = float("inf") if stamp_s is None else stamp_s - epoch_s - zone_s
+    for (stamp_s, message, fields), (_, arrived_ns) in zip(parsed, lines, strict=True):
+        line_s = float("inf") if stamp_s is None else stamp_s - epoch_s - zone_s
         if arrived_ns is not None:  # an earlier time of its own stays, because the server may buffer its output
             arrived_s = arrived_ns / SECOND_NS
-            own_s = min(own_s, arrived_s) if fits(own_s) else arrived_s
-        time_s = own_s if fits(own_s) else time_s
-        text = words.cut(rest, _LINE_CHARS_MAX)
-        yield Line(round(time_s, 6), fits(own_s), node, text, words.cut(fields, max(_LINE_CHARS_MAX - len(text), 100)))
+            line_s = min(line_s, arrived_s) if fits(line_s) else arrived_s
+        time_s = line_s if fits(line_s) else time_s
+        text = words.cut(message, _LINE_CHARS_MAX)
+        yield Line(round(time_s, 6), fits(line_s), node, text, words.cut(fields, max(_LINE_CHARS_MAX - len(text), 100)))
 
 
 def _of_json(line: str) -> tuple[float | None, str, str] | None:
@@ -97,25 +98,26 @@ def _of_json(line: str) -> tuple[float | None, str, str] | None:
     try:
         fields = msgspec.json.decode(line, type=dict[str, Any]) if line.startswith("{") else {}
         message, level, stamp = (next((fields.pop(key) for key in keys if key in fields), None) for keys in _KEYS)
-        rest = " ".join(f"{name}={msgspec.json.encode(item).decode()}" for name, item in fields.items())
+        other_fields = " ".join(f"{name}={msgspec.json.encode(item).decode()}" for name, item in fields.items())
     except (ValueError, RecursionError, msgspec.DecodeError):
         return None
     if not isinstance(message, str):
         return None
+
     stamp_s, _ = _parsed(line[: 2 * _LINE_CHARS_MAX] if stamp is None else str(stamp))
     if isinstance(stamp, int | float) and 0 < stamp < _MILLISECONDS_MAX:
         stamp_s = stamp / 1000 if stamp > _MILLISECONDS_MAX / 1000 else stamp
-    return stamp_s, f"{level.upper()} {message}" if isinstance(level, str) else message, rest
+    return stamp_s, f"{level.upper()} {message}" if isinstance(level, str) else message, other_fields
 
 
 def _parsed(line: str) -> tuple[float | None, str]:
     """Return the time of a line in seconds since 1970, as if it were UTC, and the line without it."""
-    found = _STAMP.search(line, 0, _STAMP_CHARS_MAX)
-    whole_s = _seconds(found["day"], found["time"]) if found else None
-    if found is None or whole_s is None:
+    stamp = _STAMP.search(line, 0, _STAMP_CHARS_MAX)
+    whole_s = _seconds(stamp["day"], stamp["time"]) if stamp else None
+    if stamp is None or whole_s is None:
         return None, line.rstrip()
-    rest = line[: found.start()] + line[found.end() :]
-    return whole_s + float(f"0.{found['fraction'] or 0}"), rest.strip()
+    message = line[: stamp.start()] + line[stamp.end() :]
+    return whole_s + float(f"0.{stamp['fraction'] or 0}"), message.strip()
 
 
 @lru_cache(1024)

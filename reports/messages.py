@@ -49,15 +49,16 @@ def draw_messages(messages: Sequence[Message]) -> Diagram | None:
     if not messages:
         return None
     names = dict.fromkeys(name for message in messages for name in (message.sender, message.receiver))
-    ordered = sorted(names, key=lambda name: (not re.match(r"process |c\d+$", name), len(name), name))
-    columns = {name: LEFT + COLUMN * at for at, name in enumerate(ordered)}
+    clients_first = sorted(names, key=lambda name: (not re.match(r"process |c\d+$", name), len(name), name))
+    columns = {name: LEFT + COLUMN * at for at, name in enumerate(clients_first)}
+
     arrows = []
     for row, message in enumerate(messages):
-        passed = sum(other.sent_ns < message.arrived_ns for other in messages[row + 1 :])
+        rows_in_flight = sum(other.sent_ns < message.arrived_ns for other in messages[row + 1 :])
         x = columns[message.sender]
         y = ROW * (row + 2)
-        reach = 0.8 if message.lost else 1
-        end = (x + (columns[message.receiver] - x) * reach, y + ROW * (passed + 0.4) * reach)
+        drawn_fraction = 0.8 if message.lost else 1
+        end = (x + (columns[message.receiver] - x) * drawn_fraction, y + ROW * (rows_in_flight + 0.4) * drawn_fraction)
         if message.lost:
             style = "lost"
         elif message.wrong:
@@ -68,6 +69,7 @@ def draw_messages(messages: Sequence[Message]) -> Diagram | None:
         arrows.append(
             MessageArrow(x, y, *end, style, f"{message.sent_ns / SECOND_NS:.4f} s", words.cut(text, LABEL_CHARS), text)
         )
+
     label_x = max(columns.values()) + COLUMN // 3
     return Diagram(label_x + LABEL_WIDTH, ROW * (len(messages) + 2), label_x, columns, tuple(arrows))
 

@@ -65,7 +65,7 @@ def tabulate(events: Iterable[tuple[int, Op]]) -> Table:
     }
     start_s, end_s, event, process, key, outcome, invoke, complete = columns.values()
     processes: dict[tuple[int, str | None], int] = {}
-    waiting: dict[int, list[int]] = {}
+    pending_rows: dict[int, list[int]] = {}
     keys = Numbering()
     now_s = 0.0
     for place, op in events:
@@ -73,7 +73,7 @@ def tabulate(events: Iterable[tuple[int, Op]]) -> Table:
         if type(op.process) is not int or op.process == INITIAL:
             continue
         if op.type == "invoke":
-            waiting.setdefault(op.process, []).append(len(event))
+            pending_rows.setdefault(op.process, []).append(len(event))
             start_s.append(now_s)
             end_s.append(now_s)
             event.append(op.index)
@@ -82,11 +82,12 @@ def tabulate(events: Iterable[tuple[int, Op]]) -> Table:
             outcome.append(INFO)
             invoke.append(place)
             complete.append(NEVER)
-        elif rows := waiting.get(op.process):
+        elif rows := pending_rows.get(op.process):
             row = rows.pop(0)
             end_s[row] = now_s
             outcome[row] = _CODES[op.type]
             complete[row] = place
+
     arrays = {name: np.asarray(column) for name, column in columns.items()}
     arrays["end_s"][arrays["complete"] == NEVER] = now_s
     return Table(**arrays, processes=[*processes], keys=keys.given)
@@ -106,15 +107,19 @@ def pack(table: Table, rows: Rows | slice, texts: list[str] | None = None) -> by
         texts: the texts of these rows. None: the page asks the server for them.
     """
     columns = {name: getattr(table, name)[rows] for name in _SENT}
-    used = {}
+
+    # Send only the processes and keys that these rows use, and renumber them from 0.
+    used_codes = {}
     for name in ("process", "key"):
-        used[name] = np.flatnonzero(np.bincount(columns[name]))
-        columns[name] = np.searchsorted(used[name], columns[name]).astype(np.int32)
-    processes = [table.processes[code] for code in used["process"].tolist()]
+        used_codes[name] = np.flatnonzero(np.bincount(columns[name]))
+        columns[name] = np.searchsorted(used_codes[name], columns[name]).astype(np.int32)
+
+    processes = [table.processes[code] for code in used_codes["process"].tolist()]
     head = msgspec.json.encode({
         "count": len(columns["event"]),
         "processes": [[str(number), words.cut(node or "")] for number, node in processes],
-        "keys": [words.key_text(table.keys[code]) for code in used["key"].tolist()],
+        "keys": [words.key_text(table.keys[code]) for code in used_codes["key"].tolist()],
         "texts": texts,
     })  # fmt: skip
-    return b"".join([head, b" " * (-(len(head) + 1) % 8), b"\n", *(column.data for column in columns.values())])
+    padding = b" " * (-(len(head) + 1) % 8)
+    return b"".join([head, padding, b"\n", *(column.data for column in columns.values())])

@@ -62,6 +62,6 @@ def _environment() -> jinja2.Environment:
     )
     environment.filters |= {"moment": words.moment, "px": "{:.1f}".format, "json": script_json, "cut": words.cut}
     environment.filters |= {"amount": words.amount, "age": words.age}
-    own = {"style": asset(*_STYLES), "script": asset(*_SCRIPTS), "policy": policy()}
-    environment.globals.update({name: Markup(text) for name, text in own.items()}, bar_px=BAR_PX)  # noqa: S704 (our files)
+    assets = {"style": asset(*_STYLES), "script": asset(*_SCRIPTS), "policy": policy()}
+    environment.globals.update({name: Markup(text) for name, text in assets.items()}, bar_px=BAR_PX)  # noqa: S704 (our files)
     return environment

@@ -125,19 +125,20 @@ def did(invoke: Op, complete: Op | None, show: Show) -> str:
         return "did not serve clients" if invoke.f == READY else f"asked for “{asked}” and was refused"
     if special := _special(invoke, complete, show):
         return special
+
     values: dict[str, Any] = {"argument": invoke.value, "answer": complete.value, "key": invoke.key}
     values = _fields(invoke.value) | _fields(complete.value) | values
     texts = {name: show(value) for name, value in values.items() if value is not None}
     # Only the grants of a user's primitive have a number. Its `acquire` need not be about a lock.
     known_phrases = () if NUMBER in values else _DID.get(_SAME.get(invoke.f, invoke.f), ())
     for phrase in known_phrases:
-        with suppress(KeyError):
+        with suppress(KeyError):  # the phrase needs a field that this operation lacks
             return phrase.format_map(texts)
     return f"did “{words.op_text(invoke, complete, show)}”"
 
 
 def _special(invoke: Op, complete: Op, show: Show) -> str:
-    """Return the words for an operation whose value has parts; nothing for any other."""
+    """Return the phrase for an ok operation whose wording depends on the shape of its values; "" for any other."""
     match invoke.f, invoke.value, complete.value:
         case "cas", [None, new], _:
             return f"wrote {show(new)} where there was no value"
@@ -154,17 +155,19 @@ def _special(invoke: Op, complete: Op, show: Show) -> str:
         case "watch", _, {"changes": [*changes]} if all(isinstance(change, list) and change for change in changes):
             start = _fields(invoke.value).get("start")
             since = "" if start is None else f" from change {show(start)} on"
-            got = words.value_text([change[0] for change in changes], chars_max=120)
+            seen = words.value_text([change[0] for change in changes], chars_max=120)
             values = words.value_text([change[2] for change in changes if change[2:]])
             more = f" and the values {values}" if len(changes) <= 2 and values != "[]" else ""
-            return f"ended its watch of the keys under {show(invoke.key)}{since}. It had got the changes {got}{more}"
+            return f"ended its watch of the keys under {show(invoke.key)}{since}. It had got the changes {seen}{more}"
         case "submit", {"id": name, **task}, _:
             terms = ", ".join(f"{term} {show(task[term])}" for term in _TERMS if task.get(term))
             return f"submitted task {show(name)} ({terms})" if terms else ""
         case "txn", _, [*parts] if 0 < len(parts) <= _LISTED_MAX:
             with suppress(KeyError, TypeError, ValueError):
-                told = words.listed(_PARTS[kind].format(_key(key, show), _end_of(it, show)) for kind, key, it in parts)
-                return f"{told}, in one transaction"
+                steps = words.listed(
+                    _PARTS[kind].format(_key(key, show), _end_of(value, show)) for kind, key, value in parts
+                )
+                return f"{steps}, in one transaction"
     return ""
 
 

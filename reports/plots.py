@@ -83,9 +83,9 @@ def rate(series: Series) -> Figure:
         boxes = _marks(series.middles_s - half_s, top - rates, series.middles_s + half_s, top)
         marks = [(*box, "", f"{box[3] - box[1]:,.0f} {outcome} per second") for box in boxes if box[3] > box[1]]
         layers.append(Layer("boxes", outcome, f"{outcome}-fill", marks))
-    most = float(f"{max(2.0, tops.max()):.1g}")
-    ticks = [(rate, f"{rate:,g}/s") for rate in (0, most / 2, most)]
-    return Figure(110, 0, 1.1 * max(most, float(tops.max())), ticks, layers)
+    top_tick = float(f"{max(2.0, tops.max()):.1g}")  # rounded to one significant digit
+    ticks = [(rate, f"{rate:,g}/s") for rate in (0, top_tick / 2, top_tick)]
+    return Figure(110, 0, 1.1 * max(top_tick, float(tops.max())), ticks, layers)
 
 
 def latency(series: Series) -> Figure:
@@ -100,12 +100,16 @@ def latency(series: Series) -> Figure:
         )
         for points in sorted(series.points, key=lambda points: OUTCOMES.index(points.outcome))
     ]
-    median, slowest = (_marks(series.middles_s, np.log10(line)) for line in series.quantiles_ms)
-    layers += [Layer("line", "median of ok", "text", median), Layer("dashes", "99 % of ok", "text", slowest)]
-    drawn = [y for layer in layers for _, y in layer.marks if y is not None]
-    low = math.floor(min(drawn, default=0))
-    high = math.floor(max(drawn, default=0)) + 1
-    ticks = [(p, f"{10.0**p:g} ms" if p < 3 else f"{10 ** (p - 3)} s") for p in range(low, high + 1)]
+    median, p99 = (_marks(series.middles_s, np.log10(line)) for line in series.quantiles_ms)
+    layers += [Layer("line", "median of ok", "text", median), Layer("dashes", "99 % of ok", "text", p99)]
+
+    # Each y is log10 of a latency in ms, so the ticks are powers of ten.
+    exponents = [y for layer in layers for _, y in layer.marks if y is not None]
+    low = math.floor(min(exponents, default=0))
+    high = math.floor(max(exponents, default=0)) + 1
+    ticks = [
+        (power, f"{10.0**power:g} ms" if power < 3 else f"{10 ** (power - 3)} s") for power in range(low, high + 1)
+    ]
     return Figure(190, low, high, ticks, layers)
 
 
@@ -113,35 +117,37 @@ def lanes(rows: Sequence[Lane], duration_s: float, faults: Sequence[FaultView]) 
     """Return the plot of the nodes: role and term as a coloured bar, faults as thin lines below, marks as crosses."""
     boxes: dict[tuple[str, str], list[Sequence[Any]]] = {}
     tints = {fault.kind: fault.tint for fault in faults}
-    for at, lane in enumerate(rows):
-        for part in lane.segments:
-            colour = f"role-{_ROLES.index(part.role if part.role in _ROLES else 'candidate')}"
-            box = (_s(part.start_ns), at - 0.32, _s(part.end_ns), at + 0.25, *_told(lane.node, part))
-            boxes.setdefault((colour, part.role), []).append(box)
+    for row, lane in enumerate(rows):
+        for segment in lane.segments:
+            colour = f"role-{_ROLES.index(segment.role if segment.role in _ROLES else 'candidate')}"
+            box = (_s(segment.start_ns), row - 0.32, _s(segment.end_ns), row + 0.25, *_told(lane.node, segment))
+            boxes.setdefault((colour, segment.role), []).append(box)
+
         tracks = _tracks(lane.faults)
         for fault in lane.faults:
             start_s, end_s, _, tint = band(fault, tints[fault.kind], duration_s)
-            y = at + 0.28 + 0.13 * tracks[fault.fault]
+            y = row + 0.28 + 0.13 * tracks[fault.fault]
             box = (start_s, y, end_s, y + 0.12, "", f"#{fault.fault} {fault_text(fault)}")
             boxes.setdefault((f"tint-{tint}", fault.kind), []).append(box)
+
     layers = [Layer("boxes", words.cut(name), colour, boxes[colour, name]) for colour, name in sorted(boxes)]
     for is_anomaly, name, colour in ((False, "server ended", "muted"), (True, "panic or crash", "invalid")):
-        marks = [(at, mark) for at, lane in enumerate(rows) for mark in lane.marks if mark.is_anomaly == is_anomaly]
-        points = [(_s(mark.time_ns), at, words.cut(mark.text, 160)) for at, mark in marks]
+        marks = [(row, mark) for row, lane in enumerate(rows) for mark in lane.marks if mark.is_anomaly == is_anomaly]
+        points = [(_s(mark.time_ns), row, words.cut(mark.text, 160)) for row, mark in marks]
         layers += [Layer("crosses", name, colour, points)] if points else []
     return _by_node([lane.node for lane in rows], layers)
 
 
-def _told(node: str, part: Segment) -> tuple[str, str]:
+def _told(node: str, segment: Segment) -> tuple[str, str]:
     """Return the label and the hover text of a node's status."""
-    label = words.cut(part.role + ("" if part.term is None else f", term {part.term}"))
-    if part.leader:
-        more = f"; leader: {part.leader}"
-    elif part.error:
-        more = f": {part.error}"
+    label = words.cut(segment.role + ("" if segment.term is None else f", term {segment.term}"))
+    if segment.leader:
+        detail = f"; leader: {segment.leader}"
+    elif segment.error:
+        detail = f": {segment.error}"
     else:
-        more = ""
-    return label, words.cut(f"{node}: {label}{more}", 160)
+        detail = ""
+    return label, words.cut(f"{node}: {label}{detail}", 160)
 
 
 def applied(data: Applied) -> Figure:
@@ -152,14 +158,13 @@ def applied(data: Applied) -> Figure:
         )
         for at, (node, points) in enumerate(data.lines.items())
     ]
-    drawn = [y for layer in layers for _, y in layer.marks if y is not None]
+    indexes = [y for layer in layers for _, y in layer.marks if y is not None]
     layers.append(Layer("crosses", "replicas part", "invalid", [(_s(ns), y, text) for ns, y, text in data.partings]))
-    low = min(drawn)
-    high = max(drawn)
+    low = min(indexes)
+    high = max(indexes)
     margin = max(1, high - low) / 12
-    return Figure(
-        130, low - margin, high + margin, [(y, f"{y:,}" if y < 1e7 else f"{y:.2g}") for y in (low, high)], layers
-    )
+    ticks = [(y, f"{y:,}" if y < 1e7 else f"{y:.2g}") for y in (low, high)]
+    return Figure(130, low - margin, high + margin, ticks, layers)
 
 
 def clocks(rows: Sequence[Offsets]) -> Figure:
@@ -170,26 +175,27 @@ def clocks(rows: Sequence[Offsets]) -> Figure:
     for at, row in enumerate(rows):
         for marks, points in ((planned, row.planned), (measured, row.measured)):
             marks += [(_s(ns), round(at - 0.45 * height(ms, most_ms), 3), words.offset(ms)) for ns, ms in points]
-        planned.append((0, None))
+        planned.append((0, None))  # a gap, so that the lines of two nodes are not joined
     layers = [Layer("line", "planned", "tint-3", planned), Layer("rings", "measured", "text", measured)]
     return _by_node([row.node for row in rows], layers)
 
 
 def _by_node(nodes: Sequence[str], layers: Sequence[Layer]) -> Figure:
-    ticks = [(at, words.cut(node, 12)) for at, node in enumerate(nodes)]
+    """Return a figure with one row for each node. The first node is at the top, with y = 0."""
+    ticks = [(row, words.cut(node, 12)) for row, node in enumerate(nodes)]
     return Figure(_LANE_PX * len(nodes), len(nodes) - 0.35, -0.5, ticks, layers)
 
 
 def _tracks(faults: Sequence[FaultWindow]) -> dict[int, int]:
-    """Return for each fault, by its number, on which line below the node it is drawn: overlapping ones differ."""
+    """Map each fault's number to a line below the node, so that overlapping faults get different lines if possible."""
     ends_ns: list[float] = []  # end of the latest fault on each line
-    found = {}
+    track_by_fault = {}
     for fault in sorted(faults, key=lambda fault: fault.inject_ns):
-        free = (track for track, end_ns in enumerate(ends_ns) if end_ns <= fault.inject_ns)
-        track = next(free, len(ends_ns))
+        free_tracks = (track for track, end_ns in enumerate(ends_ns) if end_ns <= fault.inject_ns)
+        track = next(free_tracks, len(ends_ns))
         ends_ns[track : track + 1] = [math.inf if fault.end_ns is None else fault.end_ns]
-        found[fault.fault] = min(track, _TRACKS_MAX - 1)
-    return found
+        track_by_fault[fault.fault] = min(track, _TRACKS_MAX - 1)
+    return track_by_fault
 
 
 def _marks(*columns: NDArray[Any]) -> list[list[Any]]:

@@ -51,9 +51,9 @@ def steps(anomaly: Anomaly, spans: Sequence[WitnessSpan], clock: TimeUnit) -> tu
     """
     wrong = guilty(anomaly, spans)
     ordered = sorted(spans, key=_order)
-    found = []
-    for last, span in zip([None, *ordered], ordered, strict=False):
-        before = None if anomaly.holds else last  # a reader compares each time with the end of a hold
+    proof_steps = []
+    for previous, span in zip([None, *ordered], ordered, strict=False):
+        before = None if anomaly.holds else previous  # a reader compares each time with the end of a hold
         text = (
             f"At first the value was {span.asked}." if span.is_initial else f"{_when(before, span, clock)} {span.did}."
         )
@@ -61,8 +61,9 @@ def steps(anomaly: Anomaly, spans: Sequence[WitnessSpan], clock: TimeUnit) -> tu
             if held.event == span.index and span is not wrong:
                 text += f" It {held.what} until {words.moment(held.end_ns, clock)} at least."
         objection = _objection(anomaly, span, spans) if span is wrong else ""
-        found.append(ProofStep(span.index, _order(span)[0], text, objection))
-    return tuple(found)
+        time_ns = _order(span)[0]
+        proof_steps.append(ProofStep(span.index, time_ns, text, objection))
+    return tuple(proof_steps)
 
 
 def circle(anomaly: Anomaly, spans: Sequence[WitnessSpan]) -> tuple[str, ...]:
@@ -78,7 +79,7 @@ def circle(anomaly: Anomaly, spans: Sequence[WitnessSpan]) -> tuple[str, ...]:
 
 
 def _order(span: WitnessSpan) -> Instant:
-    """Return when an operation told its client something. One of unknown outcome counts from its start."""
+    """Return an operation's place in a proof: its end, or its start if its outcome is unknown."""
     return span.begins if span.outcome == "info" else span.ends
 
 
@@ -94,6 +95,7 @@ def _when(before: WitnessSpan | None, span: WitnessSpan, clock: TimeUnit) -> str
 
 
 def _objection(anomaly: Anomaly, span: WitnessSpan, spans: Sequence[WitnessSpan]) -> str:
+    """Return the sentence that says why the answer of the guilty operation `span` is wrong."""
     if anomaly.blame and anomaly.blame.expected:
         expected = anomaly.blame.expected
         return f"But before it asked, the value had become {expected}. It had to see {expected} or something newer."

@@ -32,13 +32,13 @@ class Grid(NamedTuple):
 
 def grids(entries: Iterable[CellEntry]) -> list[Grid]:
     """Return the grids, with rows and columns in the order of their first entries."""
-    found: dict[str, Grid] = {}
+    by_system: dict[str, Grid] = {}
     for entry in entries:
-        grid = found.setdefault(entry.system, Grid(entry.system, [], {}))
+        grid = by_system.setdefault(entry.system, Grid(entry.system, [], {}))
         if entry.faults not in grid.columns:
             grid.columns.append(entry.faults)
         grid.rows.setdefault(entry.workload, {}).setdefault(entry.faults, []).append(entry)
-    return [*found.values()]
+    return [*by_system.values()]
 
 
 class ReportLink(NamedTuple):

@@ -23,26 +23,27 @@ def script_story(
     anomaly: Anomaly, played: Played, calls: Sequence[WitnessSpan], wrong: WitnessSpan, history: History
 ) -> list[str]:
     """Return a title, and a line for each step up to the wrong answer. `calls` are those on the script's key."""
-    end = max(anomaly.witness)
-    told = []
-    for position, line in enumerate(played.lines[: len(played.bounds) - 1]):
+    last_event = max(anomaly.witness)
+    step_lines = []
+    played_lines = played.lines[: len(played.bounds) - 1]
+    for position, line in enumerate(played_lines):
         events = played.events_of(position)
-        if events.start > end:
+        if events.start > last_event:
             break
         # The claim that gets a task may be older than its script.
-        own = [call for call in calls if max(call.index, played.bounds[0]) in events]
-        answers = _answers(own, wrong, history)
+        step_calls = [call for call in calls if max(call.index, played.bounds[0]) in events]
+        answers = _answers(step_calls, wrong, history)
         if is_fault(line) or line == FAULT_BEGINS:
             answers = [*_faults(played, position, history), *answers]
-        told.append(f"- {line} → {'; '.join(answers)}" if answers else f"- {line}")
-    if later := _answers([call for call in calls if call.index >= played.bounds[-1]], wrong, history):
-        told.append(f"- after the script → {'; '.join(later)}")
+        step_lines.append(f"- {line} → {'; '.join(answers)}" if answers else f"- {line}")
+    if later_answers := _answers([call for call in calls if call.index >= played.bounds[-1]], wrong, history):
+        step_lines.append(f"- after the script → {'; '.join(later_answers)}")
 
-    if len(told) > STEPS_MAX:
-        told[:-STEPS_MAX] = [f"- {words.amount(len(told) - STEPS_MAX, 'earlier step')}"]
+    if len(step_lines) > STEPS_MAX:
+        step_lines[:-STEPS_MAX] = [f"- {words.amount(len(step_lines) - STEPS_MAX, 'earlier step')}"]
     kind = about(anomaly.kind)
     allowed = f"The specification allowed only {kind.allowed}." if kind.allowed else kind.rule
-    return [*filter(None, ("The script, with its answers:", *told, allowed))]
+    return [*filter(None, ("The script, with its answers:", *step_lines, allowed))]
 
 
 def _faults(played: Played, position: int, history: History) -> Iterator[str]:
@@ -51,12 +52,12 @@ def _faults(played: Played, position: int, history: History) -> Iterator[str]:
 
 
 def _answers(calls: Sequence[WitnessSpan], wrong: WitnessSpan, history: History) -> list[str]:
-    """Return the last answers of a step. Equal ones in a row are told once."""
-    told = []
+    """Describe the last answers of a step. Consecutive equal answers are merged, with their count."""
+    answers = []
     for (did, is_wrong), group in itertools.groupby(calls, lambda call: (call.did, call.index == wrong.index)):
         first, *repeats = group
         text = f"at {words.moment(first.start_ns, history.clock)}, {did}"
         if repeats:
             text += f" ({len(repeats) + 1} times)"
-        told.append(f"{text} ← WRONG" if is_wrong else text)
-    return told if len(told) <= ANSWERS_MAX else ["…", *told[-ANSWERS_MAX:]]
+        answers.append(f"{text} ← WRONG" if is_wrong else text)
+    return answers if len(answers) <= ANSWERS_MAX else ["…", *answers[-ANSWERS_MAX:]]

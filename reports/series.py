@@ -57,41 +57,44 @@ class Series:
 def series(history: History) -> Series:
     """Return latency and rate of the clients' operations over time."""
     columns = history.columns
-    times = np.fromiter((op.time for op in history.events), np.int64, len(history)) / 1e9
-    duration_s = float(times.max()) if len(times) else 0.0
+    times_s = np.fromiter((op.time for op in history.events), np.int64, len(history)) / 1e9
+    duration_s = float(times_s.max()) if len(times_s) else 0.0
     of_clients = columns.process != INITIAL
     done = of_clients & (columns.complete != NEVER)
-    start_s = times[columns.invoke[done]]
-    end_s = times[columns.complete[done]]
+    start_s = times_s[columns.invoke[done]]
+    end_s = times_s[columns.complete[done]]
     latency_ms = np.maximum((end_s - start_s) * 1e3, 1e-3)
     outcome = columns.outcome[done]
     f = columns.f[done]
+
     bin_s = next((width for width in _WIDTHS_S if duration_s / width <= _BINS_MAX), duration_s / _BINS_MAX)
     bins = max(1, int(np.ceil(duration_s / bin_s)))
-    at = np.minimum((end_s / bin_s).astype(np.int64), bins - 1)
-    rates = np.stack([np.bincount(at[outcome == code], minlength=bins) / bin_s for code in range(len(OUTCOMES))])
+    bin_of = np.minimum((end_s / bin_s).astype(np.int64), bins - 1)
+    rates = np.stack([np.bincount(bin_of[outcome == code], minlength=bins) / bin_s for code in range(len(OUTCOMES))])
     return Series(
         duration_s=duration_s,
         bin_s=bin_s,
         middles_s=((np.arange(bins) + 0.5) * bin_s).astype(np.float32),
         rates=rates.astype(np.float32),
-        quantiles_ms=_quantiles(at[outcome == OK], latency_ms[outcome == OK], bins),
+        quantiles_ms=_quantiles(bin_of[outcome == OK], latency_ms[outcome == OK], bins),
         points=_points(columns.fs, f, outcome, end_s, latency_ms, duration_s),
         unfinished=int(np.count_nonzero(of_clients & ~done)),
     )
 
 
-def _quantiles(at: NDArray[np.int64], latency_ms: NDArray[np.float64], bins: int) -> NDArray[np.float32]:
-    order = np.lexsort((latency_ms, at))
-    ranked = latency_ms[order]
-    bounds = np.searchsorted(at[order], np.arange(bins + 1))
-    sizes = np.diff(bounds)
-    out = np.full((2, bins), np.nan, np.float32)
-    enough = sizes >= _IN_BIN_MIN
+def _quantiles(bin_of: NDArray[np.int64], latency_ms: NDArray[np.float64], bins: int) -> NDArray[np.float32]:
+    """Return the median and the p99 latency of each time bin, as two rows. A bin with too few latencies has NaN."""
+    order = np.lexsort((latency_ms, bin_of))
+    sorted_ms = latency_ms[order]
+    bin_starts = np.searchsorted(bin_of[order], np.arange(bins + 1))
+    sizes = np.diff(bin_starts)
+
+    quantiles_ms = np.full((2, bins), np.nan, np.float32)
+    has_enough = sizes >= _IN_BIN_MIN
     for line, share in enumerate((0.5, 0.99)):
-        rank = np.ceil(share * sizes[enough]).astype(np.int64) - 1
-        out[line, enough] = ranked[bounds[:-1][enough] + rank]
-    return out
+        rank = np.ceil(share * sizes[has_enough]).astype(np.int64) - 1
+        quantiles_ms[line, has_enough] = sorted_ms[bin_starts[:-1][has_enough] + rank]
+    return quantiles_ms
 
 
 def _points(
@@ -102,16 +105,18 @@ def _points(
     latency_ms: NDArray[np.float64],
     duration_s: float,
 ) -> tuple[LatencyPoints, ...]:
+    """Return the thinned-out latencies for each pair of operation name and outcome."""
     group = f.astype(np.int64) * len(OUTCOMES) + outcome
     kept = _thin(group, end_s, np.log10(latency_ms), duration_s)
     points = []
     for code in np.unique(group):
         name = fs[code // len(OUTCOMES)]
-        how = OUTCOMES[code % len(OUTCOMES)]
-        mine = kept[group[kept] == code]
-        time_s = end_s[mine].astype(np.float32)
-        drawn_ms = latency_ms[mine].astype(np.float32)
-        points.append(LatencyPoints(name, how, time_s, drawn_ms, int(np.count_nonzero(group == code))))
+        outcome_name = OUTCOMES[code % len(OUTCOMES)]
+        rows = kept[group[kept] == code]
+        time_s = end_s[rows].astype(np.float32)
+        drawn_ms = latency_ms[rows].astype(np.float32)
+        total = int(np.count_nonzero(group == code))
+        points.append(LatencyPoints(name, outcome_name, time_s, drawn_ms, total))
     return tuple(points)
 
 
@@ -124,11 +129,12 @@ def _thin(
     """
     # A random point of each cell remains: with the first ones, the grid would be visible.
     kept = np.random.default_rng(0).permutation(len(x))
-    across = 2400
+    grid_width = 2400
     while len(kept) > POINTS_MAX:
-        cell_x = (x[kept] / max(duration_s, 1e-9) * across).astype(np.int64)
-        cell_y = (y[kept] * across / 16).astype(np.int64) + 16 * across
-        _, first = np.unique((group[kept] << 44) + (cell_x << 24) + cell_y, return_index=True)
+        cell_x = (x[kept] / max(duration_s, 1e-9) * grid_width).astype(np.int64)
+        cell_y = (y[kept] * grid_width / 16).astype(np.int64) + 16 * grid_width
+        cell_ids = (group[kept] << 44) + (cell_x << 24) + cell_y
+        _, first = np.unique(cell_ids, return_index=True)
         kept = kept[first]
-        across = across * 9 // 10
+        grid_width = grid_width * 9 // 10
     return np.sort(kept)

@@ -45,8 +45,8 @@ def story(anomaly: Anomaly, spans: Sequence[WitnessSpan], history: History, even
     """Return a title and what happened to an anomaly's key, up to the end of its proof, which is `spans`."""
     if anomaly.key is None or not history.clock.unit:
         return []
-    end = max(anomaly.witness)
-    calls = _calls_on(anomaly.key, end, history)
+    last_event = max(anomaly.witness)
+    calls = _calls_on(anomaly.key, last_event, history)
     if not calls:
         return []
     end_ns = max(span.ends[0] for span in spans)
@@ -57,17 +57,19 @@ def story(anomaly: Anomaly, spans: Sequence[WitnessSpan], history: History, even
         leaders = _lines(_leaders(history, calls[0].begin_ns, end_ns), history)
         return [*script_story(anomaly, played, on_key, wrong, history), *(["Who led:", *leaders] if leaders else [])]
 
-    proved = {span.index for span in spans}
-    near = _near(calls, proved)
-    chosen = _most_telling(near, proved)
+    proof_events = {span.index for span in spans}
+    nearby = _near(calls, proof_events)
+    chosen = _most_telling(nearby, proof_events)
     begin_ns = min(call.begin_ns for call in chosen)
     entries = [*_faults(history, begin_ns, end_ns), *_leaders(history, begin_ns, end_ns)]
-    if not entries and all(call.invocation.index in proved for call in chosen):
+    if not entries and all(call.invocation.index in proof_events for call in chosen):
         return []
 
     for span in events.spans(call.invocation.index for call in chosen):
         entries.append(_Entry(span.start_ns, f"{span.did} ← WRONG" if span.index == wrong.index else span.did))
-    left_out = f", without {words.amount(len(near) - len(chosen), 'further request')}" if near[len(chosen) :] else ""
+    left_out = (
+        f", without {words.amount(len(nearby) - len(chosen), 'further request')}" if nearby[len(chosen) :] else ""
+    )
     return [f"What happened to {words.key_text(anomaly.key)}{left_out}:", *_lines(entries, history)]
 
 
@@ -75,12 +77,14 @@ def naming_lines(anomaly: Anomaly, spans: Sequence[WitnessSpan], history: Histor
     """Return a title and the servers' last log lines that name the key, also in hex, up to the end of the proof."""
     if not (_is_about_a_hold(anomaly, history) and isinstance(anomaly.key, str)):
         return []
-    names = "|".join(map(re.escape, (anomaly.key, anomaly.key.encode(errors="replace").hex())))
-    name = re.compile(rf"(?<![^\W_])({names})(?![^\W_])")
+    spellings = "|".join(map(re.escape, (anomaly.key, anomaly.key.encode(errors="replace").hex())))
+    whole_word = re.compile(rf"(?<![^\W_])({spellings})(?![^\W_])")
     end_s = max(span.end_ns or 0 for span in spans) / SECOND_NS + 1
-    found = [line for line in lines if line.time_s <= end_s and name.search(f"{line.text} {line.fields}")]
-    told = [f"- {line.node}: {words.cut(f'{line.text} {line.fields}'.strip(), 300)}" for line in found[-_LINES_MAX:]]
-    return ["The servers' logs name this key:", *told] if told else []
+    matches = [line for line in lines if line.time_s <= end_s and whole_word.search(f"{line.text} {line.fields}")]
+    quotes = [
+        f"- {line.node}: {words.cut(f'{line.text} {line.fields}'.strip(), 300)}" for line in matches[-_LINES_MAX:]
+    ]
+    return ["The servers' logs name this key:", *quotes] if quotes else []
 
 
 def _is_about_a_hold(anomaly: Anomaly, history: History) -> bool:
@@ -122,27 +126,28 @@ def _may_change(call: Operation) -> bool:
     return f not in _QUESTIONS and not is_refused
 
 
-def _near(calls: Sequence[Operation], proved: set[int]) -> Sequence[Operation]:
-    """Return the calls from a few changes before the proof on."""
-    first = min(proved)
-    changes = [number for number, call in enumerate(calls) if call.invocation.index < first and _may_change(call)]
+def _near(calls: Sequence[Operation], proof_events: set[int]) -> Sequence[Operation]:
+    """Return the calls without the oldest ones, so that at most _EARLIER_MAX changes precede the proof."""
+    proof_start = min(proof_events)
+    changes = [number for number, call in enumerate(calls) if call.invocation.index < proof_start and _may_change(call)]
     return calls[changes[-_EARLIER_MAX] :] if len(changes) > _EARLIER_MAX else calls
 
 
-def _most_telling(calls: Sequence[Operation], proved: set[int]) -> list[Operation]:
+def _most_telling(calls: Sequence[Operation], proof_events: set[int]) -> list[Operation]:
     """Return as many calls as a story has room for: the proof, some lost answers, changes, and then the latest."""
-    lost = [call for call in calls if call.outcome == "info" and _may_change(call)]
-    of_proof = [call for call in calls if call.invocation.index in proved]
+    unanswered = [call for call in calls if call.outcome == "info" and _may_change(call)]
+    of_proof = [call for call in calls if call.invocation.index in proof_events]
     # A contended lock has dozens of lost answers, and the proof of a stuck one dozens of refusals.
-    sure = {call.row for call in (*of_proof[:1], *of_proof[-_LINES_MAX:], *lost[-_LOST_MAX:])}
+    required_rows = {call.row for call in (*of_proof[:1], *of_proof[-_LINES_MAX:], *unanswered[-_LOST_MAX:])}
 
     def rank(call: Operation) -> tuple[bool, bool, int]:
-        return call.row in sure, _may_change(call) and call.outcome != "info", call.row
+        return call.row in required_rows, _may_change(call) and call.outcome != "info", call.row
 
     return sorted(calls, key=rank)[-_CALLS_MAX:]
 
 
 def _faults(history: History, begin_ns: int, end_ns: int) -> list[_Entry]:
+    """Return an entry for each fault in a period. All but the last _LINES_MAX faults are merged into one entry."""
     entries = []
     for fault in history.faults:
         if fault.inject_ns <= end_ns and (fault.end_ns or end_ns) >= begin_ns:

@@ -39,11 +39,11 @@ class LeaderTerm:
 def terms(history: History) -> tuple[LeaderTerm, ...]:
     """Return a row for each leader of each term, at most ROWS_MAX. Empty if a status is malformed."""
     try:
-        found = term_leaders(history)
+        all_terms = term_leaders(history)
     except HistoryError:  # checkers report the error
         return ()
-    names = ["" if term.election is None else words.key_text(term.election) for term in found]
-    leaders = Counter((name, term.term) for name, term in zip(names, found, strict=True))
+    elections = ["" if term.election is None else words.key_text(term.election) for term in all_terms]
+    leader_counts = Counter((name, term.term) for name, term in zip(elections, all_terms, strict=True))
     return tuple(
         LeaderTerm(
             election=name,
@@ -52,9 +52,9 @@ def terms(history: History) -> tuple[LeaderTerm, ...]:
             first_ns=term.first_ns,
             last_ns=term.last_ns,
             observers=_observers(term.observers),
-            twice=leaders[name, term.term] > 1,
+            twice=leader_counts[name, term.term] > 1,
         )
-        for name, term in list(zip(names, found, strict=True))[:ROWS_MAX]
+        for name, term in list(zip(elections, all_terms, strict=True))[:ROWS_MAX]
     )
 
 

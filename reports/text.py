@@ -53,16 +53,16 @@ def explain(summary: Summary, history: History, columns: int = COLUMNS, most: in
     notes = [
         line for remark in remarks(summary) for line in textwrap.wrap(f"- {remark}", columns, subsequent_indent="  ")
     ]
-    decided = summary.verdict in ("valid", "invalid")
-    lines += [] if decided else notes
+    is_decided = summary.verdict in ("valid", "invalid")
+    lines += [] if is_decided else notes
     lines += _anomalies(summary, history, columns, most)
-    if found := faults(summary, history):
-        lines += ["", *textwrap.wrap(found, columns), *coverage_table(summary, columns)]
+    if faults_text := faults(summary, history):
+        lines += ["", *textwrap.wrap(faults_text, columns), *coverage_table(summary, columns)]
     if summary.store and summary.checks:
         lines += ["", *textwrap.wrap(checked(summary), columns)]
     if summary.statistics:
         lines += ["", *(f"{name:<15}{number:>11}  ({note})" for name, number, note in figures(summary.statistics))]
-    lines += ["", "Notes:", *notes] if decided and notes else []
+    lines += ["", "Notes:", *notes] if is_decided and notes else []
     return [words.one_line(line) for line in lines]
 
 
@@ -75,11 +75,10 @@ def headline(summary: Summary) -> str:
     """Return the verdict in a few words."""
     if summary.verdict == "invalid":
         kinds = Counter(anomaly.kind for anomaly in summary.anomalies)
-        found = ", ".join(f"{kind} ({count} times)" if count > 1 else kind for kind, count in kinds.items())
-        found += (
-            ", and more" if any(re.match(r"\d+ more (anomal|key.* not )", reason) for reason in summary.reasons) else ""
-        )
-        return f"{'anomaly' if len(summary.anomalies) == 1 else 'anomalies'} found: {found}"
+        listing = ", ".join(f"{kind} ({count} times)" if count > 1 else kind for kind, count in kinds.items())
+        has_unlisted = any(re.match(r"\d+ more (anomal|key.* not )", reason) for reason in summary.reasons)
+        listing += ", and more" if has_unlisted else ""
+        return f"{'anomaly' if len(summary.anomalies) == 1 else 'anomalies'} found: {listing}"
     if summary.verdict == "unknown" and summary.interrupted:
         return "interrupted; no anomaly was found so far"
     return {
@@ -114,15 +113,14 @@ def remarks(summary: Summary) -> tuple[str, ...]:
 
 def checked(summary: Summary) -> str:
     """Return how many checks passed, and the names of all others."""
-    names: dict[str, dict[str, None]] = {}
+    names_by_result: dict[str, dict[str, None]] = {}
     unchecked = {check.name for check in summary.checks if check.is_missing}
     for check in sorted(summary.checks, key=lambda check: [*CheckResult].index(check.result)):
         if check.required or check.name not in unchecked:
-            names.setdefault(check.result if check.required else "not fully checked", {})[check.name] = None
-    passed = words.amount(len(names.pop(CheckResult.PASSED, ())), "check")
-    return " ".join(
-        [f"{passed} passed.", *(f"{title.capitalize()}: {', '.join(same)}." for title, same in names.items())]
-    )
+            names_by_result.setdefault(check.result if check.required else "not fully checked", {})[check.name] = None
+    passed = words.amount(len(names_by_result.pop(CheckResult.PASSED, ())), "check")
+    others = (f"{title.capitalize()}: {', '.join(names)}." for title, names in names_by_result.items())
+    return " ".join([f"{passed} passed.", *others])
 
 
 def faults(summary: Summary, history: History) -> str:
@@ -152,8 +150,8 @@ def _nemesis_of_file(history: History) -> str:
 
 def _recovered(history: History) -> str:
     """Say that every node was as before the faults, if the run compared them."""
-    found = {op.type for op in history.non_client_events if op.f == CONDITION and op.type != "invoke"}
-    return " Afterwards every node was in its original condition." if found == {"ok"} else ""
+    outcomes = {op.type for op in history.non_client_events if op.f == CONDITION and op.type != "invoke"}
+    return " Afterwards every node was in its original condition." if outcomes == {"ok"} else ""
 
 
 def coverage_table(summary: Summary, columns: int = COLUMNS) -> list[str]:
@@ -175,9 +173,10 @@ def _coverage_sentence(row: Coverage) -> str:
     return f"{words.cut(row.kind)}: {', '.join(counts) or 'none verified'}"
 
 
-def _anomalies(summary: Summary, history: History, columns: int, most: int) -> list[str]:
-    first = {anomaly.kind: anomaly for anomaly in reversed(summary.anomalies)}
-    shown = [anomaly for anomaly in summary.anomalies if first[anomaly.kind] is anomaly][:most]
+def _anomalies(summary: Summary, history: History, columns: int, kinds_max: int) -> list[str]:
+    """Return the lines for the first anomaly of each kind."""
+    first_of_kind = {anomaly.kind: anomaly for anomaly in reversed(summary.anomalies)}
+    shown = [anomaly for anomaly in summary.anomalies if first_of_kind[anomaly.kind] is anomaly][:kinds_max]
     lines = [line for anomaly in shown for line in ("", *anomaly_lines(anomaly, history, columns))]
     if len(shown) < len(summary.anomalies):
         lines += ["", f"The report shows {len(summary.anomalies)} anomalies."]
@@ -186,19 +185,21 @@ def _anomalies(summary: Summary, history: History, columns: int, most: int) -> l
 
 def anomaly_lines(anomaly: Anomaly, history: History, columns: int) -> list[str]:
     """Return one anomaly for a terminal: its summary, its witness, and what happened around it."""
-    found = clues(anomaly, history, Events(history), faults_of(history))
-    spans = () if is_alarm(anomaly, history) else found.spans  # its summary has all that its event has
-    lost_note = LOST if found.is_lost else ""
+    anomaly_clues = clues(anomaly, history, Events(history), faults_of(history))
+    spans = () if is_alarm(anomaly, history) else anomaly_clues.spans  # its summary has all that its event has
+    lost_note = LOST if anomaly_clues.is_lost else ""
     lines = [name_of(anomaly) + lost_note, *_indented(words.sentence(anomaly.summary), columns)]
+
     timed = bool(history.clock.unit)
     of_workers = vocabulary(history).of_workers
     for row in _table(latest(spans, _SPANS_MAX), columns - 4, timed=timed, of_workers=of_workers):
         lines += textwrap.wrap(f"    {row}", columns, subsequent_indent=" " * 8)
     if len(spans) > _SPANS_MAX:
         lines.append(f"    and {words.amount(len(spans) - _SPANS_MAX, 'earlier operation')}")
-    for sentence in found.sentences:
-        below = "    " if sentence.startswith("- ") else "  "
-        lines += textwrap.wrap(sentence, columns, initial_indent="  ", subsequent_indent=below)
+
+    for sentence in anomaly_clues.sentences:
+        indent = "    " if sentence.startswith("- ") else "  "
+        lines += textwrap.wrap(sentence, columns, initial_indent="  ", subsequent_indent=indent)
     return lines
 
 
@@ -210,24 +211,25 @@ def _table(spans: Sequence[WitnessSpan], columns: int, *, timed: bool, of_worker
     """Return a table of operations with their times, or with the indexes of their events if there are no times."""
     if not spans:
         return []
-    who = ("who",) if of_workers else ("process", "node")
-    rows = [(*(("start", "end") if timed else ("events",)), *who, "operation", "outcome")]
+    caller_titles = ("who",) if of_workers else ("process", "node")
+    rows = [(*(("start", "end") if timed else ("events",)), *caller_titles, "operation", "outcome")]
     rows += [
         (
             *((span.start, span.end) if timed else (span.events,)),
-            *(words.cut(span.process), words.cut(span.node) or "-")[: len(who)],
+            *(words.cut(span.process), words.cut(span.node) or "-")[: len(caller_titles)],
             words.cut(span.asked, _CELL_CHARS),
             words.cut(span.outcome_text, _CELL_CHARS),
         )
         for span in spans
     ]
+
     widths = [max(len(row[at]) for row in rows) for at in range(len(rows[0]))]
     if sum(width + 2 for width in widths[:-1]) + len(rows[0][-1]) > columns:
         widths[-2] = 0  # or one long operation would push all outcomes to lines of their own
-    right = 2 if timed else 1
+    right_aligned_count = 2 if timed else 1
     return [
         "  ".join(
-            cell.rjust(width) if at < right else cell.ljust(width)
+            cell.rjust(width) if at < right_aligned_count else cell.ljust(width)
             for at, (cell, width) in enumerate(zip(row, widths, strict=True))
         ).rstrip()
         for row in rows

@@ -31,9 +31,9 @@ OF_JOBS: Final = Vocabulary("job queue", "worker", of_workers=True, key="job")
 
 def vocabulary(history: History) -> Vocabulary:
     """Return the words for a history."""
-    told = next((op for op in history.non_client_events if (op.process, op.f) == (RUN, WORKERS)), None)
-    if told is None:
+    workers_event = next((op for op in history.non_client_events if (op.process, op.f) == (RUN, WORKERS)), None)
+    if workers_event is None:
         return OF_SYSTEM
-    if told.value == JOBS:
+    if workers_event.value == JOBS:
         return OF_JOBS
     return OF_LIBRARY

@@ -97,14 +97,16 @@ class Events:
             if row >= 0:
                 call = self._call(row)
                 calls[call[0].index] = call
+
         values = (value for call in calls.values() for op in call if op for value in (op.value, op.observed))
-        beside = Excerpts(words.full_text(value) for value in values if value not in (None, UNSET))
+        excerpts = Excerpts(words.full_text(value) for value in values if value not in (None, UNSET))
         times = {op.time for call in calls.values() for op in call if op and op.process != INITIAL}
-        texts = dict(zip(times, self._clock.texts(*times), strict=True))
-        found = (_span(*call, beside, texts, self._row, self._of_workers) for call in calls.values())
-        named = self._history.with_names
-        found = (replace(span, process=named(span.process), did=named(span.did)) for span in found)
-        return tuple(sorted(found, key=lambda span: span.begins))
+        time_texts = dict(zip(times, self._clock.texts(*times), strict=True))
+
+        spans = (_span(*call, excerpts, time_texts, self._row, self._of_workers) for call in calls.values())
+        with_names = self._history.with_names
+        spans = (replace(span, process=with_names(span.process), did=with_names(span.did)) for span in spans)
+        return tuple(sorted(spans, key=lambda span: span.begins))
 
     def _call(self, row: int) -> tuple[Op, Op | None]:
         """Return the invocation and the completion of the operation that an event belongs to."""
@@ -118,12 +120,13 @@ class Events:
         op = self._events[row]
         is_invocation = op.type == "invoke"
         if type(op.process) is int and (columns := self._history.paired) is not None:  # its operations may overlap
-            own = columns.invoke if is_invocation else columns.complete
-            others = columns.complete if is_invocation else columns.invoke
-            found = others[own == row]
-            if len(found):
-                return None if found[0] == NEVER else self._events[int(found[0])]
+            same_side = columns.invoke if is_invocation else columns.complete
+            other_side = columns.complete if is_invocation else columns.invoke
+            partner_rows = other_side[same_side == row]
+            if len(partner_rows):
+                return None if partner_rows[0] == NEVER else self._events[int(partner_rows[0])]
 
+        # Otherwise, look at the next or previous event of the same process.
         step = 1 if is_invocation else -1
         at = row + step
         while 0 <= at < len(self._events):
@@ -215,5 +218,5 @@ def latest(spans: Sequence[WitnessSpan], most: int) -> Sequence[WitnessSpan]:
     """
     if len(spans) <= most:
         return spans
-    ends = sorted(spans, key=lambda span: span.end_ns or span.start_ns)[-most:]
-    return sorted(ends, key=lambda span: (span.start_ns, span.index))
+    last_to_end = sorted(spans, key=lambda span: span.end_ns or span.start_ns)[-most:]
+    return sorted(last_to_end, key=lambda span: (span.start_ns, span.index))

@@ -152,16 +152,18 @@ def outcome_text(invoke: Op, complete: Op | None, show: Show = value_text) -> st
 
 
 def _saw(complete: Op, show: Show) -> str:
+    """Return ", saw 7" for a failure that observed a value, or else ""."""
     is_sign_of_life = complete.f == "run" and isinstance(complete.observed, dict) and "alive_ns" in complete.observed
     return "" if complete.observed is msgspec.UNSET or is_sign_of_life else f", saw {show(complete.observed)}"
 
 
 def _answered(invoke: Op, complete: Op, show: Show) -> str:
+    """Return the answer as " → 9". Except for a read, return "" if the answer is None or repeats the argument."""
     value = complete.value
     if invoke.f == STATUS and isinstance(value, Mapping) and not isinstance(invoke.process, int):
-        told = [str(value.get("role", "?"))]
-        told += [f"{name} {value[name]}" for name in ("term", "leader") if value.get(name) is not None]
-        return " → " + cut(", ".join(told))
+        parts = [str(value.get("role", "?"))]
+        parts += [f"{name} {value[name]}" for name in ("term", "leader") if value.get(name) is not None]
+        return " → " + cut(", ".join(parts))
     if invoke.f != "read" and (value is None or freeze(value) == freeze(invoke.value)):
         return ""
     return f" → {show(value)}"
