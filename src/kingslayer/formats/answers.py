@@ -52,18 +52,23 @@ def may_be_name(value: Any) -> bool:
 
 
 def _essence(answer: Any) -> Any:
-    """Return the part of an answer that tells its outcome."""
+    """Return the part of an answer that tells its outcome. Among a map's fields, fail beats info, and info beats ok."""
     if isinstance(answer, list) and answer and type(answer[0]) is bool:
         return answer[0]
     if not isinstance(answer, dict):
         return answer
     fields = {plain(name): value for name, value in answer.items()}
-    told = [value for name, value in fields.items() if VERDICT_FIELD.fullmatch(name) and value is not None]
-    told += ["error" for name in ("error", "err", "exception") if fields.get(name)]
-    return _essence(min(told, key=lambda text: ("fail", "info", "ok", "").index(meaning(text)))) if told else answer
+    verdicts = [value for name, value in fields.items() if VERDICT_FIELD.fullmatch(name) and value is not None]
+    verdicts += ["error" for name in ("error", "err", "exception") if fields.get(name)]
+    return (
+        _essence(min(verdicts, key=lambda verdict: ("fail", "info", "ok", "").index(meaning(verdict))))
+        if verdicts
+        else answer
+    )
 
 
 def _word(answer: Any) -> str:
+    """Normalize an answer: ANY_ANSWER for a collection, "null" for no answer, or else its plain name."""
     if isinstance(answer, list | dict):
         return ANY_ANSWER
     return "null" if answer in (None, "") else plain_name(answer)
@@ -77,20 +82,22 @@ def take_answers(records: Records, invoked: Rows, completed: Rows, renames: Rena
     question = None
     ok = records.are_ok(completed)
     items = records.values.items
-    names = _names(records, invoked[ok])
+    name_values = _names(records, invoked[ok])
     for f in (f for f in records.fs if f in (*MAY_REFUSE, *GIVES)):
-        named = ok & records.named(invoked, f)
-        calls = invoked[named]
-        ends = completed[named]
-        asked = records.value[calls]
-        told = records.value[ends]
-        is_answer = (told != asked) | (told == NULL) | (records.has_spans and f not in (*GIVES, "cas"))
-        is_answer &= ~((told == asked) & np.isin(told, names))
-        if not (records.outputs or np.any(is_answer & (told != NULL))):
+        is_ok_call = ok & records.named(invoked, f)
+        calls = invoked[is_ok_call]
+        ends = completed[is_ok_call]
+        arguments = records.value[calls]
+        results = records.value[ends]
+
+        is_answer = (results != arguments) | (results == NULL) | (records.has_spans and f not in (*GIVES, "cas"))
+        is_answer &= ~((results == arguments) & np.isin(results, name_values))
+        if not (records.outputs or np.any(is_answer & (results != NULL))):
             continue
         is_answer |= np.isin(ends, [*records.outputs])
         if f in GIVES:  # without an argument, the completion says what was written
-            is_answer &= asked != NULL
+            is_answer &= arguments != NULL
+
         calls = calls[is_answer]
         ends = ends[is_answer]
         answers = [records.outputs.get(row, items[records.value[row]]) for row in ends.tolist()]
@@ -98,6 +105,7 @@ def take_answers(records: Records, invoked: Rows, completed: Rows, renames: Rena
         reader.may_be_terms &= "term" not in records.fields
         if f in GIVES and records.has_types:
             reader.written = _written(records, invoked)
+
         for call, end, answer in zip(calls.tolist(), ends.tolist(), answers, strict=True):
             outcome = reader.outcome(answer, items[records.value[call]])
             if not outcome:
@@ -112,21 +120,21 @@ def take_answers(records: Records, invoked: Rows, completed: Rows, renames: Rena
 
 
 def _names(records: Records, calls: Rows) -> list[int]:
-    """Return the values such as `n` that the file shows to be arguments of grants, and not their answers."""
+    """Return the numbers of the values that look like a refusal, such as "n", but name a lock or a client."""
     items = records.values.items
     values = records.value
     grants = calls[records.named(calls, "acquire", "lock", "campaign")]
-    given = {*values[grants].tolist()}
-    returned = values[calls[records.named(calls, "release", "unlock", "resign")]]
+    grant_arguments = {*values[grants].tolist()}
+    release_arguments = values[calls[records.named(calls, "release", "unlock", "resign")]]
 
     def is_name(number: int) -> bool:
         clients = {
             records.clients.get(process) for process in records.process[grants[values[grants] == number]].tolist()
         }
-        is_only_lock = len(given) == 1 and (records.has_types or number in returned)
+        is_only_lock = len(grant_arguments) == 1 and (records.has_types or number in release_arguments)
         return is_only_lock or "output" in records.fields or clients == {items[number]}
 
-    return [number for number in given if may_be_name(items[number]) and is_name(number)]
+    return [number for number in grant_arguments if may_be_name(items[number]) and is_name(number)]
 
 
 def _written(records: Records, invoked: Rows) -> set[str]:
@@ -165,22 +173,27 @@ class _Answers:
         self._f = f
         self._renames = renames
         self._has_types = has_types
+
         self._words = Counter(_word(_essence(answer)) for answer in answers)
         self._meanings = {word: meaning(word) for word in self._words}
         self._has_yes = "ok" in self._meanings.values()
-        self._has_data = any(not known and word != "null" for word, known in self._meanings.items())
+        self._has_data = any(not outcome and word != "null" for word, outcome in self._meanings.items())
+
         numbers = {number for word in self._words if (number := integer(word)) is not None}
         self._has_tokens = (model, f) in (("fenced-mutex", "acquire"), ("task", "claim"), ("election", "campaign"))
         self._has_numbers = bool(numbers)
         self.written: set[str] = set()
         self._has_permits = model.startswith("semaphore")
         has_names = any(
-            not known and word != "null" and integer(word) is None for word, known in self._meanings.items()
+            not outcome and word != "null" and integer(word) is None for word, outcome in self._meanings.items()
         )
         self._are_outcomes = (self._has_yes or self._has_numbers) and not has_names
-        like_codes = numbers <= {-1, 0, 1} or numbers <= _HTTP
-        self.may_be_terms = f == "campaign" and like_codes and any(self._words[str(number)] > 1 for number in numbers)
-        self.are_codes = self.may_be_terms or (like_codes and not (self._has_tokens or self._has_permits))
+
+        look_like_codes = numbers <= {-1, 0, 1} or numbers <= _HTTP
+        self.may_be_terms = (
+            f == "campaign" and look_like_codes and any(self._words[str(number)] > 1 for number in numbers)
+        )
+        self.are_codes = self.may_be_terms or (look_like_codes and not (self._has_tokens or self._has_permits))
 
     def outcome(self, answer: Any, asked: Any) -> str:
         """Return ok, fail or info; "" if the user must decide."""
@@ -188,17 +201,17 @@ class _Answers:
             return "ok"
         essence = _essence(answer)
         word = _word(essence)
-        known = self._meanings[word]
+        usual_outcome = self._meanings[word]
         if self._f in GIVES:
             return self._outcome_of_giving(answer, asked, word)
 
         success_has_answer = self._has_yes or (self._has_data and not self._has_types)
         if word == "null" and not success_has_answer:
             return "ok"
-        if chosen := self._renames.outcome(word):
-            return chosen
+        if users_choice := self._renames.outcome(word):
+            return users_choice
         if self._f == "cas" and _is_replaced(answer, asked):
-            if known in ("fail", "info"):  # it may have returned the value that it replaced
+            if usual_outcome in ("fail", "info"):  # it may have returned the value that it replaced
                 return "info"
             answers_tell_outcome = self._has_yes or (self._has_numbers and self.are_codes)
             may_be_outcome = answers_tell_outcome or word == "null"
@@ -211,22 +224,22 @@ class _Answers:
             echoes_name = answer == asked and may_be_name(answer)
             if echoes_name and not self._are_outcomes:
                 return self._renames.outcome(ANY_ANSWER)
-        if known or self._is_data(essence, is_echo=answer == asked):
-            return known or "ok"
+        if usual_outcome or self._is_data(essence, is_echo=answer == asked):
+            return usual_outcome or "ok"
         return "" if word == "null" else self._renames.outcome(ANY_ANSWER)
 
     def _outcome_of_giving(self, answer: Any, asked: Any, word: str) -> str:
         """Return the outcome of an operation such as a write, whose answer may be the former value or a version."""
-        known = self._meanings[word]
-        looks_like_error = known in ("fail", "info") and answer is not False and answer != asked
+        usual_outcome = self._meanings[word]
+        looks_like_error = usual_outcome in ("fail", "info") and answer is not False and answer != asked
         if not looks_like_error:
             return "ok"
-        if chosen := self._renames.outcome(word):
-            return chosen
+        if users_choice := self._renames.outcome(word):
+            return users_choice
         is_former_value = type(answer) is str and answer in self.written
         if is_former_value:
             return "ok"
-        return known if isinstance(answer, dict) else ""
+        return usual_outcome if isinstance(answer, dict) else ""
 
     def _is_data(self, answer: Any, is_echo: bool) -> bool:
         """Return whether an answer is a token, a name or the like, which a refusal would not have."""
@@ -261,6 +274,7 @@ class _Answers:
 
 
 def _ambiguous(records: Records, row: int, f: str, answer: Any) -> HistoryError:
+    """Return the error that asks the user to say with --rename what an ambiguous answer means."""
     word = _word(_essence(answer))
     word = ANY_ANSWER if "," in word or not word or cut(word) != word else word
     fail, ok, info = (command_line(["--rename", f"{word}={outcome}"]) for outcome in ("fail", "ok", "info"))

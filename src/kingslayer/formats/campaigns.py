@@ -55,29 +55,37 @@ def wins_in(steps: Sequence[LibraryLine], *, is_in_order: bool = False) -> Wins:
     addresses: dict[tuple[str | None, str], set[str]] = defaultdict(set)
     for step in (step for step in steps if step.address):
         addresses[step.key, step.writer].add(step.address)
+
+    # Assign each line to the server that wrote it.
     servers: dict[tuple[str | None, str, str], list[LibraryLine]] = defaultdict(list)
     shared: dict[tuple[str | None, int, str], LibraryLine] = {}  # "election won" in a log of several servers
     for step in steps:
-        known = addresses[step.key, step.writer]
-        if address := step.address or (next(iter(known)) if len(known) == 1 else ""):
+        writer_addresses = addresses[step.key, step.writer]
+        if address := step.address or (next(iter(writer_addresses)) if len(writer_addresses) == 1 else ""):
             host = step.writer if is_loopback(address) else ""
             servers[step.key, address, host].append(step._replace(address=address))
-        elif not known:
+        elif not writer_addresses:
             servers[step.key, "", step.writer].append(step)
         elif step.kind == "won" and step.term is not None:
             shared[step.key, step.term, step.stamp] = step
+
+    # A win names its term, or takes the term of the candidacy before it.
     won = {(step.key, step.term) for step in steps if step.kind == "won"}
-    with_terms = {key for key, term in won if (key, None) not in won}
+    keys_with_terms = {key for key, term in won if (key, None) not in won}
     wins = Wins([], Counter())
-    for own in servers.values():
-        said = [step for step in own if step.kind == "won" and step.term is not None]
-        terms = {step.term for step in said}
-        followed = (step for moments in _orders(own, is_in_order) for step in _after_candidacies(moments))
-        further = [step for step in followed if step.term not in terms]
-        found = said + [step for step in further if (step.key, step.term) in won or step.key not in with_terms]
-        wins.found.extend(found)
-        told = max(_count([step for step in own if step.kind == kind]) for kind in ("won", "leader"))
-        wins.unknown[own[0].path] += max(told - _count(found), 0)
+    for server_steps in servers.values():
+        explicit = [step for step in server_steps if step.kind == "won" and step.term is not None]
+        terms = {step.term for step in explicit}
+        inferred = (step for moments in _orders(server_steps, is_in_order) for step in _after_candidacies(moments))
+        additional = [step for step in inferred if step.term not in terms]
+        server_wins = explicit + [
+            step for step in additional if (step.key, step.term) in won or step.key not in keys_with_terms
+        ]
+        wins.found.extend(server_wins)
+        logged_count = max(_count([step for step in server_steps if step.kind == kind]) for kind in ("won", "leader"))
+        wins.unknown[server_steps[0].path] += max(logged_count - _count(server_wins), 0)
+
+    # A win in a shared log is unknown if no identified winner accounts for it.
     winners = Counter((key, term) for key, term, _ in {(step.key, step.term, step.address) for step in wins.found})
     for step in shared.values():
         winners[step.key, step.term] -= 1
@@ -91,7 +99,10 @@ def _count(steps: Sequence[LibraryLine]) -> int:
 
 
 def _orders(steps: list[LibraryLine], is_in_order: bool) -> Iterator[list[list[LibraryLine]]]:
-    """Yield a server's steps as moments, the oldest first: all together by their times, or else file by file."""
+    """Yield timelines of a server's steps. A timeline lists groups of simultaneous steps, the oldest first.
+
+    If the timestamps give a usable order, there is one timeline. Otherwise each file is a timeline.
+    """
     if not is_in_order:
         times = {stamp: read_time(stamp) or (0, "") for stamp in {step.stamp for step in steps}}
         forms = {form for _, form in times.values()}
@@ -99,12 +110,16 @@ def _orders(steps: list[LibraryLine], is_in_order: bool) -> Iterator[list[list[L
         if len(forms) == 1 and forms.isdisjoint(("", TIME_OF_DAY)) and _terms(by_time) == sorted(_terms(by_time)):
             yield [[*moment] for _, moment in groupby(by_time, lambda step: times[step.stamp])]
             return
+
     for _, lines in groupby(steps, lambda step: step.path):
-        own = [*lines]
-        kinds = Counter(pairwise(step.kind for step in own))
-        forwards = sum((term < other) - (other < term) for term, other in pairwise(_terms(own)))
-        forwards += sum(kinds[pair] - kinds[pair[::-1]] for pair in (("candidate", "won"), ("won", "leader")))
-        yield [[step] for step in (own if is_in_order or forwards >= 0 else own[::-1])]
+        file_steps = [*lines]
+        # A file may have its newest line first. Rising terms and the usual order of steps vote against that.
+        transitions = Counter(pairwise(step.kind for step in file_steps))
+        forward_votes = sum((term < other) - (other < term) for term, other in pairwise(_terms(file_steps)))
+        forward_votes += sum(
+            transitions[pair] - transitions[pair[::-1]] for pair in (("candidate", "won"), ("won", "leader"))
+        )
+        yield [[step] for step in (file_steps if is_in_order or forward_votes >= 0 else file_steps[::-1])]
 
 
 def _terms(steps: Sequence[LibraryLine]) -> list[int]:
@@ -113,16 +128,16 @@ def _terms(steps: Sequence[LibraryLine]) -> list[int]:
 
 def _after_candidacies(moments: Sequence[Sequence[LibraryLine]]) -> Iterator[LibraryLine]:
     """Yield each win with the term of the candidacy before it. The steps of one moment have no known order."""
-    term = None
+    candidacy_term = None
     for moment in moments:
         kinds = {step.kind for step in moment}
         terms = {*_terms(moment)}
         if "candidate" in kinds:
-            is_unclear = "follower" in kinds and (len(terms | {term} - {None}) > 1)
-            term = None if is_unclear and kinds & {"won", "leader"} else max(terms, default=None)
+            is_unclear = "follower" in kinds and (len(terms | {candidacy_term} - {None}) > 1)
+            candidacy_term = None if is_unclear and kinds & {"won", "leader"} else max(terms, default=None)
         if win := next((step for step in moment if step.kind in ("won", "leader")), None):
-            if term is not None and win.term in (None, term):
-                yield win._replace(term=term)
-            term = None
+            if candidacy_term is not None and win.term in (None, candidacy_term):
+                yield win._replace(term=candidacy_term)
+            candidacy_term = None
         elif "follower" in kinds and "candidate" not in kinds:
-            term = None
+            candidacy_term = None

@@ -36,23 +36,25 @@ def set_unit(records: Records, unit: str, needed_by: str) -> None:
         raise place.error(f"{needed_by} needs a time for each event", "name the field, as in --rename ts=time")
     if records.time_form != NUMBER or not len(records) or (records.unit_ns and not unit):
         return
+
     first = int(records.time.min())
     last = int(records.time.max())
-    since_1970 = (ns for ns in UNITS_NS.values() if _RECENT_NS[0] < first * ns <= last * ns < _RECENT_NS[1])
+    unix_time_units = (ns for ns in UNITS_NS.values() if _RECENT_NS[0] < first * ns <= last * ns < _RECENT_NS[1])
     is_of_jepsen = not records.has_spans and np.all(records.number != MISSING) and last - first > 10**8
     if unit:
         unit_ns = UNITS_NS[unit]
     elif is_of_jepsen:
         unit_ns = 1
     else:
-        unit_ns = next(since_1970, 0)
+        unit_ns = next(unix_time_units, 0)
     if not unit_ns:
         reason = f"{records.path}: {needed_by} needs the unit of the times, which run from {first} to {last}"
         raise HistoryError(reason, "add --time-unit s, or ms, us or ns")
-    before_ns = records.unit_ns or 1
-    if max(-first, last) * unit_ns // before_ns >= 2**62:
+
+    old_unit_ns = records.unit_ns or 1
+    if max(-first, last) * unit_ns // old_unit_ns >= 2**62:
         raise HistoryError(f"{records.path}: the times are too large for --time-unit {unit}", "choose a smaller unit")
-    records.time = records.time * max(unit_ns // before_ns, 1) // max(before_ns // unit_ns, 1)
+    records.time = records.time * max(unit_ns // old_unit_ns, 1) // max(old_unit_ns // unit_ns, 1)
     records.unit_ns = unit_ns
 
 
@@ -82,41 +84,43 @@ def joined(files: Sequence[Records], clients: ClientNumbers) -> Records:
     if other := next((file for file in files if file.time_form != first.time_form), None):
         reason = f"{other.path}: each time is {other.time_form}, but in {first.path} it is {first.time_form}"
         raise HistoryError(reason, "write the times of all files in the same format")
+
     values = Numbering(None)
     fs = Numbering()
     names = Numbering()
     origin_ns = min(file.origin_ns for file in files)
-    starts = [0, *accumulate(map(len, files))]
+    first_rows = [0, *accumulate(map(len, files))]
     parts: list[dict[str, NDArray[Any]]] = []
     for file in files:
-        numbers = np.array([*map(values.number, file.values.items), ABSENT], np.int32)
-        part = {name: numbers[getattr(file, name)] for name in ("value", "key", "observed", "error")}
+        new_numbers = np.array([*map(values.number, file.values.items), ABSENT], np.int32)
+        part = {name: new_numbers[getattr(file, name)] for name in ("value", "key", "observed", "error")}
         part["f"] = np.array([*map(fs.number, file.fs), ABSENT], np.int32)[file.f]
         part["process"] = clients.renumbered(file, names)
         parts.append(part | {"type": file.type, "time": file.time + (file.origin_ns - origin_ns)})
 
     def file_of(row: int) -> tuple[Records, int]:
-        at = bisect_right(starts, row) - 1
-        return files[at], row - starts[at]
+        at = bisect_right(first_rows, row) - 1
+        return files[at], row - first_rows[at]
 
     def of_row(name: str) -> Any:
+        """Return a function that passes a joined row on to the method `name` of the file that the row came from."""
         return lambda row: getattr(file_of(row)[0], name)(file_of(row)[1])
 
     columns: dict[str, Any] = {name: np.concatenate([part[name] for part in parts]) for name in parts[0]}
     columns |= {name: of_row(name) for name in ("line", "members", "node")}
     for flag in ("has_spans", "has_instants", "is_reordered"):
         columns[flag] = any(getattr(file, flag) for file in files)
-    placed = [*zip(starts, files, strict=False)]
+    files_by_start = [*zip(first_rows, files, strict=False)]
     return replace(
         first,
         path=", ".join(file.path for file in files),
         path_of=lambda row: file_of(row)[0].path,
-        number=np.full(starts[-1], MISSING),
+        number=np.full(first_rows[-1], MISSING),
         names=names.given,
         fs=fs.given,
         values=DistinctValues.of(values),
-        triple=next((start + file.triple for start, file in placed if file.triple >= 0), -1),
-        outputs={start + row: output for start, file in placed for row, output in file.outputs.items()},
+        triple=next((start + file.triple for start, file in files_by_start if file.triple >= 0), -1),
+        outputs={start + row: output for start, file in files_by_start for row, output in file.outputs.items()},
         has_types=all(file.has_types for file in files),
         fields={name for file in files for name in file.fields} if all(file.fields for file in files) else (),
         clients=clients.names,

@@ -50,8 +50,11 @@ def add_invocations(
     completed = order[records.process[order] >= 0]
     if needs_real_time:
         reason = "the file has no invocations, but this check must know when each operation began"
-        others = ", ".join(f'"{name}"' for name in records.members(int(completed[0])).others)
-        raise records.place(completed[0]).error(reason + (others and f"; its unknown fields are {others}"), _HINT)
+        unknown_fields = ", ".join(f'"{name}"' for name in records.members(int(completed[0])).others)
+        raise records.place(completed[0]).error(
+            reason + (unknown_fields and f"; its unknown fields are {unknown_fields}"), _HINT
+        )
+
     remarks.append("the file has only completions: invocations were added, and the events were numbered again")
     count = len(records)
     added = len(completed)
@@ -61,9 +64,11 @@ def add_invocations(
     records.error[count:] = ABSENT
     records.time[:] = MISSING
     records.number[:] = MISSING
+
     by_process = completed[np.argsort(records.process[completed], kind="stable")]
-    follows = np.flatnonzero(records.process[by_process][1:] == records.process[by_process][:-1])
-    after = np.full(count, -1)  # by completion: the place of the one before it in its process
-    after[by_process[follows + 1]] = place[by_process[follows]]
-    order = np.argsort(np.append(2 * place, 2 * after[completed] + 1), kind="stable")
+    with_successor = np.flatnonzero(records.process[by_process][1:] == records.process[by_process][:-1])
+    previous_place = np.full(count, -1)  # by completion: the place of the one before it in its process
+    previous_place[by_process[with_successor + 1]] = place[by_process[with_successor]]
+    # Existing events get the even places. An invocation gets the odd place after its process's previous completion.
+    order = np.argsort(np.append(2 * place, 2 * previous_place[completed] + 1), kind="stable")
     return order, np.arange(count, count + added), completed

@@ -22,29 +22,30 @@ Rows = NDArray[np.int64]
 
 
 def take_marks(records: Records, invoked: Rows, completed: Rows, model: str) -> None:
-    """Give a name of its own to each operation that a member such as `:final? true` makes special."""
-    special = [("assign", SEEK_MARK, "seek-to-beginning")]
+    """Rename the operations that have a mark. For example, a read with `:final? true` becomes FINAL_READ."""
+    renamings = [("assign", SEEK_MARK, "seek-to-beginning")]
     if model in CONVERGENT:
-        special.append(("read", FINAL_MARK, FINAL_READ))
-    for f, mark, name in special:
-        named = records.named(invoked, f)
-        for pair in zip(invoked[named].tolist(), completed[named].tolist(), strict=True):
+        renamings.append(("read", FINAL_MARK, FINAL_READ))
+    for f, mark, new_f in renamings:
+        has_f = records.named(invoked, f)
+        for pair in zip(invoked[has_f].tolist(), completed[has_f].tolist(), strict=True):
             rows = [row for row in pair if row != NEVER]
             if any(mark in records.members(row).marks for row in rows):
-                records.fs = [*dict.fromkeys([*records.fs, name])]
-                records.f[rows] = records.fs.index(name)
+                records.fs = [*dict.fromkeys([*records.fs, new_f])]
+                records.f[rows] = records.fs.index(new_f)
 
 
 def take_tokens(records: Records, invoked: Rows, completed: Rows, model: str) -> None:
     """Replace the value of an ok acquire by its fencing token, if that is in a map, in a field of its own, or text."""
     items = records.values.items
     tokens = {}
-    for row in completed[records.are_ok(completed) & records.named(invoked, "acquire", "lock")].tolist():
+    is_grant = records.are_ok(completed) & records.named(invoked, "acquire", "lock")
+    for row in completed[is_grant].tolist():
         answer = items[records.value[row]]
-        found = [token_in(answer)]
+        candidates = [token_in(answer)]
         if model == "fenced-mutex":  # beside a field `token`, a bare number is something else, such as the lock's
-            found += [token_in(records.members(row).others), None if type(answer) is int else integer(answer)]
-        if (token := next((candidate for candidate in found if candidate is not None), None)) is not None:
+            candidates += [token_in(records.members(row).others), None if type(answer) is int else integer(answer)]
+        if (token := next((candidate for candidate in candidates if candidate is not None), None)) is not None:
             tokens[row] = token
     if not tokens:
         return

@@ -148,7 +148,10 @@ def load(path: Path | Sequence[Path], name: str = AUTO, choices: FormatChoices =
 
 
 def are_server_logs(paths: Sequence[Path], name: str, choices: FormatChoices) -> bool:
-    """Return whether files are the logs of servers, and not records of operations. A pipe cannot be looked at twice."""
+    """Return whether files are the logs of servers, and not records of operations.
+
+    Only regular files are inspected, because a pipe can be read only once.
+    """
     if choices.patterns:
         return "f" not in choices.patterns[0].groupindex
     has_renames = not {*choices.renames.pairs} <= _OF_SERVERS
@@ -164,6 +167,7 @@ def are_server_logs(paths: Sequence[Path], name: str, choices: FormatChoices) ->
 
 
 def _of_logs(paths: Sequence[Path], name: str, choices: FormatChoices) -> Imported:
+    """Read text logs: as operations that the user's patterns find, or as the terms and leaders that servers log."""
     from kingslayer.formats.server_logs import read_server_logs
     from kingslayer.formats.text_logs import is_naming, pieces_of, read_operations
 
@@ -171,17 +175,19 @@ def _of_logs(paths: Sequence[Path], name: str, choices: FormatChoices) -> Import
     renames = choices.renames
     if not are_server_logs(paths, name, choices):
         writers = writers_of([*map(name_of, paths)])
-        by_file = len(paths) > 1 or _is_one_client(
+        file_is_client = len(paths) > 1 or _is_one_client(
             [name for pattern in patterns for name in pattern.groupindex], renames
         )
         files = {
-            path: Text(name_of(path), b"", writers[name_of(path)] * by_file, choices.time_format) for path in paths
+            path: Text(name_of(path), b"", writers[name_of(path)] * file_is_client, choices.time_format)
+            for path in paths
         }
         with without_collections():
-            found = [
+            parts = [
                 read_operations(files[path], pieces_of(path, HISTORY_BYTES_MAX), patterns, renames) for path in files
             ]
-            return _interpreted([(records, Interpretation()) for records in found], "text", choices)
+            return _interpreted([(records, Interpretation()) for records in parts], "text", choices)
+
     if choices.model not in ("", "election"):
         raise UsageError("terms and leaders in a log can be checked only as an election", "use --model election")
     if choices.ttl_s is not None or not {*renames.pairs} <= _OF_SERVERS:
@@ -208,6 +214,7 @@ def _is_one_client(fields: Sequence[str], renames: Renames) -> bool:
 
 
 def _checked_format(file: Text, name: str, choices: FormatChoices) -> str:
+    """Return a file's format, which is detected if `name` is AUTO. Refuse a file with an overlong event."""
     form = _format_of(file, choices.renames) if name == AUTO else name
     file.refuse_long_events(b"{" if form in _WITHOUT_LINES else b"\n")
     return form
@@ -220,22 +227,26 @@ def read(file: Text, name: str = AUTO, choices: FormatChoices = NO_CHOICES) -> I
     file = replace(file, client=file.path if is_one_client else "", time_format=choices.time_format)
     if form != OWN:
         return _foreign(file, form, choices)
+
     needs_clock = (
         choices.model in OPERATIONS or choices.tolerance_s is not None or choices.time_unit or file.time_format
     )
     if needs_clock or choices.keyed or choices.renames or choices.initial is not UNSET:
         return _foreign(file, JSON_LINES, choices)
+
     try:
         history = History.decode(file.data, Path(file.path))
         has_short_reads = "txn" in history.columns.fs and _SHORT_READ.search(file.data)
         if _is_as_recorded(history, choices) and not has_short_reads and not _may_be_too_deep(file, history):
             return Imported(history, OWN)
-    except HistoryError as error:  # another tool's lines may lack members, or have another order
+    except HistoryError as native_error:  # another tool's lines may lack members, or have another order
         try:
             return _foreign(file, JSON_LINES, choices)
-        except HistoryError as other:
-            is_own = is_event(file.head.partition("\n")[0].encode()) and "not JSON" in other.message
-            raise error if is_own and not isinstance(error, NotInOrder) else other from None
+        except HistoryError as foreign_error:
+            is_damaged_native = is_event(file.head.partition("\n")[0].encode()) and "not JSON" in foreign_error.message
+            raise (
+                native_error if is_damaged_native and not isinstance(native_error, NotInOrder) else foreign_error
+            ) from None
     return _foreign(file, JSON_LINES, choices)
 
 
@@ -246,8 +257,8 @@ def _is_as_recorded(history: History, choices: FormatChoices) -> bool:
         HistoryError: the events do not pair.
     """
     columns = history.columns
-    named = {(str(event.process), event.f) for event in history.non_client_events}
-    if not all(is_no_client(process, NO_RENAMES.operation(f)) for process, f in named):
+    non_client_calls = {(str(event.process), event.f) for event in history.non_client_events}
+    if not all(is_no_client(process, NO_RENAMES.operation(f)) for process, f in non_client_calls):
         return False
     if any(NO_RENAMES.operation(f) != f for f in columns.fs) or (choices.keyed is None and _asks_with_key(history)):
         return False
@@ -255,22 +266,23 @@ def _is_as_recorded(history: History, choices: FormatChoices) -> bool:
         return False
     if "write" not in columns.fs:
         return True
-    writes = (columns.f == columns.fs.index("write")) & (columns.outcome == OK)
-    return not np.any(writes & (columns.value == NULL) & (columns.result != NULL))
+    is_ok_write = (columns.f == columns.fs.index("write")) & (columns.outcome == OK)
+    # Some tools give the written value only in the completion.
+    return not np.any(is_ok_write & (columns.value == NULL) & (columns.result != NULL))
 
 
 def _may_have_refusals(history: History, model: str) -> bool:
     """Return whether an ok operation has an answer that may say otherwise, or a lock has details that need a look."""
     columns = history.columns
     names = (*MAY_REFUSE, *GIVES) if model else TRIES
-    tries = np.isin(columns.f, [code for code, f in enumerate(columns.fs) if f in names]) & (columns.outcome == OK)
-    if not tries.any():
+    is_ok_try = np.isin(columns.f, [code for code, f in enumerate(columns.fs) if f in names]) & (columns.outcome == OK)
+    if not is_ok_try.any():
         return False
     if model.endswith("mutex") and np.any(columns.value != NULL):
         return True
-    answers = (
-        columns.values[number] for number in {*columns.result[tries & (columns.result != columns.value)].tolist()}
-    )
+
+    answer_numbers = {*columns.result[is_ok_try & (columns.result != columns.value)].tolist()}
+    answers = (columns.values[number] for number in answer_numbers)
     if not model:
         return any(answer is False for answer in answers)
     if any(f in TRIES for f in columns.fs):
@@ -282,30 +294,32 @@ def _may_be_too_deep(file: Text, history: History) -> bool:
     """Return whether the brackets of a file are nested beyond the limit. Those in strings count, too."""
     if isinstance(history.events, Lines) and history.events.longest() <= 2 * DEPTH_MAX:
         return False
-    steps = np.frombuffer(file.data.translate(_STEPS, _NOT_BRACKETS), np.int8)
-    return int(steps.cumsum(dtype=np.int32).max(initial=0)) > DEPTH_MAX + 1
+    depth_changes = np.frombuffer(file.data.translate(_STEPS, _NOT_BRACKETS), np.int8)
+    return int(depth_changes.cumsum(dtype=np.int32).max(initial=0)) > DEPTH_MAX + 1
 
 
 def _asks_with_key(history: History) -> bool:
     """Return whether the first read-like operation has the value [key null]. Only other tools write that."""
     columns = history.columns
-    asks = np.isin(columns.f, [code for code, f in enumerate(columns.fs) if f not in (*GIVES, "cas")])
-    if not np.any(asks):
+    is_read_like = np.isin(columns.f, [code for code, f in enumerate(columns.fs) if f not in (*GIVES, "cas")])
+    if not np.any(is_read_like):
         return False
-    value = history.invocation(int(np.argmax(asks))).value
+    value = history.invocation(int(np.argmax(is_read_like))).value
     return isinstance(value, list) and len(value) == 2 and value[1] is None
 
 
 def _foreign(file: Text, form: str, choices: FormatChoices) -> Imported:
+    """Read and interpret one file that another tool wrote."""
     with without_collections():
         return _interpreted([_records(file, form, choices)], form, choices)
 
 
 def _records(file: Text, form: str, choices: FormatChoices) -> tuple[Records, Interpretation]:
+    """Parse a file with its format's reader. Return the records, and the rules by which to interpret them."""
     module, function = _READERS[JSON_LINES if form == OWN else form]
     reader = getattr(import_module(f"kingslayer.formats.{module}"), function)
-    texts = {"texts": True} if choices.model == "kv" and form in ("csv", "jepsen-edn") else {}
-    records, reading = reader(file, choices.renames, **texts)
+    reader_options = {"texts": True} if choices.model == "kv" and form in ("csv", "jepsen-edn") else {}
+    records, reading = reader(file, choices.renames, **reader_options)
     return records, reading
 
 
@@ -317,47 +331,52 @@ def _interpreted(parts: Sequence[tuple[Records, Interpretation]], form: str, cho
     if len({(reading.keyed, reading.failed_cas_compares) for _, reading in parts}) > 1:
         raise HistoryError(f"{files[0].path}: the files have different formats", "export all of them as jepsen-edn")
     reading = replace(parts[0][1], nil_is_unknown=any(part.nil_is_unknown for _, part in parts))
+
     expires = choices.ttl_s not in (None, np.inf)
     is_joined = len(files) > 1
-    option = ""
+    unit_needed_by = ""
     if tolerance_s or is_joined:
-        option = "--tolerance"
+        unit_needed_by = "--tolerance"
     elif expires:
-        option = "--ttl"
+        unit_needed_by = "--ttl"
     elif choices.time_unit:
-        option = "--time-unit"
-    if option:
+        unit_needed_by = "--time-unit"
+    if unit_needed_by:
         for records in files:
-            set_unit(records, choices.time_unit, option)
+            set_unit(records, choices.time_unit, unit_needed_by)
+
     is_of_holds = choices.model in OPERATIONS or choices.model in ("mutex", "owner-mutex", "fenced-mutex")
     clients = ClientNumbers(files, change_of_holds if is_joined and is_of_holds else None)
     records = joined(files, clients) if is_joined else files[0]
     refuse_wraparound(records)
-    is_settled = choices.renames.skips("process")
-    guess = guess_about_copies(files) if is_joined and is_of_holds and not is_settled else ""
+    ignores_process = choices.renames.skips("process")
+    guess = guess_about_copies(files) if is_joined and is_of_holds and not ignores_process else ""
+
     if choices.is_last:
         choices.renames.refuse_unused(records.path, but_types=True)  # those may match answers
-    found = interpret(records, replace(choices, model=choices.model or model).applied_to(reading), form)
+    imported = interpret(records, replace(choices, model=choices.model or model).applied_to(reading), form)
     if choices.is_last:
         choices.renames.refuse_unused(records.path)
+
     if tolerance_s is not None:
         remark = f"the {len(parts)} files were checked as one history. " if is_joined else ""
         remark += f"No anomaly rests on less than {tolerance_s:g} s: each operation is shown as ending that much later"
-        remarks = [remark, *(remark for remark in found.remarks if not (is_joined and "sorted by" in remark))]
-        found = replace(found, remarks=(*remarks,))
+        remarks = [remark, *(remark for remark in imported.remarks if not (is_joined and "sorted by" in remark))]
+        imported = replace(imported, remarks=(*remarks,))
     elif records.has_instants and choices.needs_real_time:
         reason = f"{records.path}: each operation has only one timestamp, which may be earlier or later than its effect"
         hint = (
             "say by how much two timestamps can be wrong, as in --tolerance 100ms; if they are exact, add --tolerance 0"
         )
-        doubt = found.doubt
-        found = replace(
-            found, doubt=lambda of_time: doubt(of_time) or (HistoryError(reason, hint) if of_time else None)
+        doubt = imported.doubt
+        imported = replace(
+            imported, doubt=lambda of_time: doubt(of_time) or (HistoryError(reason, hint) if of_time else None)
         )
-    if not choices.time_unit and (option or records.has_durations):
-        found = replace(found, remarks=(*assumed_unit(files), *found.remarks))
-    assumed = assumptions(files, clients, found.history.columns.keys, choices.model) if is_of_holds else []
-    return replace(found, model=model, remarks=(*found.remarks, *assumed), guess=guess)
+
+    if not choices.time_unit and (unit_needed_by or records.has_durations):
+        imported = replace(imported, remarks=(*assumed_unit(files), *imported.remarks))
+    assumed = assumptions(files, clients, imported.history.columns.keys, choices.model) if is_of_holds else []
+    return replace(imported, model=model, remarks=(*imported.remarks, *assumed), guess=guess)
 
 
 def _format_of(file: Text, renames: Renames) -> str:
@@ -372,13 +391,13 @@ def _format_of(file: Text, renames: Renames) -> str:
         return detect(file.text, file.path)
     from kingslayer.formats.table import CSV, find_header
 
-    known = find_header(file.head, renames).known
-    if known >= _SURELY_A_HEADER:
+    known_columns = find_header(file.head, renames).known
+    if known_columns >= _SURELY_A_HEADER:
         return CSV
     try:
         return detect(file.text, file.path)
     except HistoryError:
-        if known or find_header(file.head, others=USUAL_NAMES).known >= _SURELY_A_HEADER:
+        if known_columns or find_header(file.head, others=USUAL_NAMES).known >= _SURELY_A_HEADER:
             return CSV  # the errors of a table name the columns to rename
         raise
 
@@ -396,8 +415,8 @@ def detect(text: str, path: str) -> str:
     if _JSON_ARRAY.match(text, start):
         return ELLE
     end = text.find("\n", start)
-    first = text[start : end if end >= 0 else len(text)]
-    if is_of_porcupine(first):
+    first_line = text[start : end if end >= 0 else len(text)]
+    if is_of_porcupine(first_line):
         return KV
     if _EDN_EVENTS.match(text):
         return EDN
@@ -407,7 +426,7 @@ def detect(text: str, path: str) -> str:
         return LOG
     if _EDN.match(text):
         return EDN
-    reason = f"{path}:1: not a history in a known format: it begins with {first[:40]!r}"
+    reason = f"{path}:1: not a history in a known format: it begins with {first_line[:40]!r}"
     raise HistoryError(
         reason,
         f"{HINT}; name the format with --format, one of {', '.join(FORMATS[1:])}. For a text log, give --pattern",

@@ -88,10 +88,10 @@ def read(text: str) -> Any:
     Raises:
         EdnError: the text is not EDN, or not exactly one value.
     """
-    found = list(read_all(text))
-    if len(found) != 1:
-        raise EdnError(found[1][0] if found else len(text), "exactly one value was expected")
-    return found[0][1]
+    values = list(read_all(text))
+    if len(values) != 1:
+        raise EdnError(values[1][0] if values else len(text), "exactly one value was expected")
+    return values[0][1]
 
 
 def read_first(text: str) -> tuple[Any, int]:
@@ -155,14 +155,15 @@ class _Reader:
         """Yield values from `start` to the end of the text, or to the bracket `closing`."""
         stack: list[_Open] = []
         atoms = self._atoms
-        began = start
+        value_offset = start
         for match in pattern.finditer(self._text, start):
             word = match[1]
             if word is None:
                 break
             offset = match.start(1)
             if not stack:
-                began = offset
+                value_offset = offset
+
             if len(word) > 1 and word[0] == "{":
                 value = self._flat(word, offset)
             else:
@@ -178,6 +179,8 @@ class _Reader:
                     value = _close(stack, word, offset)
                 else:
                     value = atoms[word] if word in atoms else self._atom(word, offset)
+
+            # Apply the tags that precede the value. A discard skips the `else`, and so drops the value.
             while stack and stack[-1].word[0] == "#" and stack[-1].word != "#{":
                 tag = stack.pop()
                 if tag.word == _DISCARD:
@@ -188,7 +191,8 @@ class _Reader:
                     stack[-1].items.append(value)
                 else:
                     self.end = match.end()
-                    yield began, value
+                    yield value_offset, value
+
         self.end = len(self._text)
         if stack:
             raise EdnError(stack[-1].offset, f"the input ends inside the value that begins with {stack[-1].word}")
@@ -202,16 +206,17 @@ class _Reader:
             raise EdnError(offset + error.offset, error.reason) from error
 
     def _flat(self, word: str, offset: int) -> Any:
+        """Return a flat map's value. A bad atom, a repeated key or a missing value needs the full reader."""
         words = _FLAT_WORDS.findall(word, 1, len(word) - 1)
         items = map(self._atoms.__getitem__, words)
         try:
             fields = Map(zip(items, items, strict=False))  # both arguments take from the same iterator in turn
         except EdnError:
-            return _fully(word, offset)
-        return fields if 2 * len(fields) == len(words) else _fully(word, offset)
+            return _read_word_by_word(word, offset)
+        return fields if 2 * len(fields) == len(words) else _read_word_by_word(word, offset)
 
 
-def _fully(word: str, offset: int) -> Any:
+def _read_word_by_word(word: str, offset: int) -> Any:
     """Return the value of a flat map, read word by word."""
     reader = _Reader(word)
     try:
@@ -222,6 +227,7 @@ def _fully(word: str, offset: int) -> Any:
 
 
 def _close(stack: list[_Open], word: str, offset: int) -> Any:
+    """Pop the collection that the bracket `word` closes, and return its value."""
     if not stack:
         raise EdnError(offset, f"the closing bracket {word} has no opening bracket")
     opened = stack.pop()
@@ -241,17 +247,18 @@ def _close(stack: list[_Open], word: str, offset: int) -> Any:
 
 
 def _set(items: list[Any], offset: int) -> Any:
-    """Return a set. For Python 1, 1.0 and true are equal: if it has two of them, it is a sorted tuple."""
+    """Return a frozenset, or a sorted tuple if Python would merge distinct elements such as 1, 1.0 and true."""
     elements = frozenset(items)
     if len(elements) == len(items):
         return elements
-    texts = {repr(item): item for item in items}
-    if len(texts) != len(items):
+    by_repr = {repr(item): item for item in items}
+    if len(by_repr) != len(items):
         raise EdnError(offset, "a set has the same element twice")
-    return tuple(texts[text] for text in sorted(texts))
+    return tuple(by_repr[text] for text in sorted(by_repr))
 
 
 def _tagged(tag: _Open, value: Any) -> Any:
+    """Apply a tag to its value: `#foo 1` gives a Tagged, and `#:a{:b 1}` gives the map `{:a/b 1}`."""
     name = tag.word[1:]
     if not name.startswith(":"):
         if not NAME.fullmatch(name):

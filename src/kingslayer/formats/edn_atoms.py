@@ -162,7 +162,7 @@ def _string(word: str, offset: int) -> str:
 
     def plain(match: re.Match[str]) -> str:
         escape = match[1]
-        if len(escape) == 5:
+        if len(escape) == 5:  # uXXXX
             return chr(int(escape[1:], 16))
         if escape[0] in "01234567":
             return chr(int(escape, 8))

@@ -43,6 +43,7 @@ def scanned(data: bytes, path: str, kernel: Any = edn_scan) -> Records | None:
     columns = scan.read(data.count(b":process") + 1)
     if columns is None:
         return None
+
     names = [_name(data, begin, end) for begin, end in _bounds(scan.names)]
     try:
         values, number = _values(data, scan.values)
@@ -50,27 +51,37 @@ def scanned(data: bytes, path: str, kernel: Any = edn_scan) -> Records | None:
         return None
     for name in ("value", "key", "observed", "error"):
         columns[name] = number[columns[name]]
+
     fs = [data[begin:end].decode("ascii") for begin, end in _bounds(scan.fs)]
-    named = columns["process"] < 0
-    for process, f in {*zip(columns["process"][named].tolist(), columns["f"][named].tolist(), strict=True)}:
+    has_named_process = columns["process"] < 0
+    for process, f in {
+        *zip(columns["process"][has_named_process].tolist(), columns["f"][has_named_process].tolist(), strict=True)
+    }:
         if not is_no_client(names[-1 - process], fs[f] if f >= 0 else ""):
             return None
-    place = columns.pop("place")
+
+    offsets = columns.pop("place")
     records = Records(
-        path=path, names=names, fs=fs, values=values, line=lambda row: data.count(b"\n", 0, place[row]) + 1, **columns
+        path=path, names=names, fs=fs, values=values, line=lambda row: data.count(b"\n", 0, offsets[row]) + 1, **columns
     )
 
     def event(row: int) -> bytes:
-        return data[place[row] : place[row + 1] if row + 1 < len(place) else None]
+        return data[offsets[row] : offsets[row + 1] if row + 1 < len(offsets) else None]
 
     records.members = lambda row: _members(event(row))
     if b":node" in data:
         records.node = lambda row: _node(event(row))
     if _needs_general_reader(records):
         return None
+
+    # A cas whose value is a list but no pair, such as [key old new], needs the general reader.
     cas = fs.index("cas") if "cas" in fs else ABSENT
-    triples = records.value[(records.f == cas) & (values.first[records.value] == ABSENT)]
-    return None if any(isinstance(values.items[number], list) for number in sorted({*triples.tolist()})) else records
+    non_pair_cas_values = records.value[(records.f == cas) & (values.first[records.value] == ABSENT)]
+    return (
+        None
+        if any(isinstance(values.items[number], list) for number in sorted({*non_pair_cas_values.tolist()}))
+        else records
+    )
 
 
 def _reread(event: bytes) -> dict[Any, Any] | None:
@@ -92,8 +103,9 @@ def _members(event: bytes) -> ExtraFields:
 
 
 def _node(event: bytes) -> str | None:
-    if found := _LAST_NODE.search(event):
-        return found[1].decode()
+    """Return an event's :node. Parse the whole event only if that field is not at its usual place."""
+    if match := _LAST_NODE.search(event):
+        return match[1].decode()
     return node_name((_reread(event) or {}).get(Keyword(NODE))) if b":node" in event else None
 
 
@@ -106,6 +118,7 @@ def _needs_general_reader(records: Records) -> bool:
 
 
 def _bounds(ids: Any) -> list[tuple[int, int]]:
+    """Return the start and end offset of each text in one of the scan's tables."""
     return list(zip(ids.ones[: ids.count], ids.twos[: ids.count], strict=True))
 
 
@@ -116,6 +129,7 @@ def _name(data: bytes, begin: int, end: int) -> str:
 def _values(data: bytes, ids: Any) -> tuple[DistinctValues, NDArray[np.int32]]:
     """Return the distinct values, and for each id its number among them. The last number stands for ABSENT."""
     kinds = np.array(ids.kinds[: ids.count], np.int8)
+    # `ones` and `twos` hold an integer itself, the ids of a pair's elements, or the offsets of a text.
     ones = np.array(ids.ones[: ids.count], np.int64)
     twos = np.array(ids.twos[: ids.count], np.int64)
     items: list[Any] = ones.tolist()  # most values are integers
@@ -131,6 +145,7 @@ def _values(data: bytes, ids: Any) -> tuple[DistinctValues, NDArray[np.int32]]:
             items[at] = _decoded(data[left:right])
         else:
             items[at] = _WORDS[kind]
+
     if np.any(kinds == tokens.OTHER):  # equal values may be spelled differently
         numbering = Numbering(None)
         number = np.array([*map(numbering.number, items), ABSENT], np.int32)
@@ -146,6 +161,7 @@ def _decoded(text: bytes) -> Any:
     Raises:
         EdnError, ValueError: it is not EDN.
     """
+    # A shortcut: a collection of integers is rewritten as a JSON array.
     if _LIST_OF_INTEGERS.fullmatch(text):
         inner = _SEPARATORS.sub(b",", text.strip(b"#[](){} ,"))
         try:

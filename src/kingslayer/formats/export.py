@@ -41,7 +41,7 @@ def export(source: Imported, to: str, path: Path) -> None:
         HistoryError: an event is nested too deeply.
         ClusterError: the file cannot be written.
     """
-    ending(to)
+    ending(to)  # refuses an unknown format
     partial = path.with_name(f".{path.name}.{os.getpid()}.partial")
     try:
         partial.unlink(missing_ok=True)  # in somebody else's folder, it may be a link to any file
@@ -81,45 +81,46 @@ def write_edn(history: History, path: Path, *, comparing: bool = False) -> None:
         comparing: each failed cas saw another value than `old`. The comment says so.
     """
     keyed = any(op.key is not None for op in history.events if type(op.process) is int)
-    words = [HEADER, *([KEYED] if keyed else []), *([COMPARING] if comparing else [])]
+    header_words = [HEADER, *([KEYED] if keyed else []), *([COMPARING] if comparing else [])]
     order = _in_turn(history.columns, len(history))
-    absent = [*(["index"] if order is not None else []), *([] if history.clock.unit else ["time"])]
+    omitted_fields = [*(["index"] if order is not None else []), *([] if history.clock.unit else ["time"])]
     with path.open("w", encoding="utf-8") as file:
-        file.write(f"{' '.join(words)}\n")
+        file.write(f"{' '.join(header_words)}\n")
         for start in range(0, len(history), _LINES_AT_ONCE):
             events = history.events[start : start + _LINES_AT_ONCE]
             if order is not None:
                 events = [history.events[at] for at in order[start : start + _LINES_AT_ONCE].tolist()]
-            file.writelines(_line(op, keyed, absent) for op in events)
+            file.writelines(_line(op, keyed, omitted_fields) for op in events)
 
 
 def _in_turn(columns: Columns, count: int) -> NDArray[np.int64] | None:
     """Return an order of the events in which each process ends an operation before it begins the next one.
 
-    None: that is so already. If not, both events have the same time (see order.py). Then the file must have no index,
-    so that a reader takes them for simultaneous again.
+    Return None if the events have that order already. Two events that are swapped have the same time (see order.py).
+    The file must then have no index, so that a reader takes them for simultaneous again.
     """
     by_process = np.lexsort((columns.invoke, columns.process))
     process, invoke, complete = (column[by_process] for column in (columns.process, columns.invoke, columns.complete))
-    early = np.flatnonzero((process[1:] == process[:-1]) & (invoke[1:] < complete[:-1]))
-    if not len(early):
+    overlapping_next = np.flatnonzero((process[1:] == process[:-1]) & (invoke[1:] < complete[:-1]))
+    if not len(overlapping_next):
         return None
     place = np.arange(count, dtype=np.float64)
-    place[invoke[early + 1]] = complete[early] + 0.5
+    place[invoke[overlapping_next + 1]] = complete[overlapping_next] + 0.5
     return np.argsort(place, kind="stable")
 
 
-def _line(op: Op, keyed: bool, absent: Sequence[str]) -> str:
-    client = type(op.process) is int
+def _line(op: Op, keyed: bool, omitted_fields: Sequence[str]) -> str:
+    """Format an event as a line of EDN."""
+    is_client = type(op.process) is int
     fields = {
         "index": op.index,
         "time": op.time,
-        "process": op.process if client else _no_client(op.process),
+        "process": op.process if is_client else _no_client(op.process),
         "type": Keyword(op.type),
         "f": Keyword(op.f) if is_keyword(f":{op.f}") else op.f,
-        "value": [op.key, op.value] if keyed and client else op.value,
+        "value": [op.key, op.value] if keyed and is_client else op.value,
     }
-    if not client and op.key is not None:
+    if not is_client and op.key is not None:
         fields["key"] = op.key
     if op.observed is not UNSET:
         fields["observed"] = op.observed
@@ -130,7 +131,7 @@ def _line(op: Op, keyed: bool, absent: Sequence[str]) -> str:
     if is_too_deep(fields):
         raise HistoryError(f"event {op.index} cannot be exported: it has {TOO_DEEP}", "no EDN reader would accept it")
     fields |= {name: _with_keywords(fields[name]) for name in ("value", "key", "observed", "error") if name in fields}
-    members = (f":{name} {write(value)}" for name, value in fields.items() if name not in absent)
+    members = (f":{name} {write(value)}" for name, value in fields.items() if name not in omitted_fields)
     return f"{{{', '.join(members)}}}\n"
 
 
@@ -146,6 +147,7 @@ def _with_keywords(value: Any) -> Any:
 
 
 def _no_client(process: int | str) -> Any:
+    """Return the EDN value for a process that is not a client. Only the nemesis becomes a keyword."""
     return Keyword(NEMESIS) if str(process).removeprefix(":") == NEMESIS else process
 
 

@@ -71,6 +71,7 @@ def change_of_holds(written: str) -> int:
 
 
 def _operation(written: str, model: str) -> str:
+    """Return the model's name for an operation, such as "acquire" for "Try_Lock"; "" if the model has none."""
     word = re.sub(r"[\s_-]", "", plain(written))
     return next((f for f, spellings in OPERATIONS[model].items() if re.fullmatch(spellings, word)), "")
 
@@ -103,29 +104,33 @@ def take_tasks(records: Records, invoked: Rows, completed: Rows) -> None:
     """Make the task the key of each operation that names it in its value. A claim that names none got nothing."""
     items = records.values.items
     tasks = Numbering()
-    empty = None
+    empty_claim_row = None
+
+    # Existing keys become strings, so that 7 and "7" are one task. The strings are appended to the values at the end.
     ends = np.where(completed == NEVER, invoked, completed)
     keys = np.where(records.key[ends] > NULL, records.key[ends], records.key[invoked])
     has_key = keys > NULL
     numbers, of_operation = np.unique(keys[has_key], return_inverse=True)
-    as_text = np.array([len(items) + tasks.number(str(items[number])) for number in numbers.tolist()], np.int32)
-    records.key[invoked[has_key]] = as_text[of_operation]
-    records.key[ends[has_key]] = as_text[of_operation]
+    task_numbers = np.array([len(items) + tasks.number(str(items[number])) for number in numbers.tolist()], np.int32)
+    records.key[invoked[has_key]] = task_numbers[of_operation]
+    records.key[ends[has_key]] = task_numbers[of_operation]
+
     for call, end in zip(invoked[~has_key].tolist(), completed[~has_key].tolist(), strict=True):
         rows = [call] if end == NEVER else [end, call]
-        named = [(row, task) for row in rows if (task := _task(items[records.value[row]])) is not None]
-        records.value[[row for row, task in named if task is items[records.value[row]]]] = NULL
-        if named:
-            records.key[rows] = len(items) + tasks.number(str(named[0][1]))
+        tasks_by_row = [(row, task) for row in rows if (task := _task(items[records.value[row]])) is not None]
+        records.value[[row for row, task in tasks_by_row if task is items[records.value[row]]]] = NULL
+        if tasks_by_row:
+            records.key[rows] = len(items) + tasks.number(str(tasks_by_row[0][1]))
         elif end != NEVER and records.type[end] == OK:
             f = records.fs[records.f[call]]
             answer = items[records.value[end]]
             if f != "claim" or (answer and meaning(answer) in ("", "ok")):
                 raise _without_task(records, end)
             records.type[end] = FAIL
-            empty = end
-    if empty is not None and not np.any(records.key[invoked[records.named(invoked, "claim")]] > NULL):
-        raise _without_task(records, empty)
+            empty_claim_row = end
+
+    if empty_claim_row is not None and not np.any(records.key[invoked[records.named(invoked, "claim")]] > NULL):
+        raise _without_task(records, empty_claim_row)
     records.values.add(tasks.given)
 
 
@@ -137,6 +142,7 @@ def _without_task(records: Records, row: int) -> HistoryError:
 
 
 def _task(value: Any) -> Any:
+    """Return the task that a value names; None for an empty answer, or for an outcome such as "busy"."""
     if isinstance(value, dict):
         return next((item for wanted in _TASKS for name, item in value.items() if plain(name) == wanted), None)
     return None if value in ("", [], "empty") or (meaning(value) and len(str(value)) > 1) else value
@@ -152,18 +158,21 @@ def is_read(name: str, model: str) -> bool:
 
 
 def _fields(records: Records, call: int, end: int) -> dict[str, tuple[str, Any]]:
-    """Return the further fields of an operation and those in its values, each with its name for --rename."""
-    found: dict[str, tuple[str, Any]] = {}
+    """Return an operation's unknown fields, and the fields inside its values, as {name: (name for --rename, value)}.
+
+    Example: {"ttl": ("value.ttl", 30)}. Fields that are null, or that the user has renamed, are left out.
+    """
+    fields: dict[str, tuple[str, Any]] = {}
     for row, member in ((call, records.value_names[0]), (end, records.value_names[1])):
         if row != NEVER and isinstance(value := records.values.items[records.value[row]], dict):
-            found |= {plain(name): (f"{member}.{plain(name)}", item) for name, item in value.items()}
+            fields |= {plain(name): (f"{member}.{plain(name)}", item) for name, item in value.items()}
     for row in (call,) if end == NEVER or records.has_spans else (call, end):  # both events of a span have all fields
         for name, value in records.members(row).others.items():
             if type(value) is not int and isinstance(value := to_json(value), dict):
-                found = {plain(part): (f"{name}.{plain(part)}", item) for part, item in value.items()} | found
+                fields = {plain(part): (f"{name}.{plain(part)}", item) for part, item in value.items()} | fields
             else:
-                found[name] = name, value
-    return {name: pair for name, pair in found.items() if pair[1] is not None and pair[0] not in records.renamed}
+                fields[name] = name, value
+    return {name: pair for name, pair in fields.items() if pair[1] is not None and pair[0] not in records.renamed}
 
 
 def _with_details(records: Records, invoked: Rows, completed: Rows) -> Iterator[tuple[int, int]]:
@@ -184,53 +193,57 @@ def take_details(records: Records, invoked: Rows, completed: Rows, model: str) -
     Raises:
         HistoryError: one of them is malformed.
     """
-    chosen = records.named(invoked, *_GRANTS, "leader")
+    may_be_granted = records.named(invoked, *_GRANTS, "leader")
     values = records.values
     rows = []
     answers = []
-    has_numbers = False
-    chosen &= (completed == NEVER) | (records.type[completed] != FAIL)
-    for call, end in _with_details(records, invoked[chosen], completed[chosen]):
+    has_bare_numbers = False
+    may_be_granted &= (completed == NEVER) | (records.type[completed] != FAIL)
+    for call, end in _with_details(records, invoked[may_be_granted], completed[may_be_granted]):
         row = call if end == NEVER else end
         fields = _fields(records, call, end)
-        told = {name: value for name, (_, value) in fields.items()}
+        field_values = {name: value for name, (_, value) in fields.items()}
         f = records.fs[records.f[call]]
         answer = values.items[records.value[row]]
         details: dict[str, Any] = {"ttl_s": _ttl_s(records, call, fields)}
         if f == "acquire":
-            token = next((told[name] for name in TOKENS if name in told), None)
+            token = next((field_values[name] for name in TOKENS if name in field_values), None)
             details["token"] = integer(answer if isinstance(token, list) and token[1:] == [answer] else token)
-            has_numbers |= token is None and integer(answer) is not None
+            has_bare_numbers |= token is None and integer(answer) is not None
         elif model == "election" and f != "renew":
-            details |= _leader(records, row, told, answer)
+            details |= _leader(records, row, field_values, answer)
         rows.append(row)
         answers.append({name: value for name, value in details.items() if value is not None} or None)
+
     records.value[rows] = values.add(answers)
     hint = f"if they are fencing tokens, add {rename_option(records.value_names[1], 'token')}"
-    return [f"the numbers that acquire returned were not checked; {hint}"] if has_numbers else []
+    return [f"the numbers that acquire returned were not checked; {hint}"] if has_bare_numbers else []
 
 
-def _leader(records: Records, row: int, told: dict[str, Any], answer: Any) -> dict[str, Any]:
+def _leader(records: Records, row: int, fields: dict[str, Any], answer: Any) -> dict[str, Any]:
+    """Return the leader and the term that an operation reports, as {"id": …, "term": …}; {} if either is missing."""
     process = int(records.process[row])
     is_campaign = records.fs[records.f[row]] == "campaign"
-    term = integer(told.get("term", answer if is_campaign else None))
-    if term is None and "term" in told:
-        raise records.place(row).error(f"the term {cut(repr(told['term']))} is not an integer", "correct it")
-    if term is None and (name := next((name for name in told if _LIKE_TERM.search(name)), "")):
+    term = integer(fields.get("term", answer if is_campaign else None))
+    if term is None and "term" in fields:
+        raise records.place(row).error(f"the term {cut(repr(fields['term']))} is not an integer", "correct it")
+    if term is None and (name := next((name for name in fields if _LIKE_TERM.search(name)), "")):
         hint = f"if it is the term, add {rename_option(name, 'term')}; otherwise add {rename_option(name, '')}"
         raise records.place(row).error(f'the operation has no term, but there is an unknown field "{name}"', hint)
+
     if isinstance(answer, dict):
         answer = next((item for name, item in answer.items() if plain(name) == "id"), None)
     elif is_campaign:
         answer = None
-    leader = told.get("leader", answer)
+    leader = fields.get("leader", answer)
     if (
         leader is None
         and not is_campaign
-        and (name := next((name for name in told if re.search("lead|id$", name)), ""))
+        and (name := next((name for name in fields if re.search("lead|id$", name)), ""))
     ):
         hint = f"if it names the leader, add {rename_option(name, 'output')}; otherwise add {rename_option(name, '')}"
         raise records.place(row).error(f'the operation names no leader, but there is an unknown field "{name}"', hint)
+
     if leader is True or (leader is None and (is_campaign or _is_role(records))):
         leader = records.clients.get(process, process)
     return {} if term is None or leader in (None, "", False) else {"id": str(leader), "term": term}
@@ -242,6 +255,7 @@ def _is_role(records: Records) -> bool:
 
 
 def _ttl_s(records: Records, call: int, fields: dict[str, tuple[str, Any]]) -> float | None:
+    """Return a grant's TTL in seconds, from a field with an expiry time or a duration; None if no field gives it."""
     for name, (written, value) in fields.items():
         if name in _EXPIRES:
             _require_unit(records, written)
@@ -256,6 +270,7 @@ def _ttl_s(records: Records, call: int, fields: dict[str, tuple[str, Any]]) -> f
                 )
                 raise records.place(call).error(reason, hint if form not in ("", NUMBER) else _expiry_hint(written))
             return max(ttl_s, 0.0)
+
         if match := _TTL.fullmatch(name):
             if (length_s := read_duration_s(str(value), "ms" if match[2] else "s")) is None:
                 reason = f'the field "{written}" is {cut(repr(value))}, which is not a duration'
@@ -268,6 +283,7 @@ def _ttl_s(records: Records, call: int, fields: dict[str, tuple[str, Any]]) -> f
 
 
 def _require_unit(records: Records, field: str) -> None:
+    """Note that `field` is compared with the file's times, and infer their unit if it is still unknown."""
     records.has_durations = True
     if not records.unit_ns and records.time_form == NUMBER:
         set_unit(records, "", f'the field "{field}"')
@@ -275,27 +291,28 @@ def _require_unit(records: Records, field: str) -> None:
 
 def refuse_missing_keys(records: Records, invoked: Rows, keys: NDArray[np.int32]) -> None:
     """Raise HistoryError if all grants have a key, but a call that renews or ends a hold has none."""
-    granted = keys[records.named(invoked, "acquire", "campaign")]
-    rows = invoked[records.named(invoked, "renew", "release", "resign") & (keys == NULL)]
-    if len(rows) and len(granted) and np.all(granted != NULL):
-        reason = f"the {records.fs[records.f[rows[0]]]} has no key, so it is unclear which hold it is about"
+    grant_keys = keys[records.named(invoked, "acquire", "campaign")]
+    keyless = invoked[records.named(invoked, "renew", "release", "resign") & (keys == NULL)]
+    if len(keyless) and len(grant_keys) and np.all(grant_keys != NULL):
+        reason = f"the {records.fs[records.f[keyless[0]]]} has no key, so it is unclear which hold it is about"
         hint = "fill in its key. If there is only one lock or election, leave out all keys, as with --rename key="
-        raise records.place(rows[0]).error(reason, hint)
+        raise records.place(keyless[0]).error(reason, hint)
 
 
 def field_doubts(
     records: Records, invoked: Rows, completed: Rows, model: str, has_ttl: bool, of_time: bool
 ) -> Iterator[HistoryError]:
-    """Yield an error for each field that may explain why two clients had one thing, and that the model cannot read.
+    """Yield an error for each field that the model cannot read, and that may explain why two holds overlap.
 
     Fields about expiry count only with `of_time`.
     """
     chosen = records.named(invoked, *_GRANTS, "cas", "leader") & records.are_ok(completed)
-    first: dict[str, Any] = {}
+    first_seen: dict[str, Any] = {}
     for call, end in _with_details(records, invoked[chosen], completed[chosen]):
         fields = _fields(records, call, end)
         if records.fs[records.f[call]] != "leader" and _may_be_answer(records, call, end):
             yield _other_member(records, end, records.value_names[1], "output")
+
         has_expiry = has_ttl or any(name in _EXPIRES or _TTL.fullmatch(name) for name in fields)
         is_expiry_checked = model in OPERATIONS and has_expiry
         for name, (written, value) in fields.items():
@@ -303,7 +320,9 @@ def field_doubts(
                 yield _other_member(records, end, written, "output" if records.has_spans else "value")
             elif records.fs[records.f[call]] == "cas":
                 continue
-            elif records.key[call] <= NULL and _LIKE_KEY.fullmatch(name) and first.setdefault(name, value) != value:
+            elif (
+                records.key[call] <= NULL and _LIKE_KEY.fullmatch(name) and first_seen.setdefault(name, value) != value
+            ):
                 yield _other_member(records, call, written, "key")
             elif model == "fenced-mutex" and _LIKE_TOKEN.search(name) and {*TOKENS}.isdisjoint(fields):
                 yield _other_member(records, call, written, "token")
@@ -334,10 +353,12 @@ def _may_be_refusal(name: str, value: Any) -> bool:
 
 
 def _other_member(records: Records, row: int, name: str, member: str) -> HistoryError:
+    """Return the error which says that the ignored field `name` may be the `member`, such as the key."""
     return records.place(row).error(f'the field "{name}" was ignored', rename_hint([name], member))
 
 
 def _lacks_unit(records: Records, ttl: Any) -> bool:
+    """Return whether a TTL is a bare number that may not be seconds: it is large, or the times are in ms or µs."""
     number = read_time(ttl)
     return number is not None and (number[0] >= _PLAIN_TTL_S_MAX or 1 < records.unit_ns < 10**9)
 

@@ -30,15 +30,16 @@ def type_hint(summary: Summary, history: History) -> str:
         if is_text and (text, False) in keys:
             both = f"{_typed(keys[text, False])} and {_typed(keys[text, True])}"
             return f"{both} are two keys: does the client record all keys with the same type?"
+
     rows = [
         row for anomaly in summary.anomalies if _UNEXPLAINED.search(anomaly.kind) for row in _answers(history, anomaly)
     ]
     if not rows:
         return ""
+
     written = _by_spelling(scalar for op in history.operations() for scalar in _scalars(op.invocation))
-    for (text, is_text), read in _by_spelling(
-        scalar for row in rows for scalar in _scalars(history.events[row])
-    ).items():
+    answers = _by_spelling(scalar for row in rows for scalar in _scalars(history.events[row]))
+    for (text, is_text), read in answers.items():
         if (text, is_text) not in written and (text, not is_text) in written:
             given = _typed(written[text, not is_text])
             return f"{given} was written, but {_typed(read)} was read: does the client record both with the same type?"
@@ -70,13 +71,15 @@ def initial_hint(summary: Summary, history: History, model: str) -> str:
     """Return a hint to --initial if what was read but never written may be the initial value; else ""."""
     if model in WITH_INITIAL and any(anomaly.kind == "value never written" for anomaly in summary.anomalies):
         return "if every key held that value before the first transaction, say so: --initial JSON"
+
     answers = [(anomaly, _only_answer(history, anomaly)) for anomaly in summary.anomalies if model in CREATED]
-    alone = [(anomaly, row) for anomaly, row in answers if row is not None]
-    rows = [row for _, row in alone]
-    if not alone or any(_is_replaced(history, row, model) for row in rows):
+    single_answers = [(anomaly, row) for anomaly, row in answers if row is not None]
+    rows = [row for _, row in single_answers]
+    if not single_answers or any(_is_replaced(history, row, model) for row in rows):
         return ""
+
     values = {msgspec.json.encode(_seen(history, row)).decode() for row in rows}
-    if len(values) == 1 and all(anomaly.kind == "value never written" for anomaly, _ in alone):
+    if len(values) == 1 and all(anomaly.kind == "value never written" for anomaly, _ in single_answers):
         (value,) = values
         option = command_line(["--initial", value if len(value) <= SHOWN_CHARS_MAX else "JSON"])
         hint = f"{cut(value)} was read but never written; if it was the initial value of every key, add {option}"
@@ -116,10 +119,13 @@ def _is_replaced(history: History, at: int, model: str) -> bool:
     columns = history.columns
     (row,) = np.flatnonzero(columns.complete == at)
     replaces = np.isin(columns.f, [code for code, f in enumerate(columns.fs) if f in ("write", "put", "cas")])
-    done = (columns.outcome == OK) & (columns.complete < columns.invoke[row]) & (columns.key == columns.key[row])
-    before = np.flatnonzero(replaces & done)
+    ended_earlier = (
+        (columns.outcome == OK) & (columns.complete < columns.invoke[row]) & (columns.key == columns.key[row])
+    )
+    earlier_writes = np.flatnonzero(replaces & ended_earlier)
+
     read = _seen(history, at)
     if model != "multi-register" or not isinstance(read, dict):
-        return bool(len(before))
-    written = (history.invocation(row).value for row in before.tolist())
+        return bool(len(earlier_writes))
+    written = (history.invocation(row).value for row in earlier_writes.tolist())
     return read.keys() <= {name for value in written if isinstance(value, dict) for name in value}

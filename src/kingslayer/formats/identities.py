@@ -142,14 +142,15 @@ class Naming:
             is_of_user: the pattern is the user's, whose wildcards may match the name of a Raft group.
         """
         line = match.string
-        is_settled = self.is_one_group or "key" in match.re.groupindex or self._said(line, "key")
+        is_group_known = self.is_one_group or "key" in match.re.groupindex or self._said(line, "key")
         traits = frozenset(
-            () if is_settled else (trait for trait in _traits(match, is_of_user) if trait[1] not in names)
+            () if is_group_known else (trait for trait in _traits(match, is_of_user) if trait[1] not in names)
         )
         stamp = "" if known_by == BY_NAME or self.names_servers else stamp_of(line)
         return Origin(known_by, traits, stamp, prefix_of(line).service)
 
     def _said(self, line: str, group: str) -> str | None:
+        """Return what the named `group` of the user's patterns captures in a line; None if it captures nothing."""
         matches = (pattern.search(line) for pattern in self.patterns if group in pattern.groupindex)
         return next((match[group] for match in matches if match and match[group]), None)
 
@@ -188,19 +189,23 @@ def _skipped(match: re.Match[str]) -> str:
     text = match.string[: min(match.end(), begin + _CONTEXT_CHARS)]
     for start, end in map(match.span, match.re.groupindex):
         text = text[:start] + " " * len(text[start:end]) + text[end:]
-    written = {*re.findall(r"\w+", re.sub(r"\\.|\{[0-9,]+\}|\[[^\]]*-[^\]]*\]", " ", match.re.pattern).lower())}
+
+    # The words that the pattern spells out, apart from escapes, counts and ranges, did not match a wildcard.
+    literal_words = {*re.findall(r"\w+", re.sub(r"\\.|\{[0-9,]+\}|\[[^\]]*-[^\]]*\]", " ", match.re.pattern).lower())}
     return re.sub(
-        r"\b[A-Za-z]+\b(?![=\\\"-])", lambda word: "" if word[0].lower() in written else word[0], text[begin:]
+        r"\b[A-Za-z]+\b(?![=\\\"-])", lambda word: "" if word[0].lower() in literal_words else word[0], text[begin:]
     )
 
 
 def _traits(match: re.Match[str], is_of_user: bool) -> Iterable[tuple[str, str]]:
+    """Yield what may name a Raft group around a match: (field, value) for a field, and ("", word) for a word."""
     line = match.string
     prefix = prefix_of(match.string)
     before = line[max(prefix.end, match.start() - _CONTEXT_CHARS) : match.start()]
     if is_of_user:
         before += f" {_skipped(match)}"
     before, after = (IN_LINE.sub(" ", part) for part in (before, line[match.end() : match.end() + _CONTEXT_CHARS]))
+
     words = " ".join((_FIELD.sub(" ", before), *_QUOTED.findall(_FIELD.sub(" ", after))))
     for name, value in (*_FIELD.findall(before), *_FIELD.findall(after)):
         if _OF_MESSAGE.fullmatch(name.lower()):
@@ -222,18 +227,21 @@ def guess_about_rivals(names: tuple[str, str], one: Origin, other: Origin) -> st
         return f"both lines have the same time, so they may be copies of one line. Remove one; {ONE_SERVER_EACH}"
     if one.stamp and one.known_by == BY_FILE and len({_MAYBE_ROTATED.sub("", name) for name in names}) == 1:
         return f"these may be two parts of one rotated log. Join them; {ONE_SERVER_EACH}"
-    own = sorted(one.traits - other.traits, reverse=True)
-    others = sorted(other.traits - one.traits, reverse=True)
-    if not (own and others):
+
+    only_in_one = sorted(one.traits - other.traits, reverse=True)
+    only_in_other = sorted(other.traits - one.traits, reverse=True)
+    if not (only_in_one and only_in_other):
         return ""
-    alike = ((mine, theirs) for mine in own for theirs in others if mine[0] == theirs[0])
-    (field, value), (other_field, other_value) = next(alike, (own[0], others[0]))
-    words = "|".join(re.escape(cut(text)).replace("\\-", "-") for text in (value, other_value))
-    pattern = rf"\b(?P<key>{words})"
+
+    # Suggest a pattern that tells the two lines apart.
+    same_field = ((mine, theirs) for mine in only_in_one for theirs in only_in_other if mine[0] == theirs[0])
+    (field, value), (other_field, other_value) = next(same_field, (only_in_one[0], only_in_other[0]))
+    alternatives = "|".join(re.escape(cut(text)).replace("\\-", "-") for text in (value, other_value))
+    pattern = rf"\b(?P<key>{alternatives})"
     if field and field == other_field:
         pattern = rf"\b{field}\W+(?P<key>[\w.-]+)"
     elif value[0].isdigit():
-        pattern = rf"(?<![\w:./-])(?P<key>{words})(?![\w:./-])"  # but no part of a time
+        pattern = rf"(?<![\w:./-])(?P<key>{alternatives})(?![\w:./-])"  # but no part of a time
     return (
         f"one line has {cut(value)} where the other has {cut(other_value)}. If that names a Raft group or a cluster, "
         f"add {command_line(['--pattern', pattern])}; if there is only one, add --rename key="
@@ -267,8 +275,11 @@ class ClientNumbers:
         self.namesakes: list[str] = []
         self.merged: list[str] = []
         self._known: dict[str, tuple[int, list[tuple[int, int]]]] = {}
-        unproved = {name for file in files for name in _with_partial_holds(file, change)} if change else set()
-        self._whole = {file.path for file in files} | (unproved and unproved - _with_overlapping_calls(files))
+        with_partial_holds = {name for file in files for name in _with_partial_holds(file, change)} if change else set()
+        # These names are never split into several clients.
+        self._whole = {file.path for file in files} | (
+            with_partial_holds and with_partial_holds - _with_overlapping_calls(files)
+        )
 
     def renumbered(self, file: Records, others: Numbering) -> NDArray[np.int64]:
         """Return the process of each event of a file. `others` numbers the processes that are not clients."""
@@ -309,10 +320,11 @@ def _with_partial_holds(file: Records, change: Callable[[str], int]) -> set[str]
     process = file.process[rows]
     key = file.key[rows]
     changes = changes[rows]
-    goes_on = (process[1:] == process[:-1]) & (key[1:] == key[:-1]) & (changes[:-1] > changes[1:])
-    is_paired = (np.append(goes_on, False) | np.append(False, goes_on))[: len(rows)]
-    whole = {*process.tolist()} - {*process[~is_paired].tolist()}
-    return {_client(file, process) for process in {*file.process.tolist()} - whole}
+
+    is_ended_by_next = (process[1:] == process[:-1]) & (key[1:] == key[:-1]) & (changes[:-1] > changes[1:])
+    is_paired = (np.append(is_ended_by_next, False) | np.append(False, is_ended_by_next))[: len(rows)]
+    fully_paired = {*process.tolist()} - {*process[~is_paired].tolist()}
+    return {_client(file, process) for process in {*file.process.tolist()} - fully_paired}
 
 
 def _with_overlapping_calls(files: Sequence[Records]) -> set[str]:
@@ -322,7 +334,7 @@ def _with_overlapping_calls(files: Sequence[Records]) -> set[str]:
         columns = (file.process, file.time + file.origin_ns, np.where(file.type == INVOKE, 1, -1))
         for process, time, change in zip(*(column.tolist() for column in columns), strict=True):
             events[_client(file, process)].append((time, change))
-    return {name for name, own in events.items() if max(accumulate(change for _, change in sorted(own))) > 1}
+    return {name for name, changes in events.items() if max(accumulate(change for _, change in sorted(changes))) > 1}
 
 
 def guess_about_copies(files: Sequence[Records]) -> str:
@@ -356,33 +368,34 @@ def guess_about_copies(files: Sequence[Records]) -> str:
 
 def assumptions(files: Sequence[Records], clients: ClientNumbers, keys: Collection[Any], model: str) -> list[str]:
     """Return what was assumed about the clients and the locks of some files, as sentences."""
-    found = []
+    sentences = []
     if any(file.has_assumed_clients for file in files):
-        found.append("records without a process count as one client for each file, or for each container in it")
+        sentences.append("records without a process count as one client for each file, or for each container in it")
     if clients.namesakes:
-        found.append(
+        sentences.append(
             f"{cut(', '.join(dict.fromkeys(clients.namesakes)))} is active in several files at the same time, "
             "and counts as another client in each; if it is one client, join its files"
         )
     if clients.merged:
-        found.append(
+        sentences.append(
             f"{cut(', '.join(dict.fromkeys(clients.merged)))} is active in several files at the same time, and counts "
             "as one client; if each file is another client, add --rename process="
         )
     if [*keys] == [None] and model in ("lock", "election"):
-        found.append(f"no record has a key, so all are taken to be about one {model}")
-    return found
+        sentences.append(f"no record has a key, so all are taken to be about one {model}")
+    return sentences
 
 
 def lock_name_doubt(records: Records, invoked: Rows, completed: Rows, model: str) -> HistoryError | None:
     """Return the error for a file without keys whose values may name different locks."""
-    rows = invoked[records.named(invoked, "acquire")]
+    acquires = invoked[records.named(invoked, "acquire")]
     member = records.value_names[0]
     may_be_number = model not in ("lock", "fenced-mutex") or member == "input" or not records.has_spans
-    may_be_number |= _has_other_tokens(records, rows)
-    granted = np.unique(records.value[np.intersect1d(rows, invoked[records.are_ok(completed)])]).tolist()
-    names = {(member, value) for number in granted if may_be_name(value := records.values.items[number])}
-    for value in (records.values.items[number] for number in np.unique(records.value[rows]).tolist()):
+    may_be_number |= _has_other_tokens(records, acquires)
+
+    granted_values = np.unique(records.value[np.intersect1d(acquires, invoked[records.are_ok(completed)])]).tolist()
+    names = {(member, value) for number in granted_values if may_be_name(value := records.values.items[number])}
+    for value in (records.values.items[number] for number in np.unique(records.value[acquires]).tolist()):
         if isinstance(value, dict):
             names |= {
                 (f"{member}.{plain(name)}", str(item)) for name, item in value.items() if plain(name) in _LOCK_NAMES
@@ -391,6 +404,7 @@ def lock_name_doubt(records: Records, invoked: Rows, completed: Rows, model: str
             names.add((member, str(value)))
     if len(names) < 2 or (field := min(names)[0]) in records.renamed:
         return None
+
     reason = f"the operations have no key, but they acquire {' and '.join(cut(name) for _, name in sorted(names)[:2])}"
     as_key = rename_option(field, "key")
     ignored = rename_option(field, "")
@@ -404,7 +418,7 @@ def lock_name_doubt(records: Records, invoked: Rows, completed: Rows, model: str
     ):
         remedy = "put the name into a field `key`, because `value` also holds the answers"
     hint = f"if these name locks, {remedy}; if there is only one lock, add {ignored}"
-    return records.place(int(rows.min())).error(reason, hint)
+    return records.place(int(acquires.min())).error(reason, hint)
 
 
 def _has_other_tokens(records: Records, rows: Rows) -> bool:

@@ -54,25 +54,28 @@ def begin_with(
     Raises:
         UsageError: an object of this model cannot have such a value.
     """
-    f, kinds = CREATED.get(model, ("", ()))
-    if type(initial) not in kinds:
+    f, allowed_types = CREATED.get(model, ("", ()))
+    if type(initial) not in allowed_types:
         raise UsageError(
             f"--initial {json.dumps(initial)} is not a valid initial value for the model {model or '(none)'}", _HINT
         )
-    if kinds != (str,) and _texts(initial):
+
+    if allowed_types != (str,) and _texts(initial):
         initial = _spelled(initial, _texts(records.values.items))
-    parts = initial if kinds == (list,) else [initial]
+    parts = initial if allowed_types == (list,) else [initial]
     if f not in records.fs:
         records.fs = [*records.fs, f]
+
+    # Each key gets one operation for each part, and each operation has two events.
     numbers = _numbers(records, parts)
-    objects = np.unique(keys)
-    value = np.tile(np.array(numbers, np.int64), len(objects))
-    key = np.repeat(objects, len(parts))
+    distinct_keys = np.unique(keys)
+    value = np.tile(np.array(numbers, np.int64), len(distinct_keys))
+    key = np.repeat(distinct_keys, len(parts))
     start = len(records)
     count = len(key)
     _add(records, np.full(2 * count, records.fs.index(f)), np.repeat(value, 2))
-    new = np.arange(start, start + 2 * count, 2)
-    return np.append(invoked, new), np.append(completed, new + 1), np.append(keys, key).astype(np.int32)
+    new_calls = np.arange(start, start + 2 * count, 2)
+    return np.append(invoked, new_calls), np.append(completed, new_calls + 1), np.append(keys, key).astype(np.int32)
 
 
 def _texts(value: Any) -> set[str]:
@@ -109,10 +112,13 @@ def _numbers(records: Records, values: Sequence[Any]) -> list[int]:
 
 
 def _add(records: Records, f: NDArray[Any], value: NDArray[Any]) -> None:
-    """Append events. They get the process INITIAL when they are decoded: here, only clients are not negative."""
+    """Append the events for the initial values, as pairs of an invocation and an ok.
+
+    Their process is 0 here, because a negative process would not be a client. Decoding changes it to INITIAL.
+    """
     count = len(f)
     records.initial = count
-    first = int(records.time.min()) if np.all(records.time != MISSING) else MISSING
+    first_time = int(records.time.min()) if np.all(records.time != MISSING) else MISSING
     records.process = np.append(records.process, np.zeros(count, np.int64))
     records.type = np.append(records.type, np.tile([INVOKE, OK], count // 2)).astype(np.int8)
     records.f = np.append(records.f, f).astype(np.int32)
@@ -120,4 +126,4 @@ def _add(records: Records, f: NDArray[Any], value: NDArray[Any]) -> None:
     for name in ("key", "observed", "error"):
         setattr(records, name, np.append(getattr(records, name), np.full(count, ABSENT)).astype(np.int32))
     records.number = np.append(records.number, np.arange(-count, 0))
-    records.time = np.append(records.time, np.full(count, first))
+    records.time = np.append(records.time, np.full(count, first_time))

@@ -57,30 +57,31 @@ def read_porcupine_log(file: Text, renames: Renames = NO_RENAMES) -> tuple[Recor
 
 def _records(file: Text, renames: Renames) -> Records:
     line = 1
-    counted = 0
-    values: dict[str, tuple[Any, str | None]] = {}
+    counted_to = 0
+    parsed_values: dict[str, tuple[Any, str | None]] = {}
     events = Collector(file.path)
     for match in OPERATION.finditer(file.text):
-        line += file.text.count("\n", counted, match.start())
-        counted = match.start()
+        line += file.text.count("\n", counted_to, match.start())
+        counted_to = match.start()
         place = FileLine(file.path, line)
         rest = _REST.fullmatch(match["rest"])
         if rest is None:
             raise place.error(
                 "this line is not a complete event: expected a process, a type, an operation name (:f) and a value"
             )
+
         kind = renames.type(rest["type"])
         f = renames.operation(rest["f"])
         written = rest["value"]
         process = match["process"]
-        client = process[0] != ":"
-        if client and written not in values:
-            values[written] = _value(written)
-        value, error = values[written] if client else (written, None)
+        is_client = process[0] != ":"
+        if is_client and written not in parsed_values:
+            parsed_values[written] = _value(written)
+        value, error = parsed_values[written] if is_client else (written, None)
         if value is UNSET and kind in ("invoke", "ok"):
             raise place.error(f"the value {cut(written)} is not EDN: {error}")
         value = None if value is UNSET else renames.value(value, f)
-        events.add(line, int(process) if client else process, kind, f, value, error=error)
+        events.add(line, int(process) if is_client else process, kind, f, value, error=error)
     return events.records()
 
 

@@ -77,6 +77,7 @@ def _collected(file: Text, renames: Renames = NO_RENAMES) -> Records:
 
 
 def _reading(text: str) -> Interpretation:
+    """Return the rules for an EDN file: those in the header of kingslayer's export, or else Jepsen's."""
     if not text.startswith(HEADER):
         return JEPSEN
     words = text[len(HEADER) :].partition("\n")[0].split()
@@ -101,21 +102,23 @@ def read_json_lines(file: Text, renames: Renames = NO_RENAMES) -> tuple[Records,
     return _json(file, renames, partial(_objects, renames)), Interpretation()
 
 
-def _json(file: Text, renames: Renames, values: Callable[[str], Iterator[tuple[int, Any]]]) -> Records:
+def _json(file: Text, renames: Renames, parse: Callable[[str], Iterator[tuple[int, Any]]]) -> Records:
+    """Collect the events of a JSON file. `parse` yields each record in the text, with its offset."""
     text = file.text
     if "Infinity" in text:  # Python writes it, although it is not JSON
-        ends = ["end", "return", *(old for old, new in renames.members.items() if new in ("end", "return"))]
-        text = re.sub(rf'((?i:"(?:{"|".join(map(re.escape, ends))})")\s*:\s*)Infinity', r'\1"inf"   ', text)
-    halves = _HALF.search(text) is not None
+        end_fields = ["end", "return", *(old for old, new in renames.members.items() if new in ("end", "return"))]
+        text = re.sub(rf'((?i:"(?:{"|".join(map(re.escape, end_fields))})")\s*:\s*)Infinity', r'\1"inf"   ', text)
+
+    has_surrogates = _HALF.search(text) is not None
     maps = Maps(file, renames, checked)
     line = 1
-    counted = 0
+    counted_to = 0
     try:
-        for offset, value in values(text):
-            line += text.count("\n", counted, offset)
-            counted = offset
-            if halves:
-                json.dumps(value, ensure_ascii=False).encode()
+        for offset, value in parse(text):
+            line += text.count("\n", counted_to, offset)
+            counted_to = offset
+            if has_surrogates:
+                json.dumps(value, ensure_ascii=False).encode()  # raises a ValueError for a lone surrogate
             maps.add(line, value)
     except json.JSONDecodeError as error:
         raise HistoryError(f"{file.path}:{error.lineno}:{error.colno}: not JSON: {error.msg}", HINT) from error
@@ -142,7 +145,7 @@ def malformed_edn(text: str, path: str, error: EdnError) -> HistoryError:
 
 
 def _elements(text: str, begin: int = 0) -> Iterator[tuple[int, Any]]:
-    """Yield the elements of a JSON array with their offsets. Unless it has a `begin`, it is the whole text."""
+    """Yield the elements of the JSON array at `begin`, with their offsets. With `begin` 0, no text may follow."""
     at = _skip(text, begin)
     closed = _punctuation(text, at, "[")
     at = _skip(text, at + 1)
@@ -175,6 +178,7 @@ def _objects(renames: Renames, text: str) -> Iterator[tuple[int, Any]]:
 
 
 def _is_record(value: Any, renames: Renames) -> bool:
+    """Return whether a value is an object with at least two fields that are typical of events."""
     names = {"f", "process", "op", "start", "call", "time", "ts", "timestamp"}
     names |= {old.partition(".")[0] for old, new in renames.members.items() if new}
     return isinstance(value, dict) and len(names.intersection(map(plain, value))) > 1
@@ -194,6 +198,7 @@ def _has_records(value: Any, renames: Renames) -> bool:
 def _wrapped(text: str, at: int, renames: Renames) -> Iterator[tuple[int, Any]]:
     """Yield the records in the well-formed object at an offset."""
     while text[at] != "}":
+        # Each `+ 1` steps over one character: "{" or "," before the name, and ":" before the value.
         name, at = _decode(text, _skip(text, at + 1))
         value, end = _decode(text, at := _skip(text, _skip(text, at) + 1))
         if _has_records(value, renames) and not renames.skips(name):
@@ -205,13 +210,13 @@ def _wrapped(text: str, at: int, renames: Renames) -> Iterator[tuple[int, Any]]:
 
 def _settings(wrapper: dict[str, Any]) -> dict[str, Any]:
     """Return the fields of a wrapping object that may give a time to live to all its records."""
-    found: dict[str, Any] = {}
+    settings: dict[str, Any] = {}
     for name, value in wrapper.items():
         if isinstance(value, dict):
-            found |= _settings(value)
+            settings |= _settings(value)
         elif type(value) in (int, float, str) and LIKE_EXPIRY.search(plain(name)):
-            found[name] = value
-    return found
+            settings[name] = value
+    return settings
 
 
 def _punctuation(text: str, at: int, expected: str) -> bool:

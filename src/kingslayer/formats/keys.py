@@ -29,11 +29,12 @@ def take_keys(
     Raises:
         HistoryError: some values have the form and others do not.
     """
-    own = records.key[invoked]
-    if keyed is None and not np.any(own != ABSENT):
+    explicit_keys = records.key[invoked]
+    if keyed is None and not np.any(explicit_keys != ABSENT):
         keyed = _looks_keyed(records, invoked)
         if keyed:
             remarks.append("the values look like [key value], and were read so; --no-keyed reads them as plain values")
+
     if not keyed:
         if records.triple >= 0:
             key, (old, new) = records.values.items[records.value[records.triple]]
@@ -44,21 +45,22 @@ def take_keys(
             raise records.place(records.triple).error(
                 reason, "if every value in the file has the form [key value], add --keyed"
             )
-        return np.where(own == ABSENT, NULL, own)
+        return np.where(explicit_keys == ABSENT, NULL, explicit_keys)
+
     values = records.values
-    whole = records.value[invoked]
-    key = values.first[whole]
+    pairs = records.value[invoked]
+    key = values.first[pairs]
     if np.any(key == ABSENT):
         row = int(invoked[key == ABSENT].min())
         shown = records.values.items[records.value[row]]
         raise records.place(row).error(f"the value of an operation is {shown!r}, but must have the form [key value]")
-    _hold_cas(records, invoked)
+    _refuse_malformed_cas(records, invoked)
     _take_from_answers(records, invoked, completed, key)
-    records.value[invoked] = values.second[whole]
+    records.value[invoked] = values.second[pairs]
     return key
 
 
-def _hold_cas(records: Records, invoked: Rows) -> None:
+def _refuse_malformed_cas(records: Records, invoked: Rows) -> None:
     """Raise an error for the first cas without [key [old new]]."""
     cas = invoked[np.array([f == "cas" for f in records.fs] or [False])[records.f[invoked]]]
     pair = records.values.second[records.value[cas]]
@@ -82,24 +84,26 @@ def _looks_keyed(records: Records, invoked: Rows) -> bool:
     """
     values = records.values
     value = records.value[invoked]
-    pair = values.first[value] != ABSENT
-    asks = ~np.array([f in (*GIVES, "cas") for f in records.fs] or [False])[records.f[invoked]]
-    cas = np.array([f == "cas" for f in records.fs] or [False])[records.f[invoked]]
-    spoken_for = np.flatnonzero(asks & pair & (values.second[value] == NULL))
-    spoken_against = np.flatnonzero(~pair)
-    if not len(spoken_against):
-        has_pair = values.first[np.maximum(values.second[value], 0)] != ABSENT
-        nested = cas & has_pair & (values.first[values.first[value]] == ABSENT)
-        return bool(len(spoken_for) or (np.any(cas) and np.all(nested[cas])))
-    if not len(spoken_for):
+    is_pair = values.first[value] != ABSENT
+    is_read_like = ~np.array([f in (*GIVES, "cas") for f in records.fs] or [False])[records.f[invoked]]
+    is_cas = np.array([f == "cas" for f in records.fs] or [False])[records.f[invoked]]
+
+    keyed_ops = np.flatnonzero(is_read_like & is_pair & (values.second[value] == NULL))
+    plain_ops = np.flatnonzero(~is_pair)
+    if not len(plain_ops):
+        ends_with_pair = values.first[np.maximum(values.second[value], 0)] != ABSENT
+        is_keyed_cas = is_cas & ends_with_pair & (values.first[values.first[value]] == ABSENT)
+        return bool(len(keyed_ops) or (np.any(is_cas) and np.all(is_keyed_cas[is_cas])))
+    if not len(keyed_ops):
         return False
-    first = int(invoked[spoken_for].min())
-    other = int(invoked[spoken_against].min())
+
+    keyed_row = int(invoked[keyed_ops].min())
+    plain_row = int(invoked[plain_ops].min())
     reason = (
         "cannot tell whether the values include keys: "
-        f"the one in line {records.line(first)} looks like [key value], but the one in this line does not"
+        f"the one in line {records.line(keyed_row)} looks like [key value], but the one in this line does not"
     )
-    raise records.place(other).error(
+    raise records.place(plain_row).error(
         reason, "add --keyed if the values have the form [key value], or --no-keyed if they do not"
     )
 
@@ -112,14 +116,14 @@ def _take_from_answers(records: Records, invoked: Rows, completed: Rows, key: ND
     """
     ended = completed != NEVER
     rows = completed[ended]
-    wanted = key[ended]
-    whole = records.value[rows]
-    fits = records.values.first[whole] == wanted
-    wrong = rows[~fits & (records.type[rows] == OK)]
+    expected_keys = key[ended]
+    answers = records.value[rows]
+    has_key = records.values.first[answers] == expected_keys
+    wrong = rows[~has_key & (records.type[rows] == OK)]
     if len(wrong):
         row = int(wrong.min())
-        name = records.values.items[int(wanted[rows == row][0])]
+        expected_key = records.values.items[int(expected_keys[rows == row][0])]
         shown = records.values.items[records.value[row]]
-        reason = f"the value of an operation on key {name!r} is {shown!r}, but must have the form [key value]"
+        reason = f"the value of an operation on key {expected_key!r} is {shown!r}, but must have the form [key value]"
         raise records.place(row).error(reason)
-    records.value[rows] = np.where(fits, records.values.second[whole], NULL)
+    records.value[rows] = np.where(has_key, records.values.second[answers], NULL)

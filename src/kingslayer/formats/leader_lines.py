@@ -84,9 +84,10 @@ class LeaderLines:
         Raises:
             HistoryError: a pattern has matched a term that is not a number.
         """
-        known = len(self.steps)
+        old_step_count = len(self.steps)
         yield from self.in_single_lines(text)
-        for step in wins_in(self.steps, is_in_order=True).found if len(self.steps) > known else ():
+        wins = wins_in(self.steps, is_in_order=True).found if len(self.steps) > old_step_count else ()
+        for step in wins:
             if (win := (step.key, step.term, step.address)) not in self._told:
                 self._told.add(win)
                 yield Elected.of(step)
@@ -95,11 +96,12 @@ class LeaderLines:
         """Yield the leaders as `read` does, but only add the lines of hashicorp/raft to `steps`."""
         first = self._line
         self._line += text.count("\n")
-        for number, line in enumerate(text.split("\n"), first) if self._patterns else _with_words(text, first):
-            found = self._by_pattern(number, line) if self._patterns else self._by_library(number, line)
-            if found and not (number == self._line and self._is_cut_off(line, str(found.term))):
-                self._term = found.term
-                yield found
+        numbered_lines = enumerate(text.split("\n"), first) if self._patterns else _with_words(text, first)
+        for number, line in numbered_lines:
+            elected = self._by_pattern(number, line) if self._patterns else self._by_library(number, line)
+            if elected and not (number == self._line and self._is_cut_off(line, str(elected.term))):
+                self._term = elected.term
+                yield elected
 
     def _is_cut_off(self, line: str, term: str) -> bool:
         """Return whether a last line without a line feed ends inside its term, as "term 1" does after "term 12"."""
@@ -107,6 +109,7 @@ class LeaderLines:
         return line.endswith(term) and term not in expected and any(word.startswith(term) for word in expected)
 
     def _by_pattern(self, number: int, line: str) -> Elected | None:
+        """Return the leader that the user's patterns find in a line; None if they find none."""
         for pattern in self._patterns:
             if match := pattern.search(line):
                 term, leader, node, key = map({"term": "0", **match.groupdict()}.get, GROUPS)
@@ -116,14 +119,16 @@ class LeaderLines:
                 if leader is None or leader.lower() not in _NOBODY:
                     key = key if self._naming is _AS_WRITTEN else self._naming.group(line, key or "")
                     elected = self._elected(number, match, int(term or ""), leader, node, key)
-                    is_own = elected and elected.leader == elected.node
-                    return elected._replace(win=self._server + process_of(line)) if elected and is_own else elected
+                    is_self = elected and elected.leader == elected.node
+                    return elected._replace(win=self._server + process_of(line)) if elected and is_self else elected
         return None
 
     def _by_library(self, number: int, line: str) -> Elected | None:
+        """Return the leader in a line of etcd or TiKV, or None. A line of hashicorp/raft is added to `steps`."""
         line = line.replace("\\t", " ")  # Docker's JSON logs escape the tab before a node's id
         if not (match := _ETCD.search(line) or _TIKV.search(line) or _HASHICORP.search(line)):
             return None
+
         key = self._naming.group(line)
         writer, known_by = self._naming.writer(line, self._server)
         if match.re is _HASHICORP:
@@ -133,6 +138,7 @@ class LeaderLines:
             origin = self._naming.origin(match, known_by, (writer, address), is_of_user=False)
             self.steps.append(LibraryLine(self._path, number, kind, key, writer, address, term, stamp_of(line), origin))
             return None
+
         leader = match.groupdict().get("leader")
         elected = self._elected(number, match, int(match["term"]), leader, match["node"], key)
         return elected._replace(win=stamp_of(line) or writer) if elected and not leader else elected
@@ -140,6 +146,10 @@ class LeaderLines:
     def _elected(
         self, number: int, match: re.Match[str], term: int, leader: str | None, node: str | None, key: str | None
     ) -> Elected | None:
+        """Return what a line says. A missing leader is the node, and a missing node is the line's writer.
+
+        Return None if the servers' own names do not count, and the line names another server as the leader.
+        """
         writer, known_by = self._naming.writer(match.string, self._server)
         if self._naming.ignores_names or (self._naming.names_servers and not self._patterns):
             if leader and leader != node:  # a name that the user has set aside
@@ -154,14 +164,15 @@ class LeaderLines:
 
 def _with_words(text: str, number: int) -> Iterator[tuple[int, str]]:
     """Yield the lines with one of _WORDS, and their numbers. This is much faster than a look at each line."""
-    ends = {}
+    line_end_by_start = {}
     for word in _WORDS:
         end = 0
         while (at := text.find(word, end)) >= 0:
-            end = found if (found := text.find("\n", at)) >= 0 else len(text)
-            ends[text.rfind("\n", 0, at) + 1] = end
-    counted = 0
-    for begin, end in sorted(ends.items()):
-        number += text.count("\n", counted, begin)
-        counted = begin
+            end = newline if (newline := text.find("\n", at)) >= 0 else len(text)
+            line_end_by_start[text.rfind("\n", 0, at) + 1] = end
+
+    counted_to = 0
+    for begin, end in sorted(line_end_by_start.items()):
+        number += text.count("\n", counted_to, begin)
+        counted_to = begin
         yield number, text[begin:end]

@@ -68,8 +68,10 @@ class _Map:
         if not (others := [name for name in self.others if name not in DETAILS]):
             return self.place.error(reason)
         names = cut(", ".join(f'"{name}"' for name in others))
-        of_f = next((name for name in others if "f" not in self.known and is_operation(str(self.others[name]))), "")
-        hint = others_hint(others, self.known, member, of_f) or rename_hint(others, member)
+        operation_field = next(
+            (name for name in others if "f" not in self.known and is_operation(str(self.others[name]))), ""
+        )
+        hint = others_hint(others, self.known, member, operation_field) or rename_hint(others, member)
         return self.place.error(f"{reason}; its unknown fields are {names}", hint)
 
 
@@ -125,6 +127,7 @@ class Maps:
             self._add_undecided()
 
     def _add_undecided(self) -> None:
+        """Add the maps that were held back until it was known whether maps are events or whole operations."""
         for place, fields in self._undecided:
             try:
                 self._add_map(self._sorted(fields, place, MEMBERS if self._are_operations else OF_EVENTS))
@@ -132,29 +135,31 @@ class Maps:
                 raise place.error(str(error)) from error
         self._undecided.clear()
 
-    def _add_map(self, found: _Map) -> None:
-        known = found.known
+    def _add_map(self, record: _Map) -> None:
+        """Add a map as one event, or keep it for later if it is a whole operation."""
+        known = record.known
         if self._renames and self._renames.skips(known.get("f")):
             return
-        if self._has_instants and self._is_client(found):
+        if self._has_instants and self._is_client(record):
             known["start"] = known["time"]
             known["end"] = known["time"]
         if self._are_operations and "start" in known:
-            self._keep_operation(found)
-        elif self._are_operations and self._is_client(found):
-            if "start" not in self._present and found.others:
-                raise found.lacks("start", "the operation has no start time")
+            self._keep_operation(record)
+        elif self._are_operations and self._is_client(record):
+            if "start" not in self._present and record.others:
+                raise record.lacks("start", "the operation has no start time")
             hint = "fill in `start`. If nobody knows it, use the end of this client's previous operation, or else the "
             hint += "earliest time in the file"
             if "start" not in self._present:
                 hint += "; if `end` is the only timestamp, add --rename end=time"
-            raise found.place.error("the operation has no start time", hint)
-        elif not (self._type(found) in ("ok", "info") and is_infinite(known.get("time"))):  # that one never completed
-            self._add_event(found, self._type(found), self._time(found, "time"))
+            raise record.place.error("the operation has no start time", hint)
+        elif not (self._type(record) in ("ok", "info") and is_infinite(known.get("time"))):
+            # An ok or info at an infinite time is left out, because its operation never completed.
+            self._add_event(record, self._type(record), self._time(record, "time"))
 
-    def _is_client(self, found: _Map) -> bool:
-        process = _process(found) if "process" in found.known else 0
-        return not (isinstance(process, str) and is_no_client(process, self._f(found)))
+    def _is_client(self, record: _Map) -> bool:
+        process = _process(record) if "process" in record.known else 0
+        return not (isinstance(process, str) and is_no_client(process, self._f(record)))
 
     def records(self, repeats: Repeats | None = None) -> Records:
         """Return all events, with those of the records that repeat one of the maps.
@@ -167,21 +172,24 @@ class Maps:
             self._has_instants = True
             self._add_undecided()
         self._refuse_missing()
+
         single_events = len(self._members)
-        for start, end, outcome, found in self._operations:
-            self._add_operation(found, start, end, outcome)
+        for start, end, outcome, record in self._operations:
+            self._add_operation(record, start, end, outcome)
         records = self._events.records()
         records.members = self._members.__getitem__
         records.node = self._nodes.__getitem__
         records.has_spans = bool(self._operations)
         records.outputs = self._outputs
         records.has_instants = self._has_instants and records.has_spans
+
         is_span = np.arange(len(records)) >= single_events
         if repeats:
             is_span = is_span[repeats.add_to(records)]
         if records.has_spans:
             sort_by_start(records, is_span)
-        records.has_types = all("type" in found.known for *_, found in self._operations)
+
+        records.has_types = all("type" in record.known for *_, record in self._operations)
         records.renamed = {*self._renames.members} - {*DETAILS}
         records.time_form = self._time_form or NUMBER
         records.fields = self._present
@@ -201,171 +209,181 @@ class Maps:
 
     def _refuse_missing(self) -> None:
         """Refuse operations of which none has an end, or an output. They would seem unknown, or to have read null."""
-        for _, _, outcome, found in self._operations:
-            if found.others and "type" not in found.known and "end" not in {*self._present, *found.known}:
-                raise found.lacks("end", "no operation has an end time")
+        for _, _, outcome, record in self._operations:
+            if record.others and "type" not in record.known and "end" not in {*self._present, *record.known}:
+                raise record.lacks("end", "no operation has an end time")
             if self._present & {"input", "output", "value"} != {"input"}:
                 return
-            if outcome == "ok" and self._f(found) in ANSWERS:
-                raise found.lacks("output", "no operation has an output")
+            if outcome == "ok" and self._f(record) in ANSWERS:
+                raise record.lacks("output", "no operation has an output")
 
     def _sorted(self, fields: Mapping[Any, Any], place: FileLine, known: tuple[str, ...]) -> _Map:
-        """Return the members by their meaning. Null is the same as no member, but for `value` and `observed`."""
-        found = _Map(place)
+        """Split a map's fields into known members and others, and apply the renames.
+
+        Null counts as a missing member, except for `value`, `observed` and `key`.
+        """
+        record = _Map(place)
         renames = self._renames.members
         meanings = self._renames.meanings
-        inside = {old: _inside(fields, path) for old, path in self._paths.items()}
-        renamed = [(new, value) for old, value in inside.items() if value is not UNSET for new in meanings(old)]
+        nested_values = {old: _inside(fields, path) for old, path in self._paths.items()}
+        renamed = [(new, value) for old, value in nested_values.items() if value is not UNSET for new in meanings(old)]
+
         for written, value in fields.items():
             name = written if written in known else plain_name(written)
             if name in renames:
                 renamed += [(new, value) for new in meanings(name)]
             elif name == "exception" and value:
-                found.has_raised = True
+                record.has_raised = True
             elif name == NODE or name in MARKS:
-                found.known[name] = value
+                record.known[name] = value
             elif name not in known:
                 self._present.add(name)
                 if value is not None and name not in self._harmless:
-                    found.others[name] = value
-            elif (name := _PORCUPINE.get(name, name)) in found.known:
+                    record.others[name] = value
+            elif (name := _PORCUPINE.get(name, name)) in record.known:
                 raise place.error(f"the event has two fields that both mean `{name}`", "remove one of them")
             elif value is not None or name in ("value", "observed", "key"):
-                found.known[name] = value
+                record.known[name] = value
             else:
                 self._present.add(name)
-        if renamed:
-            self._take_renamed(found, renamed)
-        if found.known.get("error") == _NO_ERROR:
-            del found.known["error"]
-        if self._client and "process" not in found.known:
-            found.known["process"] = self._client
-            self._has_assumed_clients = True
-        self._present.update(found.known)
-        if found.others and not self._is_edn:
-            _refuse_misspelt(found)
-        return found
 
-    def _take_renamed(self, found: _Map, renamed: list[tuple[str, Any]]) -> None:
-        """Add the renamed members. A second value is the answer: the first one is what the client gave."""
-        taken: set[str] = set()
+        if renamed:
+            self._take_renamed(record, renamed)
+        if record.known.get("error") == _NO_ERROR:
+            del record.known["error"]
+        if self._client and "process" not in record.known:
+            record.known["process"] = self._client
+            self._has_assumed_clients = True
+        self._present.update(record.known)
+        if record.others and not self._is_edn:
+            _refuse_misspelt(record)
+        return record
+
+    def _take_renamed(self, record: _Map, renamed: list[tuple[str, Any]]) -> None:
+        """Add the renamed members. If two of them mean `value`, the first is the argument and the second the answer."""
+        assigned: set[str] = set()
         for new, value in renamed:
             name = _PORCUPINE.get(new, new)
             self._present.add(name)
             if value is None and name == "value":
-                found.known.setdefault(name, None)
+                record.known.setdefault(name, None)
             if value is None or not name:
                 continue
             if name in DETAILS:
-                found.others[name] = value
+                record.others[name] = value
                 continue
-            if name == "value" and found.known.get(name) is not None:
+            if name == "value" and record.known.get(name) is not None:
                 name = "output"
-            if name in taken and found.known[name] != value:
-                raise found.place.error(
+            if name in assigned and record.known[name] != value:
+                raise record.place.error(
                     f"after --rename, this event has two fields called `{name}`", "rename only one of them"
                 )
-            taken.add(name)
-            found.known[name] = value
+            assigned.add(name)
+            record.known[name] = value
 
-    def _is_operation(self, found: _Map) -> bool | None:
+    def _is_operation(self, record: _Map) -> bool | None:
         """Return whether a map is a whole operation; None if only later maps can tell."""
-        if "start" in found.known:
-            return "type" not in found.known or self._type(found) != "invoke"
-        if not self._is_client(found) or self._renames.skips(found.known.get("f")):
+        if "start" in record.known:
+            return "type" not in record.known or self._type(record) != "invoke"
+        if not self._is_client(record) or self._renames.skips(record.known.get("f")):
             return None
-        if "type" in found.known and self._type(found) not in ("ok", "fail", "info"):
+        if "type" in record.known and self._type(record) not in ("ok", "fail", "info"):
             return False
-        if "time" not in found.known:
-            return "end" in found.known
-        is_call = "type" not in found.known and any(map(may_be_call, found.others.values()))
-        is_transaction = self._f(found) == "txn" or ("type" in found.known and not self._f(found))
+        if "time" not in record.known:
+            return "end" in record.known
+        is_call = "type" not in record.known and any(map(may_be_call, record.others.values()))
+        is_transaction = self._f(record) == "txn" or ("type" in record.known and not self._f(record))
         return False if is_call or is_transaction else None
 
-    def _keep_operation(self, found: _Map) -> None:
+    def _keep_operation(self, record: _Map) -> None:
         """Keep an operation until it is known which members the operations have."""
-        if "type" in found.known:
-            outcome = self._type(found)
-        elif suspects := {name: value for name, value in found.others.items() if may_be_outcome(name, value)}:
-            raise replace(found, others=suspects).lacks("type", "the operation has no type")
+        if "type" in record.known:
+            outcome = self._type(record)
+        elif suspects := {name: value for name, value in record.others.items() if may_be_outcome(name, value)}:
+            raise replace(record, others=suspects).lacks("type", "the operation has no type")
         else:
-            has_error = found.has_raised or found.known.get("error")
-            outcome = "ok" if "end" in found.known and not has_error else "info"
-        if is_infinite(found.known.get("end")):
-            del found.known["end"]
+            has_error = record.has_raised or record.known.get("error")
+            outcome = "ok" if "end" in record.known and not has_error else "info"
+        if is_infinite(record.known.get("end")):
+            del record.known["end"]
             outcome = "info" if outcome == "ok" else outcome
-        if outcome == "ok" and found.known.get("output") is False and self._f(found) not in ANSWERS:
-            outcome = self._meaning_of_false(found)
-        start = self._time(found, "start")
-        end = self._time(found, "end") if outcome in ("ok", "fail") else start  # an unknown outcome has no end
+        if outcome == "ok" and record.known.get("output") is False and self._f(record) not in ANSWERS:
+            outcome = self._meaning_of_false(record)
+
+        start = self._time(record, "start")
+        end = self._time(record, "end") if outcome in ("ok", "fail") else start  # an unknown outcome has no end
         if end is None and outcome == "ok":
-            raise found.lacks("end", "the operation has the type ok, but has no end time")
+            raise record.lacks("end", "the operation has the type ok, but has no end time")
         assert start is not None
         if end is not None and end < start:
-            raise found.place.error(
+            raise record.place.error(
                 "the operation ends before it begins",
                 "correct its times; if the operation never completed, leave out its end time",
             )
-        found.known.pop("index", None)  # it numbers the operations, and not their events
-        self._operations.append((start, start if end is None else end, outcome, found))
+        record.known.pop("index", None)  # it numbers the operations, and not their events
+        self._operations.append((start, start if end is None else end, outcome, record))
 
-    def _meaning_of_false(self, found: _Map) -> str:
+    def _meaning_of_false(self, record: _Map) -> str:
         """Return the event type of an operation that is recorded as ok, but returned false."""
         chosen_by_user = self._renames.type("false")
         if chosen_by_user in TYPE_NAMES:
             return chosen_by_user
 
-        f = self._f(found)
+        f = self._f(record)
         if f == "":
             return "ok"  # the missing name is reported later, with a better message
         if f in MAY_REFUSE or is_operation(f):
             return "ok"  # false is a normal answer of a cas or an acquire, and answers.py interprets it later
         hint = "if false means that the operation failed, add --rename false=fail; otherwise add --rename false=ok"
-        raise found.place.error(
+        raise record.place.error(
             "the operation is recorded as ok but returned false, so it is unclear whether it took effect", hint
         )
 
-    def _add_operation(self, found: _Map, start: int | float, end: int | float, outcome: str) -> None:
-        known = found.known
-        f = self._f(found)
-        given = known.get("input", known.get("value"))
+    def _add_operation(self, record: _Map, start: int | float, end: int | float, outcome: str) -> None:
+        """Split a whole operation into its invocation and, if it has one, its completion."""
+        known = record.known
+        f = self._f(record)
+        argument = known.get("input", known.get("value"))
         if "input" not in known and "output" not in known:
             if f in ANSWERS:
-                given = None
+                argument = None
             elif f in ("txn", ""):
-                given = _question(given)
-        asked = {name: known[name] for name in ("process", "f", "key", NODE) if name in known}
+                argument = _question(argument)
+        call_fields = {name: known[name] for name in ("process", "f", "key", NODE) if name in known}
         try:
-            self._add_event(replace(found, known=asked | {"value": given}), "invoke", start)
+            self._add_event(replace(record, known=call_fields | {"value": argument}), "invoke", start)
             if outcome != "invoke":
-                self._add_event(found, outcome, end)
+                self._add_event(record, outcome, end)
         except (ValueError, RecursionError) as error:
-            raise found.place.error(str(error)) from error
+            raise record.place.error(str(error)) from error
 
-    def _add_event(self, found: _Map, kind: str, time: int | float | None) -> None:
-        known = found.known
+    def _add_event(self, record: _Map, kind: str, time: int | float | None) -> None:
+        known = record.known
         as_json = self._as_json
         value = known.get("value", UNSET)
-        f = self._f(found)
+        f = self._f(record)
         if kind == "invoke" or (self._are_operations and f in (*GIVES, "cas")):
             value = known.get("input", value)
             if kind == "ok" and "output" in self._present:
                 self._outputs[len(self._members)] = as_json(known.get("output"))
         else:
             value = known.get("output", value)
+
         has_value = value is not UNSET
         marks = tuple(mark for mark in MARKS if known.get(mark))
-        members = ExtraFields(has_value, found.others, marks) if found.others or marks else _NO_OTHERS[has_value]
+        members = ExtraFields(has_value, record.others, marks) if record.others or marks else _NO_OTHERS[has_value]
+
         value = None if value is UNSET else as_json(value)
         if isinstance(value, list) and value and all(isinstance(part, list) for part in value):
             f = f or "txn"  # elle-cli takes transactions without a name, and without a process
             known.setdefault("process", 0)
             value = self._renames.parts(value) if f == "txn" else value
-        process = _process(found)
-        if not f and self._is_client(found):
-            raise found.lacks("f", "the operation has no name (:f)")
+
+        process = _process(record)
+        if not f and self._is_client(record):
+            raise record.lacks("f", "the operation has no name (:f)")
         self._events.add(
-            found.place.line,
+            record.place.line,
             process,
             kind,
             f,
@@ -373,33 +391,34 @@ class Maps:
             key=as_json(known["key"]) if "key" in known else UNSET,
             observed=self._renames.value(as_json(known["observed"]), "") if "observed" in known else UNSET,
             error=as_json(known.get("error")),
-            number=_index(found),
+            number=_index(record),
             time=time,
         )
         self._members.append(members)
         self._nodes.append(node_name(known.get(NODE)))
 
-    def _f(self, found: _Map) -> str:
-        return self._renames.operation(_name(found.known.get("f", ""), found.place))
+    def _f(self, record: _Map) -> str:
+        return self._renames.operation(_name(record.known.get("f", ""), record.place))
 
-    def _type(self, found: _Map) -> str:
-        if "type" not in found.known:
-            raise found.lacks("type")
-        written = found.known["type"]
-        return self._renames.type(str(written) if type(written) is bool else _name(written, found.place))
+    def _type(self, record: _Map) -> str:
+        if "type" not in record.known:
+            raise record.lacks("type")
+        written = record.known["type"]
+        return self._renames.type(str(written) if type(written) is bool else _name(written, record.place))
 
-    def _time(self, found: _Map, member: str) -> int | float | None:
-        if (written := found.known.get(member)) is None:
+    def _time(self, record: _Map, member: str) -> int | float | None:
+        """Parse the time in a member; None if the member is missing. All times of a file must have one form."""
+        if (written := record.known.get(member)) is None:
             return None
-        if (read := read_time(written, self._time_format)) is None:
+        if (parsed := read_time(written, self._time_format)) is None:
             member = "time" if self._has_instants else member
             why = f"does not fit --time-format {self._time_format}" if self._time_format else "has no known format"
             hint = "correct it, or describe its format for strptime, as in --time-format '%d/%m/%Y %H:%M:%S.%f'"
-            raise found.place.error(f"the {member} is {_shown(written)}, which {why}", hint)
-        time, form = read
+            raise record.place.error(f"the {member} is {_shown(written)}, which {why}", hint)
+        time, form = parsed
         if form != (self._time_form or form):
             reason = f"the {member} is {form}, but each earlier time in the file is {self._time_form}"
-            raise found.place.error(reason, "write all times in the same format")
+            raise record.place.error(reason, "write all times in the same format")
         self._time_form = form
         return time
 
@@ -431,32 +450,33 @@ def _inside(fields: Any, path: list[str]) -> Any:
     return fields
 
 
-def _refuse_misspelt(found: _Map) -> None:
+def _refuse_misspelt(record: _Map) -> None:
     """Refuse a member such as "vclue" in place of `value`. Without its value, a read would look like a read of null."""
-    for name in found.others:
-        if (meant := _meant(name)) and meant not in found.known:
-            raise found.place.error(f'unknown field "{name}": did you mean "{meant}"?', rename_hint([name], meant))
+    for name in record.others:
+        if (meant := _meant(name)) and meant not in record.known:
+            raise record.place.error(f'unknown field "{name}": did you mean "{meant}"?', rename_hint([name], meant))
 
 
 @lru_cache(maxsize=256)
 def _meant(name: str) -> str:
+    """Return "key" or "value" if a name looks like a misspelling of that member, or else ""."""
     from difflib import get_close_matches  # most files have no unknown member
 
     return next(iter(get_close_matches(name[:_SHOWN_CHARS_MAX], ("key", "value"), cutoff=_ALIKE)), "")
 
 
-def _process(found: _Map) -> int | str:
-    if (value := _whole(found.known.get("process"))) is None:
-        raise found.lacks("process")
+def _process(record: _Map) -> int | str:
+    if (value := _whole(record.known.get("process"))) is None:
+        raise record.lacks("process")
     if type(value) is int and 0 <= value < _INTEGER_MAX:
         return value
     if type(value) is int and value > 0:
-        raise found.place.error("the process number does not fit into 64 bits", "number the clients from 0")
+        raise record.place.error("the process number does not fit into 64 bits", "number the clients from 0")
     if isinstance(value, Keyword | Symbol):
         return str(to_json(value))
     if isinstance(value, str):
         return int(value) if _DIGITS.fullmatch(value) else value
-    raise found.place.error(f"the process is {_shown(value)}, but must be a name or a non-negative integer")
+    raise record.place.error(f"the process is {_shown(value)}, but must be a name or a non-negative integer")
 
 
 def _whole(value: Any) -> Any:
@@ -477,13 +497,13 @@ def _name(value: Any, place: FileLine) -> str:
     )
 
 
-def _index(found: _Map) -> int | None:
-    value = _whole(found.known.get("index"))
+def _index(record: _Map) -> int | None:
+    value = _whole(record.known.get("index"))
     if value is None or (type(value) is int and -_INTEGER_MAX < value < _INTEGER_MAX):
         return value
     if type(value) is str and _DIGITS.fullmatch(value):
         return int(value)
-    raise found.place.error(f"the index is {_shown(value)}, but must be a 64-bit integer")
+    raise record.place.error(f"the index is {_shown(value)}, but must be a 64-bit integer")
 
 
 def _shown(value: Any) -> str:

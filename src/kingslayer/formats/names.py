@@ -118,7 +118,10 @@ class Renames:
         return self._new(self.members, old, old)
 
     def meanings(self, old: str) -> list[str]:
-        """Return all new names of one of `members`. An answer that is called the token may still be a refusal."""
+        """Return all new names of a renamed member.
+
+        An answer that is renamed to `token` also stays the answer, because it may be a refusal.
+        """
         if (old, "token") not in self.pairs:
             return [self.member(old)]
         names = ["token", *(new for new in ("output", "value") if old == new or (old, new) in self.pairs)]
@@ -135,6 +138,7 @@ class Renames:
 
     def skips(self, f: Any) -> bool:
         """Return whether the user has said that an operation does not matter."""
+        # The call of `member` marks the rename as used.
         return self.members.get(name := plain_name(f)) == "" and not self.member(name)
 
     def operation(self, written: str) -> str:
@@ -166,6 +170,7 @@ class Renames:
         return written[:-value_count] + [self.value(item, f) for item in written[-value_count:]]
 
     def _new(self, names: dict[str, str], old: str, otherwise: str) -> str:
+        """Return the new name for `old`, or else `otherwise`. Mark a rename that matches as used."""
         if old not in names:
             return otherwise
         self.used.add((old, names[old]))

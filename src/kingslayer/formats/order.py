@@ -36,14 +36,14 @@ def ordered(records: Records, remarks: list[str]) -> tuple[Rows, Rows]:
     by_number = lines if np.all(np.diff(records.number) > 0) else np.argsort(records.number, kind="stable")
     if np.all(records.number != MISSING) and np.all(np.diff(records.number[by_number]) > 0):
         order = by_number
-        rank = by_number
-        by = "index"
+        strict_order = by_number
+        sorted_by = "index"
         if timed:
             order = _loosened(records, by_number, remarks)
     elif timed:
-        rank = np.argsort(records.time, kind="stable")
-        by = "time"
-        shared = _shares_time(records, rank)
+        strict_order = np.argsort(records.time, kind="stable")
+        sorted_by = "time"
+        shared = _shares_time(records, strict_order)
         tied = _ties(records) & ~shared
         order = np.lexsort((lines, (records.type != INVOKE) & (shared | tied), records.time))
         if np.any(tied):
@@ -58,13 +58,14 @@ def ordered(records: Records, remarks: list[str]) -> tuple[Rows, Rows]:
             _refuse_repeated_index(records)
         _refuse_some_times(records)
         order = lines
-        rank = lines
-        by = ""
+        strict_order = lines
+        sorted_by = ""
         remarks.append("the file has no times: the order of its lines counts")
-    if by and np.any(rank != lines):
-        remarks.append(f"the lines of the file were not in order, so the events were sorted by {by}")
+
+    if sorted_by and np.any(strict_order != lines):
+        remarks.append(f"the lines of the file were not in order, so the events were sorted by {sorted_by}")
     place = np.empty(count, np.int64)
-    place[rank] = lines
+    place[strict_order] = lines
     return order, place
 
 
@@ -77,15 +78,17 @@ def sort_by_start(records: Records, is_span: NDArray[np.bool_]) -> None:
     rows = np.flatnonzero(is_span)
     is_call = records.type[rows] == INVOKE
     calls = np.flatnonzero(is_call)
-    operation = np.cumsum(is_call) - 1
+    operation_of_row = np.cumsum(is_call) - 1
     start = records.time[rows[calls]]
     end = records.time[rows[np.append(calls[1:], len(rows)) - 1]]
     process = records.process[rows[calls]]
+
     by_process = np.argsort(process, kind="stable")
     goes_back = (start[by_process][1:] < start[by_process][:-1]) & (np.diff(process[by_process]) == 0)
     is_newest_first = start[0] > start[-1] and np.all(start[1:] <= start[:-1])
     records.is_reordered = bool(is_newest_first or np.any(goes_back))
-    order = np.append(np.flatnonzero(~is_span), rows[np.lexsort((end[operation], start[operation]))])
+
+    order = np.append(np.flatnonzero(~is_span), rows[np.lexsort((end[operation_of_row], start[operation_of_row]))])
     if np.any(np.diff(order) < 0):
         records.select(order)
 
@@ -94,10 +97,10 @@ def _shares_time(records: Records, by_time: Rows) -> NDArray[np.bool_]:
     """Return for each row whether an event of another process has the same time. Its order is unknown then."""
     time = records.time[by_time]
     process = records.process[by_time]
-    starts = np.flatnonzero(np.append(True, time[1:] != time[:-1]))
-    alone = np.minimum.reduceat(process, starts) == np.maximum.reduceat(process, starts)
+    group_starts = np.flatnonzero(np.append(True, time[1:] != time[:-1]))
+    has_one_process = np.minimum.reduceat(process, group_starts) == np.maximum.reduceat(process, group_starts)
     shares = np.empty(len(records), bool)
-    shares[by_time] = np.repeat(~alone, np.diff(np.append(starts, len(records))))
+    shares[by_time] = np.repeat(~has_one_process, np.diff(np.append(group_starts, len(records))))
     return shares
 
 
@@ -121,23 +124,25 @@ def _loosened(records: Records, by_number: Rows, remarks: list[str]) -> Rows:
     """
     process = records.process[by_number]
     time = records.time[by_number]
-    calls = (records.type[by_number] == INVOKE) & (process >= 0)
-    latest = np.maximum.accumulate(np.where(calls | (process < 0), MISSING, time))  # end of an operation so far
-    if not np.any(calls & (latest > time)):
+    is_call = (records.type[by_number] == INVOKE) & (process >= 0)
+    latest_end = np.maximum.accumulate(np.where(is_call | (process < 0), MISSING, time))
+    if not np.any(is_call & (latest_end > time)):
         return by_number
+
     place = np.arange(len(by_number))
     by_process = np.lexsort((place, process))
-    follows = np.append(False, process[by_process][1:] == process[by_process][:-1])
-    before = np.full(len(place), -1)  # place of the last event of the same process
-    before[by_process[follows]] = by_process[np.flatnonzero(follows) - 1]
-    earliest = np.maximum(np.searchsorted(latest, time, side="right"), before + 1)
-    moved = calls & (earliest < place)
+    has_previous = np.append(False, process[by_process][1:] == process[by_process][:-1])
+    previous_place = np.full(len(place), -1)  # place of the last event of the same process
+    previous_place[by_process[has_previous]] = by_process[np.flatnonzero(has_previous) - 1]
+
+    earliest_place = np.maximum(np.searchsorted(latest_end, time, side="right"), previous_place + 1)
+    moved = is_call & (earliest_place < place)
     if np.any(moved):
         remarks.append(
             f"index and time disagree on the order of {np.count_nonzero(moved)} operations, "
             "so these count as simultaneous with the others"
         )
-    order: Rows = by_number[np.lexsort((place, ~moved, np.where(moved, earliest, place)))]
+    order: Rows = by_number[np.lexsort((place, ~moved, np.where(moved, earliest_place, place)))]
     return order
 
 
@@ -174,20 +179,27 @@ def refuse_contradiction(records: Records, place: Rows, invoked: Rows, completed
     ended = completed != NEVER
     if np.any(records.time == MISSING) or not np.any(ended):
         return
+
     calls = invoked[ended]
     answers = completed[ended]
     by_end = np.argsort(place[answers])
-    latest = np.maximum.accumulate(records.time[calls][by_end])
-    earlier = np.searchsorted(place[answers][by_end], place[calls])  # how many operations had ended before each
-    bad = np.flatnonzero((earlier > 0) & (latest[np.maximum(earlier, 1) - 1] > records.time[answers]))
-    back = np.flatnonzero(records.time[calls] > records.time[answers])
-    if len(back):
-        row = int(answers[back[0]])
-        reason = f"this completion has an earlier time than its invocation in line {records.line(int(calls[back[0]]))}"
+    latest_start = np.maximum.accumulate(records.time[calls][by_end])
+    ended_before = np.searchsorted(place[answers][by_end], place[calls])  # a count for each operation
+    contradicted = np.flatnonzero(
+        (ended_before > 0) & (latest_start[np.maximum(ended_before, 1) - 1] > records.time[answers])
+    )
+    backwards = np.flatnonzero(records.time[calls] > records.time[answers])
+
+    if len(backwards):
+        row = int(answers[backwards[0]])
+        reason = (
+            f"this completion has an earlier time than its invocation in line {records.line(int(calls[backwards[0]]))}"
+        )
         raise records.place(row).error(reason, "all times must come from the same clock: correct them or remove them")
-    if len(bad):
-        second = int(bad[0])
-        first = int(by_end[: earlier[second]][np.argmax(records.time[calls][by_end[: earlier[second]]])])
+    if len(contradicted):
+        second = int(contradicted[0])
+        latest_rank = np.argmax(records.time[calls][by_end[: ended_before[second]]])
+        first = int(by_end[: ended_before[second]][latest_rank])
         reason = (
             f"the indexes say that this operation began after the one in line {records.line(int(calls[first]))} ended, "
             "but the times say that it ended before that one began"

@@ -123,18 +123,21 @@ def interpret(records: Records, reading: Interpretation, name: str) -> Imported:
     """
     if not len(records):
         raise HistoryError(f"{records.path}: no operation was found when reading the file as {name}", HINT)
+
     remarks: list[str] = []
     order, place = ordered(records, remarks)
     refuse_other_times(records, order)
     remarks += ignored(records, partial(grants.is_read, model=reading.model))
     if reading.model in grants.OPERATIONS:
         grants.name_operations(records, reading.model)
+
     if has_only_completions(records):
         order, invoked, completed = add_invocations(records, place, reading.needs_real_time, remarks)
     else:
         invoked, completed = _paired(records, place)
         refuse_contradiction(records, place, invoked, completed)
         _refuse_changed_keys(records, invoked, completed)
+
     keys, ambiguity = _take_outcomes_and_keys(records, invoked, completed, reading, remarks)
     if ambiguity:
         remarks.append(f"{ambiguity.message}. Such answers were read as successes; {ambiguity.hint}")
@@ -142,6 +145,7 @@ def interpret(records: Records, reading: Interpretation, name: str) -> Imported:
     _complete(records, invoked, completed)
     doubt = _take_grants(records, invoked, completed, keys, reading, remarks)
     take_marks(records, invoked, completed, reading.model)
+
     is_of_knossos = reading.nil_is_unknown and not records.has_spans and np.all(records.key[invoked] == ABSENT)
     nil_reads = _forget_nil_reads(records, invoked, completed, remarks) if is_of_knossos else 0
     if reading.failed_cas_compares:
@@ -149,7 +153,8 @@ def interpret(records: Records, reading: Interpretation, name: str) -> Imported:
         invoked = invoked[kept]
         completed = completed[kept]
         keys = keys[kept]
-    _hold_cas(records, invoked)
+    _refuse_malformed_cas(records, invoked)
+
     if reading.tolerance_ns:
         order = widen(records, order, reading.tolerance_ns)
     if reading.initial is not UNSET:
@@ -167,10 +172,12 @@ def _take_outcomes_and_keys(
     """Correct the outcomes by the answers. Return the key of each operation, and `Imported.ambiguity`."""
 
     def answers() -> HistoryError | None:
-        found = None if reading.is_export else take_answers(records, invoked, completed, reading.renames, reading.model)
-        if found and reading.model in grants.OPERATIONS:  # there, a refusal that counts as a grant is evidence
-            raise found
-        return found
+        question = (
+            None if reading.is_export else take_answers(records, invoked, completed, reading.renames, reading.model)
+        )
+        if question and reading.model in grants.OPERATIONS:  # there, a refusal that counts as a grant is evidence
+            raise question
+        return question
 
     keyed = _keyed(records, invoked, completed, reading)
     are_tasks = reading.model == "task-claim"
@@ -199,24 +206,29 @@ def _take_grants(
     """Read tokens, terms and times to live, and return `Imported.doubt`."""
     if reading.model not in grants.OPERATIONS and {"acquire", "lock"}.isdisjoint(records.fs) and not records.has_spans:
         return lambda _: None
+
     model = reading.model
-    values = records.value.copy()
+    original_values = records.value.copy()
     is_one_lock = model.endswith(("mutex", "lock")) and np.all(keys == NULL)
-    of_name = lock_name_doubt(records, invoked, completed, model) if is_one_lock else None
+    name_doubt = lock_name_doubt(records, invoked, completed, model) if is_one_lock else None
     if model not in grants.OPERATIONS:
         take_tokens(records, invoked, completed, model)
-    elif of_name:  # with all locks as one, a release would also hide anomalies
-        raise of_name
+    elif name_doubt:  # with all locks as one, a release would also hide anomalies
+        raise name_doubt
     else:
         grants.refuse_missing_keys(records, invoked, keys)
         remarks += grants.take_details(records, invoked, completed, model)
-    as_written = replace(records, value=values, f=records.f.copy())
+
+    as_written = replace(records, value=original_values, f=records.f.copy())
     doubts = partial(grants.field_doubts, as_written, invoked, completed, model, reading.has_ttl)
-    return lambda of_time: of_name or next(doubts(of_time), None)
+    return lambda of_time: name_doubt or next(doubts(of_time), None)
 
 
 def _keyed(records: Records, invoked: Rows, completed: Rows, reading: Interpretation) -> bool | None:
-    """Return whether values are [key value]; None: their shape decides. As in elle-cli, sets may hold such pairs."""
+    """Return whether values are [key value]; None if their shape must decide.
+
+    As in elle-cli, a set's elements may be pairs. So a set has no keys if its reads return neither pairs nor null.
+    """
     if reading.keyed is None and reading.model in ("set-full", "set-final", "g-set", "broadcast"):
         answers = records.value[completed[records.are_ok(completed) & records.named(invoked, "read")]]
         if len(answers) and np.all((records.values.first[answers] == ABSENT) & (answers != NULL)):
@@ -234,15 +246,18 @@ def _paired(records: Records, rank: Rows) -> tuple[Rows, Rows]:
     rows = clients[np.lexsort((rank[clients], records.process[clients]))]
     process = records.process[rows]
     is_call = records.type[rows] == INVOKE
-    same = np.append(process[1:] == process[:-1], False)  # the next event is of the same process
-    before = np.append(False, same)[: len(rows)]  # so was the event before
-    follows = np.append(is_call[1:], True) == False  # noqa: E712 # the next event is a completion
-    answered = is_call & same & follows
-    origin = np.append(False, answered)[: len(rows)]  # the event before is its invocation
-    fits = np.append(False, records.f[rows][1:] == records.f[rows][:-1])[: len(rows)]
-    wrong = np.where(is_call, before & np.append(False, is_call)[: len(rows)], ~(origin & fits))
-    if np.any(wrong):
-        _refuse_pair(records, rows, rows[wrong], is_call)
+
+    # Compare each event with its neighbours in the same process.
+    has_next = np.append(process[1:] == process[:-1], False)
+    has_previous = np.append(False, has_next)[: len(rows)]
+    next_is_completion = np.append(is_call[1:], True) == False  # noqa: E712
+    answered = is_call & has_next & next_is_completion
+    follows_call = np.append(False, answered)[: len(rows)]
+    has_same_f = np.append(False, records.f[rows][1:] == records.f[rows][:-1])[: len(rows)]
+    is_unpaired = np.where(is_call, has_previous & np.append(False, is_call)[: len(rows)], ~(follows_call & has_same_f))
+    if np.any(is_unpaired):
+        _refuse_pair(records, rows, rows[is_unpaired], is_call)
+
     calls = np.flatnonzero(is_call)
     completed = np.where(answered[calls], rows[np.minimum(calls + 1, len(rows) - 1)], NEVER)
     return rows[calls], completed
@@ -313,20 +328,25 @@ def _complete(records: Records, invoked: Rows, completed: Rows) -> None:
     """
     ok = records.are_ok(completed)
     cas = records.named(invoked, "cas")
-    asked = records.value[invoked]
-    told = np.where(ok, records.value[completed], NULL)
-    writes = records.named(invoked, "write") | (cas & (records.values.first[told] != ABSENT))
-    other = writes & (told != NULL) & (told != asked) & ~(cas & (records.values.first[asked] != ABSENT))
-    if not np.any(other):
+    argument = records.value[invoked]
+    answer = np.where(ok, records.value[completed], NULL)
+    writes = records.named(invoked, "write") | (cas & (records.values.first[answer] != ABSENT))
+    differs = writes & (answer != NULL) & (answer != argument) & ~(cas & (records.values.first[argument] != ABSENT))
+    if not np.any(differs):
         return
-    new, done = (np.where(cas, records.values.second[part], part) for part in (asked, told))
-    certain = np.append(new[~other & (cas | writes)], NULL)
-    read = told[records.named(invoked, "read")]
-    read_of_asked = np.isin(new[other], np.setdiff1d(read, np.append(certain, done[other])))
-    read_of_told = np.isin(done[other], np.setdiff1d(read, np.append(certain, new[other])))
-    if np.any(read_of_asked) or not np.any(read_of_told):
-        other &= asked == NULL
-    records.value[invoked[other]] = told[other]
+
+    new_by_call, new_by_answer = (np.where(cas, records.values.second[part], part) for part in (argument, answer))
+    undisputed = np.append(new_by_call[~differs & (cas | writes)], NULL)
+    read_values = answer[records.named(invoked, "read")]
+    confirms_call = np.isin(
+        new_by_call[differs], np.setdiff1d(read_values, np.append(undisputed, new_by_answer[differs]))
+    )
+    confirms_answer = np.isin(
+        new_by_answer[differs], np.setdiff1d(read_values, np.append(undisputed, new_by_call[differs]))
+    )
+    if np.any(confirms_call) or not np.any(confirms_answer):
+        differs &= argument == NULL
+    records.value[invoked[differs]] = answer[differs]
 
 
 def _forget_nil_reads(records: Records, invoked: Rows, completed: Rows, remarks: list[str]) -> int:
@@ -363,14 +383,14 @@ def _reads_nil(part: Any) -> bool:
 
 
 def _is_evidence(records: Records, invoked: Rows, completed: Rows) -> NDArray[np.bool_]:
-    """Return which operations to keep: not a failed cas whose record shows that it failed for another reason."""
+    """Return a mask that drops each failed cas whose record shows a cause other than a failed comparison."""
     failed = (completed != NEVER) & (records.type[completed] == FAIL) & records.named(invoked, "cas")
     compared = (records.value[completed] == records.value[invoked]) & (records.error[completed] == ABSENT)
     kept: NDArray[np.bool_] = ~failed | compared | (records.observed[completed] != ABSENT)
     return kept
 
 
-def _hold_cas(records: Records, invoked: Rows) -> None:
+def _refuse_malformed_cas(records: Records, invoked: Rows) -> None:
     """Raise an error for the first cas without [old new]."""
     cas = invoked[records.named(invoked, "cas")]
     wrong = cas[records.values.first[records.value[cas]] == ABSENT]
@@ -388,16 +408,19 @@ def _history(records: Records, order: Rows, invoked: Rows, completed: Rows, keys
     rows = order[kept[order]]
     place = np.full(len(records) + 1, NEVER, np.int64)  # the last place is for NEVER
     place[rows] = np.arange(len(rows))
+
     by_call = np.argsort(place[invoked])
     invoked = invoked[by_call]
     completed = completed[by_call]
     keys = keys[by_call]
+
     key_of = np.full(len(records), NULL, np.int32)
     key_of[invoked] = keys
     answered = completed != NEVER
     key_of[completed[answered]] = keys[answered]
     others = np.flatnonzero((records.process < 0) & (records.key != ABSENT))
     key_of[others] = records.key[others]
+
     events = RecordedEvents(records, rows, key_of)
     timing = None if events.timed else UNTIMED
     return History(events, records.path, _columns(records, place, invoked, completed, keys), timing, records.clients)
@@ -465,11 +488,11 @@ class RecordedEvents(LazyEvents):
         self.timed = records.are_timed()
 
     def decode(self, at: int) -> Op:
-        """Return one event."""
-        begin = at - at % _DECODED_NEARBY
-        if begin != self._nearby[0]:
-            self._nearby = begin, [*self._decoded(begin, begin + _DECODED_NEARBY)]
-        return self._nearby[1][at - begin]
+        """Return one event. Events are decoded in small blocks, and the last block is cached."""
+        block_start = at - at % _DECODED_NEARBY
+        if block_start != self._nearby[0]:
+            self._nearby = block_start, [*self._decoded(block_start, block_start + _DECODED_NEARBY)]
+        return self._nearby[1][at - block_start]
 
     def decode_all(self) -> Iterator[Op]:
         """Yield all events, in order."""
@@ -477,28 +500,31 @@ class RecordedEvents(LazyEvents):
         return chain.from_iterable(self._decoded(begin, begin + _DECODED_AT_ONCE) for begin in begins)
 
     def _decoded(self, begin: int, end: int) -> Iterator[Op]:
+        """Return the events from `begin` up to `end`. `map` gets one column for each field of Op."""
         records = self._records
         rows = self._rows[begin:end]
-        item = records.values.items.__getitem__
+        value_of = records.values.items.__getitem__
         fs = [*records.fs, ""]
         places = range(begin - records.initial, begin - records.initial + len(rows))  # initial values come first
         processes = [
             process if process >= 0 else _other_process(records.names[-1 - process])
             for process in records.process[rows].tolist()
         ]
-        initial = min(max(-places.start, 0), len(rows))
+        initial_count = min(max(-places.start, 0), len(rows))
         return map(
             Op,
             records.number[rows].tolist() if self._numbered else places,
             records.time[rows].tolist() if self.timed else [max(place, 0) * APART_NS for place in places],
-            chain([INITIAL] * initial, processes[initial:]),
+            chain([INITIAL] * initial_count, processes[initial_count:]),
             map(_TYPES.__getitem__, records.type[rows].tolist()),
             map(fs.__getitem__, records.f[rows].tolist()),
-            chain([None] * initial, map(records.node, rows[initial:].tolist())) if self._has_nodes else repeat(None),
-            map(item, self._key_of[rows].tolist()),
-            map(item, records.value[rows].tolist()),
-            [UNSET if number == ABSENT else item(number) for number in records.observed[rows].tolist()],
-            [None if number == ABSENT else str(item(number)) for number in records.error[rows].tolist()],
+            chain([None] * initial_count, map(records.node, rows[initial_count:].tolist()))
+            if self._has_nodes
+            else repeat(None),
+            map(value_of, self._key_of[rows].tolist()),
+            map(value_of, records.value[rows].tolist()),
+            [UNSET if number == ABSENT else value_of(number) for number in records.observed[rows].tolist()],
+            [None if number == ABSENT else str(value_of(number)) for number in records.error[rows].tolist()],
         )
 
 

@@ -193,10 +193,10 @@ class Records:
         line = self.line
         members = self.members
         node = self.node
-        old = source.item
-        self.line = lambda row: line(old(row))
-        self.members = lambda row: members(old(row))
-        self.node = lambda row: node(old(row))
+        old_row = source.item
+        self.line = lambda row: line(old_row(row))
+        self.members = lambda row: members(old_row(row))
+        self.node = lambda row: node(old_row(row))
         if self.triple >= 0:
             self.triple = int(np.argmax(source == self.triple))
         if self.outputs:
@@ -213,8 +213,9 @@ def nanoseconds(seconds: NDArray[Any], given: NDArray[np.bool_]) -> tuple[NDArra
     Args:
         given: whether each event has a time.
     """
-    most = float(np.abs(seconds[given]).max())
-    unit = next((unit for unit in (1e9, 1e6, 1e3) if most * unit < -MISSING), 1.0)
+    largest = float(np.abs(seconds[given]).max())
+    # Take the largest unit with which the times fit into the column.
+    unit = next((unit for unit in (1e9, 1e6, 1e3) if largest * unit < -MISSING), 1.0)
     return np.where(given, np.round(np.where(given, seconds, 0.0) * unit), MISSING).astype(np.int64), int(unit)
 
 
@@ -306,6 +307,8 @@ class Collector:
             seconds = time.astype(float)
             seconds[[*self._fractions]] = [*self._fractions.values()]
             time, unit_ns = nanoseconds(seconds, seconds != MISSING)
+
+        # Clients with a name get the lowest process numbers that are still free.
         taken = {*process.tolist()} if self._named else set()
         clients = dict(zip((number for number in count() if number not in taken), self._named, strict=False))
         for client, name in clients.items():

@@ -40,20 +40,25 @@ class Repeats:
         self._columns = columns
         self._time_format = time_format
         members = {name: renames.members.get(name, name) for name in columns}
-        counts = Counter(members.values())
-        meanings = Counter(old for old, _ in renames.pairs)
-        self._times = [member for member in _TIMES if member in counts]
-        if self._times != ["time"] and (self._times not in (["start", "end"], ["call", "return"]) or "type" in counts):
+        column_counts = Counter(members.values())
+        rename_counts = Counter(old for old, _ in renames.pairs)
+        self._times = [member for member in _TIMES if member in column_counts]
+        if self._times != ["time"] and (
+            self._times not in (["start", "end"], ["call", "return"]) or "type" in column_counts
+        ):
             self._times = []  # the rows decide which of these columns count
+
+        # A row may differ from an earlier row in these columns, and still repeat it.
         self._free = {
             name: member
             for name, member in members.items()
-            if member in (*self._times, "key", *_DETAILS) and counts[member] == 1 and meanings[name] <= 1
+            if member in (*self._times, "key", *_DETAILS) and column_counts[member] == 1 and rename_counts[name] <= 1
             if name not in ("output", "value") or member == "key"  # an answer that is the token may be a refusal
         }
         if not {*self._times} <= {*self._free.values()} or any("." in old for old in renames.members):
             self._times = []
             self._free = {}
+
         self._values: dict[str, list[Any]] = {member: [] for member in self._free.values()}
         self._first_lines: dict[tuple[Any, ...], int] = {}
         self._lines: list[int] = []
@@ -70,15 +75,20 @@ class Repeats:
         if len(self._times) == 2:
             starts, ends = (self._values[member][-len(lines) :] for member in self._times)
             shapes.append([None in span or span[1] < span[0] for span in zip(starts, ends, strict=True)])
-        models = [*map(self._first_lines.setdefault, zip(*shapes, strict=True), lines)]
+
+        # Look up the first line with the same shape in all columns. A new row gets its own line.
+        original_lines = [*map(self._first_lines.setdefault, zip(*shapes, strict=True), lines)]
         self._lines += lines
-        self._models += models
-        for at in np.flatnonzero(np.equal(models, lines)).tolist():
-            given = ((name, column[at]) for name, column in cells.items())
-            yield lines[at], {name: self._columns[name][cell] for name, cell in given if cell is not None}
+        self._models += original_lines
+        for at in np.flatnonzero(np.equal(original_lines, lines)).tolist():
+            row_cells = ((name, column[at]) for name, column in cells.items())
+            yield lines[at], {name: self._columns[name][cell] for name, cell in row_cells if cell is not None}
 
     def _take(self, name: str, cells: Cells) -> list[Any]:
-        """Keep the values of a column, and return what matters of each for the meaning of its row."""
+        """Store the values of a column that may vary, and return the shape of each cell.
+
+        Cells with equal shapes give their rows the same meaning. An ordinary key or number has the shape True.
+        """
         member = self._free[name]
         column = self._columns[name]
         if member in self._times:
@@ -93,63 +103,72 @@ class Repeats:
         return [(cell or "")[:1].isdigit() or cell for cell in cells]
 
     def _take_times(self, member: str, column: Mapping[str, Any], cells: Cells) -> list[Any]:
+        """Store a column's times. Return each cell's shape: its time's form, or the cell if it has no finite time."""
         written = [cell and (cell.strip() if ":" in cell else column[cell]) for cell in cells]
         shapes = list[Any]()
         times = self._values[member]
-        for cell, value, read in zip(cells, written, map(read_time, written, repeat(self._time_format)), strict=True):
-            may_be_infinite = read is not None and (read[1] == NUMBER or read[0] > 9e18)
-            if read is None or (may_be_infinite and is_infinite(value)):
+        for cell, value, parsed in zip(cells, written, map(read_time, written, repeat(self._time_format)), strict=True):
+            may_be_infinite = parsed is not None and (parsed[1] == NUMBER or parsed[0] > 9e18)
+            if parsed is None or (may_be_infinite and is_infinite(value)):
                 shapes.append((cell,))
-                times.append(read[0] if read and member == self._times[0] else None)
+                times.append(parsed[0] if parsed and member == self._times[0] else None)
             else:
-                shapes.append(read[1])
-                times.append(read[0])
+                shapes.append(parsed[1])
+                times.append(parsed[0])
         return shapes
 
     def add_to(self, records: Records) -> NDArray[np.int64]:
-        """Give all rows their events, given those of the interpreted rows. Return the event that each one copies."""
+        """Copy the events of the interpreted rows for all rows. Return the original of each resulting event."""
         event_lines = np.array([*map(records.line, range(len(records)))], np.int64)
         by_line = np.argsort(event_lines, kind="stable")
-        models = np.array(self._models)
-        first, last = (np.searchsorted(event_lines[by_line], models, side) for side in ("left", "right"))
-        row = np.repeat(np.arange(len(models)), last - first)
-        source: NDArray[np.int64] = by_line[first[row] + np.arange(len(row)) - np.searchsorted(row, row)]
+        original_lines = np.array(self._models)
+        first, last = (np.searchsorted(event_lines[by_line], original_lines, side) for side in ("left", "right"))
+        row_of_event = np.repeat(np.arange(len(original_lines)), last - first)
+        # The nth event of a row copies the nth event of the row's original.
+        source: NDArray[np.int64] = by_line[
+            first[row_of_event] + np.arange(len(row_of_event)) - np.searchsorted(row_of_event, row_of_event)
+        ]
         records.select(source)
-        records.line = np.array(self._lines)[row].item
+        records.line = np.array(self._lines)[row_of_event].item
+
         if self._times:
-            self._set_times(records, row)
+            self._set_times(records, row_of_event)
         if "key" in self._values:
-            self._set_keys(records, row)
+            self._set_keys(records, row_of_event)
         if details := {member: values for member, values in self._values.items() if member in _DETAILS}:
-            of_model = records.members
+            original_members = records.members
 
             def members(event: int) -> ExtraFields:
-                has_value, others, marks = of_model(event)
-                at = row.item(event)
-                own = {member: values[at] for member, values in details.items() if member in others}
-                return ExtraFields(has_value, {**others, **own}, marks)
+                has_value, others, marks = original_members(event)
+                row = row_of_event.item(event)
+                row_details = {member: values[row] for member, values in details.items() if member in others}
+                return ExtraFields(has_value, {**others, **row_details}, marks)
 
             records.members = members
         return source
 
-    def _set_times(self, records: Records, row: NDArray[np.int64]) -> None:
+    def _set_times(self, records: Records, row_of_event: NDArray[np.int64]) -> None:
+        """Give each copied event its row's time: the end for an ok or a fail that has one, or else the start."""
         starts = self._values[self._times[0]]
         ends = self._values[self._times[-1]]
         has_fractions = any(float in map(type, times) for times in (starts, ends))
         start, end = (
-            np.array([MISSING if time is None else time for time in times], float if has_fractions else np.int64)[row]
+            np.array([MISSING if time is None else time for time in times], float if has_fractions else np.int64)[
+                row_of_event
+            ]
             for times in (starts, ends)
         )
         time = np.where(np.isin(records.type, (OK, FAIL)) & (end != MISSING), end, start)
-        given = records.time != MISSING
-        if has_fractions and np.any(given):
-            records.time, records.unit_ns = nanoseconds(time, given)
+        has_time = records.time != MISSING
+        if has_fractions and np.any(has_time):
+            records.time, records.unit_ns = nanoseconds(time, has_time)
             records.has_fractions = True
         else:
-            records.time = np.where(given, time, MISSING).astype(np.int64)
+            records.time = np.where(has_time, time, MISSING).astype(np.int64)
 
-    def _set_keys(self, records: Records, row: NDArray[np.int64]) -> None:
+    def _set_keys(self, records: Records, row_of_event: NDArray[np.int64]) -> None:
+        """Give each copied event its row's key, if that key is an integer or a string."""
         keys = [key if type(key) in (int, str) else None for key in self._values["key"]]
         numbers = records.values.numbers_of(key for key in keys if key is not None)
-        own = np.array([*map(numbers.get, keys, repeat(-1))], np.int32)[row]
-        records.key = np.where(own < 0, records.key, own)
+        row_keys = np.array([*map(numbers.get, keys, repeat(-1))], np.int32)[row_of_event]
+        records.key = np.where(row_keys < 0, records.key, row_keys)

@@ -75,20 +75,24 @@ class _Terms:
         self._sources: list[tuple[str, str, str, Origin]] = []
 
     def add(self, path: str, found: Elected) -> None:
+        """Record a line that names a leader, and compare it with the first line about the same term."""
         self.known_by.add(found.origin.known_by)
         self.servers[found.key, found.node].add(found.leader)
         self.servers[found.key, found.leader].add(found.node)
+
+        # A term has two slots: its first line, packed with the number of its source, and a hash of its win. 0 is empty.
         page = self._pages[found.key, found.term // _PAGE_TERMS]
-        at = 2 * (found.term % _PAGE_TERMS)
-        if not page[at]:
+        slot = 2 * (found.term % _PAGE_TERMS)
+        if not page[slot]:
             if (source := (path, found.leader, found.node, found.origin)) not in self._numbers:
                 self._numbers[source] = len(self._sources)
                 self._sources.append(source)
-            page[at] = self._numbers[source] * _LINES_MAX + found.line
+            page[slot] = self._numbers[source] * _LINES_MAX + found.line
             self.count += 1
             if self.count <= KEPT_MAX:
                 self.firsts.append(_Line(path, found))
-        number, line = divmod(page[at], _LINES_MAX)
+
+        number, line = divmod(page[slot], _LINES_MAX)
         first_path, leader, node, origin = self._sources[number]
         if leader != found.leader:
             if len(self.rivals) < KEPT_MAX:
@@ -96,27 +100,30 @@ class _Terms:
                 self.rivals.append((_Line(first_path, first), _Line(path, found)))
                 self.disputed[found.key].add(found.term)
         elif found.win:
-            win = crc32(found.win.encode()) + 1
-            if page[at + 1] not in (0, win):
+            win_hash = crc32(found.win.encode()) + 1
+            if page[slot + 1] not in (0, win_hash):
                 self.won_again = self.won_again or _Line(path, found)
-            page[at + 1] = win
+            page[slot + 1] = win_hash
 
     def guess_about(self, one: _Line, other: _Line, naming: Naming, files: set[str]) -> str:
-        """Return why two leaders of one term may be no anomaly; "" if they are one. `files` are the logs' writers."""
+        """Return why two leaders of one term may be harmless; "" for an anomaly. `files` are the logs' writers."""
         first = one.found
         second = other.found
         if guess := guess_about_rivals((first.leader, second.leader), first.origin, second.origin):
             return guess
-        hub = files if len(files) == 1 else set()  # the only file has the lines of all clusters
-        own, others = (self._cluster(sighting.key, sighting.leader, hub) for sighting in (first, second))
-        if naming.is_one_group or not own.isdisjoint(others):
+
+        shared_file = files if len(files) == 1 else set()  # the only file has the lines of all clusters
+        cluster, other_cluster = (
+            self._cluster(sighting.key, sighting.leader, shared_file) for sighting in (first, second)
+        )
+        if naming.is_one_group or not cluster.isdisjoint(other_cluster):
             return ""
+
         options = f"If they are two clusters, check each alone or {_NAME_GROUPS}; if they are one, add --rename key="
-        sizes = (
-            max(len(names - files), len(names & files)) for names in (own, others)
-        )  # a server has a name and a file
+        # A server has a name and a file, and must count only once.
+        sizes = (max(len(names - files), len(names & files)) for names in (cluster, other_cluster))
         if first.origin.known_by == BY_NAME and min(sizes) > 1:
-            one_side, other_side = (cut(", ".join(sorted(names))) for names in (own, others))
+            one_side, other_side = (cut(", ".join(sorted(names))) for names in (cluster, other_cluster))
             return f"the servers {one_side} and the servers {other_side} never name each other. {options}"
         if one.path != other.path or first.key is not None or (first.origin.service and second.origin.service):
             return ""
@@ -130,21 +137,22 @@ class _Terms:
         """Return a line without a Raft group and a group in which another server led that term, if there are any."""
         groups = sorted({key for key, _ in self._pages if key is not None})
         for line in (line for line in self.firsts if line.found.key is None):
-            number, at = divmod(line.found.term, _PAGE_TERMS)
+            page_number, offset = divmod(line.found.term, _PAGE_TERMS)
             for group in groups:
-                if (page := self._pages.get((group, number))) and page[2 * at]:
-                    _, leader, _, _ = self._sources[page[2 * at] // _LINES_MAX]
+                if (page := self._pages.get((group, page_number))) and page[2 * offset]:
+                    _, leader, _, _ = self._sources[page[2 * offset] // _LINES_MAX]
                     if leader != line.found.leader:
                         return line, group
         return None
 
     def _cluster(self, key: str | None, server: str, without: set[str]) -> set[str]:
-        found = set[str]()
-        new = {server}
-        while new:
-            found |= new
-            new = {other for server in new for other in self.servers[key, server]} - found - without
-        return found
+        """Return the servers that log lines link to `server`, also indirectly, but not through `without`."""
+        reached = set[str]()
+        frontier = {server}
+        while frontier:
+            reached |= frontier
+            frontier = {other for server in frontier for other in self.servers[key, server]} - reached - without
+        return reached
 
 
 def status_event(index: int, time_ns: int, path: str, found: Elected) -> Op:
@@ -172,10 +180,11 @@ def read_server_logs(
     steps = list[LibraryLine]()
     for path, pieces in logs.items():
         lines = LeaderLines(path, writers[path], patterns, naming)
-        for found in (found for piece in pieces for found in lines.in_single_lines(piece)):
-            terms.add(path, found)
+        for elected in (elected for piece in pieces for elected in lines.in_single_lines(piece)):
+            terms.add(path, elected)
             counts[path] += 1
         steps += lines.steps
+
     wins = wins_in(steps)
     for step in wins.found:
         terms.add(step.path, Elected.of(step))
@@ -185,10 +194,11 @@ def read_server_logs(
         'with "entering", and join the parts of a log that was split'
         for path, count in wins.unknown.items()
     ]
-    names = cut(", ".join(logs))
+    log_names = cut(", ".join(logs))
     if not terms.count:
         what = "matches --pattern" if patterns else "gives a term and its leader as etcd's or hashicorp's Raft does"
-        raise HistoryError(f"{names}: no line {what}", gaps[0] if gaps else _NO_MATCH)
+        raise HistoryError(f"{log_names}: no line {what}", gaps[0] if gaps else _NO_MATCH)
+
     kept, guesses = _kept(terms, naming, {*writers.values()})
     gaps += [*guesses[:1], *_about_servers(terms, {*writers.values()}, steps)]
     is_labelled = any("key" in pattern.groupindex for pattern in (*patterns, *naming.patterns))
@@ -197,6 +207,7 @@ def read_server_logs(
             f"{rival[0]} led term {rival[0].found.term}, and so did another server in the Raft group {cut(rival[1])}, "
             f"but the first line names no group. If there are several, {_NAME_GROUPS}; otherwise add --rename key="
         )
+
     events = [status_event(at, at * APART_NS, *fields) for at, fields in enumerate(kept)]
     matches = cut(", ".join(f"{count:,} in {path}" for path, count in counts.items()), 1_000)
     groups = sorted({key or "one without a name" for key, _ in terms.servers})
@@ -207,7 +218,7 @@ def read_server_logs(
         of_groups if len(groups) > 1 else "all lines are taken to be of one Raft group",
         "the logs must cover all servers of one cluster, and no restart from an empty disk or a backup",
     )
-    return Imported(History(events, names, timing=UNTIMED), "server-log", remarks=remarks, gaps=(*gaps,))
+    return Imported(History(events, log_names, timing=UNTIMED), "server-log", remarks=remarks, gaps=(*gaps,))
 
 
 def _kept(terms: _Terms, naming: Naming, files: set[str]) -> tuple[list[_Line], list[str]]:

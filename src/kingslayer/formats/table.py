@@ -62,12 +62,12 @@ def find_header(head: str, renames: Renames = NO_RENAMES, others: Iterable[str] 
     """Return the first line near the beginning of a text that names the most members. Titles may stand above it."""
     names = {*MEMBERS, *renames.members, *others}
     lines = enumerate(head.split("\n", _TITLE_LINES_MAX)[:_TITLE_LINES_MAX])
-    found = (
+    candidates = (
         Header(len(names & {plain(cell.strip().strip('"')) for cell in line.split(delimiter)}), at, delimiter)
         for at, line in lines
         for delimiter in _DELIMITERS
     )
-    return max(found, key=lambda header: header.known)
+    return max(candidates, key=lambda header: header.known)
 
 
 def read_table(file: Text, renames: Renames = NO_RENAMES, *, texts: bool = False) -> tuple[Records, Interpretation]:
@@ -85,17 +85,20 @@ def read_table(file: Text, renames: Renames = NO_RENAMES, *, texts: bool = False
     rows = _rows(file, header)
     line, cells = next(rows, (1, []))
     names = [plain(cell) or f"column {number}" for number, cell in enumerate(cells, 1)]
-    if twice := next((name for at, name in enumerate(names) if name in MEMBERS and name in names[:at]), None):
-        raise FileLine(file.path, line).error(f'two columns are called "{twice}"', "remove or rename one of them")
+    if duplicate := next((name for at, name in enumerate(names) if name in MEMBERS and name in names[:at]), None):
+        raise FileLine(file.path, line).error(f'two columns are called "{duplicate}"', "remove or rename one of them")
+
     by_name = columns_of(names, header.delimiter, texts, renames, file.time_format)
     maps = Maps(file, renames, checked)
     repeats = Repeats(by_name, renames, file.time_format)
     columns = by_name.values()
     rows = _fitting(rows, cells, file.path, header.delimiter)
     while batch := dict(islice(rows, BATCH_ROWS)):
-        given = dict(zip(names, zip_longest(*batch.values()), strict=False))
-        for line, fields in repeats.new_among([*batch], {name: given.get(name, [None] * len(batch)) for name in names}):
+        by_column = dict(zip(names, zip_longest(*batch.values()), strict=False))
+        batch_cells = {name: by_column.get(name, [None] * len(batch)) for name in names}
+        for line, fields in repeats.new_among([*batch], batch_cells):
             maps.add(line, fields)
+
     for column in columns:
         if cell := column.rounded():
             reason = f"{file.path}: a spreadsheet rounded the {column.member} {cell}, so different numbers look equal"
@@ -106,8 +109,10 @@ def read_table(file: Text, renames: Renames = NO_RENAMES, *, texts: bool = False
                 "its separator could be a decimal mark or a thousands separator"
             )
             raise HistoryError(reason, "save the table without thousands separators, or with more decimals")
-    if both := _two_spellings([column for column in columns if column.member in _VALUES]):
-        reason = f"{file.path}: the values {' and '.join(map(cut, both))} are equal as numbers, but differ as strings"
+    if spellings := _two_spellings([column for column in columns if column.member in _VALUES]):
+        reason = (
+            f"{file.path}: the values {' and '.join(map(cut, spellings))} are equal as numbers, but differ as strings"
+        )
         raise HistoryError(
             reason,
             "if they are the same number, spell them the same way; if they are strings, "
@@ -198,9 +203,10 @@ class Column(dict[str, Any]):
         return value
 
     def _read(self, text: str) -> Any:
+        """Return the value of a cell, by the rules for this column's member."""
         if self.member in _TIMES and (number := _PLAIN_NUMBER.fullmatch(text)):  # the usual case, fast
             return float(text) if number[1] else int(text)
-        if self.member == "error" and not _WORDS.get(text.lower(), True):
+        if self.member == "error" and not _WORDS.get(text.lower(), True):  # a word for null or false
             return None
         is_plain_key = self.member == "key" and not _INTEGER.fullmatch(text) and not text.startswith(tuple('[{("#'))
         if self.member in _NAMES or is_plain_key:  # 2.1 and 2.10 are two keys

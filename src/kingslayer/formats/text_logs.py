@@ -81,17 +81,19 @@ def read_operations(
     columns = columns_of(header, ",", texts=False, renames=renames, time_format=file.time_format)
     maps = Maps(file, renames, checked)
     repeats = Repeats(columns, renames, file.time_format)
-    first = 1
+
+    first_line = 1
     for piece in pieces:
         lines = piece.split("\n")
         for begin in range(0, len(lines), BATCH_ROWS):
-            if found := _matches(lines[begin : begin + BATCH_ROWS], patterns, first + begin):
-                cells = {name: _cells(found.values(), name) for name in names}
+            if matches := _matches(lines[begin : begin + BATCH_ROWS], patterns, first_line + begin):
+                cells = {name: _cells(matches.values(), name) for name in names}
                 if by_prefix:
-                    cells["process"] = [prefix_of(match.string).writer or None for match in found.values()]
-                for line, fields in repeats.new_among([*found], cells):
+                    cells["process"] = [prefix_of(match.string).writer or None for match in matches.values()]
+                for line, fields in repeats.new_among([*matches], cells):
                     maps.add(line, fields)
-        first += len(lines) - 1
+        first_line += len(lines) - 1
+
     if not len(records := maps.records(repeats)):
         raise HistoryError(f"{file.path}: no line matches --pattern", "correct the pattern, or leave out this file")
     records.has_assumed_clients |= by_prefix

@@ -92,30 +92,35 @@ def read_duration_s(text: str, unit: str = "") -> float | None:
     other_text = _DURATION.sub("", text)
     if not parts or other_text:
         return None
-    needs_unit = any(float(number) != 0 for number, own in parts if not own)
+    needs_unit = any(float(number) != 0 for number, suffix in parts if not suffix)
     if needs_unit and not unit:
         return None
-    return sum(float(number) * _DURATION_NS[own or unit or "s"] for number, own in parts) / 1e9
+    return sum(float(number) * _DURATION_NS[suffix or unit or "s"] for number, suffix in parts) / 1e9
 
 
 def _date(text: str) -> tuple[int, str] | None:
-    if len(text) > _CHARS_MAX or not (found := _CLOCK.fullmatch(text)):
+    """Parse a date or a time of day as `read_time` does."""
+    if len(text) > _CHARS_MAX or not (clock := _CLOCK.fullmatch(text)):
         return None
-    up_to_minute, second, fraction, rest = found.groups("")
-    minute = _minute(up_to_minute, rest)
+    up_to_minute, second, fraction, suffix = clock.groups("")
+    minute = _minute(up_to_minute, suffix)
+    # The digits of the seconds, followed by nine digits of the fraction, are the ns within the minute.
     return minute and (minute[0] + int(second + fraction[:9].ljust(9, "0")), minute[1])
 
 
 @lru_cache(maxsize=256)
-def _minute(up_to_minute: str, rest: str) -> tuple[int, str] | None:
-    """Return the time of a date without its seconds. Most lines of a log share it with the line before."""
+def _minute(up_to_minute: str, suffix: str) -> tuple[int, str] | None:
+    """Return the time of a date without its seconds, and its form. `suffix` is the text after the seconds.
+
+    The result is cached, because most lines of a log share their minute with the line before.
+    """
     if not (clock := re.fullmatch(r"(.*)(?<![0-9])([0-9]{1,2}):([0-9]{2})", " ".join(up_to_minute.lower().split()))):
         return None
     before, hour, minute = clock.groups()
-    written = re.sub(r"(?:(?<=[0-9])t|[ ,:@_-]+)$", "", before.removeprefix("["))
-    day = next(filter(None, (re.fullmatch(form, written) for form in _DAYS)), None)
-    after = _AFTER_CLOCK.fullmatch(re.sub(r"\s+", " ", rest.lower()).removesuffix("]"))
-    has_unreadable_day = written and not day
+    day_text = re.sub(r"(?:(?<=[0-9])t|[ ,:@_-]+)$", "", before.removeprefix("["))
+    day = next(filter(None, (re.fullmatch(form, day_text) for form in _DAYS)), None)
+    after = _AFTER_CLOCK.fullmatch(re.sub(r"\s+", " ", suffix.lower()).removesuffix("]"))
+    has_unreadable_day = day_text and not day
     if not after or has_unreadable_day:
         return None
     has_two_zones = after["offset"] and after["zone"] not in (None, *_UTC)
@@ -138,6 +143,7 @@ def _minute(up_to_minute: str, rest: str) -> tuple[int, str] | None:
 
 
 def _by_layout(text: str, layout: str) -> tuple[int, str] | None:
+    """Parse a time with strptime. A time without a year is put into a leap year, so that 29 February is valid."""
     has_year = bool(re.search("%[YyGcx]", layout))
     has_day = bool(re.search("%[djcx]", layout))
     if not has_year:

@@ -75,13 +75,16 @@ def rename_hint(names: Sequence[str], member: str) -> str:
 
 
 def others_hint(names: Sequence[str], known: Container[str], member: str, of_f: str = "") -> str:
-    """Return how to rename unknown members that look like other missing ones; "" if that is only `member`."""
-    likely = {name: other for other in _LIKE if other not in known for name in names if name in _LIKE[other]}
-    likely |= {of_f: "f"} if of_f else {}  # its value is the name of an operation
-    if not of_f and len(likely) < 2 and any(is_like(name, member) for name in names):
+    """Suggest --rename for the unknown fields that look like missing members; "" if only `member` needs one.
+
+    `of_f` is an unknown field whose value is the name of an operation.
+    """
+    guesses = {name: other for other in _LIKE if other not in known for name in names if name in _LIKE[other]}
+    guesses |= {of_f: "f"} if of_f else {}
+    if not of_f and len(guesses) < 2 and any(is_like(name, member) for name in names):
         return ""
-    renames = ",".join(f"{name}={other}" for name, other in likely.items())
-    return f"say what they are, perhaps with {command_line(['--rename', renames])}" if likely else ""
+    renames = ",".join(f"{name}={other}" for name, other in guesses.items())
+    return f"say what they are, perhaps with {command_line(['--rename', renames])}" if guesses else ""
 
 
 def may_be_call(value: Any) -> bool:
@@ -112,23 +115,25 @@ def refuse_other_times(records: Records, order: Rows) -> None:
         order: its rows in the order of the events.
 
     Raises:
-        HistoryError: one has.
+        HistoryError: an unknown member has such times.
     """
     rows = order[records.process[order] >= 0]
     if not len(rows) or np.any(records.time[rows] != MISSING):
         return
     is_numbered = bool(np.all(records.number != MISSING))
     for name, value in records.members(int(rows[0])).others.items():
-        first = read_time(value)
-        if first is None or (is_numbered and not is_like(name, "time")):
+        first_time = read_time(value)
+        if first_time is None or (is_numbered and not is_like(name, "time")):
             continue
         times = [read_time(records.members(row).others.get(name)) for row in rows.tolist()]
-        known = [time[0] for time in times if time is not None]
-        back = next((at for at, (earlier, two) in enumerate(pairwise(known), 1) if two < earlier), None)
-        if back is None or len(known) < len(times):
+        valid_times = [time[0] for time in times if time is not None]
+        first_decrease = next(
+            (at for at, (earlier, later) in enumerate(pairwise(valid_times), 1) if later < earlier), None
+        )
+        if first_decrease is None or len(valid_times) < len(times):
             continue
-        if is_like(name, "time") or _grows_in_each_process(records.process[rows].tolist(), known):
-            raise _misnamed_field_error(records, int(rows[back]), "no event has a time", [name], "time")
+        if is_like(name, "time") or _grows_in_each_process(records.process[rows].tolist(), valid_times):
+            raise _misnamed_field_error(records, int(rows[first_decrease]), "no event has a time", [name], "time")
 
 
 def _grows_in_each_process(processes: list[int], times: list[int | float]) -> bool:
@@ -148,20 +153,20 @@ def refuse_other_values(records: Records, invoked: Rows, completed: Rows) -> Non
         invoked, completed: rows of the operations; `completed` is NEVER for an operation without a completion.
 
     Raises:
-        HistoryError: one seems to have.
+        HistoryError: an unknown member seems to hold the values.
     """
     ok = records.are_ok(completed)
-    asked = records.value[invoked]
-    told = np.where(ok, records.value[completed], NULL)
+    argument = records.value[invoked]
+    answer = np.where(ok, records.value[completed], NULL)
     for code, f in enumerate(records.fs):
         if f in (*GIVES, "cas", "txn", "transfer", "send"):
-            named = records.f[invoked] == code
-            empty = (asked == NULL) & (told == NULL)
-            _refuse_values(records, f"the {f}", invoked[named & empty], invoked[named & ~empty], invoked[:0])
+            of_f = records.f[invoked] == code
+            empty = (argument == NULL) & (answer == NULL)
+            _refuse_values(records, f"the {f}", invoked[of_f & empty], invoked[of_f & ~empty], invoked[:0])
         if f in (*ANSWERS, "txn"):
-            named = ok & (records.f[invoked] == code)
-            empty = named & ((told == NULL) | (told == asked))
-            _refuse_values(records, f"the ok {f}", completed[empty], completed[named & ~empty], invoked[empty])
+            of_f = ok & (records.f[invoked] == code)
+            empty = of_f & ((answer == NULL) | (answer == argument))
+            _refuse_values(records, f"the ok {f}", completed[empty], completed[of_f & ~empty], invoked[empty])
 
 
 def _refuse_values(records: Records, what: str, empty: Rows, filled: Rows, before: Rows) -> None:
@@ -172,17 +177,17 @@ def _refuse_values(records: Records, what: str, empty: Rows, filled: Rows, befor
         empty, filled: rows of the events without a value, and with one.
         before: for each row in `empty` its invocation; none if these are invocations.
     """
-    usual: set[str] | None = None
+    usual_fields: set[str] | None = None
     for at in _spread(len(empty), _SAMPLE):
         has_value, others, _ = records.members(int(empty[at]))
         if not others or (has_value and len(filled)):
             continue
-        if usual is None:
-            usual = _other_names(records, filled[_spread(len(filled), _SAMPLE)].tolist())
-        names = [name for name in others if name not in usual]
+        if usual_fields is None:
+            usual_fields = _other_names(records, filled[_spread(len(filled), _SAMPLE)].tolist())
+        names = [name for name in others if name not in usual_fields]
         if has_value:  # an explicit null may be the real value, so only a value-like or new field counts
-            asked = records.members(int(before[at])).others if len(before) else {}
-            is_new = {name: bool(len(before)) and name not in asked and not _has(name, _NO_KEY) for name in names}
+            call_fields = records.members(int(before[at])).others if len(before) else {}
+            is_new = {name: bool(len(before)) and name not in call_fields and not _has(name, _NO_KEY) for name in names}
             names = [name for name in names if is_like(name, "value") or is_new[name]]
         if names:
             raise _misnamed_field_error(records, int(empty[at]), f"{what} has no value", names, "value")
@@ -197,32 +202,36 @@ def refuse_other_keys(records: Records, invoked: Rows, completed: Rows, keys: ND
         invoked, completed, keys: the operations.
 
     Raises:
-        HistoryError: one seems to have.
+        HistoryError: an unknown member seems to hold the keys.
     """
     keyless = np.flatnonzero(keys == NULL)
     if not len(keyless) or "txn" in records.fs:
         return
+
     first = int(invoked[keyless[0]])
-    names = [
+    candidates = [
         name for name in records.members(first).others if is_like(name, "key") or not _has(name, _NO_KEY | _NO_OUTCOME)
     ]
-    if len(keyless) < len(keys) and names:  # a member that the operations with a key have, too, is not the key
+    if len(keyless) < len(keys) and candidates:  # a member that the operations with a key have, too, is not the key
         usual = _other_names(records, invoked[keys != NULL][:_SAMPLE].tolist())
-        names = [name for name in names if name not in usual]
-    if not names:
+        candidates = [name for name in candidates if name not in usual]
+    if not candidates:
         return
+
     by_line = keyless[np.argsort(invoked[keyless])]
     sample = np.union1d(by_line[:_KEY_SAMPLE], by_line[_spread(len(by_line), _KEY_SAMPLE)])
-    asked = [records.members(row).others for row in invoked[sample].tolist()]
-    told = [{} if row == NEVER else records.members(row).others for row in completed[sample].tolist()]
-    for name in names:
-        values = [others.get(name) for others in asked]
-        if None in values or any(others.get(name, value) != value for others, value in zip(told, values, strict=True)):
+    call_fields = [records.members(row).others for row in invoked[sample].tolist()]
+    end_fields = [{} if row == NEVER else records.members(row).others for row in completed[sample].tolist()]
+    for name in candidates:
+        values = [others.get(name) for others in call_fields]
+        if None in values or any(
+            others.get(name, value) != value for others, value in zip(end_fields, values, strict=True)
+        ):
             continue
         if _has(name, ("row",)) and len({*map(repr, values)}) == len(values):  # the number of the row
             continue
-        different = len({repr(value) for value in values})
-        if (different > 1 or len(keyless) < len(keys)) and (different < len(values) or is_like(name, "key")):
+        distinct_count = len({repr(value) for value in values})
+        if (distinct_count > 1 or len(keyless) < len(keys)) and (distinct_count < len(values) or is_like(name, "key")):
             raise _misnamed_field_error(records, first, "the operation has no key", [name], "key")
 
 

@@ -72,4 +72,5 @@ def unquoted(value: Any) -> Any:
 
 
 def _order(value: Any) -> tuple[int, Any]:
+    """Return the sort key of a set's element: numbers first, by value, and then all others by their EDN."""
     return (0, value) if isinstance(value, int | float) and not math.isnan(value) else (1, write(value))
