@@ -33,7 +33,7 @@ def decoded(data: bytes, kind: type[T], name: object) -> T:
         HistoryError: as `unstamped` does.
         msgspec.DecodeError: it is damaged.
     """
-    unstamped(msgspec.json.decode(data), name)
+    unstamped(msgspec.json.decode(data), name)  # only to refuse a later format
     return msgspec.json.decode(data, type=kind)
 
 
@@ -46,10 +46,10 @@ def unstamped(content: Any, name: object) -> Any:
     Raises:
         HistoryError: a later release wrote it, in a format that this one does not know.
     """
-    if not isinstance(content, dict) or type(found := content.get("format")) is not int or found < 1:
+    if not isinstance(content, dict) or type(file_format := content.get("format")) is not int or file_format < 1:
         return content
-    if found > FORMAT:
-        what = f"it has format {found}, and kingslayer {VERSION} reads format {FORMAT}"
+    if file_format > FORMAT:
+        what = f"it has format {file_format}, and kingslayer {VERSION} reads format {FORMAT}"
         raise HistoryError(f"{name} is newer than this kingslayer: {what}", UPGRADE)
     return {key: value for key, value in content.items() if key != "format"}
 

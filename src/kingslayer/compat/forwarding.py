@@ -40,14 +40,15 @@ def restore(module_name: str) -> None:
         sys.modules[module_name] = package
         FINDER.exec_module(package, stacklevel=4)
         return
+
     module = sys.modules[module_name]
     for old, new in NAMES.items():
-        for kind in _classes(module, old):
-            setattr(kind, old.rpartition(".")[2], _OldMember(old, new))
+        for cls in _classes(module, old):
+            setattr(cls, old.rpartition(".")[2], _OldMember(old, new))
     for old, adapted in ARGUMENTS.items():
-        for kind in _classes(module, old):
+        for cls in _classes(module, old):
             name = old.rpartition(".")[2]
-            setattr(kind, name, _with_old_arguments(getattr(kind, name), adapted))
+            setattr(cls, name, _with_old_arguments(getattr(cls, name), adapted))
 
     def old_attribute(name: str) -> Any:
         if module_name in GROWN and not name.startswith("__") and find_spec(f"{module_name}.{name}") is None:
@@ -85,21 +86,27 @@ def _warn(old: str, new: str | Adapted, stacklevel: int) -> None:
 
 
 def _classes(module: ModuleType, member: str) -> list[type]:
-    """Return the classes of a module that had a `module:Class.member`. A protocol itself stays as it is."""
+    """Return the classes in `module` that get an old member, which is written as "module:Class.member".
+
+    If that class is a protocol, return its implementations instead.
+    """
     owner = member.rpartition(".")[0]
-    owners = [kind for kind, protocol in IMPLEMENTATIONS.items() if protocol == owner] or [owner]
+    owners = [cls for cls, protocol in IMPLEMENTATIONS.items() if protocol == owner] or [owner]
     prefix = f"{module.__name__}:"
     return [getattr(module, owner.removeprefix(prefix)) for owner in owners if owner.startswith(prefix)]
 
 
 def _with_old_arguments(method: Callable[..., Any], adapted: Adapted) -> Callable[..., Any]:
+    """Wrap a method so that it also accepts its old arguments, with a deprecation warning."""
+
     @wraps(method)
-    def either(*args: Any, **named: Any) -> Any:
-        call = getattr(import_module(_CALLS), adapted.by)(method, *args, **named)
-        if call is None:
-            return method(*args, **named)
+    def either(*args: Any, **kwargs: Any) -> Any:
+        adapter = getattr(import_module(_CALLS), adapted.by)
+        adapted_call = adapter(method, *args, **kwargs)
+        if adapted_call is None:
+            return method(*args, **kwargs)
         _warn(f"this call of {method.__qualname__.removesuffix('.__init__')}", adapted, stacklevel=2)
-        return call()
+        return adapted_call()
 
     return either
 
@@ -116,15 +123,16 @@ class _OldMember:
             return self
         _warn(self.old, self.new, stacklevel=2)
         if isinstance(self.new, Adapted):
-            found = getattr(import_module(_CALLS), self.new.by)
-            if isinstance(found, property):
-                return found.__get__(instance)
-            return partial(found, instance) if callable(found) else found
-        path = self.new.partition(":")[2].partition(".")[2]
+            adapter = getattr(import_module(_CALLS), self.new.by)
+            if isinstance(adapter, property):
+                return adapter.__get__(instance)
+            return partial(adapter, instance) if callable(adapter) else adapter
+
+        path = self.new.partition(":")[2].partition(".")[2]  # "module:Class.a.b" gives "a.b"
         if "." not in path:
             return getattr(instance, path)
         # If the part of a node is missing, its own error must show; Python would replace one that is raised here.
-        return lambda *args, **named: attrgetter(path)(instance)(*args, **named)
+        return lambda *args, **kwargs: attrgetter(path)(instance)(*args, **kwargs)
 
 
 class _OldPackage(ModuleType):
@@ -150,14 +158,18 @@ class _Finder:
     is_kingslayers = True
 
     def find_spec(self, name: str, path: Any = None, target: Any = None) -> ModuleSpec | None:
-        top = name.partition(".")[0]
-        if name in MODULES and name == top:
+        """Return the spec for an old module name; None if the name is unknown, or another package provides it."""
+        top_package = name.partition(".")[0]
+        if name in MODULES and name == top_package:
             if any(finder.find_spec(name, path, target) for finder in _later_finders()):
                 return None
-        elif name == top or not (top == "kingslayer" or isinstance(sys.modules.get(top), _OldPackage)):
+        elif name == top_package or not (
+            top_package == "kingslayer" or isinstance(sys.modules.get(top_package), _OldPackage)
+        ):
             return None
-        today = module_today(name)
-        spec = find_spec(today) if today else None
+
+        current_name = module_today(name)
+        spec = find_spec(current_name) if current_name else None
         if spec is None and not any(old.startswith(f"{name}.") for old in MODULES):
             return None
         is_package = spec is None or spec.submodule_search_locations is not None
@@ -167,11 +179,15 @@ class _Finder:
         return None if spec.submodule_search_locations is None else _OldPackage(spec.name)
 
     def exec_module(self, module: ModuleType, stacklevel: int = 2) -> None:
-        if today := module_today(module.__name__):
+        """Register the current module under its old name, and warn unless that name is documented.
+
+        An old package keeps its stand-in.
+        """
+        if current_name := module_today(module.__name__):
             if module.__name__ not in DOCUMENTED:
-                _warn(module.__name__, today, stacklevel)
+                _warn(module.__name__, current_name, stacklevel)
             if not isinstance(module, _OldPackage):
-                sys.modules[module.__name__] = import_module(today)
+                sys.modules[module.__name__] = import_module(current_name)
 
     def get_code(self, name: str) -> CodeType:
         """Return the code that `python -m` runs."""

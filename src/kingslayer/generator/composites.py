@@ -37,28 +37,31 @@ class _Mix(Source):
         self._done: dict[int, set[int]] = {}
 
     def next(self, context: Context) -> Call | Wait | None:
+        """Ask one random source. Once a source has ended or told this worker to wait for a change, search them all."""
         inner = self._inner
         if inner and context.worker not in self._done:
-            found = inner[int(self._random() * len(inner))].next(context)
-            if isinstance(found, Call) or (found is not None and not found.early):
-                return found
+            answer = inner[int(self._random() * len(inner))].next(context)
+            if isinstance(answer, Call) or (answer is not None and not answer.early):
+                return answer
         return self._search(context, self._done.setdefault(context.worker, set()))
 
     def _search(self, context: Context, done: set[int]) -> Call | Wait | None:
-        """Ask all of them in random order, until one has a call or says how long to wait."""
-        early: Wait | None = None
-        alive = [at for at in range(len(self._inner)) if at not in done]
-        for at in self._sample(alive, len(alive)):
-            found = self._inner[at].next(context)
-            if isinstance(found, Call):
-                return found
-            if found is None:
-                done.add(at)
-            elif not found.early:
-                return found if early is None else Wait(min(found.until_ns, early.until_ns), early=True)
-            elif early is None or found.until_ns < early.until_ns:
-                early = found
-        return early
+        """Ask the unfinished sources in random order, until one has a call or says how long to wait."""
+        shortest_wait: Wait | None = None
+        alive = [index for index in range(len(self._inner)) if index not in done]
+        for index in self._sample(alive, len(alive)):
+            answer = self._inner[index].next(context)
+            if isinstance(answer, Call):
+                return answer
+            if answer is None:
+                done.add(index)
+            elif not answer.early:
+                return (
+                    answer if shortest_wait is None else Wait(min(answer.until_ns, shortest_wait.until_ns), early=True)
+                )
+            elif shortest_wait is None or answer.until_ns < shortest_wait.until_ns:
+                shortest_wait = answer
+        return shortest_wait
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,9 +136,9 @@ class _Chain(Source):
             at = self._at.setdefault(context.worker, 0)
             if at == len(self._sources):
                 return None
-            found = self._sources[at].next(context)
-            if found is not None:
-                return found
+            answer = self._sources[at].next(context)
+            if answer is not None:
+                return answer
             if not self._barrier:
                 self._at[context.worker] = at + 1
             elif not self._open_barrier(context):
@@ -170,18 +173,18 @@ class _Repeat(Source):
         self._left = count
         self._random = random
         self._source: Source | None = None
-        self._gave = True
+        self._has_answered = True
 
     def next(self, context: Context) -> Call | Wait | None:
         while True:
-            found = self._source.next(context) if self._source else None
-            if found is not None:
-                self._gave = True
-                return found
-            if self._left == 0 or not self._gave:  # a generator without any call would repeat for ever
+            answer = self._source.next(context) if self._source else None
+            if answer is not None:
+                self._has_answered = True
+                return answer
+            if self._left == 0 or not self._has_answered:  # a generator without any call would repeat for ever
                 return None
             self._left = None if self._left is None else self._left - 1
-            self._gave = False
+            self._has_answered = False
             self._source = self._inner.start(fork(self._random))
 
 
@@ -219,18 +222,20 @@ class _OnKeys(Source):
             if current is None:
                 return None
             key, source = current
+            # A barrier inside must wait only for the workers of this group.
             workers = context.workers
             context.workers = members
-            found = source.next(context)
+            answer = source.next(context)
             context.workers = workers
-            if type(found) is Call:
-                return Call(found.f, key, found.value, found.lasts_s)
-            if found is not None:
-                return found
+            if type(answer) is Call:
+                return Call(answer.f, key, answer.value, answer.lasts_s)
+            if answer is not None:
+                return answer
             self._current.pop(group)
             context.changed = True
 
     def _rotate(self, group: int) -> tuple[Any, Source] | None:
+        """Start the next key's source for a group, and return the key and the source; None if no key is left."""
         for key in self._keys:
             self._current[group] = (key, self._make(key).start(fork(self._random)))
             return self._current[group]
@@ -268,6 +273,6 @@ class _Nemesis(Source):
         # A barrier inside must wait only for the workers that ask that generator.
         workers = context.workers
         context.workers = peers
-        found = inner.next(context)
+        answer = inner.next(context)
         context.workers = workers
-        return found
+        return answer

@@ -38,14 +38,14 @@ class _Limit(_Wrapper):
     def next(self, context: Context) -> Call | Wait | None:
         if self._left <= 0:
             return None
-        found = self._inner.next(context)
-        if type(found) is Call:
+        answer = self._inner.next(context)
+        if type(answer) is Call:
             self._left -= 1
             if self._has_waiters and not self._left:
                 context.changed = True  # a barrier inside would now never open
-        elif type(found) is Wait and found.early:
+        elif type(answer) is Wait and answer.early:
             self._has_waiters = True
-        return found
+        return answer
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,10 +70,10 @@ class _TimeLimit(_Wrapper):
             self._stop_ns = context.time_ns + self._length_ns
         if context.time_ns >= self._stop_ns:
             return None
-        found = self._inner.next(context)
-        if type(found) is Wait and found.until_ns > self._stop_ns:
-            return Wait(self._stop_ns, found.early)
-        return found
+        answer = self._inner.next(context)
+        if type(answer) is Wait and answer.until_ns > self._stop_ns:
+            return Wait(self._stop_ns, answer.early)
+        return answer
 
 
 @dataclass(frozen=True, slots=True)
@@ -141,10 +141,10 @@ class _UntilOk(_Wrapper):
     def next(self, context: Context) -> Call | Wait | None:
         if self._ok:
             return None
-        found = self._inner.next(context)
-        if type(found) is Call:
+        answer = self._inner.next(context)
+        if type(answer) is Call:
             context.on_end.append(self._ended)
-        return found
+        return answer
 
     def _ended(self, outcome: EventType) -> None:
         self._ok = self._ok or outcome == "ok"
@@ -171,8 +171,9 @@ class _EachProcess(Source):
         if source is None or process != context.process:
             source = self._inner.start(fork(self._random))
             self._sources[context.worker] = (context.process, source)
+        # Only this worker asks the copy, so a barrier inside must not wait for others.
         workers = context.workers
         context.workers = 1
-        found = source.next(context)
+        answer = source.next(context)
         context.workers = workers
-        return found
+        return answer

@@ -166,6 +166,7 @@ class Numbering(dict[Any, int]):
         return self._new(self.pairs.setdefault((one, two), len(self.given)), value)
 
     def _new(self, number: int, value: Any) -> int:
+        """Return `number`, and store `value` if the number has just been assigned."""
         if number == len(self.given):
             self.given.append(value)
         return number
@@ -187,35 +188,36 @@ def pair(events: Sequence[Op], source: str, *, overlapping: bool = False) -> Col
     keys = Numbering()
     key_of = keys.number
     invoke: list[int] = []
-    asked: list[tuple[int, int, int]] = []
-    done: list[tuple[int, int, int]] = []
+    invocations: list[tuple[int, int, int]] = []  # (process, f, key)
+    completions: list[tuple[int, int, int]] = []  # (row, event, outcome)
     open_rows: dict[int, tuple[int, str]] = {}
-    next_rows: dict[int, list[tuple[int, str]]] = {}
+    queued_rows: dict[int, list[tuple[int, str]]] = {}
     for at, op in enumerate(events):
         process = op.process
         if type(process) is not int:
             continue
         if op.type == "invoke":
             if process not in open_rows:
-                open_rows[process] = len(asked), op.f
+                open_rows[process] = len(invocations), op.f
             elif overlapping:
-                next_rows.setdefault(process, []).append((len(asked), op.f))
+                queued_rows.setdefault(process, []).append((len(invocations), op.f))
             else:
                 raise mispaired(
                     source, at, op, "is invoked before the previous operation of this process has completed"
                 )
             invoke.append(at)
-            asked.append((process, fs[op.f], key_of(op.key)))
+            invocations.append((process, fs[op.f], key_of(op.key)))
             continue
         row, f = open_rows.pop(process, (NEVER, ""))
         if row == NEVER or f != op.f:
             raise mispaired(source, at, op, f"completes with {op.type}, but has no matching invocation")
-        done.append((row, at, _OUTCOME[op.type]))
-        if next_rows.get(process):
-            open_rows[process] = next_rows[process].pop(0)
+        completions.append((row, at, _OUTCOME[op.type]))
+        if queued_rows.get(process):
+            open_rows[process] = queued_rows[process].pop(0)
+
     try:
-        begun = _table(asked)
-        ended = _table(done)
+        begun = _table(invocations)
+        ended = _table(completions)
     except OverflowError as error:
         reason = f"{source}: a process number does not fit into 64 bits"
         raise HistoryError(reason, "number the clients: 0, 1, 2 and so on") from error
@@ -237,13 +239,13 @@ def pair(events: Sequence[Op], source: str, *, overlapping: bool = False) -> Col
 def renumbered(numbers: Numbers) -> Numbers:
     """Return `numbers` with one number for equal values that are written differently, such as 1 and 1.0."""
     ids = Numbering()
-    known = np.array([*map(ids.number, numbers.values), ABSENT], np.int32)  # ABSENT is the index of the last one
+    new_number = np.array([*map(ids.number, numbers.values), ABSENT], np.int32)  # ABSENT is -1, so it maps to itself
     return Numbers(
-        value=known[numbers.value],
-        result=known[numbers.result],
-        observed=known[numbers.observed],
-        old=known[numbers.old],
-        new=known[numbers.new],
+        value=new_number[numbers.value],
+        result=new_number[numbers.result],
+        observed=new_number[numbers.observed],
+        old=new_number[numbers.old],
+        new=new_number[numbers.new],
         values=ids.given,
     )
 
@@ -252,26 +254,28 @@ def _number(events: Sequence[Op], invoke: NDArray[np.int64], complete: NDArray[n
     """Return the values of paired events as numbers."""
     values = Numbering(None)
     value_of = values.number
-    asked: list[tuple[int, int, int]] = []
-    done: list[tuple[int, int, int]] = []
+    invocations: list[tuple[int, int, int]] = []  # (value, old, new)
+    completions: list[tuple[int, int, int]] = []  # (row, result, observed)
     row_of = np.full(len(events), NEVER, np.int64)
     row_of[complete[complete != NEVER]] = np.flatnonzero(complete != NEVER)
     row_of[invoke] = np.arange(len(invoke))
+
     for op, row in zip(events, row_of.tolist(), strict=True):
         value = op.value
         if row == NEVER:
             continue
         if op.type != "invoke":
             observed = ABSENT if op.observed is UNSET else value_of(op.observed)
-            done.append((row, value_of(value), observed))
+            completions.append((row, value_of(value), observed))
         elif type(value) is list and len(value) == 2:
             old = value_of(value[0])
             new = value_of(value[1])
-            asked.append((values.pair(old, new, value), old, new))
+            invocations.append((values.pair(old, new, value), old, new))
         else:
-            asked.append((value_of(value), ABSENT, ABSENT))
-    begun = _table(asked)
-    ended = _table(done)
+            invocations.append((value_of(value), ABSENT, ABSENT))
+
+    begun = _table(invocations)
+    ended = _table(completions)
     value_ids, olds, news = (column.astype(np.int32) for column in begun)
     results, seen = (_spread(len(invoke), ended[0], column, ABSENT, np.int32) for column in ended[1:])
     return Numbers(value=value_ids, result=results, observed=seen, old=olds, new=news, values=values.given)

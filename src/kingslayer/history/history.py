@@ -104,8 +104,8 @@ class FaultWindow:
 
     def links(self, name: str) -> dict[str, frozenset[str]]:
         """Return for each node the nodes from which it hears nothing ("unheard"), or hears badly ("links")."""
-        told = self.params.get(name)
-        links = told.items() if isinstance(told, Mapping) else ()
+        recorded = self.params.get(name)
+        links = recorded.items() if isinstance(recorded, Mapping) else ()
         return {node: frozenset(sources) for node, sources in links if isinstance(sources, list | tuple) and sources}
 
     def nodes_hit(self, nodes: Iterable[str]) -> tuple[str, ...]:
@@ -113,17 +113,18 @@ class FaultWindow:
 
         A fault on links hit the nodes that lost more than half of the others; if there are none, all that lost any.
         """
-        every = list(nodes)
+        all_nodes = list(nodes)
         links = self.links("unheard") or self.links("links")
         if not links:
             named = self.params.get("nodes")
-            return tuple(node for node in every if isinstance(named, list | tuple) and node in named)
-        lost: dict[str, set[str]] = {node: set(links.get(node, ())) for node in every}
+            return tuple(node for node in all_nodes if isinstance(named, list | tuple) and node in named)
+
+        lost_peers: dict[str, set[str]] = {node: set(links.get(node, ())) for node in all_nodes}
         for node, sources in links.items():
             for source in sources:
-                lost.setdefault(source, set()).add(node)
-        apart = tuple(node for node in every if 2 * len(lost[node]) > len(every) - 1)
-        return apart or tuple(node for node in every if lost[node])
+                lost_peers.setdefault(source, set()).add(node)
+        isolated = tuple(node for node in all_nodes if 2 * len(lost_peers[node]) > len(all_nodes) - 1)
+        return isolated or tuple(node for node in all_nodes if lost_peers[node])
 
     def may_hit(self, node: str) -> bool:
         """Return whether the fault may have hit a node: any node, unless it was active and names its nodes."""
@@ -234,10 +235,12 @@ class History:
         if tail and not is_cut:
             data += b"\n"
             end = len(data)
-        found = scanned(data, end) if COMPILED else None
+
+        scan_result = scanned(data, end) if COMPILED else None
         events: Sequence[Op]
         with without_collections():
-            events, columns = found or (_in_order(decoded(data[:end], path), path), None)
+            events, columns = scan_result or (_in_order(decoded(data[:end], path), path), None)
+
         if is_cut:  # told only now, because this may be another tool's format, which is read in another way
             message = f"{path}: the last line is half-written and was left out; the run may have been killed"
             warnings.warn(HistoryWarning(message), stacklevel=2)
@@ -401,7 +404,7 @@ def _in_order(events: Sequence[Op], path: Path) -> Sequence[Op]:
 
     Raises:
         NotInOrder: two lines contradict that.
-        HistoryError: one of them is too large.
+        HistoryError: an index or a time is too large.
     """
     for line, (before, after) in enumerate(pairwise(events), 2):
         if after.index <= before.index or after.time < before.time:
@@ -425,16 +428,16 @@ def _fault_windows(events: Iterable[Op], source: str) -> Iterator[FaultWindow]:
         if op.f not in (INJECT, HEAL):
             continue
         value = {} if op.value is None else op.value
-        known = windows.get(op.key) if type(op.key) is int else None
-        new = known is None and op.f == INJECT
-        if type(op.key) is not int or not isinstance(value, dict) or new:
-            _kind_of(op, source)
+        window = windows.get(op.key) if type(op.key) is int else None
+        is_new = window is None and op.f == INJECT
+        if type(op.key) is not int or not isinstance(value, dict) or is_new:
+            _kind_of(op, source)  # raises if the event does not name its fault
         if op.f == INJECT and op.type == "fail":
             windows.pop(op.key, None)  # it was not injected
         elif op.f == INJECT:
-            windows[op.key] = _injected(known, op)
-        elif known is not None:
-            windows[op.key] = _healed(known, op)
+            windows[op.key] = _injected(window, op)
+        elif window is not None:
+            windows[op.key] = _healed(window, op)
     yield from windows.values()
 
 
@@ -448,25 +451,27 @@ def _kind_of(op: Op, source: str) -> str:
     )
 
 
-def _injected(known: FaultWindow | None, op: Op) -> FaultWindow:
+def _injected(window: FaultWindow | None, op: Op) -> FaultWindow:
+    """Open a fault's window at its first inject event, or update the window with a later one."""
     params = {name: item for name, item in (op.value or {}).items() if name not in ("kind", "effects")}
-    if known is None:
+    if window is None:
         possible = _effects(op, None)
         return FaultWindow(op.key, op.value["kind"], params, op.time, effects=possible, possible=possible)
-    known = replace(known, params=known.params | params, error=op.error)
-    return replace(known, active_ns=op.time, effects=_effects(op, known.effects)) if op.type == "ok" else known
+    window = replace(window, params=window.params | params, error=op.error)
+    return replace(window, active_ns=op.time, effects=_effects(op, window.effects)) if op.type == "ok" else window
 
 
-def _healed(known: FaultWindow, op: Op) -> FaultWindow:
+def _healed(window: FaultWindow, op: Op) -> FaultWindow:
+    """Update a fault's window with the invocation or the completion of its heal."""
     if op.type == "invoke":
-        return replace(known, heal_ns=op.time, effects=known.possible)  # until the heal says what it has done
+        return replace(window, heal_ns=op.time, effects=window.possible)  # until the heal says what it has done
     gone = op.type == "ok"
-    verified = gone and known.active_ns is not None
-    effects = _effects(op, known.possible) if verified else known.possible
-    error = None if verified else known.error or op.error  # a heal may succeed at the second attempt
+    verified = gone and window.active_ns is not None
+    effects = _effects(op, window.possible) if verified else window.possible
+    error = None if verified else window.error or op.error  # a heal may succeed at the second attempt
     evidence = (op.value or {}).get("evidence")
     healed = evidence if isinstance(evidence, dict) else {}
-    return replace(known, end_ns=op.time, verified=verified, gone=gone, error=error, effects=effects, healed=healed)
+    return replace(window, end_ns=op.time, verified=verified, gone=gone, error=error, effects=effects, healed=healed)
 
 
 def _sizes(evidence: Mapping[str, Any]) -> dict[str, int]:
@@ -475,8 +480,9 @@ def _sizes(evidence: Mapping[str, Any]) -> dict[str, int]:
 
 
 def _effects(op: Op, otherwise: frozenset[str] | None) -> frozenset[str] | None:
-    told = (op.value or {}).get("effects")
-    return frozenset(map(str, told)) if isinstance(told, list | tuple) else otherwise
+    """Return the effects that an event of the nemesis records, or else `otherwise`."""
+    recorded = (op.value or {}).get("effects")
+    return frozenset(map(str, recorded)) if isinstance(recorded, list | tuple) else otherwise
 
 
 __all__ = [

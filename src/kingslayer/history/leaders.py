@@ -92,48 +92,50 @@ def statuses(history: History) -> list[Status]:
     Raises:
         HistoryError: an answer is not a status.
     """
-    found: list[Status] = []
-    asked: dict[int | str, Op] = {}
+    reported: list[Status] = []
+    open_questions: dict[int | str, Op] = {}
     for op in history.non_client_events:
         if op.f != STATUS:
             continue
         if op.type == "invoke":
-            asked[op.process] = op
+            open_questions[op.process] = op
             continue
-        question = asked.pop(op.process, None)
+        question = open_questions.pop(op.process, None)
         if op.type != "ok":
             continue
-        told = history.value(op, NodeStatus)
-        found.append(
+        answer = history.value(op, NodeStatus)
+        reported.append(
             Status(
                 node=op.node or str(op.process).partition(":")[2],
-                role=told.role,
-                term=told.term,
-                leader=told.leader,
-                atomic=told.atomic,
+                role=answer.role,
+                term=answer.term,
+                leader=answer.leader,
+                atomic=answer.atomic,
                 begin_ns=0 if question is None else question.time,  # at some time before
                 end_ns=op.time,
                 events=(op,) if question is None else (question, op),
             )
         )
-    return found
+    return reported
 
 
 def of_nodes(told: Iterable[Status]) -> list[Sighting]:
     """Return the leaders that the nodes' statuses name."""
-    found = []
+    sightings = []
     for status in told:
         if status.term is None:
             continue
-        itself = status.role == "leader"
-        leaders = dict.fromkeys(name for name in (status.node if itself else None, status.leader) if name is not None)
-        found += [
+        claims_to_lead = status.role == "leader"
+        leaders = dict.fromkeys(
+            name for name in (status.node if claims_to_lead else None, status.leader) if name is not None
+        )
+        sightings += [
             Sighting(
                 election=status.events[-1].key,
                 term=status.term,
                 leader=leader,
                 observer=status.node,
-                itself=itself and leader == status.node,
+                itself=claims_to_lead and leader == status.node,
                 how=STATUS,
                 begin_ns=status.begin_ns,
                 end_ns=status.end_ns,
@@ -142,7 +144,7 @@ def of_nodes(told: Iterable[Status]) -> list[Sighting]:
             )
             for leader in leaders
         ]
-    return found
+    return sightings
 
 
 class _Logged(msgspec.Struct):
@@ -183,32 +185,32 @@ def of_clients(history: History) -> list[Sighting]:
     Raises:
         HistoryError: an operation's value is not what the workload election records.
     """
-    found: list[Sighting] = []
+    sightings: list[Sighting] = []
     for operation in history.operations((CAMPAIGN, LEADER, WATCH)):
-        done = operation.answer
-        if done is None:
+        completion = operation.answer
+        if completion is None:
             continue
-        if done.f == WATCH:
-            told = history.value(done, list[_Answer])
+        if completion.f == WATCH:
+            answers = history.value(completion, list[_Answer])
         else:
-            told = [] if done.value is None else [history.value(done, _Answer)]
+            answers = [] if completion.value is None else [history.value(completion, _Answer)]
         events = operation.events
-        found += [
+        sightings += [
             Sighting(
                 election=operation.invocation.key,
                 term=answer.term if isinstance(answer.term, int) else UNNUMBERED,
                 leader=answer.id,
-                observer=f"process {done.process}",
-                itself=done.f == CAMPAIGN,
-                how=done.f,
+                observer=f"process {completion.process}",
+                itself=completion.f == CAMPAIGN,
+                how=completion.f,
                 begin_ns=operation.begin_ns,
                 end_ns=operation.end_ns,
                 events=events,
             )
-            for answer in told
+            for answer in answers
             if answer.id is not None
         ]
-    return found
+    return sightings
 
 
 def term_leaders(history: History) -> tuple[TermLeader, ...]:
@@ -217,28 +219,28 @@ def term_leaders(history: History) -> tuple[TermLeader, ...]:
     Raises:
         HistoryError: an event is malformed.
     """
-    seen: dict[tuple[str, int, str], list[Sighting]] = {}
+    grouped: dict[tuple[str, int, str], list[Sighting]] = {}
     # without any campaign, a watch belongs to another workload
-    elections = of_clients(history) if CAMPAIGN in history.columns.fs else []
+    client_sightings = of_clients(history) if CAMPAIGN in history.columns.fs else []
     for sighting in (
         *of_nodes(statuses(history)),
         *of_logs(history),
-        *(election for election in elections if election.term != UNNUMBERED),
+        *(seen for seen in client_sightings if seen.term != UNNUMBERED),
     ):
-        place = "" if sighting.election is None else repr(sighting.election)
-        seen.setdefault((place, sighting.term, sighting.leader), []).append(sighting)
+        election_name = "" if sighting.election is None else repr(sighting.election)
+        grouped.setdefault((election_name, sighting.term, sighting.leader), []).append(sighting)
     return tuple(
         TermLeader(
-            election=told[0].election,
+            election=sightings[0].election,
             term=term,
             leader=leader,
-            first_ns=min(sighting.end_ns for sighting in told),
-            last_ns=max(sighting.end_ns for sighting in told),
+            first_ns=min(sighting.end_ns for sighting in sightings),
+            last_ns=max(sighting.end_ns for sighting in sightings),
             observers=tuple(
-                dict.fromkeys(sighting.observer for sighting in sorted(told, key=lambda sighting: sighting.end_ns))
+                dict.fromkeys(sighting.observer for sighting in sorted(sightings, key=lambda sighting: sighting.end_ns))
             ),
         )
-        for (_, term, leader), told in sorted(seen.items())
+        for (_, term, leader), sightings in sorted(grouped.items())
     )
 
 

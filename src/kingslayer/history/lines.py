@@ -24,8 +24,8 @@ _MALFORMED: Final = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
 _CHUNK_BYTES: Final = 1 << 18  # decode_lines is four times slower on a whole large file at once
 _CHUNK_LINES: Final = 2_000
 _KEPT_LINES: Final = 1 << 19  # about 150 MB of events
-_DECODING: Final = 4  # decoding a line on its own is this many times slower than decoding it in bulk
-_SPELLED: Final = 16  # decode all events if objects and long lists make up more than 1/16 of a file
+_SINGLE_DECODE_COST: Final = 4  # decoding a line on its own is this many times slower than decoding it in bulk
+_UNPARSED_DIVISOR: Final = 16  # decode all events if objects and long lists make up more than 1/16 of a file
 _WORDS: Final = {tokens.NULL: None, tokens.FALSE: False, tokens.TRUE: True}
 
 
@@ -69,7 +69,7 @@ class LazyEvents(Sequence[Op]):
             raise IndexError(at)
         at %= len(self)
         self._asked += 1
-        if self._asked * _DECODING > len(self) and len(self) <= _KEPT_LINES:
+        if self._asked * _SINGLE_DECODE_COST > len(self) and len(self) <= _KEPT_LINES:
             self.keep()
         return self.decode(at)
 
@@ -146,11 +146,11 @@ class _Values(Sequence[Any]):
         self._kinds = np.array(ids.kinds[: ids.count], np.int8)
         self._ones = np.array(ids.ones[: ids.count], np.int64)
         self._twos = np.array(ids.twos[: ids.count], np.int64)
-        self._spelled = np.flatnonzero(self._kinds == tokens.OTHER)
+        self._unparsed = np.flatnonzero(self._kinds == tokens.OTHER)
 
     def spelled_bytes(self) -> int:
         """Return the total size of the values that the scan skipped without parsing them."""
-        return int((self._twos[self._spelled] - self._ones[self._spelled]).sum())
+        return int((self._twos[self._unparsed] - self._ones[self._unparsed]).sum())
 
     @cached_property
     def others(self) -> dict[int, Any]:
@@ -162,11 +162,12 @@ class _Values(Sequence[Any]):
         Raises:
             msgspec.DecodeError, UnicodeDecodeError, RecursionError: a value is not JSON.
         """
-        found: list[Any] = []
-        length = np.cumsum(self._twos[self._spelled] - self._ones[self._spelled])
-        for rows in np.split(self._spelled, np.flatnonzero(np.diff(length // _CHUNK_BYTES)) + 1):
-            found += msgspec.json.decode(_listed(self._data, self._ones[rows], self._twos[rows]))
-        return dict(zip(self._spelled.tolist(), found, strict=True))
+        values: list[Any] = []
+        total_bytes = np.cumsum(self._twos[self._unparsed] - self._ones[self._unparsed])
+        chunk_starts = np.flatnonzero(np.diff(total_bytes // _CHUNK_BYTES)) + 1
+        for rows in np.split(self._unparsed, chunk_starts):
+            values += msgspec.json.decode(_listed(self._data, self._ones[rows], self._twos[rows]))
+        return dict(zip(self._unparsed.tolist(), values, strict=True))
 
     def __len__(self) -> int:
         return len(self._kinds)
@@ -176,22 +177,24 @@ class _Values(Sequence[Any]):
         return (payload if kind == tokens.INTEGER else self[at] for at, (kind, payload) in enumerate(numbers))
 
     def __getitem__(self, at: Any) -> Any:
+        """Decode a value. Its two numbers hold an integer, the offsets of a text, or the ids of a pair's elements."""
         if isinstance(at, slice):
             return [self[index] for index in range(*at.indices(len(self)))]
         kind = int(self._kinds[at])
-        payload = int(self._ones[at])
-        two = int(self._twos[at])
+        first = int(self._ones[at])
+        second = int(self._twos[at])
         if kind == tokens.INTEGER:
-            return payload
+            return first
         if kind == tokens.TEXT:
-            return self._data[payload:two].decode("ascii")
+            return self._data[first:second].decode("ascii")
         if kind == tokens.OTHER:
             return self.others[at]
-        return [self[payload], self[two]] if kind == tokens.PAIR else _WORDS[kind]
+        return [self[first], self[second]] if kind == tokens.PAIR else _WORDS[kind]
 
 
 def _listed(data: bytes, begin: NDArray[np.int64], end: NDArray[np.int64]) -> bytes:
     """Return a JSON list of the values at these places. Each value has at least one more byte behind it."""
+    # Copy each value with the byte after it, and then overwrite that byte with a comma.
     length = end - begin + 1
     ends = np.cumsum(length)
     places = np.arange(length.sum()) + np.repeat(begin - ends + length, length)
@@ -223,22 +226,25 @@ def scanned(data: bytes, size: int, kernel: Any = scan) -> tuple[Lines, Columns]
     )
     doubtful = columns.pop("doubtful")[: scanning.doubts]
     values = _Values(data, scanning.values)
+
+    # Decode what the scan has not validated, so that a malformed line shows now.
     try:
         if any(type(op.process) is int for op in lines.non_client_events()):
             return None
         for at in doubtful.tolist():
             lines.decode(at)
-        if values.spelled_bytes() * _SPELLED > size and len(lines) <= _KEPT_LINES:
+        if values.spelled_bytes() * _UNPARSED_DIVISOR > size and len(lines) <= _KEPT_LINES:
             lines.keep()
         else:
             _ = values.others
     except _MALFORMED:
         return None
+
     columns = {name: column[: scanning.rows] for name, column in columns.items()}
-    scans = {name: columns.pop(name) for name in ("value", "result", "observed", "old", "new")}
+    value_columns = {name: columns.pop(name) for name in ("value", "result", "observed", "old", "new")}
 
     def number() -> Numbers:
-        numbers = Numbers(**scans, values=values)
+        numbers = Numbers(**value_columns, values=values)
         return renumbered(numbers) if values.others else numbers
 
     keys = _Values(data, scanning.keys)
@@ -295,6 +301,7 @@ def is_complete(line: bytes) -> bool:
 
 
 def _raise_malformed(data: bytes, start: int, path: Path) -> None:
+    """Raise HistoryError for the first malformed line from the offset `start` on."""
     first = data.count(b"\n", 0, start) + 1
     for number, line in enumerate(data[start:].split(b"\n"), first):
         try:

@@ -41,6 +41,7 @@ def onset(anomaly: Anomaly, history: History) -> Onset:
     if not witness:
         end_ns = events[-1].time if len(events) else 0
         return Onset(None, end_ns, None, _suspects(history.faults, None, end_ns))
+
     wrong = _wrong(anomaly, witness, history)
     if wrong.f in (LOG, ENDED) and type(wrong.process) is not int:
         right_ns = None
@@ -49,17 +50,20 @@ def onset(anomaly: Anomaly, history: History) -> Onset:
         answers = (op.time for op in witness if op.type == "ok" and type(op.process) is int and op.index < wrong.index)
         right_ns = max(answers, default=None)
         wrong_ns = wrong.time
+
     faults = (*(fault for fault, _ in hits(anomaly, history)), *_suspects(history.faults, right_ns, wrong_ns))
-    return Onset(right_ns, wrong_ns, wrong.node, (*{fault.fault: fault for fault in faults}.values(),)[:SUSPECTS_MAX])
+    distinct = {fault.fault: fault for fault in faults}.values()
+    return Onset(right_ns, wrong_ns, wrong.node, (*distinct,)[:SUSPECTS_MAX])
 
 
 def hits(anomaly: Anomaly, history: History) -> list[tuple[FaultWindow, Operation]]:
     """Return the faults that hit a worker's call in the witness, each with that call."""
     if not history.faults or not any(op.f == WORKERS for op in history.non_client_events):
         return []
-    calls = [*map(history.operation, np.flatnonzero(np.isin(history.columns.invoke, anomaly.witness)).tolist())]
-    found = ((fault, next((call for call in calls if _has_hit(fault, call)), None)) for fault in history.faults)
-    return [(fault, call) for fault, call in found if call][:SUSPECTS_MAX]
+    witness_rows = np.flatnonzero(np.isin(history.columns.invoke, anomaly.witness))
+    calls = [*map(history.operation, witness_rows.tolist())]
+    first_hits = ((fault, next((call for call in calls if _has_hit(fault, call)), None)) for fault in history.faults)
+    return [(fault, call) for fault, call in first_hits if call][:SUSPECTS_MAX]
 
 
 def _has_hit(fault: FaultWindow, call: Operation) -> bool:
@@ -100,24 +104,27 @@ def _ended_ns(end: Op) -> int:
 
 
 def _logged_ns(line: Op, history: History) -> int:
-    """Return when a line arrived, or else the latest time at which it can have been logged.
+    """Return when a log line arrived, or else the latest time at which it can have been logged.
 
-    The sizes of the log that faults have noted narrow that time. If the server died in it, the line was its last.
+    The log sizes that faults have noted give a window. If the server exited with this line in that window, return the
+    time of the exit.
     """
     if isinstance(arrived_ns := _field(line.value, "time_ns"), int):
         return max(0, arrived_ns)
-    at = _field(line.value, "at")
+
+    offset = _field(line.value, "at")
     sizes = [*_log_sizes(history, f"{line.node}/{_field(line.value, 'log')}")]
-    sizes = sizes if isinstance(at, int) else []
-    after_ns = max((time_ns for time_ns, size in sizes if size <= at), default=0)
-    by_ns = min((time_ns for time_ns, size in sizes if size > at), default=line.time)
+    sizes = sizes if isinstance(offset, int) else []
+    earliest_ns = max((time_ns for time_ns, size in sizes if size <= offset), default=0)
+    latest_ns = min((time_ns for time_ns, size in sizes if size > offset), default=line.time)
+
     ends = (op for op in history.non_client_events if (op.f, op.type, op.node) == (ENDED, "ok", line.node))
-    fitting = (
+    exit_times_ns = (
         _ended_ns(op)
         for op in ends
         if _field(op.value, "born_ns") is None or _field(op.value, "alarm") == _field(line.value, "line")
     )  # before 0.3.0, an end had neither field
-    return min((time_ns for time_ns in fitting if after_ns <= time_ns <= by_ns), default=by_ns)
+    return min((time_ns for time_ns in exit_times_ns if earliest_ns <= time_ns <= latest_ns), default=latest_ns)
 
 
 def _log_sizes(history: History, log: str) -> Iterator[tuple[int, int]]:

@@ -50,16 +50,21 @@ def exceptions(history: History) -> tuple[Raised, ...]:
 def mistakes(history: History) -> Callable[[str], bool]:
     """Return a function that says whether the `error` of an event is a mistake in the user's code."""
     events = history.non_client_events
-    if any((op.process, op.f) == (RUN, END) and op.value is not None for op in events):
+    records_mistakes = any((op.process, op.f) == (RUN, END) and op.value is not None for op in events)
+    if records_mistakes:
         return {op.error for op in events if op.f == op.process == MISTAKE}.__contains__
     return names_a_mistake
 
 
 def names_a_mistake(text: str) -> bool:
     """Return whether an error text names a programming error. Histories before 0.3.0 record nothing else about it."""
-    found = re.match(r"(?:\S+ raised )?(\w+)(?::| at |$)", text)
-    kind = getattr(builtins, found[1], None) if found else None
-    return isinstance(kind, type) and issubclass(kind, BaseException) and not issubclass(kind, OSError | EOFError)
+    match = re.match(r"(?:\S+ raised )?(\w+)(?::| at |$)", text)
+    error_class = getattr(builtins, match[1], None) if match else None
+    return (
+        isinstance(error_class, type)
+        and issubclass(error_class, BaseException)
+        and not issubclass(error_class, OSError | EOFError)
+    )
 
 
 __all__ = ["Raised", "exceptions", "mistakes"]

@@ -139,24 +139,25 @@ def options_of(struct: type) -> dict[str, Option]:
     defaults = vars(struct)
     if issubclass(struct, msgspec.Struct):
         defaults = MappingProxyType({field.name: field.default for field in msgspec.structs.fields(struct)})
-    found = {}
+    options = {}
     for name, hint in get_type_hints(struct, include_extras=True).items():
-        for note in getattr(hint, "__metadata__", ()):
-            if isinstance(note, Option):
+        for annotation in getattr(hint, "__metadata__", ()):
+            if isinstance(annotation, Option):
                 kind, choices = _kind_of(hint.__origin__)
                 default = {} if kind is dict else defaults.get(name)
-                option = replace(note, field=name, kind=kind, choices=choices, default=default)
-                found[option.key] = option
-    return found
+                option = replace(annotation, field=name, kind=kind, choices=choices, default=default)
+                options[option.key] = option
+    return options
 
 
 def _kind_of(hint: Any) -> tuple[type, tuple[str, ...]]:
-    """Return the type of an option's values, and its choices. `None` stands for a value that is not given."""
+    """Return the type of an option's values, and its choices. `X | None` counts as `X`."""
     if get_origin(hint) is Literal:
         return str, get_args(hint)
     if NoneType in get_args(hint):
         return _kind_of(get_args(hint)[0])
-    return (tuple if hint == str | Sequence[str] else get_origin(hint) or hint), ()
+    is_name_list = hint == str | Sequence[str]
+    return (tuple if is_name_list else get_origin(hint) or hint), ()
 
 
 def read_values(
@@ -195,7 +196,7 @@ def duration_s(text: str) -> float:
     """Return the seconds in a time budget such as 90s, 10m or 1h30m.
 
     Raises:
-        ValueError: it is none.
+        ValueError: the text is not a positive duration.
     """
     parts = re.findall(_DURATION, text) if re.fullmatch(f"(?:{_DURATION})+", text) else []
     if not (seconds := sum(float(number) * _UNITS_S[unit] for number, unit in parts)):

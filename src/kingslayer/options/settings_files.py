@@ -105,9 +105,11 @@ def _check_scalars(value: Any, name: str) -> None:
 
 def _retype(text: str, error: str) -> str:
     """Return a hint if the line of a syntax error has a character that word processors and web pages put in."""
-    line = _LINE.search(error)
-    found = _TYPOGRAPHIC.search(text.split("\n")[int(line[1]) - 1]) if line else None
-    return f"this line has the typographic character U+{ord(found[0]):04X}: type it again in ASCII" if found else ""
+    line_number = _LINE.search(error)
+    odd_char = _TYPOGRAPHIC.search(text.split("\n")[int(line_number[1]) - 1]) if line_number else None
+    return (
+        f"this line has the typographic character U+{ord(odd_char[0]):04X}: type it again in ASCII" if odd_char else ""
+    )
 
 
 def _in_words(message: str) -> str:

@@ -49,10 +49,11 @@ def open_regular(path: Path | str, folder: int | None = None) -> BinaryIO:
 
 def regular_files(top: Path) -> Iterator[tuple[Path, BinaryIO]]:
     """Yield the path of each regular file below a folder, and the open file. No link is followed."""
-    walk = getattr(os, "fwalk", None)
-    for folder, _, names, descriptor in walk(top) if walk else ((*entry, None) for entry in os.walk(top)):
+    fwalk = getattr(os, "fwalk", None)
+    entries = fwalk(top) if fwalk else ((*entry, None) for entry in os.walk(top))
+    for folder, _, names, descriptor in entries:
         for path in (Path(folder, name) for name in sorted(names)):
-            with suppress(OSError), open_regular(path.name if walk else path, descriptor) as file:
+            with suppress(OSError), open_regular(path.name if fwalk else path, descriptor) as file:
                 yield path, file
 
 
@@ -124,14 +125,14 @@ def reopen(descriptor: int, folder: Path) -> int | None:
     """Open a file a second time, to read and write. It lies below `folder`; None if it has no name there any more."""
     if IS_LINUX:
         return _open(f"/proc/self/fd/{descriptor}", os.O_RDWR)
-    found = os.fstat(descriptor)
-    return open_inode((found.st_dev, found.st_ino), folder)
+    status = os.fstat(descriptor)
+    return open_inode((status.st_dev, status.st_ino), folder)
 
 
 def open_inode(identity: tuple[int, int], folder: Path) -> int | None:
     """Open the file below a folder that has this device and inode, to read and write; None if there is none."""
     for path in folder.rglob("*"):
-        if ((found := path.lstat()).st_dev, found.st_ino) == identity:
+        if ((status := path.lstat()).st_dev, status.st_ino) == identity:
             return _open(path, os.O_RDWR | _BINARY)
     return None
 

@@ -41,13 +41,14 @@ def table(mark: str = "") -> dict[int, Process]:
 
 
 def _from_proc(mark: str) -> dict[int, Process]:
-    found = {}
+    processes = {}
     for name in filter(str.isdigit, os.listdir("/proc")):
         if stat := _read(f"/proc/{name}/stat"):
+            # The fields follow the command's name, which is in parentheses and may contain spaces or ")".
             state, parent, _, session = stat.rpartition(b")")[2].split()[:4]
             has_mark = bool(mark) and f"{mark}=1".encode() in _read(f"/proc/{name}/environ").split(b"\0")
-            found[int(name)] = Process(int(parent), int(session), state == b"T", has_mark)
-    return found
+            processes[int(name)] = Process(int(parent), int(session), state == b"T", has_mark)
+    return processes
 
 
 def _read(path: str) -> bytes:
@@ -57,15 +58,18 @@ def _read(path: str) -> bytes:
 
 
 def _from_ps(mark: str) -> dict[int, Process]:
+    """Return the processes that ps lists, without zombies and ps itself. `eww` adds their whole environments."""
     columns = ("pid", "ppid", "stat", "command") if mark else ("pid", "ppid", "stat")
-    own, lines = _ps("axeww" if mark else "ax", *(word for name in columns for word in ("-o", f"{name}=")))
-    found = {}
+    ps_pid, lines = _ps("axeww" if mark else "ax", *(word for name in columns for word in ("-o", f"{name}=")))
+    processes = {}
     for pid, parent, state, *words in map(bytes.split, lines):
-        if int(pid) != own and not state.startswith(b"Z"):
+        if int(pid) != ps_pid and not state.startswith(b"Z"):
             with suppress(OSError):
                 session = os.getsid(int(pid))
-                found[int(pid)] = Process(int(parent), session, state.startswith(b"T"), f"{mark}=1".encode() in words)
-    return found
+                processes[int(pid)] = Process(
+                    int(parent), session, state.startswith(b"T"), f"{mark}=1".encode() in words
+                )
+    return processes
 
 
 def _ps(*words: str) -> tuple[int, list[bytes]]:
@@ -81,20 +85,22 @@ def _ps(*words: str) -> tuple[int, list[bytes]]:
 def family(mark: str, session: int, known: Collection[int] = ()) -> dict[int, Process]:
     """Return the processes that have a mark, are in a session or are known, and all below them, parents first."""
     processes = table(mark)
-    own = [pid for pid, process in processes.items() if process.has_mark or process.session == session or pid in known]
-    found = [pid for pid in own if processes[pid].parent not in own]
-    for pid in found:
-        found += [child for child, process in processes.items() if process.parent == pid and child not in found]
-    return {pid: processes[pid] for pid in found}
+    roots = [
+        pid for pid, process in processes.items() if process.has_mark or process.session == session or pid in known
+    ]
+    members = [pid for pid in roots if processes[pid].parent not in roots]
+    for pid in members:  # the list grows during the loop: a breadth-first search
+        members += [child for child, process in processes.items() if process.parent == pid and child not in members]
+    return {pid: processes[pid] for pid in members}
 
 
 def kill_family(mark: str, session: int) -> None:
     """Kill the processes of `family`. They are stopped first, so that none starts another one unseen."""
-    found: set[int] = set()
-    while new := family(mark, session, found).keys() - found - {os.getpid()}:
-        found |= new
+    stopped: set[int] = set()
+    while new := family(mark, session, stopped).keys() - stopped - {os.getpid()}:
+        stopped |= new
         _signal(new, signal.SIGSTOP)
-    _signal(found, signal.SIGKILL)
+    _signal(stopped, signal.SIGKILL)
 
 
 def _signal(pids: Iterable[int], number: int) -> None:
@@ -109,6 +115,7 @@ def boot_id() -> str:
         return found.decode().strip()
     import uuid
 
+    # Without /proc, the host's name and the start time of process 1 identify the boot.
     return str(uuid.uuid5(uuid.NAMESPACE_OID, f"{os.uname().nodename} {_ps('-p', '1', '-o', 'lstart=')[1]}"))
 
 

@@ -55,6 +55,7 @@ def has_cluster_row(checker: Any) -> bool:
 
 
 def _sentence_of(checker: Any) -> str:
+    """Return a checker's promise: the first line of its docstring if a user wrote it, or else a generic sentence."""
     first_line = inspect.cleandoc(type(checker).__doc__ or "").partition("\n")[0]
     if first_line and not is_shipped(checker):
         return first_line.removesuffix(".")
@@ -64,12 +65,12 @@ def _sentence_of(checker: Any) -> str:
 def class_in(module: ModuleType, name: str) -> type:
     """Return the workload that is named as module:Class. Raise UsageError if the module has none."""
     module_name, _, class_name = name.rpartition(":")
-    found = vars(module).get(class_name)
-    if not isinstance(found, type):
+    workload_class = vars(module).get(class_name)
+    if not isinstance(workload_class, type):
         raise UsageError(f"{module_name} has no class {class_name!r}", "name a workload as module:Class")
-    if missing := [method for method in _METHODS if not hasattr(found, method)]:
+    if missing := [method for method in _METHODS if not hasattr(workload_class, method)]:
         raise UsageError(f"the workload {name} lacks {', '.join(missing)}", HINT)
-    return found
+    return workload_class
 
 
 def new_workload(workload_class: type, options: Mapping[str, Any]) -> Any:

@@ -84,6 +84,7 @@ def module_at(path: Path) -> ModuleType:
 
 @cache
 def _executed(path: Path, source: bytes) -> ModuleType:
+    """Run a file's source as a new module. The cache runs it again only if the source has changed."""
     # Many projects call their file checks.py, and one night may test several of them.
     module = ModuleType(f"{path.stem}_{zlib.crc32(bytes(path)):x}")
     module.__file__ = str(path)

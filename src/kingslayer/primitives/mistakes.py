@@ -54,6 +54,7 @@ def mistakes_in(primitive: Primitive) -> Iterator[str]:
 
 
 def _of_operation(primitive: Primitive, f: str, operation: Operation) -> Iterator[str]:
+    """Yield each mistake in one operation, as a clause that follows the operation's name."""
     base = BUILT_IN.get(primitive.extends)
     if not _NAME.fullmatch(f):
         yield "which needs a name of small letters, digits and underscores"

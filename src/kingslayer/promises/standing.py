@@ -149,14 +149,14 @@ def standings(runs: Sequence[PromiseRun], promised: Mapping[str, str], own: Mapp
     obstacles |= promised
 
     table = promise_table(sentences)
-    found = {row.name: Standing(row, obstacle=obstacles.get(row.name, "")) for row in table}
+    by_name = {row.name: Standing(row, obstacle=obstacles.get(row.name, "")) for row in table}
     for promise, breach in _breaches(runs):
-        _add_breach(found.setdefault(promise.name, Standing(promise)), breach)
+        _add_breach(by_name.setdefault(promise.name, Standing(promise)), breach)
 
     # A loss after a restart may have another cause. Then durability is not broken for sure, but it has not held either.
     suspects = {fault for loss in _losses(runs) for fault in loss.earlier_faults}
     for row in table:
-        standing = found[row.name]
+        standing = by_name[row.name]
         standing.tried = [run for run in runs if run.concerns(row)]
         if row.fault not in suspects:
             _add_evidence(standing)
@@ -166,7 +166,7 @@ def standings(runs: Sequence[PromiseRun], promised: Mapping[str, str], own: Mapp
         is_made = standing.promise.name in obstacles and not standing.promise.is_discovered
         return is_made or standing.state is not PromiseState.NOT_TESTED
 
-    return [*filter(applies, found.values())]
+    return [*filter(applies, by_name.values())]
 
 
 def times_tested(summary: Summary, promise: str, fault: str = ALL) -> int:
@@ -179,6 +179,7 @@ def times_tested(summary: Summary, promise: str, fault: str = ALL) -> int:
 
 
 def _add_breach(standing: Standing, breach: Breach) -> None:
+    """Record a breach under each fault that preceded it, and mark all faults of its run as doubtful."""
     if not any(other.run is breach.run for other in reversed(standing.breaches)):
         standing.breaches.append(breach)
     for fault in breach.earlier_faults or [NO_FAULT]:
@@ -188,6 +189,7 @@ def _add_breach(standing: Standing, breach: Breach) -> None:
 
 
 def _add_withdrawals(standing: Standing, runs: Sequence[PromiseRun]) -> None:
+    """Mark the faults under which the system withdraws the promise. An empty tuple withdraws the whole promise."""
     for run in runs:
         faults = (run.summary.withdrawn or {}).get(standing.promise.name)
         if faults == ():
@@ -216,7 +218,8 @@ def times_held(promise: Promise, run: PromiseRun) -> int:
     summary = run.summary
     if summary.verdict not in ("valid", "invalid") or (promise.is_about_faults and not run.faults):
         return 0
-    if (summary.withdrawn or {}).get(promise.name) == ():
+    is_withdrawn = (summary.withdrawn or {}).get(promise.name) == ()
+    if is_withdrawn:
         return 0
     # Any checker may be the one that sees a loss, so only a valid run is evidence of durability.
     if promise.fault and summary.verdict != "valid":
@@ -295,5 +298,5 @@ def promise_broken_by(anomaly: Anomaly, run: PromiseRun) -> Promise:
     if cluster.POWER in of_kind and cluster.POWER.fault not in run.faults:
         of_kind.remove(cluster.POWER)
 
-    own = Promise(name=f"other.{kind}", sentence=f'No run shows the anomaly "{kind}"', situation="")
-    return next(iter(named + of_checker + of_kind), own)
+    fallback = Promise(name=f"other.{kind}", sentence=f'No run shows the anomaly "{kind}"', situation="")
+    return next(iter(named + of_checker + of_kind), fallback)

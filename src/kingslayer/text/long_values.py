@@ -34,13 +34,15 @@ class Excerpts:
         """
         if len(text) <= chars_max:
             return text
-        place = max((_shared(text, other) for other in self._neighbours(text)), default=0)
-        if place < chars_max // 2:
-            place = self._mention(text)
-        if place < chars_max // 2:
+
+        focus = max((_shared(text, other) for other in self._neighbours(text)), default=0)
+        if focus < chars_max // 2:
+            focus = self._mention(text)
+        if focus < chars_max // 2:
             end = (chars_max - 1) // 2
             return f"{text[: chars_max - 1 - end]}…{text[-end:]}"
-        begin = _after_comma(text, min(place - chars_max // 2, len(text) - chars_max + 1))
+
+        begin = _after_comma(text, min(focus - chars_max // 2, len(text) - chars_max + 1))
         end = begin + chars_max - 1
         if end >= len(text):
             return f"…{text[begin:]}"
@@ -54,17 +56,17 @@ class Excerpts:
         return [*self._long[max(at - 1, 0) : at], *self._long[after : after + 1]]
 
     def _mention(self, text: str) -> int:
-        """Return where a text shows one of the short ones, or 0."""
+        """Return the offset at which a long text contains one of the short values; 0 if there is none."""
         for short in self._short[:_NEEDLES] if len(self._short) <= _NEEDLES else []:
-            inside = short.strip('"') if text.startswith('"') else short
-            found = re.search(rf"(?<![\d.]){re.escape(inside)}(?![\d.])", text) if len(inside) > 1 else None
-            if found:
-                return found.start()
+            needle = short.strip('"') if text.startswith('"') else short
+            match = re.search(rf"(?<![\d.]){re.escape(needle)}(?![\d.])", text) if len(needle) > 1 else None
+            if match:
+                return match.start()
         return 0
 
 
 def _shared(first: str, other: str) -> int:
-    """Return how many characters two texts have in common at their beginning."""
+    """Return the length of the common prefix of two texts, by binary search."""
     same = 0
     differs = min(len(first), len(other)) + 1
     while differs - same > 1:
@@ -77,6 +79,6 @@ def _shared(first: str, other: str) -> int:
 
 
 def _after_comma(text: str, begin: int) -> int:
-    """Return the begin of the next element of a list, if it is near. A part of a number would be a wrong number."""
+    """Move an offset behind the next comma if that is near, so that an excerpt does not begin inside a number."""
     comma = text.find(",", begin, begin + _NEAR_CHARS)
     return begin if comma < 0 else comma + 1
