@@ -29,6 +29,7 @@ class _Line:
         self._lock = threading.RLock()
 
     def show(self) -> None:
+        """Draw the current step after its elapsed time, or after the use of the time budget if there is one."""
         with self._lock:
             text, since_s = self.step
             if text:
@@ -46,11 +47,13 @@ class _Line:
 
 
 def _used(budget_s: float, since_s: float) -> str:
+    """Return a bar and a text such as `12 of 60 s` for the used part of a time budget."""
     used_s = time.monotonic() - since_s
     return f"{_bar(used_s / budget_s)} {used_s:.0f} of {budget_s:.0f} s"
 
 
 def _bar(share: float) -> str:
+    """Return a bar such as `[#####...............]`, filled to a share between 0 and 1."""
     return f"[{'#' * round(BAR_CHARS * min(1, share)):.<{BAR_CHARS}}]"
 
 

@@ -36,7 +36,9 @@ def _shell_word(word: str) -> str:
 
 
 def _as_bytes(char: str) -> str:
-    errors = "surrogateescape" if "\udc80" <= char <= "\udcff" else "surrogatepass"  # the first: a byte of sys.argv
+    """Return a hexadecimal escape for each UTF-8 byte of a character."""
+    is_undecoded_byte = "\udc80" <= char <= "\udcff"  # how sys.argv holds a byte that is not UTF-8
+    errors = "surrogateescape" if is_undecoded_byte else "surrogatepass"
     return "".join(f"\\x{byte:02x}" for byte in char.encode(errors=errors))
 
 

@@ -52,9 +52,9 @@ def margin_bytes() -> int:
 
 def masked_tail(text: str) -> str:
     """Mask a text whose beginning was cut off, perhaps inside a secret."""
-    rests = (spelling[start:] for spelling in _spellings for start in range(1, len(spelling)))
+    secret_suffixes = (spelling[start:] for spelling in _spellings for start in range(1, len(spelling)))
     text = masked(text).lstrip("\N{REPLACEMENT CHARACTER}")  # the cut may have split a character
-    length = max((len(rest) for rest in rests if text.startswith(rest)), default=0)
+    length = max((len(suffix) for suffix in secret_suffixes if text.startswith(suffix)), default=0)
     return "*" * length + text[length:]
 
 

@@ -104,23 +104,24 @@ def _refuse_large(file: BinaryIO, bytes_max: float) -> None:
     """Refuse a file that is too large, before anything of it is kept or parsed. A pipe cannot be measured."""
     if bytes_max == math.inf or not file.seekable():
         return
-    begin = file.tell()
-    packed = file.seek(0, os.SEEK_END) - begin
-    size = packed
-    file.seek(begin)
+    start = file.tell()
+    stored_size = file.seek(0, os.SEEK_END) - start
+    size = stored_size
+    file.seek(start)
     if size <= bytes_max and file.read(_HEAD_BYTES).startswith((*_COMPRESSED,)):
-        file.seek(begin)
+        file.seek(start)
         with _unpacked(file) as unpacked:
             size = 0
             while size <= bytes_max and (chunk := unpacked.read(_COUNTED_BYTES)):
                 size += len(chunk)
-                if size > _SAMPLE_BYTES and 2 * size * packed < bytes_max * (file.tell() - begin):
-                    break  # at this ratio it is far below the limit, and the reader counts again
+                # The projected total is size * stored_size / (stored bytes read so far).
+                if size > _SAMPLE_BYTES and 2 * size * stored_size < bytes_max * (file.tell() - start):
+                    break  # the projection is below half the limit, and the reader checks the limit again
                 if not chunk.strip(b"\0"):
-                    break  # the reader has a better message for this
+                    break  # the reader has a better message for zero bytes
     if size > bytes_max:
         raise _too_large(bytes_max)
-    file.seek(begin)
+    file.seek(start)
 
 
 def _too_large(bytes_max: float) -> _Refused:
@@ -128,31 +129,35 @@ def _too_large(bytes_max: float) -> _Refused:
 
 
 def _pieces(raw: BinaryIO, bytes_max: float) -> Iterator[str]:
+    """Decompress and decode an open file, and yield its text in pieces of whole lines."""
     with _unpacked(raw) as file:
         chunk = file.read(_CHUNK_BYTES)
         _refuse_binary(chunk)
-        decoder = codecs.getincrementaldecoder(_wide_encoding(chunk[:_HEAD_BYTES]) or "utf-8")("backslashreplace")
+        encoding = _wide_encoding(chunk[:_HEAD_BYTES]) or "utf-8"
+        decoder = codecs.getincrementaldecoder(encoding)("backslashreplace")
         newlines = io.IncrementalNewlineDecoder(decoder, translate=True)
-        rest = ""
+        partial_line = ""
         size = 0
         while chunk:
             if (size := size + len(chunk)) > bytes_max:
                 raise _too_large(bytes_max)
-            lines, end, rest = (rest + newlines.decode(chunk).replace("\ufeff", "")).rpartition("\n")
-            if max(len(rest), lines.find("\n") if "\n" in lines else len(lines)) > EVENT_BYTES_MAX:
+            text = partial_line + newlines.decode(chunk).replace("\ufeff", "")
+            lines, newline, partial_line = text.rpartition("\n")
+            first_line_chars = lines.find("\n") if "\n" in lines else len(lines)
+            if max(len(partial_line), first_line_chars) > EVENT_BYTES_MAX:
                 raise _Refused(f"a line is longer than the limit of {size_in_words(EVENT_BYTES_MAX)}", _LIMITS)
-            if end:
-                yield lines + end
+            if newline:
+                yield lines + newline
             chunk = file.read(_CHUNK_BYTES)
-        yield rest + newlines.decode(b"", final=True)
+        yield partial_line + newlines.decode(b"", final=True)
 
 
 @contextlib.contextmanager
 def _unpacked(raw: Any) -> Iterator[BinaryIO]:
-    """Yield a file that decompresses an open one, if that is compressed."""
+    """Yield a reader of an open file, which decompresses the file if it is compressed."""
     file = raw if hasattr(raw, "peek") else io.BufferedReader(raw)
     head = file.peek(_HEAD_BYTES)
-    if not (name := next((name for begin, name in _COMPRESSED.items() if head.startswith(begin)), "")):
+    if not (name := next((name for magic, name in _COMPRESSED.items() if head.startswith(magic)), "")):
         yield file
         return
     module = import_module(name)
@@ -199,24 +204,24 @@ def _opened(path: Path) -> Iterator[BinaryIO]:
 def _at_most(file: BinaryIO, bytes_max: int) -> bytes:
     """Return the content of an open file. A regular file is read in one piece, which saves a copy."""
     try:
-        size = os.fstat(file.fileno()).st_size
+        known_size = os.fstat(file.fileno()).st_size
     except io.UnsupportedOperation:
-        size = 0
+        known_size = 0
     chunks: list[bytes] = []
-    total = 0
-    unbroken = 0
-    while max(size, total) <= bytes_max:
-        if not (chunk := file.read(max(size - total, _CHUNK_BYTES))):
+    bytes_read = 0
+    line_bytes = 0
+    while max(known_size, bytes_read) <= bytes_max:
+        if not (chunk := file.read(max(known_size - bytes_read, _CHUNK_BYTES))):
             return b"".join(chunks)
         chunks.append(chunk)
-        total += len(chunk)
-        if not total % _CHUNK_BYTES and chunk.count(0) == len(chunk):  # such as /dev/zero, or a compressed hole
+        bytes_read += len(chunk)
+        if not bytes_read % _CHUNK_BYTES and chunk.count(0) == len(chunk):  # such as /dev/zero, or a compressed hole
             raise _Refused(
                 f"this is not a text file: it contains {size_in_words(len(chunk))} of zero bytes",
                 "is this the right file?",
             )
-        unbroken = 0 if size or any(mark in chunk for mark in _BREAKS) else unbroken + len(chunk)
-        if unbroken > EVENT_BYTES_MAX:  # a stream that may never end
+        line_bytes = 0 if known_size or any(mark in chunk for mark in _BREAKS) else line_bytes + len(chunk)
+        if line_bytes > EVENT_BYTES_MAX:  # a stream that may never end
             raise _Refused(f"a line is longer than the limit of {size_in_words(EVENT_BYTES_MAX)}", _LIMITS)
     raise _too_large(bytes_max)
 
@@ -231,15 +236,16 @@ def _decompressed(data: bytes, bytes_max: int) -> bytes:
 
 
 def _refuse_binary(data: bytes) -> None:
-    for begin, what in _NOT_TEXT.items():
-        if data.startswith(begin):
-            kind, _, hint = what.partition(": ")
+    for magic, kind_and_hint in _NOT_TEXT.items():
+        if data.startswith(magic):
+            kind, _, hint = kind_and_hint.partition(": ")
             raise _Refused(f"this is not a text file; it is {kind}", hint)
     if data[257:263] in (b"ustar\0", b"ustar "):
         raise _Refused("this is not a text file; it is a tar archive", "unpack it first")
 
 
 def _as_utf8(data: bytes) -> bytes:
+    """Return text as UTF-8 without byte-order marks. If it has no line feed, carriage returns become line feeds."""
     if encoding := _wide_encoding(data[:_HEAD_BYTES]):
         try:
             data = data.decode(encoding).encode()

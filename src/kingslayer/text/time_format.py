@@ -22,7 +22,8 @@ class TimeUnit(NamedTuple):
     @classmethod
     def of(cls, latest_ns: int) -> TimeUnit:
         """Return the unit for a history that ends at a time."""
-        return cls(*next((unit for unit in _UNITS if latest_ns * _SHORT >= unit[1]), _UNITS[0]))
+        small_enough_units = (unit for unit in _UNITS if latest_ns * _SHORT >= unit[1])
+        return cls(*next(small_enough_units, _UNITS[0]))
 
     def texts(self, *times_ns: int) -> list[str]:
         """Write times with as few decimals as are needed to tell them apart, and to tell them from zero.
@@ -31,8 +32,8 @@ class TimeUnit(NamedTuple):
         """
         if not self.unit:
             return [""] * len(times_ns)
-        most = len(str(self.unit_ns)) - 1
-        for decimals in (*(digits for digits in (2, 3, 6) if digits < most), most):
+        decimals_max = len(str(self.unit_ns)) - 1
+        for decimals in (*(digits for digits in (2, 3, 6) if digits < decimals_max), decimals_max):
             texts = [f"{time / self.unit_ns:.{decimals}f} {self.unit}" for time in (0, *times_ns)]
             if len(set(texts)) == len({0, *times_ns}):
                 break
