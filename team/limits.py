@@ -97,6 +97,8 @@ def as_json(what: str, value: Any, bytes_max: int) -> Any:
             "put the long content into a file, and give the file's path instead",
         )
     plain = msgspec.json.decode(text)
+
+    # Descend one level of nesting at a time, until no values are left.
     level = [plain]
     for _ in range(LEVELS_MAX + 1):
         parts = (

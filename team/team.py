@@ -107,6 +107,7 @@ class Team:
         self.me = name or f"{socket.gethostname()[:50]}-{secrets.token_hex(3)}"
         self.project = project
         self._now_s = now_s
+
         self._calls = {facet: FacetClients(facets[facet], where, background) for facet in FACETS}
         leases = self._calls["leases"]
         store = Store(self._calls["keyspace"], project)
@@ -115,6 +116,7 @@ class Team:
         self._records = records
         cards = CardIndex(store, time.time if now_s is belief.now_s else now_s)
         self._cards = cards
+
         self._elections = TeamElections(leases, records, now_s)
         self._leaderships = Leaderships(self._elections, store, leads)
         old = OldTasks(self.me, self._calls["tasks"], records, cards) if project == DEFAULT_PROJECT else None
@@ -127,7 +129,7 @@ class Team:
         self._backups = Backups(project, self._board, cards, records, self._elections, self._values)
 
     def _backups_of(self, project: str) -> Backups:
-        """Return the access to the data of any project of the service, through this agent's connections."""
+        """Return the Backups of any project of the service, on this agent's connections."""
         if project == self.project:
             return self._backups
         records = ProjectRecords(self._calls["register"], project)
@@ -226,8 +228,8 @@ class Team:
             counts, _ = await self._board.busy()
             if not counts["ready"] and not counts["claimed"]:
                 tasks = await self.tasks()  # not read at one moment, so they must agree with the counts around them
-                is_still = counts == Counter(task.state for task in tasks) == (await self._board.busy())[0]
-                if is_still and len(blocked(tasks)) == counts["waiting"]:
+                is_consistent = counts == Counter(task.state for task in tasks) == (await self._board.busy())[0]
+                if is_consistent and len(blocked(tasks)) == counts["waiting"]:
                     return tasks
             await asyncio.sleep(_WAIT_POLL_S)
 
@@ -455,8 +457,8 @@ class Team:
     async def projects(self) -> dict[str, Mapping[str, int]]:
         """Return the projects of the service that have data, each with its number of tasks in each state."""
         names = {*await projects_in(self._calls["keyspace"])}
-        first = self._backups_of(DEFAULT_PROJECT)  # release 0.1 wrote only records
-        if await first.records.read(COUNT, int) or await first.elections.all():
+        default_project = self._backups_of(DEFAULT_PROJECT)  # release 0.1 wrote only records
+        if await default_project.records.read(COUNT, int) or await default_project.elections.all():
             names.add(DEFAULT_PROJECT)
         return {name: (await self._backups_of(name).board.busy())[0] for name in sorted(names)}
 
@@ -466,8 +468,11 @@ class Team:
         agents, _ = await self._roster.look()
         queue = await self._claimer.queue()
         counts, claimed = await self._board.busy()
-        first = {ticket.needs: ticket.id for ticket, _ in reversed(queue.ready) if ticket.needs}
-        needs = {task: needs for needs, task in reversed(first.items())}
+
+        # In reverse order, the first ticket of each set of needs overwrites the later ones.
+        next_task_by_needs = {ticket.needs: ticket.id for ticket, _ in reversed(queue.ready) if ticket.needs}
+        needs = {task: needs for needs, task in reversed(next_task_by_needs.items())}
+
         leaders = await self._elections.all()
         holds = await self.held_files()
         health = None

@@ -58,7 +58,7 @@ LISTED_MAX: Final = 10
 
 
 def on_team(address: str, use: Callable[[Team], Coroutine[Any, Any, T]], project: str = "", name: str = "") -> T:
-    """Do something with a team, and return the result. Commands that it runs find the same team, wherever they go."""
+    """Connect to a team, and return `use(team)`. Child processes inherit the team's address and project."""
 
     async def joined() -> T:
         place = places.find(address, project)
@@ -112,21 +112,24 @@ async def work(
     if results:
         _tell(f"{results.count(True)} of {len(results)} tries succeeded")
     if not (once and results):
-        await _tell_the_rest(team, can, has_worked=bool(results))
+        await _explain_remaining_tasks(team, can, has_worked=bool(results))
     return 0 if all(results) else 1
 
 
-async def _tell_the_rest(team: Team, can: Sequence[str], *, has_worked: bool) -> None:
+async def _explain_remaining_tasks(team: Team, can: Sequence[str], *, has_worked: bool) -> None:
+    """Print why this agent leaves tasks undone: it lacks a capability, others have them, or they wait for tasks."""
     status = await team.summary()
     if not has_worked:
-        needed = {need for needs in status.needs.values() for need in needs} - {*can}
-        led = {need for need in needed if need.startswith((LEADER, SUBTREE))}
+        lacking = {need for needs in status.needs.values() for need in needs} - {*can}
+        reserved = {need for need in lacking if need.startswith((LEADER, SUBTREE))}
         hint = (
-            f". Other tasks need an agent that can {', '.join(sorted(needed - led))}: see --can" if needed - led else ""
+            f". Other tasks need an agent that can {', '.join(sorted(lacking - reserved))}: see --can"
+            if lacking - reserved
+            else ""
         )
-        if led:
+        if reserved:
             hint += (
-                f". Other tasks are reserved for {', '.join(sorted(led))}: "
+                f". Other tasks are reserved for {', '.join(sorted(reserved))}: "
                 "to do them, run `work` under `kingslayer team lead`"
             )
         _tell(f"there is no task for this agent{hint}")
@@ -167,18 +170,18 @@ async def _do(task: ClaimedTask, command: Sequence[str], agent: str) -> bool | N
         return False
     code, output, stdout = running.result()
     if code == NOT_NOW:
-        is_counted = await task.postpone(text=output)
+        is_accepted = await task.postpone(text=output)
     else:
         task.result = stdout or None
-        is_counted = await (task.fail(output or f"exit code {code}") if code else task.complete())
-    how = f"failed with exit code {code}" if code else "completed"
-    how = f"not now; it pauses for {task.pause_s:.0f} s" if task.is_postponed else how
+        is_accepted = await (task.fail(output or f"exit code {code}") if code else task.complete())
+    outcome = f"failed with exit code {code}" if code else "completed"
+    outcome = f"not now; it pauses for {task.pause_s:.0f} s" if task.is_postponed else outcome
     _tell(
-        f"{task.id}: {how}"
-        if is_counted
+        f"{task.id}: {outcome}"
+        if is_accepted
         else f"{task.id}: the command's outcome does not count, because {task.lost_to}"
     )
-    return None if task.is_postponed else is_counted and not code
+    return None if task.is_postponed else is_accepted and not code
 
 
 def _word(word: str, text: str) -> str:
@@ -216,6 +219,7 @@ async def lead(
                     code = await _run_leader(name, command, leadership, team.me)
                     if leadership.key.has_time() and not (code and respawn):
                         return code
+                    # The command failed by itself, unless it was stopped because the lease was running out.
                     failed = leadership.key.has_time()
                     if failed:
                         if time.monotonic() - began_s >= SETTLED_S:
@@ -243,10 +247,11 @@ async def lead(
     finally:
         for job in background:
             job.cancel()
-        await _copied(team, name)
+        await _update_state_file(team, name)
 
 
 async def _run_leader(name: str, command: Sequence[str], leadership: Leading, agent: str) -> int:
+    """Run the leader's command, at most until the lease ends, and return its exit code."""
     variables = {LEADS: name, EPOCH: str(leadership.epoch), "KINGSLAYER_NOTES": leadership.notes, AGENT: agent}
     variables[places.LEADS_IN] = places.find().label
     key = leadership.key
@@ -291,19 +296,20 @@ async def _copy_state(team: Team, name: str) -> None:
     """Keep a copy of the election's state in a file, for people. No program reads it."""
     last = None
     while True:
-        last = await _copied(team, name, last)
+        last = await _update_state_file(team, name, last)
         await asyncio.sleep(WATCH_S)
 
 
-async def _copied(team: Team, name: str, last: LeaderState | None = None) -> LeaderState | None:
+async def _update_state_file(team: Team, name: str, last: LeaderState | None = None) -> LeaderState | None:
+    """Write the election's state to its file if it differs from `last`. Return the state, or `last` on an error."""
     with suppress(UnreachableError, OSError, TimeoutError):
         async with asyncio.timeout(WATCH_S):
-            now = await team.leader(name)
-        if now != last:
+            state = await team.leader(name)
+        if state != last:
             places.write_private(
-                leader_file(name, team.project), msgspec.json.format(msgspec.json.encode(now).decode())
+                leader_file(name, team.project), msgspec.json.format(msgspec.json.encode(state).decode())
             )
-        return now
+        return state
     return last
 
 
@@ -323,6 +329,7 @@ async def vote(team: Team, name: str, candidate: str) -> None:
 
 
 async def _tell_outcome(team: Team, name: str) -> None:
+    """Wait a limited time for the election to be decided, and print who leads."""
     state = await team.leader(name)
     with suppress(TimeoutError):
         async with asyncio.timeout(max(DECIDED_S, 2 * (state.lease_s or 0))):

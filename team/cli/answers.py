@@ -47,22 +47,24 @@ async def status(team: Team, *, as_json: bool, is_brief: bool = False) -> None:
 
 async def watch(team: Team) -> None:
     """Repaint the status. While the service does not answer, say how old the last answer is, and name no leader."""
-    found = await team.summary()
+    summary = await team.summary()
     problem = ""
     while True:
         click.clear()
-        say("\n".join([*filter(None, [problem]), *map(one_line, status_lines(found))]))
+        say("\n".join([*filter(None, [problem]), *map(one_line, status_lines(summary))]))
         await asyncio.sleep(WATCH_S)
         try:
-            found = await team.summary()
+            summary = await team.summary()
             problem = ""
         except UnreachableError as error:
             try:
                 nodes = await team.health()
             except UnreachableError:
                 nodes = None
-            found = msgspec.structs.replace(found, leaders=(), health=nodes)
-            problem = f"{one_line(error.message)}\nThe tasks and agents are as of {time.time() - found.at_s:.0f} s ago:"
+            summary = msgspec.structs.replace(summary, leaders=(), health=nodes)
+            problem = (
+                f"{one_line(error.message)}\nThe tasks and agents are as of {time.time() - summary.at_s:.0f} s ago:"
+            )
 
 
 async def health(team: Team, *, as_json: bool) -> int:
@@ -73,18 +75,18 @@ async def health(team: Team, *, as_json: bool) -> int:
 
 
 async def add(team: Team, texts: Sequence[str], constraints: Mapping[str, Any], *, each: bool) -> None:
-    """Add tasks, and print their ids. An id for a list gets a checksum of each item, so the list can grow."""
+    """Add tasks, and print their ids. With `each`, a given id gets a hash of each text, so the list can grow."""
     for text in texts:
-        name = constraints["id"]
-        name = f"{name}-{hashlib.sha256(text.encode()).hexdigest()[:6]}" if name and each else name
-        say(await team.add(text, **{**constraints, "id": name}))
+        task_id = constraints["id"]
+        task_id = f"{task_id}-{hashlib.sha256(text.encode()).hexdigest()[:6]}" if task_id and each else task_id
+        say(await team.add(text, **{**constraints, "id": task_id}))
 
 
 async def tasks(team: Team, states: Sequence[str], *, as_json: bool) -> None:
     """Print all tasks, or those in some states."""
-    found = await team.tasks()
-    chosen = [task for task in found if not states or task.state in states]
-    _print(chosen, task_lines(found, time.time(), states), as_json=as_json)
+    all_tasks = await team.tasks()
+    chosen = [task for task in all_tasks if not states or task.state in states]
+    _print(chosen, task_lines(all_tasks, time.time(), states), as_json=as_json)
 
 
 async def show(team: Team, name: str, *, only_result: bool, as_json: bool) -> None:
@@ -115,8 +117,8 @@ async def claim(team: Team, name: str, victim: str, can: Sequence[str], for_s: f
 
 async def edit(team: Team, name: str, text: str | None, file: Path | None, changes: Mapping[str, Any]) -> None:
     """Change a task, and print its state. If its dependencies have changed, print all of them."""
-    (new,) = (None,) if text is None and file is None else task_texts.read(text, file, each=False)
-    await team.edit(name, new, **changes)
+    (new_text,) = (None,) if text is None and file is None else task_texts.read(text, file, each=False)
+    await team.edit(name, new_text, **changes)
     task = await team.task(name)
     if task.after and (changes.get("after") or changes.get("drop_after")):
         say(one_line(f"{task.id} is {task.state}, after {', '.join(task.after)}"))
@@ -131,15 +133,15 @@ async def wait(team: Team, timeout_s: float | None) -> int:
         raise UsageError(f"the project {team.project} has no tasks", "`kingslayer team projects` lists all projects")
     try:
         async with asyncio.timeout(timeout_s):
-            found = await _outcome(team)
+            all_tasks = await _outcome(team)
     except TimeoutError:
         _print(None, [f"not finished after {timeout_s:g} s", *status_lines(await team.summary())], as_json=False)
         return 3
-    stuck = blocked(found)
-    causes = {*stuck.values(), *(task.id for task in found if task.state == "failed")}
-    say(f"{'stuck' if causes else 'finished'}: {counted(Counter(task.state for task in found))}")
+    stuck = blocked(all_tasks)
+    causes = {*stuck.values(), *(task.id for task in all_tasks if task.state == "failed")}
+    say(f"{'stuck' if causes else 'finished'}: {counted(Counter(task.state for task in all_tasks))}")
     if causes:
-        shown = [task for task in found if task.id in causes or task.id in stuck]
+        shown = [task for task in all_tasks if task.id in causes or task.id in stuck]
         _print(None, task_lines(shown, time.time()), as_json=False)
     return 1 if causes else 0
 
@@ -159,16 +161,16 @@ async def _outcome(team: Team) -> list[TaskInfo]:
 
 async def projects(team: Team, *, as_json: bool) -> None:
     """Print the projects of the service, with their numbers of tasks."""
-    found = await team.projects()
-    width = max(map(len, found), default=0)
-    lines = [f"{name:<{width}}  {counted(counts) or 'no tasks'}" for name, counts in found.items()]
-    _print(found, lines or ["no projects"], as_json=as_json)
+    counts_by_project = await team.projects()
+    width = max(map(len, counts_by_project), default=0)
+    lines = [f"{name:<{width}}  {counted(counts) or 'no tasks'}" for name, counts in counts_by_project.items()]
+    _print(counts_by_project, lines or ["no projects"], as_json=as_json)
 
 
 async def done(team: Team, name: str, result: str | None, file: Path | None, *, by_hand: bool = False) -> None:
     """Complete a task. A result that is too large is refused, and the task stays as it is."""
     text = None if result is None and file is None else task_texts.given(result, file)
-    as_json("a result", text, RESULT_BYTES_MAX)
+    as_json("a result", text, RESULT_BYTES_MAX)  # only checks the size
     if by_hand:
         await stopped(team, name, team.complete(name, text), "completed")
         return

@@ -143,9 +143,11 @@ def hold(pattern: str, lease_s: float, only_tries: bool, wait_s: float, command:
     from kingslayer.team.cli import actions
     from kingslayer.team.commands import commands
 
-    more = max(0, len(command) - (click.get_current_context().meta[_WORDS] or len(command)))
-    patterns = (pattern, *command[:more])
-    command = command[more:]
+    # click passes every pattern after the first as a word of the command.
+    command_length = click.get_current_context().meta[_WORDS] or len(command)
+    command_start = max(0, len(command) - command_length)
+    patterns = (pattern, *command[:command_start])
+    command = command[command_start:]
     commands.require(command)
     wait_s = 0 if only_tries else wait_s
     return with_team(lambda team: actions.hold(team, patterns, lease_s, command, wait_s), is_helper=True)

@@ -28,6 +28,7 @@ def _remember(context: click.Context, parameter: click.Parameter, text: str) -> 
 
 
 def _shared(*names: str, metavar: str, text: str) -> Callable[[F], F]:
+    """Return an option that commands read with `given`, and do not receive as a parameter."""
     return click.option(*names, default="", metavar=metavar, expose_value=False, callback=_remember, help=text)
 
 
@@ -73,19 +74,19 @@ class TakesText(click.Command):
         """Move the arguments behind `--`, and let click do the rest."""
         options = [param for param in self.get_params(ctx) if isinstance(param, click.Option)]
         with_value = {name for option in options if not option.is_flag for name in option.opts}
-        named: list[str] = []
-        texts: list[str] = []
+        option_words: list[str] = []
+        arguments: list[str] = []
         words = iter(args)
         for word in words:
             if word == "--":
-                texts += words
+                arguments += words
             elif word in with_value:
                 if (value := next(words, None)) is None:
                     return super().parse_args(ctx, [word])  # click says what is missing
-                named += [word, value]
+                option_words += [word, value]
             else:
-                (named if _OPTION.fullmatch(word) else texts).append(word)
-        return super().parse_args(ctx, [*named, "--", *texts] if texts else named)
+                (option_words if _OPTION.fullmatch(word) else arguments).append(word)
+        return super().parse_args(ctx, [*option_words, "--", *arguments] if arguments else option_words)
 
 
 def given(option: str) -> str:

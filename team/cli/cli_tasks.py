@@ -288,10 +288,11 @@ def prune(older_than: float, failed: bool) -> None:
     say(f"Removed {len(removed):,} {'task' if len(removed) == 1 else 'tasks'}")
 
 
-def _end(task: str, how: Any) -> None:
+def _end(task: str, action: Any) -> None:
+    """Apply `action` to a task that this agent claimed in an earlier command, and print the task's state."""
     from kingslayer.team.cli import answers
 
-    with_team(lambda team: answers.end(team, task, how), is_recurring=True)
+    with_team(lambda team: answers.end(team, task, action), is_recurring=True)
 
 
 def require_ordinary(can: tuple[str, ...]) -> None:

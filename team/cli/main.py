@@ -34,7 +34,7 @@ def _ip(_: click.Context, __: click.Parameter, text: str) -> str:
 
 class _Group(click.Group):
     def invoke(self, ctx: click.Context) -> Any:
-        """Run a command. Its errors name files, patterns and agents, and none of these may begin a line."""
+        """Run a command. Put each error on one line, so that no name of a file, pattern or agent can begin a line."""
         from kingslayer.api.errors import HarnessError
 
         try:

@@ -23,20 +23,22 @@ def size(value: object) -> int:
 def beginning(text: str, bytes_max: int = PAGE_BYTES) -> str:
     """Return as much of a text as fits."""
     text = text[:bytes_max]
-    while text and (found := size(text)) > bytes_max:
-        text = text[: len(text) * bytes_max // found]
+    while text and (json_bytes := size(text)) > bytes_max:
+        text = text[: len(text) * bytes_max // json_bytes]
     return text
 
 
 def shared(values: Mapping[K, Any], bytes_max: int = PAGE_BYTES) -> tuple[dict[K, Any], dict[K, int]]:
-    """Divide a page among values. One that exceeds its share becomes the beginning of its text.
+    """Divide a page among values. A value that exceeds its share is converted to text and truncated.
 
     Returns:
         The values; and for each that was cut, the offset at which its text goes on.
     """
     fitted = dict(values)
     offsets = {}
-    for done, key in enumerate(sorted(values, key=lambda key: size(values[key]))):
+    # What a small value leaves of its share goes to the larger values.
+    smallest_first = sorted(values, key=lambda key: size(values[key]))
+    for done, key in enumerate(smallest_first):
         if size(values[key]) > (share := bytes_max // (len(values) - done)):
             fitted[key] = beginning(text_of(values[key]), share)
             offsets[key] = len(fitted[key])

@@ -125,10 +125,10 @@ class Tools:
             raise UsageError(
                 "`offset` can be used only together with `part`", f"set `part` to one of {', '.join(_PARTS)}"
             )
-        rest = brief({name: value for name, value in task.items() if name not in _PARTS and name != "after"})
-        rest |= {"after": task["after"]} if "after" in task else {}
-        parts, offsets = shared({(id, name): task[name] for name in _PARTS if name in task}, _room(rest))
-        return rest | {name: value for (_, name), value in parts.items()} | _more(offsets)
+        metadata = brief({name: value for name, value in task.items() if name not in _PARTS and name != "after"})
+        metadata |= {"after": task["after"]} if "after" in task else {}
+        parts, offsets = shared({(id, name): task[name] for name in _PARTS if name in task}, _room(metadata))
+        return metadata | {name: value for (_, name), value in parts.items()} | _more(offsets)
 
     async def claim_task(self, id: str = "") -> dict[str, Any]:  # noqa: A002
         """Claim the next task, or this one. `inputs` has the results of the tasks that it has waited for."""
@@ -139,16 +139,23 @@ class Tools:
         if claimed is None:
             return {"id": None, "message": "there is no task for this agent now"}
         self._tasks[claimed.id] = claimed
+
         results = {}
         for name in claimed.after:
             with suppress(UsageError):  # it was pruned
                 results[name, "result"] = (await self._team.task(name)).result
+
+        # The payload may take three quarters of the free space, and the inputs share what it leaves.
         room = _room([claimed.after, _more(dict.fromkeys(results, 0))])
-        own, offsets = shared({(claimed.id, "payload"): claimed.payload}, room * 3 // 4)
-        payload = own[claimed.id, "payload"]
-        inputs, further = shared(results, room - size(payload))
+        fitted_payload, payload_offsets = shared({(claimed.id, "payload"): claimed.payload}, room * 3 // 4)
+        payload = fitted_payload[claimed.id, "payload"]
+        inputs, input_offsets = shared(results, room - size(payload))
         answer = {"id": claimed.id, "payload": payload, "type": claimed.type}
-        return answer | {"inputs": {name: value for (name, _), value in inputs.items()}} | _more(offsets | further)
+        return (
+            answer
+            | {"inputs": {name: value for (name, _), value in inputs.items()}}
+            | _more(payload_offsets | input_offsets)
+        )
 
     async def complete_task(self, id: str, result: str = "", force: bool = False) -> dict[str, Any]:  # noqa: A002
         """Complete a task that you have claimed, or with `force` any task. Later tasks can read the result."""
@@ -204,9 +211,8 @@ class Tools:
         rows = [(name, brief(row)) for name in _LISTS for row in status[name]]
         shown = page(rows[offset:])
         lists = {name: [row for kind, row in shown if kind == name] for name in _LISTS}
-        return {"you": self._team.me, **brief(status | dict.fromkeys(_LISTS)), **lists} | _next(
-            offset + len(shown), len(rows)
-        )
+        without_lists = brief(status | dict.fromkeys(_LISTS))
+        return {"you": self._team.me, **without_lists, **lists} | _next(offset + len(shown), len(rows))
 
     async def warning(self) -> str:
         """Return what the agent has not been told yet about its holds; "" if all are in force."""
@@ -230,7 +236,7 @@ class Tools:
         await asyncio.gather(*tasks, *map(_release, self._holds))
 
     async def _check_holds(self) -> list[str]:
-        """Drop the holds that are lost, and return the patterns of those of which nobody knows.
+        """Drop the holds that are lost, and return the patterns of the holds that the service did not confirm.
 
         A key is never created twice. So if it still exists after an outage, nobody else has held its files.
         """
@@ -250,20 +256,21 @@ class Tools:
             raise UsageError(f"you have not claimed the task {name}", "call claim_task first")
         return self._tasks[name]
 
-    async def _ended(self, task: ClaimedTask, ending: Awaitable[bool]) -> dict[str, Any]:
-        counts = await ending
+    async def _ended(self, task: ClaimedTask, report: Awaitable[bool]) -> dict[str, Any]:
+        """Send the report that ends a claim, and return the task's state. Raise UsageError if it is not accepted."""
+        is_accepted = await report
         self._tasks.pop(task.id, None)
-        if not counts:
+        if not is_accepted:
             raise UsageError(f"the outcome that you reported for the task {task.id} was not accepted: {task.lost_to}")
         return await self._state(task.id)
 
     async def _taken_away(self, name: str, change: Awaitable[None]) -> dict[str, Any]:
         """Make a change that ends any claim of a task. If the claim is this agent's own, nobody has to wait for it."""
-        own = self._tasks.get(name)
+        own_claim = self._tasks.get(name)
         await change
-        if own:
+        if own_claim:
             self._tasks.pop(name, None)
-            await own.give_back("")
+            await own_claim.give_back("")
         return await self._state(name)
 
     async def _state(self, name: str) -> dict[str, Any]:
@@ -271,7 +278,7 @@ class Tools:
 
 
 async def _release(hold: _Hold) -> None:
-    with suppress(LeaseLostError):  # _check_holds knows better
+    with suppress(LeaseLostError):  # _check_holds decides whether a hold was lost
         await hold.block.leave()
 
 
@@ -282,7 +289,7 @@ def _require_at_least(least: int, **numbers: int) -> None:
 
 
 def _room(used: object) -> int:
-    """Return how much of a page is left beside something."""
+    """Return how many bytes of a page are left beside `used`: at least a quarter of a page."""
     return max(PAGE_BYTES - size(used), PAGE_BYTES // 4)
 
 
@@ -341,7 +348,7 @@ async def serve(team: Team, can: Sequence[str]) -> None:
 
 
 def _with_warnings(tool: Callable[..., Awaitable[Any]], tools: Tools) -> Callable[..., Awaitable[Any]]:
-    """Let the model read the team's errors, and with any answer what has happened to its holds."""
+    """Wrap a tool, so that the model sees the team's errors, and every answer warns of lost or unconfirmed holds."""
 
     @wraps(tool)
     async def called(**arguments: Any) -> Any:

@@ -73,30 +73,35 @@ def items(markdown: str) -> list[str]:
 
     An item is not a task if it is quoted, is indented as code, or lacks the space after its bullet. A warning says so.
     """
-    found: list[tuple[bool, str, list[str]]] = []
+    parsed_items: list[tuple[bool, str, list[str]]] = []  # is ticked, first line, further lines
     depth: int | None = None  # of the open item's marker
-    follows_gap = False
+    follows_blank_line = False
     for number, line, is_code in _lines(markdown):
         indent = len(line) - len(line.lstrip())
         is_prose = not is_code and not _RULE.fullmatch(line)
         item = _ITEM.fullmatch(line) if is_prose else None
-        starts_block = follows_gap or item or line.startswith("#")
+        starts_block = follows_blank_line or item or line.startswith("#")
         continues_paragraph = is_prose and not starts_block
         if not is_code and _NO_SPACE.match(line):
             say(f"warning: line {number} does not start a task, because no space follows its bullet", err=True)
         is_in_open_item = depth is not None and (not line.strip() or indent > depth + 1 or continues_paragraph)
         if is_in_open_item:
-            found[-1][2].append(line)
+            open_item_lines = parsed_items[-1][2]
+            open_item_lines.append(line)
         elif item and indent < 4:
             depth = indent
-            found.append((bool(item[1] or item[2]), item[3], []))
+            has_tick = bool(item[1] or item[2])
+            first_line = item[3]
+            parsed_items.append((has_tick, first_line, []))
         else:
             depth = None
             if is_prose and _ITEM.fullmatch(line.lstrip("> ")):
                 say(f"warning: line {number} is not a task, because it is quoted or indented as code", err=True)
-        follows_gap = not line.strip()
+        follows_blank_line = not line.strip()
     texts = (
-        f"{first}\n{textwrap.dedent(chr(10).join(rest))}".strip() for is_ticked, first, rest in found if not is_ticked
+        f"{first}\n{textwrap.dedent(chr(10).join(rest))}".strip()
+        for is_ticked, first, rest in parsed_items
+        if not is_ticked
     )
     return [text for text in texts if text]
 
@@ -109,28 +114,33 @@ def _lines(markdown: str) -> Iterator[tuple[int, str, bool]]:
     """
     text = _INDENT.sub(lambda gap: " " * len(re.sub(f"[{_INVISIBLE}]", "", gap[0])), markdown.expandtabs(4))
     lines = enumerate(textwrap.dedent(text).splitlines(), 1)
-    skipped = head[0].count("\n") if (head := _FRONT_MATTER.match(text)) else 0
-    fence = ""
-    fence_number = 0
-    for number, whole in lines:
-        if number <= skipped:
+    front_matter_lines = head[0].count("\n") if (head := _FRONT_MATTER.match(text)) else 0
+    open_fence = ""
+    opened_in_line = 0
+    for number, raw_line in lines:
+        if number <= front_matter_lines:
             continue
-        line = whole
-        while not fence and (start := _COMMENT.match(line)):
-            rest: str | None = line
-            while rest is not None and "-->" not in rest:
-                _, rest = next(lines, (0, None))
-            if rest is None:
+
+        # Remove leading comments. A comment of several lines consumes them from `lines`.
+        line = raw_line
+        while not open_fence and (before_comment := _COMMENT.match(line)):
+            comment_line: str | None = line
+            while comment_line is not None and "-->" not in comment_line:
+                _, comment_line = next(lines, (0, None))
+            if comment_line is None:
                 raise UsageError(f"the comment in line {number} is never closed", "close it with -->")
-            line = start[0] + rest.partition("-->")[2].lstrip()
-        item = None if fence else _ITEM.fullmatch(line)
-        mark = _FENCE.match(item[3] if item else line)
-        if line.strip() or line == whole:
-            yield number, line, bool(fence or (mark and not item))
-        if mark and not fence:
-            fence = mark[1]
-            fence_number = number
-        elif mark and mark[1].startswith(fence) and line.strip() == mark[1]:
-            fence = ""
-    if fence:
-        raise UsageError(f"the code block in line {fence_number} is never closed", f"close it with {fence}")
+            line = before_comment[0] + comment_line.partition("-->")[2].lstrip()
+
+        item = None if open_fence else _ITEM.fullmatch(line)
+        fence = _FENCE.match(item[3] if item else line)
+        if line.strip() or line == raw_line:
+            is_code = bool(open_fence or (fence and not item))
+            yield number, line, is_code
+
+        if fence and not open_fence:
+            open_fence = fence[1]
+            opened_in_line = number
+        elif fence and fence[1].startswith(open_fence) and line.strip() == fence[1]:
+            open_fence = ""
+    if open_fence:
+        raise UsageError(f"the code block in line {opened_in_line} is never closed", f"close it with {open_fence}")

@@ -33,15 +33,17 @@ def status_lines(status: TeamStatus) -> Iterator[str]:
         yield f"{leader.name:<11} {who}{_since(leader.since_s, status.at_s)}"
         for event in leader.events[-EVENTS:]:
             yield f"{'':12}{time.strftime('%H:%M:%S', time.localtime(event.at_s))}  {shortened(event.text, WIDE_CHARS)}"
+
     yield f"{'tasks':<12}{counted(status.counts) or 'none'}"
-    led = {LEADER + leader.name for leader in status.leaders if leader.agent}
-    able = [{*agent.can, *led} for agent in status.agents]
+    leader_capabilities = {LEADER + leader.name for leader in status.leaders if leader.agent}
+    capability_sets = [{*agent.can, *leader_capabilities} for agent in status.agents]
     for name, needs in status.needs.items():
-        if not any({need for need in needs if not need.startswith(SUBTREE)} <= can for can in able):
+        if not any({need for need in needs if not need.startswith(SUBTREE)} <= can for can in capability_sets):
             yield f"{'':12}{name} waits for an agent that can {', '.join(needs)}"
     for task in status.tasks:
         if task.state == "claimed" and all(agent.name != task.agent for agent in status.agents):
             yield f"{'':12}{task.id} is claimed by {task.agent}{_since(task.since_s, status.at_s)}"
+
     yield f"{'agents':<12}{len(status.agents) or 'none'}"
     for agent in status.agents:
         leads = {leader.name for leader in status.leaders if leader.agent == agent.name}
@@ -123,6 +125,7 @@ def _last_line(text: str) -> str:
 
 
 def _detail(task: TaskInfo, now_s: float) -> str:
+    """Return the remark on a task's state: who has the task, what it waits for, or why it failed."""
     if task.state == "claimed":
         return f"by {task.agent}{_since(task.since_s, now_s)}"
     if task.state == "waiting":
@@ -130,9 +133,9 @@ def _detail(task: TaskInfo, now_s: float) -> str:
     if task.state == "cancelled":
         return task.text
     why = _last_line(task.text) or "no output"
-    last = next((event.what for event in reversed(task.events) if event.what != "edited"), "")
-    if task.state == "failed" and last in ("set aside", "expired"):
-        return f"{last}: {why}"
+    last_event = next((event.what for event in reversed(task.events) if event.what != "edited"), "")
+    if task.state == "failed" and last_event in ("set aside", "expired"):
+        return f"{last_event}: {why}"
     details = []
     if task.failures > 0 and task.state != "completed":
         details.append(f"failed {task.failures} of {task.tries} times: {why}")

@@ -84,18 +84,19 @@ def _scripts(program: str, words: Sequence[str]) -> Sequence[str]:
     if program == "ssh":  # it joins them into a script for the remote shell
         return words
     option = next((option for names, option in _SCRIPT_OPTIONS.items() if re.fullmatch(names, program)), "")
-    operands = int(program in ("su", "runuser", "flock", "script", "sg", "nix-shell"))  # they may precede the option
+    # These programs allow one operand before the option, as in `su USER -c SCRIPT`.
+    operands_left = int(program in ("su", "runuser", "flock", "script", "sg", "nix-shell"))
     takes_script = False
-    for before, word in pairwise(["", *words] if option else []):
+    for previous, word in pairwise(["", *words] if option else []):
         is_option = word.startswith(("-", "+"))
         if is_option and TASK in word and re.match(option, word):  # the script is joined to its option
             return [word]
         if is_option:
             takes_script |= bool(re.fullmatch(option, word))
-        elif not re.fullmatch(r"[-+][a-z]*[oOWX]|--rcfile", before):
+        elif not re.fullmatch(r"[-+][a-z]*[oOWX]|--rcfile", previous):  # else the word is that option's value
             if takes_script:
                 return [] if word == TASK else [word]
-            if (operands := operands - 1) < 0:
+            if (operands_left := operands_left - 1) < 0:
                 break  # a program or a script file, whose own arguments follow
     return []
 
@@ -123,15 +124,16 @@ async def run(
         is_talking: it may use the terminal, if there is one: to read what somebody types, or to draw on it.
     """
     terminal = os.dup(0) if is_talking and os.isatty(0) else None
-    limits = (str(stop_s), str(until_s()), "pause" if pauses else "end", "-" if terminal is None else str(terminal))
+    settings = (str(stop_s), str(until_s()), "pause" if pauses else "end", "-" if terminal is None else str(terminal))
     mark = f"KINGSLAYER_COMMAND_{secrets.token_hex(8)}"
     process = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-P", "-m", "kingslayer.team.commands.supervisor", *limits, mark), *command,
+        *(sys.executable, "-P", "-m", "kingslayer.team.commands.supervisor", *settings, mark), *command,
         stdin=PIPE, stdout=output, stderr=output, env={**os.environ, **variables},
         start_new_session=terminal is None, pass_fds=() if terminal is None else (terminal,),
     )  # fmt: skip
     if terminal is not None:
         os.close(terminal)
+
     tail = _Tail(TAIL_BYTES)
     stdout = _Tail(RESULT_BYTES)
     copying = [
@@ -154,13 +156,17 @@ async def run(
             kill_family(mark, process.pid)
         for task in copying:
             task.cancel()
+
     code = process.returncode or 0
-    cut = f"[the first {stdout.dropped:,} bytes are left out]\n" if stdout.dropped else ""
-    return CommandEnd(code if code >= 0 else 128 - code, tail.text, cut + stdout.text)
+    truncation_note = f"[the first {stdout.dropped:,} bytes are left out]\n" if stdout.dropped else ""
+    return CommandEnd(code if code >= 0 else 128 - code, tail.text, truncation_note + stdout.text)
 
 
 async def ended(ending: asyncio.Task[Any]) -> None:
-    """Wait for a task's end, even if this is cancelled again: afterwards the agent tells others that they can begin."""
+    """Wait until a task has ended, and only then pass on a cancellation of this wait.
+
+    Afterwards the agent tells other agents that they can begin, so it must not go on early.
+    """
     cancelled = None
     while not ending.done():
         try:
@@ -190,17 +196,17 @@ class _Tail:
 
 
 async def _watch(process: Process, until_s: Callable[[], float], *, pauses: bool) -> None:
-    """Wait for the end, pass each new deadline on, and say when the command is paused."""
+    """Wait for the supervisor to exit. Send it each new deadline, and log when the command pauses or goes on."""
     assert process.stdin is not None
-    told_s = until_s()
+    sent_deadline_s = until_s()
     was_paused = False
     ending = asyncio.create_task(process.wait())
     while not (await asyncio.wait([ending], timeout=TICK_S))[0]:
-        if (new_s := until_s()) != told_s:
-            told_s = new_s
+        if (deadline_s := until_s()) != sent_deadline_s:
+            sent_deadline_s = deadline_s
             with suppress(OSError):
-                process.stdin.write(f"{new_s}\n".encode())
-        if pauses and (is_paused := belief.now_s() >= new_s) != was_paused:
+                process.stdin.write(f"{deadline_s}\n".encode())
+        if pauses and (is_paused := belief.now_s() >= deadline_s) != was_paused:
             was_paused = is_paused
             LOG.warning("the command %s", "is paused until the service renews its lease" if is_paused else "goes on")
 

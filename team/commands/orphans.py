@@ -17,7 +17,7 @@ _WATCHDOG = 'trap "" TERM INT HUP; read -r _; exec "$PYTHON" -I -S "$SCRIPT" "$M
 
 
 def start_watchdog(mark: str) -> subprocess.Popen[bytes]:
-    """Start a process that calls `kill_family` when this one has ended, unless this one kills it first."""
+    """Start a watchdog that calls `kill_family` when this process ends, unless this process kills it first."""
     variables = {"PYTHON": sys.executable, "SCRIPT": processes.__file__, "MARK": mark, "SESSION": str(os.getpid())}
     return subprocess.Popen(  # noqa: S603
         ["/bin/sh", "-c", _WATCHDOG], env=os.environ | variables, start_new_session=True,

@@ -58,6 +58,8 @@ class Supervisor:
         self._until_s = until_s
         self._kill_s = inf
         self._half_line = b""
+
+        # Each signal that has a handler writes to this pipe, which wakes the select() in `watch`.
         self._wake, waker = os.pipe()
         for descriptor in (self._wake, waker):
             os.set_blocking(descriptor, False)
@@ -65,6 +67,7 @@ class Supervisor:
         for number in (signal.SIGCHLD, signal.SIGINT, signal.SIGHUP):
             signal.signal(number, lambda *_: None)
         signal.signal(signal.SIGTERM, lambda *_: self._end())
+
         keep_together()
         dies_with_us = partial(die_with, os.getpid(), signal.SIGKILL)
         self._watchdog = orphans.start_watchdog(mark)
@@ -81,14 +84,18 @@ class Supervisor:
             if 0 in ready and not self._read_deadline():
                 inputs.remove(0)
                 self._end()
+
             now_s = clock.now_s()
-            if self._pauses and self._kill_s == inf:
+            may_pause = self._pauses and self._kill_s == inf  # not after SIGTERM
+            if may_pause:
                 self._pause(is_due=now_s >= self._until_s - TICK_S)
                 continue
             if now_s >= self._until_s - self._stop_s:
                 self._end()
             if self._is_paused or now_s >= min(self._kill_s, self._until_s):
                 _signal_all(signal.SIGKILL)
+
+        # Kill the processes that the command has left behind.
         while _signal_all(signal.SIGKILL):
             self._reap()
             time.sleep(0.001)
@@ -120,9 +127,9 @@ class Supervisor:
         """Take note of all children that have ended. Return the command's exit code if it is one of them."""
         code = None
         with suppress(ChildProcessError):
-            while (ended := os.waitpid(-1, os.WNOHANG))[0]:
-                if ended[0] == self._process.pid:
-                    code = os.waitstatus_to_exitcode(ended[1])
+            while (pid_and_status := os.waitpid(-1, os.WNOHANG))[0]:
+                if pid_and_status[0] == self._process.pid:
+                    code = os.waitstatus_to_exitcode(pid_and_status[1])
         return code if code is None or code >= 0 else 128 - code
 
 

@@ -96,12 +96,13 @@ async def check_commit(team: Team) -> None:
 
 def _changed() -> list[str]:
     """Return what the next commit changes: both names of a renamed file, and no file that a merge only carries."""
-    others: list[str] = []
-    if merged := places.text_in(Path(_git("rev-parse", "--git-path", "MERGE_HEAD"))).split():
-        others = [*merged, *filter(None, [places.git("rev-parse", "--quiet", "--verify", "AUTO_MERGE")])]
+    merge_refs: list[str] = []
+    if merge_heads := places.text_in(Path(_git("rev-parse", "--git-path", "MERGE_HEAD"))).split():
+        merge_refs = [*merge_heads, *filter(None, [places.git("rev-parse", "--quiet", "--verify", "AUTO_MERGE")])]
     diff = ("diff", "--cached", "--name-only", "--no-renames", "--no-relative", "-z")
-    changed = [{*_git(*diff, *base, "--").split("\0")} for base in ([], *([other] for other in others))]
-    return sorted(set.intersection(*changed) - {""})
+    # A file counts only if it differs from HEAD, which is the default base, and from every ref of a merge.
+    changed_by_base = [{*_git(*diff, *base, "--").split("\0")} for base in ([], *([ref] for ref in merge_refs))]
+    return sorted(set.intersection(*changed_by_base) - {""})
 
 
 def client_pid() -> int:
@@ -117,12 +118,12 @@ def client_pid() -> int:
     def pipes(pid: int) -> set[tuple[int, str]]:
         return {(fd, name) for fd in (0, 1) if (name := name_of(pid, f"fd/{fd}")).startswith(("pipe:", "socket:"))}
 
-    below = pipes(os.getpid())
+    child_pipes = pipes(os.getpid())
     for pid in _ancestors():
-        own = pipes(pid)
-        if not own & below and not (len(own) == 2 and name_of(pid, "exe").endswith("sh")):
+        parent_pipes = pipes(pid)
+        if not parent_pipes & child_pipes and not (len(parent_pipes) == 2 and name_of(pid, "exe").endswith("sh")):
             return pid
-        below = own
+        child_pipes = parent_pipes
     return os.getppid()
 
 
@@ -134,9 +135,10 @@ def _is_own(hold: FileHold, agents: Sequence[Agent]) -> bool:
     if hold.agent in (os.environ.get(places.AGENT), os.environ.get(places.NAME)):
         return True
     here = (host(), places.worktree())
-    residents = {agent.name for agent in agents if (agent.host, agent.worktree) == here}
-    elsewhere = {agent.name for agent in agents if agent.worktree} - residents
-    return not (residents and hold.agent in elsewhere) and hold.machine == machine() and hold.pid in _ancestors()
+    agents_here = {agent.name for agent in agents if (agent.host, agent.worktree) == here}
+    agents_elsewhere = {agent.name for agent in agents if agent.worktree} - agents_here
+    is_in_foreign_worktree = agents_here and hold.agent in agents_elsewhere
+    return not is_in_foreign_worktree and hold.machine == machine() and hold.pid in _ancestors()
 
 
 def _ancestors() -> Iterator[int]:
@@ -153,8 +155,8 @@ def _unguarded_worktree(hook: Path) -> str | None:
     roots = [line[9:] for line in _git("worktree", "list", "--porcelain").split("\n") if line.startswith("worktree ")]
     for root in roots:
         folder = places.git("-C", root, "rev-parse", "--git-path", "hooks")
-        own = Path(root, folder or "", "pre-commit").resolve()
-        if folder and own != hook.resolve() and MARK not in places.text_in(own):
+        worktree_hook = Path(root, folder or "", "pre-commit").resolve()
+        if folder and worktree_hook != hook.resolve() and MARK not in places.text_in(worktree_hook):
             return root
     is_relative = not (places.git("config", "--type=path", "core.hooksPath") or "/").startswith("/")
     is_committed = MARK in (places.git("show", f"HEAD:./{hook}") or "")

@@ -111,17 +111,21 @@ class FileHolds:
         return {key: hold for key, hold in known.items() if await self._leases.read("read", key) is not None}
 
     async def standing(self) -> _Holds:
-        """Return the holds that keep others out. Note which keys are gone, and remove what nobody can believe in."""
+        """Return the holds that keep others out.
+
+        Record when a hold's key is first found missing, and remove the hold one lease later, when its holder has
+        stopped believing in the key.
+        """
         known = await self._stored()
         gone = {key for key in known if await self._leases.read("read", key) is None}
         now_s = self._now_s()
-        here = machine()
+        this_machine = machine()
 
-        def swept(now: _Holds | None) -> _Holds:
+        def swept(holds: _Holds | None) -> _Holds:
             return {
-                key: replace(hold, gone_s={here: now_s, **hold.gone_s}) if key in gone else hold
-                for key, hold in (now or {}).items()
-                if now_s < hold.gone_s.get(here, inf) + hold.lease_s
+                key: replace(hold, gone_s={this_machine: now_s, **hold.gone_s}) if key in gone else hold
+                for key, hold in (holds or {}).items()
+                if now_s < hold.gone_s.get(this_machine, inf) + hold.lease_s
             }
 
         return await self._records.update(HOLDS, _Holds, swept) if gone else known
@@ -133,7 +137,7 @@ class FileHolds:
     ) -> AsyncIterator[LeasedKey]:  # fmt: skip
         """Wait until nobody else holds any of these files, and hold them while the body works; see Team.hold.
 
-        `around` are the keys of the holds whose command this process is.
+        `around` has the keys of the enclosing holds, under which this process runs as a command.
         """
         if not 0 < len(patterns) <= NAMES_MAX or not wait_s >= 0:
             raise UsageError(
@@ -158,7 +162,7 @@ class FileHolds:
     async def take(
         self, patterns: Sequence[str], lease_s: float, pid: int = 0, is_own: Callable[[str], bool] = lambda _: False
     ) -> LeasedKey | tuple[str, FileHold]:
-        """Hold files if nobody else does. `is_own` says of the key of another hold that it does not count.
+        """Hold files if nobody else does. Holds whose key satisfies `is_own` do not conflict.
 
         Returns:
             The key that exists as long as the hold; or the name of another hold's key, and that hold.
@@ -167,24 +171,24 @@ class FileHolds:
             OpError, UnreachableError: nobody knows whether they are held. Soon they certainly are not.
         """
 
-        def other_of(holds: _Holds) -> tuple[str, FileHold] | None:
+        def conflict_in(holds: _Holds) -> tuple[str, FileHold] | None:
             return next(((key, hold) for key, hold in holds.items() if not is_own(key) and hold.meets(patterns)), None)
 
-        if other := other_of(await self.standing()):
+        if other := conflict_in(await self.standing()):
             return other
         key = LeasedKey(self._leases, f"team/hold/{secrets.token_hex(8)}", lease_s, self._now_s)
         pattern, several = (patterns[0], ()) if len(patterns) == 1 else (cover_of(patterns), tuple(patterns))
-        mine = FileHold(pattern, self._me, time.time(), several, lease_s, machine(), pid or os.getpid())
+        new_hold = FileHold(pattern, self._me, time.time(), several, lease_s, machine(), pid or os.getpid())
 
-        def enter(now: _Holds | None) -> _Holds:
-            now = now or {}
-            return now if key.name in now or other_of(now) else {**now, key.name: mine}
+        def enter(stored: _Holds | None) -> _Holds:
+            stored = stored or {}
+            return stored if key.name in stored or conflict_in(stored) else {**stored, key.name: new_hold}
 
         self._own.add(key.name)
         try:
             await key.create(self._me)
             holds = await self._records.update(HOLDS, _Holds, enter)
-            if key.name not in holds and (other := other_of(holds)):
+            if key.name not in holds and (other := conflict_in(holds)):
                 self._own.discard(key.name)
                 await key.remove()
                 return other
@@ -196,10 +200,10 @@ class FileHolds:
         return key
 
     async def release(self, key: LeasedKey) -> bool:
-        """Say goodbye, after all work on the files has stopped. Return whether the service has confirmed it."""
+        """Remove a hold, after all work on its files has stopped. Return whether the service has confirmed that."""
 
-        def leave(now: _Holds | None) -> _Holds:
-            return {name: hold for name, hold in (now or {}).items() if name != key.name}
+        def leave(holds: _Holds | None) -> _Holds:
+            return {name: hold for name, hold in (holds or {}).items() if name != key.name}
 
         try:
             return await key.say_goodbye(lambda: self._records.update(HOLDS, _Holds, leave))
@@ -210,10 +214,11 @@ class FileHolds:
         self, take: Callable[[], Awaitable[LeasedKey | tuple[str, FileHold]]], patterns: Sequence[str], end_s: float,
         around: Collection[str],
     ) -> LeasedKey:  # fmt: skip
-        told = None
+        """Call `take` until it returns a key, and log who is in the way. Raise HeldError at `end_s`."""
+        last_logged = None
         with ExitStack() as waiting:
-            while not isinstance(found := await self._leases.repeat(take), LeasedKey):
-                name, other = found
+            while not isinstance(outcome := await self._leases.repeat(take), LeasedKey):
+                name, other = outcome
                 what = f"{other.agent} holds {', '.join(other.patterns)}"
                 if name in around or self._holders.get(name, False) is asyncio.current_task():
                     raise UsageError(
@@ -224,10 +229,10 @@ class FileHolds:
                     what += f", and is gone. Its hold expires within {other.lease_s:g} s"
                 if self._now_s() >= end_s:
                     raise HeldError(what, "try again later; `kingslayer team` shows all holds")
-                if told is None:
+                if last_logged is None:
                     waiting.enter_context(self._wanting(patterns))
-                if what != told:
-                    told = what
+                if what != last_logged:
+                    last_logged = what
                     LOG.info("%s. Waiting", what)
                 await asyncio.sleep(min(POLL_S, end_s - self._now_s()))
-        return found
+        return outcome

@@ -48,27 +48,28 @@ def parts_of(pattern: str) -> Parts:
 
 @lru_cache(1024)
 def choices_of(pattern: str) -> frozenset[Parts]:
-    """Return the patterns that one with braces stands for, such as "src/{auth,db}" or "part{1..3}".
+    """Return the expansions of a pattern with braces, such as "src/{auth,db}" or "part{1..3}".
 
     Raises:
         UsageError: one is not a path within a repository, or they are too many.
     """
-    done = {parts_of(pattern)}
+    expanded = {parts_of(pattern)}
     waiting = [pattern]
     for _ in range(4 * CHOICES_MAX):
         if not waiting:
-            return frozenset(done)
+            return frozenset(expanded)
         text = waiting.pop()
-        if (found := _BRACES.search(text)) is None:
-            done.add(parts_of(text))
+        if (braces := _BRACES.search(text)) is None:
+            expanded.add(parts_of(text))
             continue
-        if found[1] is None:
-            first, last = sorted((int(found[2]), int(found[3])))
-            width = max(len(found[2]), len(found[3])) if re.search(r"\b0\d", found[0]) else 0
-            choices = [f"{number:0{width}}" for number in range(first, last + 1)[: 4 * CHOICES_MAX]]
+        is_number_range = braces[1] is None
+        if is_number_range:
+            first, last = sorted((int(braces[2]), int(braces[3])))
+            padded_width = max(len(braces[2]), len(braces[3])) if re.search(r"\b0\d", braces[0]) else 0
+            choices = [f"{number:0{padded_width}}" for number in range(first, last + 1)[: 4 * CHOICES_MAX]]
         else:
-            choices = found[1].split(",")
-        waiting += [text[: found.start()] + choice + text[found.end() :] for choice in choices]
+            choices = braces[1].split(",")
+        waiting += [text[: braces.start()] + choice + text[braces.end() :] for choice in choices]
     raise UsageError(
         f"the braces in the pattern {pattern!r} expand to too many alternatives",
         "hold the whole folder, or use * instead of braces",
@@ -88,7 +89,7 @@ def conflict(one: str, other: str) -> bool:
 
 
 def covers(pattern: str, path: str) -> bool:
-    """Return whether a file belongs to a pattern. No sign in its path has a meaning."""
+    """Return whether a file belongs to a pattern. No character of the path acts as a wildcard."""
     return any(overlap(parts, tuple(map(glob.escape, path.split("/")))) for parts in choices_of(pattern))
 
 
@@ -105,7 +106,7 @@ def overlap(one: Parts, other: Parts) -> bool:
 
 
 def _names_overlap(first: str, other: str) -> bool:
-    """Return whether a name can match both. This searches the pairs of places that one name can reach in the two."""
+    """Return whether one name can match both patterns, by a search over pairs of positions in the patterns."""
     seen = set()
     waiting = [(0, 0)]
     while waiting:
@@ -115,11 +116,13 @@ def _names_overlap(first: str, other: str) -> bool:
             return True
         if place not in seen:
             seen.add(place)
+            # A star can match nothing.
             waiting += [(here + 1, there)] if first.startswith("*", here) else []
             waiting += [(here, there + 1)] if other.startswith("*", there) else []
-            for mine, after_here in _steps(first, here):
-                for theirs, after_there in _steps(other, there):
-                    if any(a <= d and c <= b for a, b in mine for c, d in theirs):
+            for first_chars, after_here in _steps(first, here):
+                for other_chars, after_there in _steps(other, there):
+                    ranges_overlap = any(a <= d and c <= b for a, b in first_chars for c, d in other_chars)
+                    if ranges_overlap:
                         waiting.append((after_here, after_there))
     return False
 
@@ -129,14 +132,15 @@ def _steps(name: str, place: int) -> Iterator[tuple[_Chars, int]]:
     if place == len(name):
         return
     if name[place] in "*?":
-        yield ((0, _LAST),), place + (name[place] == "?")
+        yield ((0, _LAST),), place + (name[place] == "?")  # a star stays, and can match more
         return
-    yield ((ord(name[place]),) * 2,), place + 1
-    if found := _BRACKETS.match(name, place):
-        yield _chars(found[2], is_negated=bool(found[1])), found.end()
+    yield ((ord(name[place]),) * 2,), place + 1  # the character itself, even a bracket
+    if brackets := _BRACKETS.match(name, place):
+        yield _chars(brackets[2], is_negated=bool(brackets[1])), brackets.end()
 
 
 def _chars(listed: str, *, is_negated: bool) -> _Chars:
+    """Return the ranges of code points that a bracket expression matches. `listed` is its content, such as `a-cx`."""
     if "[:" in listed:  # a class such as [:alpha:] depends on the locale
         return ((0, _LAST),)
     ranges = sorted((ord(first), ord(last or first)) for first, last in re.findall("(?s)(.)(?:-(.))?", listed))

@@ -68,67 +68,69 @@ class TeamElections:
     async def is_free(self, state: LeaderState) -> bool:
         """Return whether no agent can believe that it leads, in a state that `look` has returned.
 
-        The record keeps the end of this machine's wait, so a candidate that starts anew loses no time.
+        After a leader's key has vanished, each machine waits for one lease. The record stores when that wait ends, so
+        a candidate that restarts loses no time.
         """
         if state.agent or not state.key:
             return not state.key
         now_s = self._now_s()
-        here = machine()
+        this_machine = machine()
 
-        def noted(now: LeaderState | None) -> LeaderState:
-            now = now or LeaderState(state.name)
-            free_s = {here: now_s + (now.lease_s or LEASE_S), **now.free_s}
-            return msgspec.structs.replace(now, free_s=free_s) if now.key == state.key else now
+        def with_wait_end(stored: LeaderState | None) -> LeaderState:
+            stored = stored or LeaderState(state.name)
+            free_s = {this_machine: now_s + (stored.lease_s or LEASE_S), **stored.free_s}
+            return msgspec.structs.replace(stored, free_s=free_s) if stored.key == state.key else stored
 
-        if here not in state.free_s:
-            await self._records.update(_record(state.name), LeaderState, noted)
-        return now_s >= state.free_s.get(here, inf)
+        if this_machine not in state.free_s:
+            await self._records.update(_record(state.name), LeaderState, with_wait_end)
+        return now_s >= state.free_s.get(this_machine, inf)
 
     async def watch(self, name: str) -> AsyncIterator[LeaderEvent]:
         """Yield who leads now, and then each change; see Team.leader_events."""
         state = await self.look(name)
-        last = state.terms[-1] if state.terms else None
-        seen = state.epoch
-        leading = None
+        last_term = state.terms[-1] if state.terms else None
+        seen_epoch = state.epoch
+        open_term = None
         if state.agent:
-            last = Term(state.epoch, state.agent, state.since_s or 0.0)
-            leading = last
-            yield LeaderEvent("elected", last.leader, last.epoch, last.at_s)
+            last_term = Term(state.epoch, state.agent, state.since_s or 0.0)
+            open_term = last_term
+            yield LeaderEvent("elected", last_term.leader, last_term.epoch, last_term.at_s)
+
         while True:
             await asyncio.sleep(POLL_S)
             state = await self.look(name)
             terms = {term.epoch: term for term in state.terms}
             if state.agent:  # agents of release 0.1 list no terms
                 terms.setdefault(state.epoch, Term(state.epoch, state.agent, state.since_s or 0.0))
-            for term in (term for term in terms.values() if term.epoch > seen):
-                if leading:
-                    yield LeaderEvent("resigned", leading.leader, leading.epoch, term.at_s)
-                is_other = last is not None and last.leader != term.leader
-                yield LeaderEvent("changed" if is_other else "elected", term.leader, term.epoch, term.at_s)
-                last = term
-                leading = term
-                seen = term.epoch
-            if leading and state.agent is None:
-                yield LeaderEvent("resigned", leading.leader, leading.epoch, time.time())
-                leading = None
+            for term in (term for term in terms.values() if term.epoch > seen_epoch):
+                if open_term:
+                    yield LeaderEvent("resigned", open_term.leader, open_term.epoch, term.at_s)
+                is_new_leader = last_term is not None and last_term.leader != term.leader
+                yield LeaderEvent("changed" if is_new_leader else "elected", term.leader, term.epoch, term.at_s)
+                last_term = term
+                open_term = term
+                seen_epoch = term.epoch
+            if open_term and state.agent is None:
+                yield LeaderEvent("resigned", open_term.leader, open_term.epoch, time.time())
+                open_term = None
 
     async def enter(self, name: str) -> None:
         """Add the name of an election to the list, unless it is there."""
         await self._records.update(_NAMES, list[str], lambda old: sorted({*(old or ()), name}))
 
     async def wish(self, name: str, change: Change) -> None:
-        """Change what decides who the best leader is.
+        """Apply a change that any agent may make, such as a vote or a request for another leader.
 
         Raises:
             UsageError: there was no such election.
         """
 
-        def wishing(now: LeaderState | None) -> LeaderState:
-            if now is None:
+        def wishing(stored: LeaderState | None) -> LeaderState:
+            if stored is None:
                 raise UsageError(
                     f"the election {name!r} has never had a leader", "`kingslayer team` lists all elections"
                 )
-            return change(now)
+            return change(stored)
 
         await self._records.update(_record(name), LeaderState, wishing)
 
@@ -136,7 +138,7 @@ class TeamElections:
         """Add an election of a backup, without its leader. One that exists stays as it is."""
         await self.enter(state.name)
         vacant = msgspec.structs.replace(state.without_leader(), key="")
-        await self._records.update(_record(state.name), LeaderState, lambda now: now or vacant)
+        await self._records.update(_record(state.name), LeaderState, lambda stored: stored or vacant)
 
     async def change(self, name: str, epoch: int, change: Change) -> LeaderState:
         """Change the state on behalf of the leader of an epoch.
@@ -145,10 +147,10 @@ class TeamElections:
             LeaseLostError: there was another leader since.
         """
 
-        def fenced(now: LeaderState | None) -> LeaderState:
-            if now is None or now.epoch != epoch:
-                raise replaced(now or LeaderState(name), epoch)
-            return change(now)
+        def fenced(stored: LeaderState | None) -> LeaderState:
+            if stored is None or stored.epoch != epoch:
+                raise replaced(stored or LeaderState(name), epoch)
+            return change(stored)
 
         return await self._records.update(_record(name), LeaderState, fenced)
 
@@ -169,14 +171,14 @@ class TeamElections:
         """
         key = LeasedKey(self._leases, f"team/leader/{name}/{secrets.token_hex(8)}", lease_s, self._now_s)
         at_s = time.time()
-        least = await asyncio.gather(
+        stored_minimums = await asyncio.gather(
             *(records.read(_EPOCH_MIN, int) for records in (self._records, self._records.of_service()))
         )
-        epoch_min = max(*(epoch or 0 for epoch in least), self._epochs.get(name, 0) + 1)
+        epoch_min = max(*(epoch or 0 for epoch in stored_minimums), self._epochs.get(name, 0) + 1)
 
-        def taking(now: LeaderState | None) -> LeaderState:
-            now = now or LeaderState(name)
-            return now.taken(me, key.name, lease_s, at_s, epoch_min) if now.epoch == before else now
+        def taking(stored: LeaderState | None) -> LeaderState:
+            stored = stored or LeaderState(name)
+            return stored.taken(me, key.name, lease_s, at_s, epoch_min) if stored.epoch == before else stored
 
         try:
             await key.create(me)
@@ -192,9 +194,9 @@ class TeamElections:
     async def resign(self, name: str, key: LeasedKey) -> bool:
         """Say goodbye, after all work as the leader has stopped. Return whether the service has confirmed it."""
 
-        def vacated(now: LeaderState | None) -> LeaderState:
-            now = now or LeaderState(name)
-            return msgspec.structs.replace(now.without_leader(), key="") if now.key == key.name else now
+        def vacated(stored: LeaderState | None) -> LeaderState:
+            stored = stored or LeaderState(name)
+            return msgspec.structs.replace(stored.without_leader(), key="") if stored.key == key.name else stored
 
         return await key.say_goodbye(lambda: self._records.update(_record(name), LeaderState, vacated))
 

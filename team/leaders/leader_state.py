@@ -112,7 +112,7 @@ class LeaderState(msgspec.Struct, frozen=True, omit_defaults=True):
         return msgspec.structs.replace(self, events=(*self.events, event)[-EVENTS_MAX:])
 
     def voted(self, agent: str, candidate: str) -> LeaderState:
-        """Return the state with an agent's vote in the place of its last one. Without a candidate, it has none."""
+        """Return the state with an agent's vote replaced. An empty `candidate` withdraws the vote."""
         votes = {voter: vote for voter, vote in self.votes.items() if voter != agent}
         return msgspec.structs.replace(self, votes={**votes, agent: candidate} if candidate else votes)
 

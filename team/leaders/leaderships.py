@@ -38,7 +38,7 @@ class Leaderships:
             self._epochs.pop(name, None)
 
     async def fence(self, transaction: Transaction) -> None:
-        """See Fence."""
+        """Raise LeaseLostError if a leadership of this agent has a successor; see Fence."""
         for name, epoch in [*self._epochs.items()]:
             await transaction.read(f"fence/{name}")  # first: a successor writes it after the record
             if (state := await self._elections.stored(name)).epoch != epoch:
@@ -50,10 +50,12 @@ class Leaderships:
         for need in needs if self._epochs else ():
             parts = need.partition(":")[2].split("/")
             if need.startswith(SUBTREE):
-                names = ["/".join(parts[:length]) for length in range(len(parts), 0, -1)]
+                nearest_first = ["/".join(parts[:length]) for length in range(len(parts), 0, -1)]
             else:
-                names = [need.removeprefix(LEADER)] if need.startswith(LEADER) else []
-            for name in names if self._epochs.keys() & names else ():
+                nearest_first = [need.removeprefix(LEADER)] if need.startswith(LEADER) else []
+
+            # The nearest election that has a leader decides.
+            for name in nearest_first if self._epochs.keys() & nearest_first else ():
                 if (state := await self._elections.look(name)).agent:
                     met |= {need} if state.epoch == self._epochs.get(name) else set()
                     break

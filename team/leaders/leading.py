@@ -154,6 +154,7 @@ class AgentCandidate:
 
     @asynccontextmanager
     async def _leading(self, state: LeaderState, key: LeasedKey, load_max: float) -> AsyncIterator[Leading]:
+        """Keep a won leadership while the body runs, and resign afterwards."""
         attending = asyncio.create_task(self._attend(state.epoch, key, load_max))
         lost = f"{self._me} stopped, because it may no longer be the leader of {self._name!r}"
         try:
@@ -167,21 +168,21 @@ class AgentCandidate:
     async def _win(self, lease_s: float) -> tuple[LeaderState, LeasedKey]:
         """Wait until this agent leads. Only the first answer of the service must come soon."""
         state = await self._elections.look(self._name)
-        told = None
-        vacant_s = self._now_s()
+        logged_leader = None
+        vacant_since_s = self._now_s()
         is_cut_off = False
         while True:
             with suppress(OpError, UnreachableError):
                 if await self._elections.is_free(state):
-                    is_late = self._now_s() - vacant_s > PATIENCE_S
-                    if is_late or await self._is_best(state):
+                    is_open_to_all = self._now_s() - vacant_since_s > PATIENCE_S
+                    if is_open_to_all or await self._is_best(state):
                         won = await self._elections.take(self._name, self._me, lease_s, state.epoch)
                         if won is not None:
                             return won
                 else:
-                    vacant_s = self._now_s()
-                    if (state.epoch, state.agent) != told and state.agent != self._me:
-                        told = state.epoch, state.agent
+                    vacant_since_s = self._now_s()
+                    if (state.epoch, state.agent) != logged_leader and state.agent != self._me:
+                        logged_leader = state.epoch, state.agent
                         if state.agent:
                             LOG.info("%s leads %s at epoch %d. Waiting", state.agent, self._name, state.epoch)
                         else:
@@ -200,7 +201,10 @@ class AgentCandidate:
         return self._best(state, present) == self._me
 
     def _best(self, state: LeaderState, present: Sequence[Agent], *, for_relief: bool = False) -> str | None:
-        """Return the best candidate. With `for_relief`, this agent stands in for a better one that shares its load."""
+        """Return the best candidate.
+
+        With `for_relief`, the aim is a lower load. So this agent wins over a better one that has the same load average.
+        """
         me = self._roster.me
         if state.agent == self._me:  # a leader does not make way for one that is only as good
             me = msgspec.structs.replace(me, since_s=0.0)
@@ -245,7 +249,7 @@ class AgentCandidate:
         Raises:
             SteppedDownError: there is.
         """
-        state = await self._elections.change(self._name, epoch, lambda now: now)
+        state = await self._elections.change(self._name, epoch, lambda now: now)  # a read that checks the epoch
         me = self._roster.me
         is_too_busy = me.load > load_max
         if not (state.wish or state.votes or is_too_busy):
@@ -269,7 +273,7 @@ class AgentCandidate:
         event = LeadershipEvent(time.time(), epoch, what)
 
         def answered(now: LeaderState) -> LeaderState:
-            """A wish stays until the next leader is elected, and so does one that has come meanwhile."""
+            """Record the decision. Clear the wish only if this agent goes on leading and no new wish has come."""
             if better and not now.wish and steps_down:
                 # This agent's load falls when its work stops, so it could be elected again.
                 return msgspec.structs.replace(now.after(event), successor=better)

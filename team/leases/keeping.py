@@ -176,6 +176,7 @@ class LeasedKey:
                 watching.cancel()
 
     async def _renew_always(self) -> None:
+        """Renew the lease periodically until the key is gone. After an error, retry soon at another node."""
         is_cut_off = False
         while True:
             await asyncio.sleep(min(PAUSE_S, self.stop_s) if is_cut_off else self.stop_s)
@@ -191,7 +192,7 @@ class LeasedKey:
                 await self._leases.try_another_node()
 
     async def _watch(self, limit: asyncio.Timeout) -> None:
-        """End the body in time. Look often: timers stand still while a machine sleeps."""
+        """Cancel the body of `kept` when work must stop. This polls, because timers stop while a machine sleeps."""
         while self.has_time():
             await asyncio.sleep(TICK_S)
         limit.reschedule(asyncio.get_running_loop().time())

@@ -85,12 +85,12 @@ class Roster:
 
     @property
     def me(self) -> Agent:
-        """What this agent tells of itself now."""
+        """This agent's entry, with the current time and load."""
         load = self._me.load if self._me.reports_load else round(load_average() / (os.cpu_count() or 1), 2)
         return msgspec.structs.replace(self._me, heard_s=time.time(), load=load)
 
     def appear(self, can: Sequence[str] = (), stands: Sequence[str] = (), lease_s: float = LEASE_S) -> None:
-        """Enter this agent, and keep it there until it leaves. Later calls add to what it tells.
+        """Add this agent to the roster until it leaves. Later calls add capabilities and elections.
 
         Args:
             can: its capabilities.
@@ -157,40 +157,41 @@ class Roster:
             UnreachableError: the service does not answer.
         """
         names = await self._records.read(_AGENTS, list[str]) or []
-        found = await asyncio.gather(*(self._leases.read("read", self._key(name)) for name in names))
+        entries = await asyncio.gather(*(self._leases.read("read", self._key(name)) for name in names))
         present: dict[str, Agent] = {}
-        for stored in filter(None, found):
+        for stored in filter(None, entries):
             with suppress(UnreadableError):
                 agent = decode("an agent", stored, Agent)
                 agent = msgspec.structs.replace(agent, heard_s=max(agent.heard_s, time.time() - agent.lease_s))
                 present[agent.name] = _merged(present.get(agent.name, agent), agent)
-        return [*present.values()], [name for name, agent in zip(names, found, strict=True) if agent is None]
+        return [*present.values()], [name for name, agent in zip(names, entries, strict=True) if agent is None]
 
     async def forget(self, name: str) -> None:
         """Remove the name of an agent that is gone."""
         await self._records.update(_AGENTS, list[str], lambda old: [other for other in old or () if other != name])
 
     async def _stay(self) -> None:
+        """Keep this agent's entry alive and up to date, and remove it when this job is cancelled."""
         name = self._entry
         key: LeasedKey | None = None
-        told = self._me
-        told_load = 0.0
+        published = self._me
+        published_load = 0.0
         try:
             while True:
                 self._changed.clear()
                 with suppress(OpError, UnreachableError):
                     traits = self._me
                     me = self.me
-                    if key is None or traits.lease_s != told.lease_s or not await key.renew():
-                        new = LeasedKey(self._leases, self._key(name), me.lease_s, self._now_s)
-                        await new.create(encode(me))
-                        key = new
-                        told = traits
-                        told_load = me.load
-                    elif traits != told or _is_news(me, told_load):
+                    if key is None or traits.lease_s != published.lease_s or not await key.renew():
+                        new_key = LeasedKey(self._leases, self._key(name), me.lease_s, self._now_s)
+                        await new_key.create(encode(me))
+                        key = new_key
+                        published = traits
+                        published_load = me.load
+                    elif traits != published or _is_news(me, published_load):
                         await key.write(encode(me))
-                        told = traits
-                        told_load = me.load
+                        published = traits
+                        published_load = me.load
                     await self._records.update(_AGENTS, list[str], lambda old: [*dict.fromkeys([*(old or ()), name])])
                 with suppress(TimeoutError):
                     async with asyncio.timeout(self._me.lease_s / RENEWALS):
@@ -207,7 +208,7 @@ class Roster:
 
 
 def _merged(agent: Agent, nested: Agent) -> Agent:
-    """Return an agent together with what a process in its command tells."""
+    """Return an agent's entry, with the lists of a nested process's entry added."""
     lists = {
         name: tuple(dict.fromkeys(getattr(agent, name) + getattr(nested, name))) for name in ("can", "stands", "wants")
     }

@@ -53,19 +53,28 @@ def parse(address: str) -> ServiceAddress:
     found = _ADDRESS.fullmatch(address)
     if found is None:
         raise UsageError(f"{without_secret(address)!r} is not the address of a team's service", f"write {FORMS}")
-    files = {name: path for name, _, path in (part.partition("=") for part in (found[4] or "").split("&") if part)}
+
+    query = found[4] or ""
+    options = (part.partition("=") for part in query.split("&") if part)
+    files = {name: path for name, _, path in options}
     if files and (found[1] != "etcds" or files.keys() - _FILES or ("cert" in files) != ("key" in files)):
         raise UsageError(
             f"the address {without_secret(address)!r} has invalid TLS options",
             f"only etcds:// takes options (ca, cert and key), and cert and key must be given together. Write {FORMS}",
         )
     paths = {name: Path(unquote(path)).expanduser().absolute() for name, path in files.items()}
-    return ServiceAddress(found[1], found[2] or "", tuple(found[3].split(",")), paths)
+
+    scheme = found[1]
+    secret = found[2] or ""
+    nodes = tuple(found[3].split(","))
+    return ServiceAddress(scheme, secret, nodes, paths)
 
 
 def without_secret(address: str) -> str:
     """Return an address as it may be shown."""
     if found := _ADDRESS.fullmatch(address):
         return f"{found[1]}://{found[3]}"
-    scheme, slashes, rest = address.rpartition("@")[0].partition("://") if "@" in address else ("", "", "")
-    return (scheme + slashes if rest else "") + address.rpartition("@")[2]
+
+    # The address is malformed. Keep only its scheme, and what follows the last @.
+    scheme, slashes, secret = address.rpartition("@")[0].partition("://") if "@" in address else ("", "", "")
+    return (scheme + slashes if secret else "") + address.rpartition("@")[2]

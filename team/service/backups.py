@@ -121,7 +121,7 @@ class Backups(NamedTuple):
                 await self.values.propose(line.value.key, line.value.value, first=True)
 
     async def _add(self, card: Card, line: _Line) -> None:
-        """Add a task. No claim of the backup holds here."""
+        """Add a task of the backup, unless it exists. A claimed task becomes ready or waiting again."""
         state = card.state
         if card.state == "claimed":
             state = "waiting" if card.after else "ready"
@@ -192,6 +192,8 @@ def parts_of(data: bytes, name: str) -> list[ProjectBackup]:
         newest = max([head.newest or 0, *(card.number for card, _ in tasks)])
         others = [line for line in body if line.election or line.value]
         parts.append(ProjectBackup(head.project, head.projects > 0, newest, tasks, others))
+
+    # These must agree: the number of parts, of different projects, and the number that each part announces.
     counts = {len(parts), len({part.project for part in parts}), *(lines[start].projects or 1 for start in starts)}
     if len(counts) > 1:
         raise UsageError(f"{name} is not complete, or is a concatenation of several backups", _HINT)
@@ -201,16 +203,16 @@ def parts_of(data: bytes, name: str) -> list[ProjectBackup]:
 def loss(old: bytes, new: Sequence[ProjectBackup]) -> str:
     """Return why a new backup must not replace a file that has content; "" if it may."""
     try:
-        before = parts_of(old, "")
+        old_parts = parts_of(old, "")
     except UsageError:
         return "" if any(part.tasks or part.others for part in new) else "the new backup is empty"
-    if any(part.tasks for part in before) and not any(part.tasks for part in new):
+    if any(part.tasks for part in old_parts) and not any(part.tasks for part in new):
         return "the file has tasks, and the new backup has none"
-    for part in (part for part in before if part.tasks or part.others):
-        same = [other for other in new if part.project in ("", other.project)]
-        if not same:
+    for part in (part for part in old_parts if part.tasks or part.others):
+        replacements = [other for other in new if part.project in ("", other.project)]
+        if not replacements:
             return f"the file has the project {part.project}, and the new backup does not"
-        if not any(other.newest >= part.newest and (other.newest or other.others) for other in same):
+        if not any(other.newest >= part.newest and (other.newest or other.others) for other in replacements):
             return "the file has data that this service never had"
     return ""
 

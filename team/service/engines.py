@@ -54,9 +54,9 @@ def node_command(ip: str, port: int, folder: Path, member: str, *, is_alone: boo
     Raises:
         UsageError: this is not an address of a coordinator.
     """
-    node = "kingslayer.coordinator.node"
+    module = "kingslayer.coordinator.node"
     flags: dict[str, object] = {"client-port": port, "data": folder, "cluster": "team"}
-    own = f"{ip}:{port + 1}"
+    peer_address = f"{ip}:{port + 1}"
     if member:
         parts = parse(member)
         if parts.scheme != "coordinator":
@@ -64,11 +64,11 @@ def node_command(ip: str, port: int, folder: Path, member: str, *, is_alone: boo
                 f"{without_secret(member)!r} is not a coordinator's address",
                 "use the coordinator:// address that `kingslayer team serve` printed",
             )
-        flags |= {"join": next(iter(_found(parts.nodes))), "address": own}
+        flags |= {"join": next(iter(_found(parts.nodes))), "address": peer_address}
     else:
-        flags |= {"node": 1, "members": own}
+        flags |= {"node": 1, "members": peer_address}
     words = [f"--{name}={value}" for name, value in flags.items()]
-    return [sys.executable, "-m", node, *words, *(["--force-new-cluster"] if is_alone else [])]
+    return [sys.executable, "-m", module, *words, *(["--force-new-cluster"] if is_alone else [])]
 
 
 def client_address(member: str) -> str:
@@ -98,25 +98,27 @@ def _etcd(address: ServiceAddress) -> _Kinds:
 
 
 def _certificates(files: Mapping[str, Path]) -> list[bytes | None]:
-    """Return the PEM of the authority, the client's certificate and its key. gRPC would not say what is wrong."""
+    """Return the PEM of the CA, the certificate and the key. Check them here: gRPC would not say what is wrong."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    tried = ""
+    message_on_error = ""
     try:
-        found = [files[name].read_bytes() if name in files else None for name in ("ca", "cert", "key")]
+        pems = [files[name].read_bytes() if name in files else None for name in ("ca", "cert", "key")]
         if "ca" in files:
-            tried = f"{files['ca']} is not a PEM certificate"
+            message_on_error = f"{files['ca']} is not a PEM certificate"
             context.load_verify_locations(files["ca"])
         if "cert" in files:
-            tried = f"{files['cert']} and {files['key']} are not a PEM certificate and its key"
+            message_on_error = f"{files['cert']} and {files['key']} are not a PEM certificate and its key"
             context.load_cert_chain(files["cert"], files["key"], password="")
     except ssl.SSLError as error:
-        raise UsageError(tried, "give files in PEM format; the TLS key must not be protected by a password") from error
+        raise UsageError(
+            message_on_error, "give files in PEM format; the TLS key must not be protected by a password"
+        ) from error
     except OSError as error:
         raise UsageError(
             f"cannot read {error.filename}: {error.strerror}",
             "check the paths after ca=, cert= and key= in the service's address",
         ) from error
-    return found
+    return pems
 
 
 def _coordinator(address: ServiceAddress) -> _Kinds:
@@ -145,15 +147,15 @@ async def _in_memory() -> Facets:
 
 
 def _found(nodes: Sequence[str]) -> dict[str, str]:
-    """Return the hosts by "ip:port": the clients take only IP addresses. One that is unknown now is left out."""
-    found = {}
+    """Resolve the nodes, because clients take only IP addresses. Return the hosts that resolve, by "ip:port"."""
+    hosts = {}
     problem = ""
     for node in nodes:
         host, _, port = node.rpartition(":")
         try:
-            found[f"{socket.gethostbyname(host)}:{port}"] = host
+            hosts[f"{socket.gethostbyname(host)}:{port}"] = host
         except (OSError, UnicodeError) as error:
             problem = f"the host {host!r} is unknown: {error}"
-    if not found:
+    if not hosts:
         raise UsageError(problem, "check the host name in the service's address")
-    return found
+    return hosts

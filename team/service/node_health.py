@@ -83,6 +83,8 @@ class Nodes:
             views = [([Member(1, "memory", healthy=True)], "memory")]
         elif not views:
             raise self._each[0].unreachable(answers[0] if isinstance(answers[0], OpError) else OpError(str(answers[0])))
+
+        # Prefer the view of a node that knows a leader, and then the view with the most healthy members.
         members, leader = max(views, key=lambda view: (view[1] is not None, sum(member.healthy for member in view[0])))
         up = sum(bool(member.healthy) for member in members)
         if not any(member.healthy and member.name == leader for member in members):
@@ -102,7 +104,10 @@ class Nodes:
         member = next((member for member in health.members if node in (str(member.id), member.name)), None)
         if member is None:
             raise UsageError(f"the team's service has no node {node!r}", "`kingslayer team health` lists all nodes")
-        if 2 * (health.healthy_count - bool(member.healthy)) <= health.member_count - 1:
+
+        healthy_left = health.healthy_count - bool(member.healthy)
+        members_left = health.member_count - 1
+        if 2 * healthy_left <= members_left:
             what = (
                 f"cannot remove node {member.id}: without it, the service would have no majority of nodes that are up"
             )

@@ -52,14 +52,14 @@ class Place(NamedTuple):
         return f"{self.project} {without_secret(self.address).rpartition('/')[2]}"
 
     def leaderships(self) -> dict[str, int]:
-        """Return by election the epoch of the leader of this team whose command this process is."""
+        """Return {election: epoch} if this process runs in the command of a leader of this team; otherwise {}."""
         name = os.environ.get(LEADS)
         epoch = os.environ.get(EPOCH, "")
-        (project, _, nodes), (own, _, own_nodes) = (
+        (leader_project, _, leader_nodes), (own_project, _, own_nodes) = (
             label.partition(" ") for label in (os.environ.get(LEADS_IN) or self.label, self.label)
         )
-        is_here = project == own and {*nodes.split(",")} & {*own_nodes.split(",")}
-        return {name: int(epoch)} if name and epoch.isdecimal() and is_here else {}
+        is_same_team = leader_project == own_project and {*leader_nodes.split(",")} & {*own_nodes.split(",")}
+        return {name: int(epoch)} if name and epoch.isdecimal() and is_same_team else {}
 
 
 class Binding(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -145,7 +145,7 @@ def leader_file(name: str, project: str = DEFAULT_PROJECT) -> Path:
 
 
 def recurring_name() -> str:
-    """Return the name of an agent that has chosen none and comes back: it stands for this machine and worktree."""
+    """Return an agent name that is stable across commands: $KINGSLAYER_NAME, or one for this host and worktree."""
     if name := os.environ.get(NAME):
         return name
     folder = git("rev-parse", "--show-toplevel") or current_folder()
@@ -234,11 +234,11 @@ def project_of_repository() -> str:
             hint,
         )
     repository = git_folder() or Path.cwd()
-    place = git("remote", "get-url", "origin") or str(repository)
-    name = re.split("[/:]", re.sub(r"/?\.git/?$|/$", "", place))[-1]
-    roots = git("rev-list", "--max-parents=0", "HEAD")
+    origin = git("remote", "get-url", "origin") or str(repository)
+    name = re.split("[/:]", re.sub(r"/?\.git/?$|/$", "", origin))[-1]
+    root_commits = git("rev-list", "--max-parents=0", "HEAD")
     name = re.sub(r"[^\w.-]+", "-", name).strip(".-")[: NAME_CHARS_MAX - 8] or "project"
-    return f"{name}-{min(roots.split())[:7] if roots else secrets.token_hex(3)}"
+    return f"{name}-{min(root_commits.split())[:7] if root_commits else secrets.token_hex(3)}"
 
 
 def text_in(path: Path) -> str:
@@ -267,4 +267,5 @@ def _stored(repository: Path | None) -> Any:
 
 
 def _served_file(repository: Path) -> Path:
+    """Return the file that names the data folder of the service that was last started in a repository."""
     return default_folder() / "repositories" / hashlib.sha256(os.fsencode(repository)).hexdigest()[:32]

@@ -47,7 +47,7 @@ SETTLED_S: Final = 3.0
 
 
 def own_ip(folder: Path, join: str) -> str:
-    """Return where a node listens if nobody says it: where it did before, or where those that it joins reach it."""
+    """Return a node's default IP address: its previous one; else a reachable one if it joins; else loopback."""
     return text_in(folder / IP) or (address_for_others() if join else "") or LOOPBACK
 
 
@@ -83,20 +83,22 @@ async def serve(
         )
     try:
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-        member = _member(folder, join)
+        joined_address = _member(folder, join)
         if is_alone:
             secret = secrets.token_hex(16)
-        elif member:
-            secret = parse(member).secret
+        elif joined_address:
+            secret = parse(joined_address).secret
         else:
             secret = _secret(folder / "secret")
         address = ServiceAddress("coordinator", secret, (f"{ip}:{port}",))
         if is_alone:
-            member = member and address.text
-            write_private(folder / (MEMBER if member else "secret"), member or secret)
+            # Store the new secret where the next start reads it: in the joined address, if there is one.
+            joined_address = joined_address and address.text
+            write_private(folder / (MEMBER if joined_address else "secret"), joined_address or secret)
         if is_alone or not (folder / STAMP).exists():
             _stamp(folder, is_restored=is_alone)
-        command = node_command(ip, port, folder, member, is_alone=is_alone)
+
+        command = node_command(ip, port, folder, joined_address, is_alone=is_alone)
         with (folder / LOG).open("ab") as log:
             node = asyncio.create_task(commands.run(command, {"KINGSLAYER_SECRET": secret}, output=log))
             attending = asyncio.create_task(_attend(folder, address, ready, log.tell()))
@@ -133,7 +135,7 @@ async def _attend(folder: Path, address: ServiceAddress, ready: Callable[[str], 
     now_s = asyncio.get_running_loop().time
     started_s = None
     is_ready = False
-    told = ""
+    logged_problem = ""
     try:
         while True:
             with suppress(UnreachableError):
@@ -144,12 +146,12 @@ async def _attend(folder: Path, address: ServiceAddress, ready: Callable[[str], 
                     await _open(team, folder)
                     ready(address.text)
                     is_ready = True
-                news = "" if health.healthy else health.summary
+                problem = "" if health.healthy else health.summary
                 if not health.has_majority:
-                    news += f"\n  hint: {replace(health, refusal=_refusal(folder / LOG, log_start)).advice}"
-                if news != told and now_s() - started_s > SETTLED_S:
-                    told = news
-                    for line in (news or health.summary).split("\n"):
+                    problem += f"\n  hint: {replace(health, refusal=_refusal(folder / LOG, log_start)).advice}"
+                if problem != logged_problem and now_s() - started_s > SETTLED_S:
+                    logged_problem = problem
+                    for line in (problem or health.summary).split("\n"):
                         MESSAGES.warning("%s", line)
             await asyncio.sleep(LOOK_S if is_ready else START_S)
     finally:
@@ -157,7 +159,7 @@ async def _attend(folder: Path, address: ServiceAddress, ready: Callable[[str], 
 
 
 async def _open(team: Team, folder: Path) -> None:
-    """Wait for an answer of the service. If the folder is a copy, keep the epochs that it lacks from coming again."""
+    """Wait until the service answers. If the folder is a restored copy, skip the epochs that it may have missed."""
     await team.get("any")
     if text_in(folder / STAMP) != _identity(folder):
         await team.skip_epochs()
@@ -168,26 +170,31 @@ async def _open(team: Team, folder: Path) -> None:
 def _publish(folder: Path, address: ServiceAddress, health: Health, *, is_first: bool) -> None:
     """Let the commands on this machine know all nodes, so that they go on if this one fails."""
     nodes = (*address.nodes, *(client_address(member.name) for member in health.members))
-    text = address._replace(nodes=tuple(dict.fromkeys(nodes))).text
-    default = text_in(address_file())
+    full_address = address._replace(nodes=tuple(dict.fromkeys(nodes))).text
+    machine_default = text_in(address_file())
     if is_first:
         ip, _, port = address.nodes[0].rpartition(":")
         write_private(folder / IP, ip)
         write_private(folder / PORT, port)
         remember_service(folder)
-        if default and f"//{address.secret}@" not in default and default != text_in(folder / OWN_ADDRESS):
+        if (
+            machine_default
+            and f"//{address.secret}@" not in machine_default
+            and machine_default != text_in(folder / OWN_ADDRESS)
+        ):
             MESSAGES.warning(
                 "Commands on this machine used the service at %s so far. They keep it only in the repository where it "
                 "was started, or with --on. For several projects, one service is enough: see `kingslayer team init`",
-                without_secret(default).rpartition("/")[2],
+                without_secret(machine_default).rpartition("/")[2],
             )
-    if is_first or text != text_in(folder / OWN_ADDRESS):
-        if is_first or default == text_in(folder / OWN_ADDRESS):  # a service that started later keeps the file
-            write_private(address_file(), text)
-        write_private(folder / OWN_ADDRESS, text)
+    if is_first or full_address != text_in(folder / OWN_ADDRESS):
+        if is_first or machine_default == text_in(folder / OWN_ADDRESS):  # a service that started later keeps the file
+            write_private(address_file(), full_address)
+        write_private(folder / OWN_ADDRESS, full_address)
 
 
 def _identity(folder: Path) -> str:
+    """Return the inode and ctime of the anchor file, which a copy of the folder does not keep; "" without the file."""
     with suppress(OSError):
         found = (folder / ANCHOR).stat()
         return f"{found.st_ino} {found.st_ctime_ns}"
@@ -195,6 +202,7 @@ def _identity(folder: Path) -> str:
 
 
 def _stamp(folder: Path, *, is_restored: bool = False) -> None:
+    """Record the folder's identity. With `is_restored`, record one that never matches, so that `_open` skips epochs."""
     (folder / ANCHOR).touch()
     write_private(folder / STAMP, "restored" if is_restored else _identity(folder))
 

@@ -126,6 +126,7 @@ class FacetClients:
         return UnreachableError(f"the team's service at {self._where} does not answer: {error.error}", hint)
 
     async def _once(self, method: str, args: Sequence[Any], limit_s: float) -> Any:
+        """Call a method on a pooled client. If the outcome is unknown, drop the client and switch to another node."""
         async with self._places:
             node = self._node
             facet = self._idle.pop() if self._idle else await self._open()
@@ -150,6 +151,7 @@ class FacetClients:
                         await self.try_another_node()
 
     async def _open(self) -> Any:
+        """Return a new client that is connected to the current node. If that fails, switch nodes and raise."""
         node = self._node
         facet = node()
         try:

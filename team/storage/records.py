@@ -45,7 +45,7 @@ class ProjectRecords:
     async def update(self, name: str, kind: type[T], change: Callable[[T | None], T]) -> T:
         """Replace a record by what `change` makes of it, in one step. Return the new record.
 
-        If the outcome is unknown, `change` gets what is there now. So it must see what it has done already.
+        After an unknown outcome, `change` is called again on the current record, so it must recognise its own effect.
 
         Args:
             kind: its type.
@@ -56,14 +56,14 @@ class ProjectRecords:
         """
 
         async def attempt() -> T:
-            old = await self._register.read("read", self.prefix + name)
-            before = _decode(name, old, kind)
-            new = change(before)
-            if new != before:
+            old_json = await self._register.read("read", self.prefix + name)
+            old = _decode(name, old_json, kind)
+            new = change(old)
+            if new != old:
                 try:
-                    await self._register.once("cas", self.prefix + name, old, encode(new, before, old))
+                    await self._register.once("cas", self.prefix + name, old_json, encode(new, old, old_json))
                 except Definite as error:
-                    if error.observed is msgspec.UNSET or error.observed == old:
+                    if error.observed is msgspec.UNSET or error.observed == old_json:
                         raise
                     raise ConflictError from None
             return new

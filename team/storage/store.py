@@ -33,7 +33,7 @@ def only(key: str) -> KeyRange:
 
 
 def below(prefix: str, limit: int = PAGE, after: str = "") -> KeyRange:
-    """Return the span of the keys with a prefix, or of those that come after one of them."""
+    """Return the span of the keys with a prefix. With `after`, the span starts behind that key."""
     return KeyRange(f"{after}\0" if after else prefix, prefix + "\U0010ffff", limit)
 
 

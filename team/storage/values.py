@@ -57,20 +57,23 @@ class Values:
         require_key(key)
         value = as_json("a value", value, VALUE_BYTES_MAX)
         token = secrets.token_hex(8)
-        tried: list[int] = []
+        tried_revisions: list[int] = []
 
         async def plan(transaction: Transaction) -> Any:
             count, entry = await transaction.read(_COUNT, f"value/{key}")
-            earlier = await self._store.get(*map(_change_key, tried[-1:]))
+
+            # If the outcome of the previous attempt was unknown, the log shows whether it was committed.
+            earlier = await self._store.get(*map(_change_key, tried_revisions[-1:]))
             if any(entry and _value(entry.value).token == token for entry in earlier):
                 return value
+
             await self._fence(transaction)
             old = _value(entry.value) if entry else None
             if old and first:
                 return old.value
             revision = (decode("the count of changes", count.value, int) if count else 0) + 1
             new = encode(Value(key, value, revision, self._me, token))
-            tried.append(revision)
+            tried_revisions.append(revision)
             transaction.writes |= {_COUNT: revision, f"value/{key}": {**(entry.value if entry else {}), **new}}
             transaction.writes[_change_key(revision)] = new
             if revision > CHANGES_KEPT:
@@ -94,7 +97,7 @@ class Values:
         (count,) = await self._store.get(_COUNT)
         revision = decode("the count of changes", count.value, int) if count else 0
         present = sorted(await self.all(prefix), key=lambda value: value.revision)
-        told = {value.key: value.revision for value in present}
+        initial_revisions = {value.key: value.revision for value in present}
         for value in present:
             yield value
         while True:
@@ -107,7 +110,7 @@ class Values:
                         "and the service no longer has the changes that it missed",
                         "start a new watch",
                     )
-                if value.key.startswith(prefix) and revision > told.get(value.key, 0):
+                if value.key.startswith(prefix) and revision > initial_revisions.get(value.key, 0):
                     yield value
             await asyncio.sleep(POLL_S)
 

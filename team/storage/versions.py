@@ -31,7 +31,9 @@ def decode(name: str, value: Any, kind: type[T]) -> T:
         NewerRecordError: a later release wrote it.
         UnreadableError: it is malformed.
     """
-    for part in (value, *value.values()) if isinstance(value, dict) and not _is_struct(kind) else (value,):
+    is_dict_of_records = isinstance(value, dict) and not _is_struct(kind)
+    versioned_parts = (value, *value.values()) if is_dict_of_records else (value,)
+    for part in versioned_parts:
         version = part.get("version") if isinstance(part, dict) else None
         if type(version) is int and version > FORMAT:
             what = (
@@ -72,6 +74,7 @@ def _is_struct(kind: type[Any]) -> bool:
 
 
 def _with_unknown(new: Any, known: Any, stored: Any) -> Any:
+    """Return `new`, plus the fields that `stored` has and `known` lacks, at any depth."""
     if isinstance(new, dict) and isinstance(known, dict) and isinstance(stored, dict):
         unknown = {key: part for key, part in stored.items() if key not in known}
         return unknown | {key: _with_unknown(part, known.get(key), stored.get(key)) for key, part in new.items()}

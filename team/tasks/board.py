@@ -119,12 +119,13 @@ class TaskBoard:
                 return False
             await self._fence(transaction)
             await self._cards.create(transaction, new, payload)
+            # This number is not a task of release 0.1. So advance the mark, if it stands directly before the number.
             if self._old and [entry.value if entry else 0 for entry in await self._store.get(CHECKED)] == [number - 1]:
                 transaction.writes[CHECKED] = number
             return True
 
         if not await self._store.transact(plan):
-            await self._is_added(new, payload)
+            await self._is_added(new, payload)  # raises if a different task has taken the id
         return name
 
     async def one(self, name: str) -> TaskInfo:
@@ -151,6 +152,8 @@ class TaskBoard:
         tasks = await self._infos(
             [StoredCard(card, None, None, entry) for entry in entries for card in self._cards.readable([entry], Card)]
         )
+
+        # Some stored claims may have lapsed, so count these tasks by their present state.
         counts.subtract({"claimed": len(tasks)})
         counts.update(task.state for task in tasks)
         return +counts, [task for task in tasks if task.state == "claimed"]
@@ -172,7 +175,9 @@ class TaskBoard:
             )
         if both := {*after} & {*drop_after}:
             raise UsageError(f"{min(both)} is both added and dropped as a dependency", "either add it or drop it")
-        more = {} if payload is None else {f"task/{name}/payload": as_json("a task", payload, PAYLOAD_BYTES_MAX)}
+        payload_write = (
+            {} if payload is None else {f"task/{name}/payload": as_json("a task", payload, PAYLOAD_BYTES_MAX)}
+        )
         for other in after:
             await self._known(other)
         await self._own(name)
@@ -187,13 +192,13 @@ class TaskBoard:
         def edited(card: Card, now_s: float) -> Card:
             return card.edited(Event("edited", self._me, now_s, ", ".join(changes)), priority, after, drop_after)
 
-        await self._change(name, edited, more, fence)
+        await self._change(name, edited, payload_write, fence)
 
     async def complete(self, name: str, result: Any) -> None:
         """Complete a task without a claim; see Team.complete."""
-        more = {} if result is None else {f"task/{name}/result": as_json("a result", result, RESULT_BYTES_MAX)}
+        result_write = {} if result is None else {f"task/{name}/result": as_json("a result", result, RESULT_BYTES_MAX)}
         await self._own(name)
-        await self._change(name, lambda card, now_s: card.completed_by_hand(self._me, now_s), more)
+        await self._change(name, lambda card, now_s: card.completed_by_hand(self._me, now_s), result_write)
         with suppress(UnreachableError, NoTaskError):  # then the next claim does it
             await self._cards.wake(name)
 
@@ -213,23 +218,26 @@ class TaskBoard:
         await self.follow_old()
         tasks = [task async for task in self._cards.all()]
         now_s = self._cards.time_s()
-        gone = await self._gone([task.card for task in tasks])
-        cards = [task.card.at(now_s, gone) for task in tasks]
-        ended = {
+        gone_keys = await self._gone([task.card for task in tasks])
+        cards = [task.card.at(now_s, gone_keys) for task in tasks]
+        removable = {
             card.id
             for card in cards
             if card.state in states and not card.stopping and not (card.is_awaited and card.state == "completed")
             if not card.events or card.events[-1].at_s <= now_s - older_than_s or not older_than_s
         }
-        needs = {card.id: card.after for card in cards if card.state != "completed"}
-        ended -= reachable(needs, needs.keys() - ended).keys()
+
+        # Keep the tasks on which a remaining, uncompleted task depends.
+        dependencies = {card.id: card.after for card in cards if card.state != "completed"}
+        removable -= reachable(dependencies, dependencies.keys() - removable).keys()
         removed = []
         for task in sorted(tasks, key=lambda task: task.card.number):
-            if task.card.id in ended and await self._remove(task):
+            if task.card.id in removable and await self._remove(task):
                 removed.append(task.card.id)
-        used = {f"affinity/{card.affinity}" for card in cards if card.id not in ended}
+
+        used_affinities = {f"affinity/{card.affinity}" for card in cards if card.id not in removable}
         async for entry in self._store.entries("affinity/"):
-            if entry.key not in used:
+            if entry.key not in used_affinities:
                 await self._store.remove(entry)
         return removed
 
@@ -253,7 +261,7 @@ class TaskBoard:
 
     async def _require_no_cycle(self, name: str, after: Sequence[str]) -> None:
         """Check that none of the tasks in `after` waits for the task `name`, directly or not."""
-        origins = {other: other for other in after}
+        origins = {other: other for other in after}  # for each task reached, the new dependency that leads to it
         level = [*after]
         while level and name not in origins:
             entries = await self._store.get(*map(card_key, level))
@@ -270,8 +278,13 @@ class TaskBoard:
             )
 
     async def _change(
-        self, name: str, change: Callable[[Card, float], Card], more: Mapping[str, Any] = {}, fence: Fence | None = None
+        self,
+        name: str,
+        change: Callable[[Card, float], Card],
+        other_writes: Mapping[str, Any] = {},
+        fence: Fence | None = None,
     ) -> None:
+        """Bring a card up to the present time, and apply `change(card, now_s)` in a fenced transaction."""
         gone = await self._gone([await self._cards.card(name)])
 
         def changed(card: Card) -> Card:
@@ -283,9 +296,10 @@ class TaskBoard:
             now_s = self._cards.time_s()
             return change(card.at(now_s, gone), now_s)
 
-        await self._cards.change(name, changed, more, fence or self._fence)
+        await self._cards.change(name, changed, other_writes, fence or self._fence)
 
     async def _known(self, name: str) -> Card:
+        """Return a task's card, or raise NoTaskError. If it is missing or a mirror, read release 0.1's tasks first."""
         try:
             if not (card := await self._cards.card(name)).is_mirror:
                 return card

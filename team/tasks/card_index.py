@@ -130,17 +130,18 @@ def index_of(card: Card | None) -> dict[str, Any]:
         return index
     ticket = Ticket.of(card)
     if card.is_free:
-        agents = msgspec.json.encode([sorted(ticket.needs), ticket.preferred, ticket.excluded, ticket.only])
-        lane = hashlib.blake2b(agents, digest_size=8).hexdigest()
+        agent_constraints = msgspec.json.encode([sorted(ticket.needs), ticket.preferred, ticket.excluded, ticket.only])
+        lane = hashlib.blake2b(agent_constraints, digest_size=8).hexdigest()
         index[f"ready/{lane}/{PRIORITY_MAX - card.priority:07}/{card.number:012}"] = ticket
     elif card.state == "ready":
         index[f"{time_key('paused/', card.not_before_s or TIME_MAX_S)}/{card.id}"] = ticket
     elif card.state == "waiting":
         index[f"waits/{card.waits_for}/{card.id}"] = card.id
+
     times = [
         card.deadline_s if card.state in ("waiting", "ready") else None,
         card.offer.until_s if card.offer else None,
-        0.0 if card.state == "completed" and card.is_awaited else None,
+        0.0 if card.state == "completed" and card.is_awaited else None,  # its waiters must be woken at once
     ]
     if due := [time_s for time_s in times if time_s is not None]:
         index[f"{time_key('due/', min(due))}/{card.id}"] = card.id
@@ -224,7 +225,7 @@ class CardIndex:
             old = await self.read(transaction, name)
             if old is None:
                 raise NoTaskError(name)
-            if token in old.writes:
+            if token in old.writes:  # an earlier attempt was committed
                 return old
             await fence(transaction)
             new = await self._waiting_or_ready(transaction, change(old))
@@ -262,7 +263,8 @@ class CardIndex:
         """Let the tasks that waited for a completed one go on. If this is interrupted, the next claim does the rest."""
         async for entry in self.store.entries(f"waits/{name}/"):
             try:
-                await self.change(entry.key.rpartition("/")[2], lambda card: card)
+                waiter = entry.key.rpartition("/")[2]
+                await self.change(waiter, lambda card: card)  # every change checks the dependencies again
             except UnreadableError as error:
                 self.skip(error)
             except NoTaskError:
@@ -270,6 +272,7 @@ class CardIndex:
         await self.change(name, lambda card: replace(card, is_awaited=False))
 
     async def _index(self, transaction: Transaction, name: str, new: Card | None) -> Entry | None:
+        """Update the index and the counts for a changed card, or for None a removed one. Return the old entry."""
         entry, counted = await transaction.read(card_key(name), count_key(name))
         old = _card(name, entry) if entry else None
         before = index_of(old)
@@ -298,7 +301,7 @@ class CardIndex:
 
 
 def count_key(name: str) -> str:
-    """Return the key that counts the state of a task, and of others."""
+    """Return the key of the shard that counts a task's state."""
     return f"count/{crc32(name.encode()) % SHARDS}"
 
 

@@ -163,13 +163,14 @@ class Card(msgspec.Struct, frozen=True, omit_defaults=True):
         """Return the options of `add` in which another card differs. A deadline counts from the time of adding."""
         own = self._constraints()
         others = other._constraints()
-        found = [option for option in own if own[option] != others[option]]
+        differing = [option for option in own if own[option] != others[option]]
         if self.deadline_s is None or other.deadline_s is None:
-            return found if self.deadline_s == other.deadline_s else [*found, "--deadline"]
+            return differing if self.deadline_s == other.deadline_s else [*differing, "--deadline"]
         shift_s = (self.deadline_s - (self.created_s or 0)) - (other.deadline_s - (other.created_s or 0))
+        # Two deadlines match if they are within a second, either from the time of adding or as times of day.
         if abs(shift_s) > 1 and abs(self.deadline_s - other.deadline_s) > 1:
-            found.append("--deadline")
-        return found
+            differing.append("--deadline")
+        return differing
 
     def _constraints(self) -> dict[str, object]:
         return {
@@ -196,7 +197,10 @@ class Card(msgspec.Struct, frozen=True, omit_defaults=True):
         return next((event for event in reversed(self.events) if event.what in what), None)
 
     def at(self, now_s: float, gone: Collection[str] = ()) -> Card:
-        """Return the card as time has left it. `gone` are keys of claims that do not exist any more."""
+        """Return the card after its claim, pause, offer and deadline have expired, as far as they have by `now_s`.
+
+        `gone` has the keys of claims that no longer exist.
+        """
         card = replace(self, stopping=tuple(key for key in self.stopping if key not in gone))
         claim = card.claim
         if card.is_mirror:
@@ -220,7 +224,7 @@ class Card(msgspec.Struct, frozen=True, omit_defaults=True):
         return replace(card, claim=claim, epoch=self.epoch + 1)
 
     def held(self, token: str, now_s: float) -> Card:
-        """Return the card with the task in the hands of a claim's agent, who may have been silent.
+        """Return the card as held by the claim with this token. A lapsed claim is revived if nothing has happened.
 
         Raises:
             LostError: it is not that agent's any more.
@@ -333,6 +337,7 @@ class Card(msgspec.Struct, frozen=True, omit_defaults=True):
         return replace(card, claim=replace(claim, has_lapsed=True), silences=self.silences + 1)
 
     def _taken_away(self) -> Card:
+        """Return the card with its claim's key in `stopping`, so that nobody begins before that agent has stopped."""
         if self.state == "claimed" and self.claim and self.claim.key:
             return replace(self, stopping=(*self.stopping, self.claim.key))
         return self
@@ -350,7 +355,7 @@ class Card(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 def has_lapsed(claim: CardClaim, lease_s: float, now_s: float, gone: Collection[str]) -> bool:
-    """Return whether a claim's agent was silent for too long. The first lease is owed even if the service ends it."""
+    """Return whether a claim has expired. A claim with a key lasts at least one lease, even if the key is gone."""
     if claim.until_s is not None:
         return claim.until_s <= now_s
     return claim.key in gone and not claim.since_s <= now_s < claim.since_s + lease_s

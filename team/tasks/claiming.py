@@ -79,9 +79,8 @@ class Claimer:
             if not fitting:
                 return next((ticket for ticket in queue.paused if not ticket.refusal(self._me, can)), None)
             tried |= {(entry.key, entry.revision) for entry in fitting.values()}
-            if task := await self._first(
-                [(ticket, fitting[ticket]) for ticket in await self._ranked(fitting)], can, for_s
-            ):
+            best_first = [(ticket, fitting[ticket]) for ticket in await self._ranked(fitting)]
+            if task := await self._first(best_first, can, for_s):
                 return task
 
     async def named(self, name: str, abilities: Abilities, for_s: float | None = None, victim: str = "") -> ClaimedTask:
@@ -112,9 +111,10 @@ class Claimer:
         (entries,) = await self._store.scan(below("held/", AGENTS_MAX))
         claims = [(held.claim, held.id) for held in self._cards.readable(entries, CardHolders) if held.claim]
         for claim, name in sorted(claims, key=lambda pair: pair[0].since_s):
-            is_late = not after_s or self._cards.time_s() - claim.since_s >= after_s
-            if is_late and claim.token and claim.agent != self._me and agent in ("", claim.agent):
+            is_old_enough = not after_s or self._cards.time_s() - claim.since_s >= after_s
+            if is_old_enough and claim.token and claim.agent != self._me and agent in ("", claim.agent):
                 with suppress(NotFreeError, NoTaskError, UnreadableError):
+                    # Unless the caller names the agent, a task is not stolen twice.
                     if agent or (await self._cards.card(name)).last("stolen") is None:
                         return await self.named(name, abilities, for_s, claim.token)
         return None
@@ -133,12 +133,12 @@ class Claimer:
         return ClaimedTask(card, payload, self._cards, self._keys, None)
 
     async def queue(self, *, is_claiming: bool = False) -> QueueHead:
-        """Return the beginning of the queue, after freeing what time has freed.
+        """Return the beginning of the queue, after settling expired pauses, offers and deadlines.
 
         Args:
             is_claiming: also free the tasks of silent agents, which takes a moment.
         """
-        seen: set[tuple[str, object]] = set()
+        settled: set[tuple[str, object]] = set()
         while True:
             due_before = time_key("due/", self._cards.time_s()) + "~"
             ready, paused, due, held, live = await self._store.scan(
@@ -147,28 +147,30 @@ class Claimer:
             )  # fmt: skip
             alive = {entry.key.removeprefix("live/") for entry in live}
             now_s = self._cards.time_s()
-            ripe = [*due, *(entry for entry in paused if entry.key < time_key("paused/", now_s) + "~")]
-            gone: set[str] = set()
+            expired = [*due, *(entry for entry in paused if entry.key < time_key("paused/", now_s) + "~")]
+
+            gone_keys: set[str] = set()
             grace_s = 0.0
             for entry in held if is_claiming else ():
                 for record in self._cards.readable([entry], CardHolders):
                     missing = record.keys - alive
                     is_silent = record.claim and has_lapsed(record.claim, record.lease_s, now_s, missing)
-                    if (is_silent or missing & {*record.stopping}) and (entry.key, entry.revision) not in seen:
-                        ripe.append(entry)
-                        gone |= missing
-                        is_renewed = is_silent and record.claim and record.claim.key
-                        grace_s = max(grace_s, 2 * check_s(record.lease_s) if is_renewed else 0)
-            ripe = [entry for entry in ripe if (entry.key, entry.revision) not in seen]
-            if not ripe:
+                    if (is_silent or missing & {*record.stopping}) and (entry.key, entry.revision) not in settled:
+                        expired.append(entry)
+                        gone_keys |= missing
+                        may_renew = is_silent and record.claim and record.claim.key
+                        grace_s = max(grace_s, 2 * check_s(record.lease_s) if may_renew else 0)
+
+            expired = [entry for entry in expired if (entry.key, entry.revision) not in settled]
+            if not expired:
                 return QueueHead(await self._heads(ready), self._cards.readable(paused, Ticket))
-            seen |= {(entry.key, entry.revision) for entry in ripe}
+            settled |= {(entry.key, entry.revision) for entry in expired}
             await asyncio.sleep(grace_s)  # etcd can end a lease early. Then its agent makes a new key meanwhile
-            for entry in ripe:
-                await self._settle(entry, gone)
+            for entry in expired:
+                await self._settle(entry, gone_keys)
 
     async def _settle(self, entry: Entry, gone: Collection[str]) -> None:
-        """Write down what time has done to the task of an entry of the index."""
+        """Store the present state of an index entry's task. If the task is completed, wake its waiters."""
         name = entry.key.rpartition("/")[2]
         try:
             card = await self._cards.change(name, lambda card: card.at(self._cards.time_s(), gone))
@@ -178,7 +180,7 @@ class Claimer:
             await self._drop(entry, error)
 
     async def _drop(self, entry: Entry, error: NoTaskError | UnreadableError) -> None:
-        """Take a task that cannot be read out of the way. Agents of a later release still need its entries."""
+        """Remove the index entry of a missing or unreadable task, unless agents of a later release still need it."""
         if isinstance(error, UnreadableError):
             self._cards.skip(error)
         if not isinstance(error, NewerRecordError):
@@ -195,9 +197,9 @@ class Claimer:
 
     async def _ranked(self, tickets: Collection[Ticket]) -> list[Ticket]:
         """Sort by priority, then by whom a task prefers, then by who had its affinity last, then by age."""
-        texts = sorted({ticket.affinity for ticket in tickets if ticket.affinity})
-        entries = await self._store.get(*(f"affinity/{text}" for text in texts))
-        last = {text: entry.value for text, entry in zip(texts, entries, strict=True) if entry}
+        affinities = sorted({ticket.affinity for ticket in tickets if ticket.affinity})
+        entries = await self._store.get(*(f"affinity/{affinity}" for affinity in affinities))
+        last_agents = {affinity: entry.value for affinity, entry in zip(affinities, entries, strict=True) if entry}
 
         def liking(agents: Collection[str]) -> int:
             if not agents:
@@ -207,9 +209,9 @@ class Claimer:
             return 1
 
         def rank(ticket: Ticket) -> tuple[int, int, int, int]:
-            before = [last[ticket.affinity]] if ticket.affinity in last else []
+            last_agent = [last_agents[ticket.affinity]] if ticket.affinity in last_agents else []
             wanted = [ticket.only] if ticket.only else ticket.preferred
-            return -ticket.priority, liking(wanted), liking(before), ticket.number
+            return -ticket.priority, liking(wanted), liking(last_agent), ticket.number
 
         return sorted(tickets, key=rank)
 
@@ -217,58 +219,60 @@ class Claimer:
         self, tickets: Sequence[tuple[Ticket, Entry]], can: Collection[str], for_s: float | None
     ) -> ClaimedTask | None:
         """Claim the first of these tasks that no other agent has claimed meanwhile."""
-        spare: dict[float, LeasedKey] = {}
+        unused_keys: dict[float, LeasedKey] = {}
         try:
             for ticket, entry in tickets:
-                if not for_s and ticket.lease_s not in spare:
-                    spare[ticket.lease_s] = await self._keys.new(ticket.lease_s)
+                if not for_s and ticket.lease_s not in unused_keys:
+                    unused_keys[ticket.lease_s] = await self._keys.new(ticket.lease_s)
                 try:
-                    task = await self._take(ticket, can, spare.get(ticket.lease_s), for_s)
+                    task = await self._take(ticket, can, unused_keys.get(ticket.lease_s), for_s)
                 except NotFreeError:
                     continue
                 except (NoTaskError, UnreadableError) as error:
                     await self._drop(entry, error)
                     continue
-                spare.pop(ticket.lease_s, None)
+                unused_keys.pop(ticket.lease_s, None)
                 return task
         finally:
-            for key in spare.values():
+            for key in unused_keys.values():
                 await key.remove()
         return None
 
     async def _take(
-        self, ticket: Ticket, can: Collection[str], key: LeasedKey | None, for_s: float | None, victim: str = ""
+        self, ticket: Ticket, can: Collection[str], key: LeasedKey | None, for_s: float | None, stolen_token: str = ""
     ) -> ClaimedTask:
+        """Write this agent's claim into a task's card. Raise NotFreeError if the agent cannot have the task."""
         token = secrets.token_hex(8)
 
         def claimed(card: Card) -> Card:
             now_s = self._cards.time_s()
             card = card.at(now_s)
-            self._require_free(card, can, victim)
+            self._require_free(card, can, stolen_token)
             until_s = now_s + min(for_s, card.timeout_s or for_s) if for_s else None
             return card.claimed(CardClaim(self._me, token, now_s, ClaimKeys.name_of(key), until_s))
 
         affinity = {f"affinity/{ticket.affinity}": self._me} if ticket.affinity else {}
         card = await self._cards.change(ticket.id, claimed, affinity)
-        if card.claim is None or card.claim.token != token:  # the outcome was unknown for long
+        if card.claim is None or card.claim.token != token:  # the task was lost before an unknown outcome was resolved
             raise NotFreeError(f"another agent has taken the task {ticket.id}")
         (payload,) = await self._store.get(f"task/{ticket.id}/payload")
         return ClaimedTask(card, payload and payload.value, self._cards, self._keys, key)
 
-    def _require_free(self, card: Card, can: Collection[str], victim: str) -> None:
+    def _require_free(self, card: Card, can: Collection[str], stolen_token: str) -> None:
+        """Raise NotFreeError unless this agent may claim the task, or steal the claim with `stolen_token`."""
         if card.state == "claimed" and card.claim:
-            why = "" if victim and card.claim.token == victim else f"{card.claim.agent} has it"
-        elif card.state == "ready" and not victim:
+            refusal = "" if stolen_token and card.claim.token == stolen_token else f"{card.claim.agent} has it"
+        elif card.state == "ready" and not stolen_token:
             if card.is_free:
-                why = ""
+                refusal = ""
             elif card.not_before_s:
-                why = "it is paused"
+                refusal = "it is paused"
             else:
-                why = "its last agent has not stopped yet"
+                refusal = "its last agent has not stopped yet"
         else:
-            why = f"it waits for {card.waits_for}" if card.state == "waiting" else f"it is {card.state}"
-        if why := why or Ticket.of(card).refusal(self._me, can):
+            refusal = f"it waits for {card.waits_for}" if card.state == "waiting" else f"it is {card.state}"
+        if refusal := refusal or Ticket.of(card).refusal(self._me, can):
             raise NotFreeError(
-                f"{self._me} cannot claim the task {card.id}: {why}",
+                f"{self._me} cannot claim the task {card.id}: {refusal}",
                 f"`kingslayer team show {card.id}` shows the task's state",
             )

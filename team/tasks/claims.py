@@ -51,7 +51,7 @@ class ClaimKeys:
         self._store = store
 
     async def new(self, lease_s: float) -> LeasedKey:
-        """Return a key that exists.
+        """Create a leased key for a claim.
 
         Raises:
             UnreachableError: there was no answer for some time.
@@ -174,7 +174,10 @@ class ClaimedTask:
         return await self._end("postponed", text, pause_s=pause_s)
 
     async def offer(self, agent: str = "") -> bool:
-        """Give the task up, and keep it for a minute for this agent, or for any other one. Return whether it counts."""
+        """Give the task up, and reserve it for a minute for `agent`, or else for any other agent.
+
+        Return whether the offer counts.
+        """
         require_names(*filter(None, [agent]))
         return await self._end("offered", f"to {agent or 'any other agent'}", to=agent)
 
@@ -234,6 +237,7 @@ class ClaimedTask:
     async def _end(
         self, what: str, text: str = "", more: Mapping[str, Any] = {}, pause_s: float | None = None, to: str = ""
     ) -> bool:
+        """End the claim with an event of the kind `what`, and release its key. Return False if the task was lost."""
         self.is_open = False
         event = Event(what, self._claim.agent, self._cards.time_s(), text.encode(errors="replace").decode())
 
@@ -262,7 +266,7 @@ class ClaimedTask:
         is_repeated = False
         while True:
             try:
-                if is_repeated:
+                if is_repeated:  # the last attempt may have stored the event
                     with suppress(NoTaskError):
                         card = await self._cards.card(self.id)
                         if any((earlier.by, earlier.at_s) == (event.by, event.at_s) for earlier in card.events):
@@ -333,15 +337,15 @@ class ClaimedTask:
                 self._overdue_s = inf
 
     async def _check(self) -> None:
-        """Look whether this agent still has the task. If it seemed to be silent, show that it is not."""
+        """Raise LostError if the task is lost. Otherwise revive a lapsed claim, and replace its key if that is gone."""
         card = await self._change(lambda card: card)
-        named = card.claim.key if card.claim else ""
-        if (await self._cards.store.get(f"live/{named}")) == [None]:
+        key_name = card.claim.key if card.claim else ""
+        if (await self._cards.store.get(f"live/{key_name}")) == [None]:
             self._key = await self._keys.new(self._card.lease_s)
             claim = replace(self._claim, key=ClaimKeys.name_of(self._key))
-            named = claim.key
+            key_name = claim.key
             await self._change(lambda card: replace(card, claim=claim))
-        self._named = named
+        self._named = key_name
 
     async def _report_overdue(self) -> None:
         event = Event("failed", self._claim.agent, self._cards.time_s(), self.lost_to)
@@ -349,6 +353,7 @@ class ClaimedTask:
             await self._change(lambda card: card.overdue(event))
 
     def _lose(self, reason: str) -> None:
+        """Mark the task as lost, and set the event `lost` in the event loop of the agent's work."""
         self.is_open = False
         self.lost_to = self.lost_to or reason
         if asyncio.get_running_loop() is self.loop:

@@ -13,7 +13,7 @@ from kingslayer.team.tasks.board import TaskBoard, TaskInfo
 
 
 async def clean_up(roster: Roster, board: TaskBoard) -> AsyncIterator[str]:
-    """Yield what happened to each agent that is gone, and forget it then. Agents that still have a task come later.
+    """Yield a message for each dead agent, and remove it from the roster. Skip agents whose claim has not lapsed.
 
     Raises:
         UnreachableError: the service does not answer.

@@ -87,6 +87,7 @@ class _Sample:
 
 
 async def _leave_loops(steps: _Steps) -> None:
+    """Run sample loops that end without an exception, so that `steps` records their instructions."""
     for _ in _Sample(steps):
         break
     async for _ in _Sample(steps):
@@ -99,5 +100,5 @@ async def _leave_loops(steps: _Steps) -> None:
 def _steps() -> _Steps:
     steps = _Steps(set(), set(), set())
     with suppress(StopIteration):
-        _leave_loops(steps).send(None)
+        _leave_loops(steps).send(None)  # it never suspends, so it needs no event loop
     return steps

@@ -93,21 +93,22 @@ class OldTasks:
         """Take a task over, also from an agent that works on it. That agent stops at its next renewal."""
         await self._follow(number, ("submitted", "claimed"))
 
-    async def _follow(self, number: int, taken: tuple[str, ...]) -> None:
+    async def _follow(self, number: int, states_to_take: tuple[str, ...]) -> None:
+        """Update the card of one old task, and keep the key `old/NUMBER` while the task needs another look."""
         name = f"T-{number}"
-        pending = f"old/{number:012}"
+        pending_key = f"old/{number:012}"
 
         async def plan(transaction: Transaction) -> None:
-            numbered, noted = await transaction.read(number_key(number), pending)
+            number_entry, pending_entry = await transaction.read(number_key(number), pending_key)
             before = await self._cards.read(transaction, name)
-            is_open = False
-            if numbered is None or (before and before.is_mirror):
-                if found := await self._old(number, taken):
-                    is_open = await self._copy(transaction, before, *found)
+            is_pending = False
+            if number_entry is None or (before and before.is_mirror):
+                if old_task := await self._old(number, states_to_take):
+                    is_pending = await self._copy(transaction, before, *old_task)
                 else:
-                    is_open = noted is None or self._cards.time_s() < noted.value + ADDING_S
-            if is_open != (noted is not None):
-                transaction.writes[pending] = self._cards.time_s() if is_open else REMOVED
+                    is_pending = pending_entry is None or self._cards.time_s() < pending_entry.value + ADDING_S
+            if is_pending != (pending_entry is not None):
+                transaction.writes[pending_key] = self._cards.time_s() if is_pending else REMOVED
 
         try:
             await self._store.transact(plan)
@@ -124,23 +125,25 @@ class OldTasks:
             await self._cards.write(transaction, card.id, card)
         return card.is_mirror
 
-    async def _old(self, number: int, taken: tuple[str, ...]) -> tuple[Card, Any, Any] | None:
+    async def _old(self, number: int, states_to_take: tuple[str, ...]) -> tuple[Card, Any, Any] | None:
         """Return the card, payload and result of an old task; None if nobody has finished adding it."""
         record = await self._records.read(f"T-{number}", _Record)
         if record is None:
             return None
-        task = f"T-{number}.{1 + sum(event.what == 'retried' for event in record.events)}"
-        status = await self._verified.status(task)
-        if status and status.state in taken:
+        attempt_id = f"T-{number}.{1 + sum(event.what == 'retried' for event in record.events)}"
+        status = await self._verified.status(attempt_id)
+
+        # Take the task over: claim it, and end it as MOVED.
+        if status and status.state in states_to_take:
             with suppress(OpError):  # an old agent was faster, or the status shows the outcome
                 if status.state == "claimed":
-                    held = facets.Claim(task, status.worker or "", status.epoch)
+                    held = facets.Claim(attempt_id, status.worker or "", status.epoch)
                     claim = await self._tasks.once("steal", held, self._me, record.needs)
                 else:
-                    claim = await self._tasks.once("claim", self._me, record.needs, task)
+                    claim = await self._tasks.once("claim", self._me, record.needs, attempt_id)
                 await self._records.update(f"T-{number}", _Record, _with_upgrade)
                 await self._verified.end(claim, msgspec.to_builtins(MOVED))
-            status = await self._verified.status(task)
+            status = await self._verified.status(attempt_id)
             record = await self._records.read(f"T-{number}", _Record) or record
         if status is None:
             return None
@@ -154,6 +157,7 @@ def _with_upgrade(record: _Record | None) -> _Record:
 
 
 def _card(number: int, record: _Record, status: facets.TaskStatus, outcome: _Outcome | None) -> Card:
+    """Convert a task of release 0.1 into a card. The card is a mirror while the task is open in that release."""
     state: State
     if outcome:
         state = outcome.state
@@ -161,14 +165,17 @@ def _card(number: int, record: _Record, status: facets.TaskStatus, outcome: _Out
         state = "ready"
     else:
         state = status.state
+
     events = record.events
     claimed = next((event for event in reversed(events) if event.what == "claimed"), None)
     agent = status.worker or ""
     if outcome == MOVED:
         agent = claimed.by if claimed else ""
     since_s = claimed.at_s if claimed and claimed.by == agent else 0.0
-    if outcome and outcome != MOVED and (not events or events[-1].what != outcome.state):  # it is noted a moment later
+    if outcome and outcome != MOVED and (not events or events[-1].what != outcome.state):
+        # Release 0.1 records the event a moment after the outcome.
         events = (*events, Event(outcome.state, agent, events[-1].at_s if events else 0.0, outcome.text))
+
     failures = 0
     for event in events:
         failures = 0 if event.what == "retried" else failures + (event.what == "failed")

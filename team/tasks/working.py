@@ -48,34 +48,34 @@ class TaskWorker:
 
     def work(self, can: Sequence[str], *, wait: bool, steal_s: float) -> WorkLoop:
         """Return the tasks of this agent; see Team.work."""
-        is_known = False
+        has_answered = False
 
         async def claim() -> ClaimedTask | None:
-            nonlocal is_known
-            told = ""
-            limit_s = inf
+            nonlocal has_answered
+            last_message = ""
+            give_up_s = inf
             while True:
                 try:
-                    found = await self._next(can, None)
-                    if not isinstance(found, ClaimedTask) and steal_s < inf:
-                        found = await self.steal("", can, steal_s, None) or found
-                    is_known = True
-                    limit_s = inf
-                    if isinstance(found, ClaimedTask):
-                        return found
-                    if not (found or wait):
+                    task_or_ticket = await self._next(can, None)
+                    if not isinstance(task_or_ticket, ClaimedTask) and steal_s < inf:
+                        task_or_ticket = await self.steal("", can, steal_s, None) or task_or_ticket
+                    has_answered = True
+                    give_up_s = inf
+                    if isinstance(task_or_ticket, ClaimedTask):
+                        return task_or_ticket
+                    if not (task_or_ticket or wait):
                         return None
-                    news = f"{found.id} is paused. Waiting" if found else ""
+                    message = f"{task_or_ticket.id} is paused. Waiting" if task_or_ticket else ""
                     level = logging.INFO
                 except UnreachableError as error:
-                    limit_s = min(limit_s, self._now_s() + OUTAGE_S)
-                    if not (wait and is_known) or self._now_s() >= limit_s:
+                    give_up_s = min(give_up_s, self._now_s() + OUTAGE_S)
+                    if not (wait and has_answered) or self._now_s() >= give_up_s:
                         raise
-                    news = f"{error.message}. Trying again for up to an hour"
+                    message = f"{error.message}. Trying again for up to an hour"
                     level = logging.WARNING
-                if news and news != told:
-                    LOG.log(level, "%s", news)
-                told = news
+                if message and message != last_message:
+                    LOG.log(level, "%s", message)
+                last_message = message
                 await asyncio.sleep(POLL_S)
 
         return WorkLoop(claim, self.left)
@@ -85,7 +85,7 @@ class TaskWorker:
         if not name:
             found = await self._next(can, for_s)
             return found if isinstance(found, ClaimedTask) else None
-        self._followed_s = -inf
+        self._followed_s = -inf  # look for tasks of release 0.1 now
         await self._prepare(can, for_s)
         return self._keep(await self._claimer.named(name, partial(self._abilities, can), for_s))
 
@@ -128,6 +128,7 @@ class TaskWorker:
         return self._keep(found) if isinstance(found, ClaimedTask) else found
 
     async def _prepare(self, can: Sequence[str], for_s: float | None) -> None:
+        """Get ready to claim: join the roster or check `for_s`, end abandoned tasks, and take over old tasks."""
         if for_s is None:
             self._roster.appear(can)
         else:
@@ -148,5 +149,6 @@ class TaskWorker:
         return {*can} | await self._leaderships.abilities(needs)
 
     def _keep(self, task: ClaimedTask) -> ClaimedTask:
+        """Remember a task, so that `close` ends it. Forget the tasks for which this process has no key."""
         self._in_hand = [held for held in (*self._in_hand, task) if held.is_kept]
         return task

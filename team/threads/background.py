@@ -27,14 +27,14 @@ class Background:
         self._loop = loop
 
     async def run(self, work: Coroutine[Any, Any, T]) -> T:
-        """Return what a coroutine returns there. Cancelling this cancels it."""
+        """Run a coroutine on the background loop, and return its result. A cancellation is passed on to it."""
         if self._loop in (None, asyncio.get_running_loop()):
             return await work
         assert self._loop is not None
         return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(work, self._loop))
 
     def call(self, function: Callable[[], object]) -> None:
-        """Call a function there, without waiting for it. Calls keep their order."""
+        """Call a function on the background loop, without waiting for it. Calls keep their order."""
         if self._loop in (None, asyncio.get_running_loop()):
             function()
         elif self._loop is not None:
@@ -55,7 +55,7 @@ class BackgroundJob:
 
     def cancel(self) -> None:
         """Tell it to end."""
-        self._background.call(lambda: self._task.cancel())
+        self._background.call(lambda: self._task.cancel())  # `_task` exists only after `start` has run
 
     async def stop(self) -> None:
         """Tell it to end, and wait until it has."""

@@ -37,12 +37,13 @@ class _Blocking:
         self.__dict__["_target"] = target
 
     def __getattr__(self, name: str) -> Any:
-        found = getattr(self._target, name)
-        if not inspect.ismethod(found):
-            return found
+        """Return an attribute of the target. A method is wrapped, so that it runs on the background loop and blocks."""
+        attribute = getattr(self._target, name)
+        if not inspect.ismethod(attribute):
+            return attribute
 
         async def call(*args: Any, **keywords: Any) -> Any:
-            result = found(*args, **keywords)
+            result = attribute(*args, **keywords)
             return await result if inspect.isawaitable(result) else result
 
         return lambda *args, **keywords: _blocking(_wait(call(*args, **keywords)))
@@ -72,6 +73,7 @@ class _Items:
         return _Items(self._items, is_copy=True)
 
     def __next__(self) -> Any:
+        # Remember the frame of the `for` statement, so that `__del__` can find out how the loop was left.
         self._loop = id(caller()) if self._is_copy and is_turn(caller()) else None
         try:
             return _blocking(_wait(anext(self._items)))
@@ -93,6 +95,8 @@ def _blocking(value: Any) -> Any:
 
 
 def _wait(work: Awaitable[T]) -> T:
+    """Await something on the background loop, and block this thread until the result is there."""
+
     async def awaited() -> T:
         return await work
 

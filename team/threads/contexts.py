@@ -35,7 +35,7 @@ class OpenContext(Generic[T]):
             self._task.cancel()
             raise
         if not entered.done():
-            await self._task
+            await self._task  # raises the error that prevented the entry
         return entered.result()
 
     async def leave(self, error: BaseException | None = None) -> None:
@@ -48,12 +48,13 @@ class OpenContext(Generic[T]):
                 raise raised
 
     async def _block(self, entered: asyncio.Future[T]) -> None:
+        """Enter the context, pass its value to `entered`, and stay inside until `leave` is called."""
         async with self._manager as value:
             self._is_entered = True
             entered.set_result(value)
             try:
                 await self._left.wait()
             finally:
-                await self._left.wait()
+                await self._left.wait()  # even after a cancellation, because the caller is still working
             if self._error:
                 raise self._error
