@@ -90,7 +90,7 @@ class ScriptClient:
         return await self._order.answer
 
     async def deliver(self, call: Call, nodes: int) -> Answer:
-        """Make a call that needs no grant. If a follower sends the client on, that is a new call at the next node."""
+        """Make a call that needs no grant. If a follower sends the client on, make a new call at the next node."""
         answer = await self.send(call)
         for _ in range(nodes - 1):
             if answer.is_undelivered and answer.process != self.process:
@@ -150,13 +150,17 @@ class Pool:
         await asyncio.sleep(due_s - now_s())
 
     def candidates(self, taken: Collection[ScriptClient], *, is_exclusive: bool) -> list[ScriptClient]:
-        """Return the clients that can play one more actor of a script. Shared roles leave some for exclusive ones."""
+        """Return the clients that can play one more actor of a script, which already uses the clients `taken`.
+
+        Once half of the holders are shared, a shared role leaves the free clients to exclusive roles if it can.
+        """
         free = [client for client in self.holders if not client.roles and not client.users]
         if is_exclusive:
             return free
         shared = [client for client in self.holders if client.roles and not client.is_exclusive]
         usable = [client for client in shared if client not in taken]
-        return usable if usable and 2 * len(shared) >= len(self.holders) else usable + free
+        is_half_shared = 2 * len(shared) >= len(self.holders)
+        return usable if usable and is_half_shared else usable + free
 
     def on_same_node(self, first: ScriptClient, second: ScriptClient) -> bool:
         """Return whether two clients began at one node. Workers are assigned to nodes round-robin."""

@@ -118,6 +118,8 @@ class SharedFaults:
         if strike is None:
             return
         self._strike = None
+
+        # Remember how long the outage took, for the plans of later strikes.
         outage_s = now_s() - self._prepared_s
         recovery_s = outage_s - strike.lasts_s
         self._recoveries_s[strike.restarts] = max(recovery_s, self._recoveries_s.get(strike.restarts, 0.0))
@@ -144,12 +146,12 @@ class SharedFaults:
         outages = 2 if self._is_thorough else 1
         times.long_s = outages * (outage_s + BETWEEN_FAULTS_S) if self._source.shares_state else LONG_MAX_S
 
-        can_return = times.expires and not self._player.stage.has_waited_in_vain
-        awaits_expiry = can_return and (strike.is_last or not times.is_slow)
+        holds_come_back = times.expires and not self._player.stage.has_waited_in_vain
+        awaits_expiry = holds_come_back and (strike.is_last or not times.is_slow)
         times.awaits_expiry = awaits_expiry
         can_outlast = times.seconds(Ttl.MEDIUM) >= times.medium_s
-        is_news = strike.name not in self._outlasted or (self._player.is_quiet and last_f == self._source.renewal)
-        is_worth_waiting = times.is_slow or (is_news and (self._is_thorough or strike.lasts_s < SLOW_S / 2))
+        is_new_test = strike.name not in self._outlasted or (self._player.is_quiet and last_f == self._source.renewal)
+        is_worth_waiting = times.is_slow or (is_new_test and (self._is_thorough or strike.lasts_s < SLOW_S / 2))
         return FaultPlan(
             awaits_expiry=awaits_expiry,
             awaits_medium=awaits_expiry and can_outlast and is_worth_waiting,
@@ -164,7 +166,8 @@ class SharedFaults:
         pool = player.stage.pool
         end_s = now_s() + SETUP_S
         for number, script in enumerate((*scripts.scripts, *scripts.optional)):
-            if number == len(scripts.scripts):
+            is_first_optional = number == len(scripts.scripts)
+            if is_first_optional:
                 end_s = min(end_s, now_s() + scripts.optional_s)
             if now_s() >= end_s or len(player.plays) >= scripts.at_once:
                 break
@@ -186,7 +189,10 @@ class SharedFaults:
 
         def rank(play: Play) -> tuple[bool, bool, str]:
             ttls = [request.ttl or Ttl.USUAL for request in play.cued_requests if request.f == grant_f]
-            return _last_f(play) == last_f, not ttls, ttls[-1] if ttls else ""
+            goes_last = _last_f(play) == last_f
+            takes_no_grant = not ttls
+            ttl_group = ttls[-1] if ttls else ""
+            return goes_last, takes_no_grant, ttl_group
 
         waiting = sorted((play for play in self._player.plays if not play.cue.is_set()), key=rank)
         for _, plays in itertools.groupby(waiting, rank):
@@ -197,7 +203,8 @@ class SharedFaults:
     async def _begin_during(self, outage: Outage, lasts_s: float) -> None:
         """Spread new scripts over a fault, so that each further fault of the strike meets fresh holds.
 
-        They go on slowly until the recovery, which their fresh keys show even if those of the usual load are all held.
+        After that, begin scripts slowly until the cluster recovers. Their fresh keys show the recovery even if all
+        keys of the usual load are held.
         """
         scripts = self._source.during(self._player.random)
         if scripts and self._player.given:

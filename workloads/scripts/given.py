@@ -50,6 +50,7 @@ def check_operation(f: str, operations: Collection[str]) -> None:
 
 
 def _check_wait(step: ScriptStep, earlier: Script, source: ScriptSource) -> None:
+    """Raise UsageError if a step waits for a moment that is not allowed, or cannot come after the earlier steps."""
     if step.wait is None or step.is_fault:
         return
     moment = step.wait.moment
@@ -57,8 +58,8 @@ def _check_wait(step: ScriptStep, earlier: Script, source: ScriptSource) -> None
         raise UsageError(f"a case cannot wait until {moment}", f"choose one of {', '.join(GIVEN_MOMENTS)}")
 
     if moment is Milestone.FAULT_ENDS:
-        of_faults = [other for other in earlier.steps if other.awaits(Milestone.FAULT_BEGINS, Milestone.FAULT_ENDS)]
-        if not (of_faults and of_faults[-1].is_fault):
+        fault_steps = [other for other in earlier.steps if other.awaits(Milestone.FAULT_BEGINS, Milestone.FAULT_ENDS)]
+        if not (fault_steps and fault_steps[-1].is_fault):
             raise UsageError("no fault has begun", "put a line such as `partition leader` before it")
     elif not earlier.requests:
         raise UsageError("there is no hold to wait for", f"put `a: {source.changes[0]}` before it")
@@ -69,6 +70,7 @@ def _check_wait(step: ScriptStep, earlier: Script, source: ScriptSource) -> None
 def _check_request(
     request: ScriptRequest, step: ScriptStep, earlier: Sequence[ScriptRequest], source: ScriptSource
 ) -> None:
+    """Raise UsageError if a request has a wrong operation, argument or manner, or needs a grant that it lacks."""
     check_operation(request.f, source.operations)
     allowed = source.operations[request.f]
     for name in request.arguments:
@@ -98,6 +100,7 @@ def _check_request(
 
 
 def _prefix_of(parsed: Script) -> str:
+    """Return the key prefix that tells the checkers the kind of a script: reuse, race or life cycle."""
     if any(request.id for request in parsed.requests):
         return REUSE
     has_twin = any(request.is_of_twin for request in parsed.requests)

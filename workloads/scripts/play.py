@@ -145,7 +145,7 @@ class Play:
         self._awaited: asyncio.Event | None = None
         self._former_actors: list[ScriptClient] = []
         self._prober: ScriptClient | None = None
-        self._bounds: list[int] = []
+        self._line_start_indexes: list[int] = []
         self._gap = ""
 
     @property
@@ -163,7 +163,7 @@ class Play:
 
     @property
     def cued_requests(self) -> list[ScriptRequest]:
-        """The requests of those steps."""
+        """The requests of the steps that are played just before the fault."""
         return [request for position in self.cued_steps for request in self.script.steps[position].requests]
 
     def prober(self, *, may_hang: bool) -> ScriptClient:
@@ -184,7 +184,7 @@ class Play:
     async def attempt(self) -> bool:
         """Play the script on fresh keys, and return whether it reached the states that it tests."""
         self.targets = [self._new_target(self) for _ in range(self.script.keys)]
-        self._bounds = []
+        self._line_start_indexes = []
         self._gap = ""
         first_name = self.targets[0].name
         try:
@@ -204,15 +204,16 @@ class Play:
         self.script = part
         self.targets = self.targets or [self._new_target(self)]
         self.answer = None
-        self._bounds = []
+        self._line_start_indexes = []
         self._gap = ""
         await self._play_steps()
         return not self._gap
 
     def note_gap(self, why: str) -> None:
         """Note that the present step does not go as it is written. The first reason counts."""
-        if self._bounds and not self._gap:
-            self._gap = f"at `{self.script.lines[len(self._bounds) - 1]}`, {why}"
+        if self._line_start_indexes and not self._gap:
+            current_line = self.script.lines[len(self._line_start_indexes) - 1]
+            self._gap = f"at `{current_line}`, {why}"
 
     def note_unsent(self, request: ScriptRequest) -> None:
         """Note that an actor could not send a request about its grant."""
@@ -247,11 +248,14 @@ class Play:
         return [target for target in self.targets if not target.has_missed]
 
     async def _play_steps(self) -> None:
+        """Play the steps in order. Stop with a gap if a grant does not come, or all keys have missed their state."""
         for position, step in enumerate(self.script.steps):
-            if position in self.cued_steps[:1]:
+            is_first_cued = position in self.cued_steps[:1]
+            if is_first_cued:
                 await self._await(self.cue)
-            if step.line == len(self._bounds):
-                self._bounds.append(self.stage.journal.next_index())
+            begins_line = step.line == len(self._line_start_indexes)
+            if begins_line:
+                self._line_start_indexes.append(self.stage.journal.next_index())
             if step.requests and self.is_in_fault and self._outage.ended.is_set():
                 self.note_gap("the fault was over; give it a longer `lasts`")
 
@@ -288,11 +292,11 @@ class Play:
         return timer is not None and not timer.is_running
 
     def _record(self, first_name: str) -> None:
-        """Record the script under each name that its task has had. No single key of a crowd tells its story."""
-        if self.script.keys > 1 or not self._bounds:
+        """Record the script in the history, under each name that its key or task has had. Crowds are not recorded."""
+        if self.script.keys > 1 or not self._line_start_indexes:
             return
         journal = self.stage.journal
-        played = Played(self.script.lines, (*self._bounds, journal.next_index()), self._gap)
+        played = Played(self.script.lines, (*self._line_start_indexes, journal.next_index()), self._gap)
         for name in dict.fromkeys((first_name, self.targets[0].name)):
             journal.record(name, played)
 
@@ -334,6 +338,7 @@ class Play:
                 failures += 1
 
     async def _send(self, request: ScriptRequest) -> bool:
+        """Send a request on each remaining key, in its manner. Return False if it has asked for a grant in vain."""
         if request.manner is Manner.UNTIL_GRANTED:
             return await self._ask_until_granted(request)
         if request.manner is Manner.LATER:
@@ -348,7 +353,7 @@ class Play:
         return await target.send(request)
 
     async def _await_calm(self) -> None:
-        """Let a script that is late for a fault sit it out. Its timeouts would cost other scripts their grants."""
+        """Wait until a running fault has ended. The timeouts of a late script would cost other scripts their grants."""
         if self.stage.outage.is_on:
             await self.stage.outage.ended.wait()
 
@@ -415,6 +420,7 @@ class Play:
                     self.note_gap("the hold lasts longer than a run waits")
 
     async def _await(self, event: asyncio.Event) -> None:
+        """Wait for an event of the player. Meanwhile `is_parked` is true."""
         self._awaited = event
         await event.wait()
 

@@ -163,7 +163,8 @@ class Player:
             races = [script for script in self.given if script.prefix == RACE]
             if races:
                 return Round(self.given, races * RACE_COPIES, RACING_S, source.at_once(are_races=True))
-        return Round(self.given, self.given * (COPIES // len(self.given) - 1), at_once=source.at_once())
+        extra_copies = COPIES // len(self.given) - 1
+        return Round(self.given, self.given * extra_copies, at_once=source.at_once())
 
     async def begin(self, script: Script, within_s: float = math.inf) -> Play | None:
         """Begin a script as soon as it has its clients. Return None if they do not become free in time."""
@@ -201,7 +202,8 @@ class Player:
             await self._play_round(Round([source.whole_run()]))
 
         while True:
-            for scripts in (source.races if source.mode is Mode.RACES else source.life_cycles)(self.random):
+            make_rounds = source.races if source.mode is Mode.RACES else source.life_cycles
+            for scripts in make_rounds(self.random):
                 await self._play_round(scripts)
             self.is_played = True
             source.allow_usual_load(UsualLoad.FREE)
@@ -210,6 +212,7 @@ class Player:
             source.allow_usual_load(UsualLoad.PAUSED)
 
     async def _play_round(self, scripts: Round) -> None:
+        """Begin a round's scripts, and the optional ones that fit. Wait for them, and stop those that are stuck."""
         for script in scripts.scripts:
             await self._admit(script, scripts.at_once, math.inf)
         end_s = now_s() + scripts.optional_s
@@ -233,9 +236,9 @@ class Player:
             await asyncio.wait(active, timeout=TICK_S, return_when=asyncio.FIRST_COMPLETED)
         await self.stage.pool.await_slot(calls=1 if at_once < math.inf else 3)
         if play := await self.begin(script, min(within_s, 2 * self.source.times.patience_s)):
-            is_by_chance = script.prefix == RACE or script.keys > 1 or script.awaits(Milestone.RUN_ENDS)
-            is_sure = within_s == math.inf or script.is_given
-            play.is_required = is_sure and not is_by_chance
+            is_best_effort = script.prefix == RACE or script.keys > 1 or script.awaits(Milestone.RUN_ENDS)
+            is_mandatory = within_s == math.inf or script.is_given
+            play.is_required = is_mandatory and not is_best_effort
         if script.awaits(Milestone.OTHERS_END):  # the others play beside its holds
             await self.await_parked()
 
@@ -245,7 +248,7 @@ class Player:
         return self.stage.is_hopeless or now_s() > self.stage.progress_s + 2 * times.patience_s + times.medium_s
 
     def _cast(self, play: Play, *, is_alone: bool = False) -> bool:
-        """Give each actor a client, if enough are free."""
+        """Give each actor a client, and return True. If too few clients are free, assign none, and return False."""
         pool = self.stage.pool
         wants_one_node = play.prefers_one_node
         for actor, may_hang in self.source.roles(play.script).items():
@@ -261,8 +264,8 @@ class Player:
                 return False
 
             if taken:
-                placed = [client for client in candidates if pool.on_same_node(client, taken[0]) == wants_one_node]
-                candidates = placed or candidates
+                preferred = [client for client in candidates if pool.on_same_node(client, taken[0]) == wants_one_node]
+                candidates = preferred or candidates
             client = least_busy(candidates)
             client.roles += 1
             client.is_exclusive = is_exclusive
@@ -305,6 +308,7 @@ class Player:
         play.actors["a"] = self.stage.pool.clients[0]
         refusals = 0
         while now_s() < end_s and refusals < 2 and not self.stage.is_hopeless:  # one may be bad luck
+            # A usual hold comes first, to tell an outage from a refusal of this time to live.
             begin_s = now_s()
             play.script = self.source.trial(Ttl.USUAL)
             if not await play.attempt():

@@ -171,9 +171,12 @@ class Script(NamedTuple):
 
     @property
     def last_ttl(self) -> Ttl | None:
-        """The last time to live that a request names, unless a later request of its kind asks for the usual one."""
-        with_ttl = {request.f for request in self.requests if request.ttl}
-        asking = [request for request in self.requests if request.f in with_ttl and request.actor != ANY]
+        """The `ttl` of the last request, apart from probes, whose operation has a `ttl` anywhere in the script.
+
+        It is None if there is no such request, or if that request asks for the usual time to live by naming none.
+        """
+        fs_with_ttl = {request.f for request in self.requests if request.ttl}
+        asking = [request for request in self.requests if request.f in fs_with_ttl and request.actor != ANY]
         return asking[-1].ttl if asking else None
 
     def awaits(self, *moments: Milestone) -> bool:
@@ -249,6 +252,7 @@ def _wait_of(text: str) -> ScriptWait:
 
 
 def _request_of(actor: str, f: str, words: Sequence[str]) -> ScriptRequest:
+    """Parse the parts of a request such as `a: take(count=2) ttl=long until granted`."""
     arguments = dict(word.split("=", 1) for word in words if "=" in word)
     for name, value in arguments.items():
         if name not in _ARGUMENTS:

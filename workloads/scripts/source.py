@@ -176,7 +176,7 @@ class ScriptSource(ABC):
         """Keep the usual load away from the state of scripts, or let it go on."""
 
     def is_wanted(self, *cycles: Cycle) -> bool:
-        """Return whether to play a script with these life cycles. A takeover measures the lag, so it always is."""
+        """Return whether `only_cycle` allows these life cycles. Takeovers always pass: they measure the lag."""
         if self.only is None or self.given:
             return True
         return any(f == NOTHING or self.only == Cycle(_VARIANT_OF.get(state, state), f) for state, f in cycles)

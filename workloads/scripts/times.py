@@ -114,7 +114,8 @@ class Times:
     async def due_s(self, wait: ScriptWait, timer: Timer) -> float:
         """Return the time of a moment in the life of a hold.
 
-        The request's time counts for a call that must be in time, and the answer's for one that must be too late.
+        The server started the timer between request and answer. So moments before the expiry count from the request,
+        and moments after the expiry count from the answer.
         """
         ttl_s = timer.ttl_s
         expiry_s = timer.answered_s + ttl_s
