@@ -42,8 +42,10 @@ def interval_s(name: str) -> float:
     Raises:
         UsageError: there is no such workload.
     """
+    facets = find(name)({}).facets
+    never_expires = facets_with(Trait.EXPIRING).isdisjoint(facets)
     # A fault lasts for about half of the interval.
-    return 6.0 if facets_with(Trait.EXPIRING).isdisjoint(find(name)({}).facets) else 3.0
+    return 6.0 if never_expires else 3.0
 
 
 def every() -> Mapping[str, WorkloadFactory]:

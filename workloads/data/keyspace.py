@@ -168,10 +168,12 @@ class KeyspaceWorkload:
             return Call(COMPACT, None, newest - KEPT)
         if kind != "old":
             return self._transaction(random)
+
         keys = _random_span(random, Range, len(KEYS))
-        old = OldRange(keys.first, keys.end, max(1, newest + random.randint(-BACK_MAX, AHEAD_MAX)))
-        before = self._transaction(random) if self._old_reads == "in-writes" else _call()
-        return Call(TXN, None, [*before.value, msgspec.to_builtins(old)])
+        revision = max(1, newest + random.randint(-BACK_MAX, AHEAD_MAX))
+        old_read = OldRange(keys.first, keys.end, revision)
+        transaction = self._transaction(random) if self._old_reads == "in-writes" else _call()
+        return Call(TXN, None, [*transaction.value, msgspec.to_builtins(old_read)])
 
     def _transaction(self, random: Random) -> Call:
         """Return a random transaction. Each written value is unique, so a read identifies its write."""
@@ -195,7 +197,8 @@ def _random_span(random: Random, kind: type[Range | Delete], count_max: int) -> 
     # The end of a span is exclusive, so the last key needs a name after it.
     names = [*KEYS, *MORTAL, ALL.end]
     first = random.randrange(len(names) - 1)
-    return kind(names[first], names[min(first + random.randint(1, count_max), len(names) - 1)])
+    end = min(first + random.randint(1, count_max), len(names) - 1)
+    return kind(names[first], names[end])
 
 
 def _call(*parts: Part) -> Call:

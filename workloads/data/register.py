@@ -188,12 +188,10 @@ class RegisterWorkload:
         return _WithDeletions(operations, self._used) if self._has_delete else operations
 
     def change(self) -> Generator:
-        """Return a write of a fresh key, to show that the healed cluster accepts changes.
-
-        `stores[0]` is the name of the plain write: "write" here, and "append" or "add" in the subclasses.
-        """
+        """Return a write of a fresh key, to show that the healed cluster accepts changes."""
         self._used.append(LAST)
         values = itertools.count(1)
+        # `stores[0]` is the plain write: "write" here, and "append" or "add" in the subclasses.
         return until_changed(LAST, lambda _: Call(self.traits.stores[0], None, next(values)))
 
     def final(self) -> Generator:

@@ -90,17 +90,17 @@ class _Put(msgspec.Struct):
 def _revisions(history: History) -> Iterator[JudgedAnswer]:
     """Yield whether each put's revision exceeds those of all puts that completed before it began."""
     newest = 0
-    returned: list[tuple[int, int]] = []  # a heap of the end of each put with its revision
+    pending_puts: list[tuple[int, int]] = []  # a heap of (end_ns, revision)
     for operation in history.operations(("put",)):
         if operation.answer is None:
             continue
-        while returned and returned[0][0] < operation.begin_ns:
-            newest = max(newest, heappop(returned)[1])
+        while pending_puts and pending_puts[0][0] < operation.begin_ns:
+            newest = max(newest, heappop(pending_puts)[1])
         revision = history.value(operation.answer, _Put).revision
         # The first puts have nothing to be compared with.
         if newest:
             yield JudgedAnswer("watch.put", revision > newest, revision)
-        heappush(returned, (operation.end_ns, revision))
+        heappush(pending_puts, (operation.end_ns, revision))
 
 
 REVISIONS_GROW: Final = FacetRule(
@@ -397,7 +397,8 @@ class WatchWorkload:
             burst += itertools.repeat(self._delete, random.randint(0, 4))  # so the compaction often ends at a deletion
             compact = partial(self._revision_or_compaction, kept=0, share=1.0)
             self._coming = [*burst, self._watch, compact, *[self._watch] * random.randint(0, REST_MAX)]
-        return self._coming.pop(0)(random)
+        make_call = self._coming.pop(0)
+        return make_call(random)
 
     def _delete(self, random: Random) -> Call:
         return Call("delete", _some_key(random))
@@ -422,8 +423,8 @@ class WatchWorkload:
             known.compacted,
             known.newest + random.randrange(1, AHEAD_MAX),
         )
-        edge = (known.compacted,) * len(starts) if self._in_bursts else ()  # bursts are about this boundary
-        start = None if known.from_now else random.choice((*starts, *edge))
+        at_compaction = (known.compacted,) * len(starts) if self._in_bursts else ()  # bursts are about this boundary
+        start = None if known.from_now else random.choice((*starts, *at_compaction))
         return Call("watch", prefix, {"start": start, "seconds": seconds}, seconds)
 
     def _revision_or_compaction(self, random: Random, kept: int = KEPT, share: float = 0.3) -> Call:

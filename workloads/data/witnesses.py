@@ -46,7 +46,7 @@ class _FreshKeys(Source):
         self._newest: tuple[str, int | None] = "k0", None
 
     def next(self, context: Context) -> Call:
-        """Return a read of the newest key or a write, by the client's role. Too few clients draw a role each time."""
+        """Return a read of the newest key or a write, by the client's role. With few clients, the role is random."""
         if context.clients >= len(ROLES):
             f, lasts_s = ROLES[context.worker * len(ROLES) // context.clients]
         else:

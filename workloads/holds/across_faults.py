@@ -16,33 +16,38 @@ WITHIN_FAULT: Final = 48
 
 
 def each_state(operations: HoldOperations, plan: FaultPlan) -> list[Script]:
-    """Return a script for each state. Clients may be scarce, so those that need theirs after the fault come last."""
+    """Return a script for each state.
+
+    Clients may be scarce, so the scripts whose actors need their clients after the fault come last.
+    """
     states = _states(operations, plan)
     held = states["held"]
-    freed = operations.rival("any", "until granted") or line("a", operations.check or operations.renew)
+    free_probe = operations.rival("any", "until granted") or line("a", operations.check or operations.renew)
     scripts = _medium_holds(operations, plan) if plan.awaits_medium else []
     if operations.is_contended and plan.spans_next:
         scripts += _successions(operations, plan)
     if plan.is_first:  # a hold that ends with its session is certain only before the faults
         confirmation = line("a", operations.renew or operations.end)
         scripts.append(script(*held, *operations.probes(), confirmation))
-    for faults in (["fault"], ["fault", "fault"]) if plan.spans_next else (["fault"],):
+
+    fault_sequences = (["fault"], ["fault", "fault"]) if plan.spans_next else (["fault"],)
+    for faults in fault_sequences:
         # A rival shows what has become of the key. The request for a key that is still held is sent only once.
-        scripts += [script(*way, *faults, line("any", operations.look), freed) for way in states.values()]
+        scripts += [script(*setup, *faults, line("any", operations.look), free_probe) for setup in states.values()]
 
     probed_meanwhile = together("wait until the fault ends", *operations.probes("meanwhile"))
     scripts.append(script(*held, "wait until the fault begins", probed_meanwhile))
-    goes_on = [line("a", f) for f in (operations.check, operations.renew, operations.end)]
-    scripts.append(script(*held, "fault", *goes_on, freed))
+    holder_requests = [line("a", f) for f in (operations.check, operations.renew, operations.end)]
+    scripts.append(script(*held, "fault", *holder_requests, free_probe))
     if plan.spans_next:
-        scripts.append(script(*held, "fault", "fault", *goes_on, freed))
+        scripts.append(script(*held, "fault", "fault", *holder_requests, free_probe))
     if "handed over" in states:
-        stale = [line("a", f) for f in operations.of_holder]
-        scripts.append(script(*states["handed over"], "fault", *stale, *operations.quick_probes()))
+        stale_requests = [line("a", f) for f in operations.of_holder]
+        scripts.append(script(*states["handed over"], "fault", *stale_requests, *operations.quick_probes()))
     elif plan.awaits_expiry:
-        stale = [line("a", f) for f in operations.of_holder]
+        stale_requests = [line("a", f) for f in operations.of_holder]
         successor = operations.rival("b", "until granted")
-        scripts.append(script(*states["abandoned"], "fault", successor, *stale, *operations.quick_probes()))
+        scripts.append(script(*states["abandoned"], "fault", successor, *stale_requests, *operations.quick_probes()))
     return scripts
 
 
@@ -52,12 +57,14 @@ def each_operation(operations: HoldOperations, plan: FaultPlan) -> list[Script]:
     scripts = []
     for f in operations.of_holder:
         call = line("a", f)
-        for name, way in _states(operations, plan).items():
-            scripts.append(script(*way, "fault", call, *probes))
-            if name in ("released", "abandoned"):
-                scripts.append(script(*way, "fault", operations.rival("b", "until granted"), call, *probes))
-            elif name == "held":
-                scripts.append(script(*way, "wait until the fault begins", call, "wait until the fault ends", *probes))
+        for state, setup in _states(operations, plan).items():
+            scripts.append(script(*setup, "fault", call, *probes))
+            if state in ("released", "abandoned"):
+                scripts.append(script(*setup, "fault", operations.rival("b", "until granted"), call, *probes))
+            elif state == "held":
+                scripts.append(
+                    script(*setup, "wait until the fault begins", call, "wait until the fault ends", *probes)
+                )
     return scripts
 
 
@@ -73,18 +80,19 @@ def within_fault(operations: HoldOperations, random: Random, *, is_slow: bool) -
     take_short = line("a", operations.take, "ttl=short")
     end = line("a", operations.end)
     recovery = "wait until the fault ends"
-    kinds = [fresh_hold(operations)] * 2
+    weighted_scripts = [fresh_hold(operations)] * 2
     if operations.is_contended and not is_slow:
-        freed = operations.rival("any", "until granted")
-        kinds += [script(take_short, line("a", f), end, recovery, freed) for f in ("", operations.renew)]
+        successor = operations.rival("any", "until granted")
+        weighted_scripts += [script(take_short, line("a", f), end, recovery, successor) for f in ("", operations.renew)]
         if end:
-            kinds.append(script(take_long, end, recovery, freed))
-    count = WITHIN_FAULT // 4 if operations.blocks and not operations.look else WITHIN_FAULT
-    return random.choices(kinds, k=count)
+            weighted_scripts.append(script(take_long, end, recovery, successor))
+    probes_time_out = operations.blocks and not operations.look
+    count = WITHIN_FAULT // 4 if probes_time_out else WITHIN_FAULT
+    return random.choices(weighted_scripts, k=count)
 
 
 def _states(operations: HoldOperations, plan: FaultPlan) -> dict[str, list[str]]:
-    """Return the way into each state that a server must recover."""
+    """Return, for each state that a server must recover, the lines that bring a key into it."""
     take_long = line("a", operations.take, "ttl=long")
     take_short = line("a", operations.take, "ttl=short")
     states = {"held": [take_long]}
@@ -123,7 +131,8 @@ def _medium_holds(operations: HoldOperations, plan: FaultPlan) -> list[Script]:
         renewed = [take, "wait until aged", line("a", operations.renew)]
         scripts.append(script(*renewed, "fault", "wait until expiring", *probes))
     # A restored hold must expire, also if it is renewed for the time to live that the server has restored.
-    for renewal in dict.fromkeys(("", line("a", operations.renew) if plan.restarts else "")):
+    optional_renewals = dict.fromkeys(("", line("a", operations.renew) if plan.restarts else ""))
+    for renewal in optional_renewals:
         if operations.is_contended:
             ending = ["wait until expiring", operations.rival("any", "until granted")]
         else:  # a server may begin the time to live again, and double it

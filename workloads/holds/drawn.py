@@ -66,10 +66,12 @@ class _Draft:
             if operations.is_contended and random.random() < 0.7:
                 self.take("b" if self.holder == "a" else "a", "until granted")
         elif operations.of_holder:
-            actors = sorted({*self._actors}) if chance > 0.85 else [random.choice(self._actors)]
+            is_race = chance > 0.85
+            actors = sorted({*self._actors}) if is_race else [random.choice(self._actors)]
             self.lines.append(together(*map(self._request, actors)))
 
     def _request(self, actor: str) -> str:
+        """Return a random request about an actor's grant. Some use its former grant, or renew for longer."""
         operations = self._operations
         f = self._random.choice(operations.of_holder)
         is_varied = self._random.random() < 0.4

@@ -165,9 +165,11 @@ class ElectionWorkload(HoldingWorkload):
         """
         campaign = limit(1, calls(lambda _: self._campaign()))
         pause_s = EXPIRY_PAUSE_TTLS * self._pace_s
-        quick = limit(QUICK_TRIES, repeat(then(campaign, sleep(pause_s))))
-        tries = until_ok(then(quick, repeat(then(sleep(max(pause_s, PAUSE_MIN_S)), campaign))))
+        quick_tries = limit(QUICK_TRIES, repeat(then(campaign, sleep(pause_s))))
+        slow_tries = repeat(then(sleep(max(pause_s, PAUSE_MIN_S)), campaign))
+        tries = until_ok(then(quick_tries, slow_tries))
         plan = then(tries, retry(Call("leader"))) if "leader" in self.features else tries
+
         # One client works on each election, so that no rival gets in its way. `_final_keys` replaces a long-lived
         # election that may still have a leader by a fresh one. A service with only one election (`has_one`) has no
         # fresh one, so it is then left out.

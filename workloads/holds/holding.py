@@ -322,26 +322,28 @@ class HoldingWorkload(ABC):
         if len(keys) == 1:
             return
 
-        def name(*fs: str) -> str:
+        def first_supported(*fs: str) -> str:
             return next(iter(self._supported(*fs)), "")
 
         facts = self._promised.facts
         operations = HoldOperations(
             take=take,
             wait=wait,
-            renew=name(self.renewal),
-            check=name(*self.questions),
-            look=name(look),
-            end=name(self.end),
+            renew=first_supported(self.renewal),
+            check=first_supported(*self.questions),
+            look=first_supported(look),
+            end=first_supported(self.end),
             calls=lambda f, key, ttl_s: [request(f, key, ttl_s)],
-            is_named=NAMED_GRANTS in facts and bool(name(self.end)),
+            is_named=NAMED_GRANTS in facts and bool(first_supported(self.end)),
             is_portable=PORTABLE_GRANTS in facts,
             renews_longer=LONGER_RENEWALS in facts,
         )
+
         expires = self.features.expires and self.ttl_s <= AWAITED_S
         cycles = cycles_of(operations.of_holder, expires=expires, has_successors=True, is_named=operations.is_named)
         if expires and LOCK_FINAL_EXPIRY in self._promised:
             cycles += [Cycle(State.LONG_EXPIRED, f) for f in operations.of_holder if f != operations.end]
+
         times = Times(self.features, self.ttl_s, self._specification.late_ns / 1e9, self._delay_s, expires=expires)
         if cycles and mode is not Mode.NO:
             self.scripts = HoldScripts(self._options, cycles, times, operations)
@@ -357,13 +359,13 @@ class HoldingWorkload(ABC):
 
         `rules` are the workload's own checks: a key that they accuse is not reported a second time.
         """
-        read = self._holds
+        read_holds = self._holds
         specification = self._specification
         # Only `cycles=all` plays every script for sure, so only then must a released key be seen to change hands.
         is_required = self.scripts is not None and self.scripts.mode is Mode.ALL and not self.scripts.given
         checkers: list[Checker] = [
             Holders(
-                read,
+                read_holds,
                 specification.late_ns,
                 specification.delay_ns,
                 needs_handover=is_required,
@@ -371,12 +373,12 @@ class HoldingWorkload(ABC):
             )
         ]
         if self.scripts:
-            checkers.append(HoldAnswers(specification, read, rules))
-            checkers += self.scripts.checkers(read, specification.late_ns)
+            checkers.append(HoldAnswers(specification, read_holds, rules))
+            checkers += self.scripts.checkers(read_holds, specification.late_ns)
         return checkers
 
     def _choose_key(self, random: Random, keys: Sequence[str]) -> str:
-        """Return a random key. A few clients get fewer keys than they are, so that they contend."""
+        """Return a random key. With few clients, use fewer keys than clients, so that they contend."""
         if self._clients <= FEW_CLIENTS:
             keys = keys[: max(1, int(self._clients) - 1)]
         return self._lasting.choose(random, keys)
@@ -409,7 +411,7 @@ class HoldingWorkload(ABC):
     def _last_hold(self, keys: Sequence[str], take: Callable[[], Call], pause_s: float) -> Generator:
         """Return the final change: one client takes, renews and ends a hold, until all of that has succeeded.
 
-        It shows that the healed cluster accepts changes. The 1 in `on_keys` is the number of clients for each key.
+        It shows that the healed cluster accepts changes.
         """
 
         def hold(_: Random) -> Script:
@@ -424,7 +426,8 @@ class HoldingWorkload(ABC):
 
         # Use a fresh key, which nobody can be holding, unless the service has only one.
         last_keys = partial(self._final_keys, keys, has_one=True) if len(keys) == 1 else lambda: [LAST]
-        return on_keys(last_keys, 1, lambda _: script(hold))
+        clients_per_key = 1
+        return on_keys(last_keys, clients_per_key, lambda _: script(hold))
 
     def _traits(self, grants: Sequence[str], noun: str, keys: Sequence[str]) -> Traits:
         """Return the workload's metadata. With one key no hold is kept, because the service may have only one."""

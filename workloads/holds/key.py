@@ -98,7 +98,8 @@ class HoldKey(Target):
         # A timer of the first hold may wrongly end a later one, which must be renewed to live so long.
         due_s = now_s() + 0.6 * times.beat_s
         if times.expires and self._operations.renew and self._latest is not self._first:
-            return max(due_s, await times.due_s(ScriptWait(Milestone.RETURNED), self._first.timer) + 0.3 * times.beat_s)
+            first_returned_s = await times.due_s(ScriptWait(Milestone.RETURNED), self._first.timer)
+            return max(due_s, first_returned_s + 0.3 * times.beat_s)
         return due_s
 
     async def give_back(self) -> None:
@@ -132,8 +133,8 @@ class HoldKey(Target):
     async def _take(self, client: ScriptClient, request: ScriptRequest) -> bool:
         """Ask for the key. Return whether it was granted, or will not be within a script's patience."""
         times = self._times
-        own = self._grants.get(request.actor)
-        if own and self._is_rightful(own):
+        previous_grant = self._grants.get(request.actor)
+        if previous_grant and self._is_rightful(previous_grant):
             self._play.note_gap(f"{request.actor} still had its grant")
             return True
 
@@ -148,17 +149,19 @@ class HoldKey(Target):
             is_probe = request.actor == ANY or (self._play.script.is_given and self._latest is not None)
             if not is_probe and request.manner is Manner.ONCE and self._is_alone(request):
                 self.has_missed = True
+            # The request may have got a hold that no script can outwait.
             if answer.outcome == "info" and (request.ttl is Ttl.LONG or not times.expires):
                 self._held_until_s = math.inf
             return self._is_out_of_reach()
 
-        grant = self._note_grant(answer, ttl_s, has_former=own is not None and own.process == answer.process)
+        has_former = previous_grant is not None and previous_grant.process == answer.process
+        grant = self._note_grant(answer, ttl_s, has_former=has_former)
         for call in further_calls:
             if not (await client.send(call)).is_ok:
                 self.has_missed = True
         if request.actor != ANY:
             self._grants[request.actor] = grant
-        elif self._operations.end:
+        elif self._operations.end:  # a probe gives its grant back at once
             await asyncio.sleep(INSTANT_S)
             await self._ask(client, ScriptRequest(ANY, self._operations.end), grant, None)
         return True
@@ -174,18 +177,21 @@ class HoldKey(Target):
         return self._held_until_s > now_s()
 
     def _expiry_s(self, ttl_s: float) -> float:
-        """Return when a time to live that begins now ends. Nobody waits for a long one: a fault may restart it."""
+        """Return when a time to live that begins now ends; infinity for a long one, which a fault may restart."""
         times = self._times
         medium_s = min(times.seconds(Ttl.MEDIUM), LONG_MAX_S / 2)  # for a long outage, it would equal a long one
-        awaited_s = max(times.usual_s, medium_s) + PATIENT_S if times.expires else 0.0
-        return now_s() + ttl_s if ttl_s <= awaited_s else math.inf
+        awaited_max_s = max(times.usual_s, medium_s) + PATIENT_S if times.expires else 0.0
+        return now_s() + ttl_s if ttl_s <= awaited_max_s else math.inf
 
     def _note_grant(self, answer: Answer, asked_ttl_s: float, *, has_former: bool) -> _Grant:
+        """Record a new grant, and what it shows about the service: a cap on the time to live, or its expiry lag."""
         times = self._times
         granted_s = answer.value["ttl_s"] or math.inf
-        if granted_s <= asked_ttl_s - 1:  # a smaller difference may be the time that has passed
+        is_capped = granted_s <= asked_ttl_s - 1  # a smaller difference may be the time that has passed
+        if is_capped:
             times.reported_max_s = min(times.reported_max_s, math.floor(granted_s))
             times.longest_s = max(times.usual_s, math.floor(granted_s))
+
         previous = self._latest
         if previous and not previous.is_ended and not previous.timer.is_running:
             times.note_return(previous.timer)
@@ -211,7 +217,8 @@ class HoldKey(Target):
             await client.send(Call(request.f, self.name, mark, PATIENT_S))
             return True
 
-        if operations.is_contended and grant.process != client.process:
+        has_lost_process = operations.is_contended and grant.process != client.process
+        if has_lost_process:
             # Another attempt helps only if another script's error has replaced the client.
             if not grant.has_erred and self._play.is_required:
                 self.has_missed = True
@@ -231,7 +238,7 @@ class HoldKey(Target):
     async def _ask(
         self, client: ScriptClient, request: ScriptRequest, grant: _Grant, mark: dict[str, Any] | None
     ) -> None:
-        """Send a request about a grant, and note what its answer says."""
+        """Send a request about a grant, and update the grant from the answer. `mark` is AGAIN, FORMER or None."""
         operations = self._operations
         must_succeed = mark is None and self._is_rightful(grant) and not self._play.is_in_fault
         is_renewal = mark is None and request.f == operations.renew
@@ -266,7 +273,10 @@ class HoldKey(Target):
                 self._held_until_s = 0.0
 
     def _is_too_late(self, grant: _Grant) -> bool:
-        """Return whether a stall has delayed a call of the sweep until after its hold had come back."""
+        """Return whether a request that was timed before the hold's return has ended after it, as in a stall.
+
+        This applies only to the first request after such a wait.
+        """
         is_swept = self._is_swept
         self._is_swept = False
         return is_swept and now_s() > grant.timer.answered_s + grant.timer.ttl_s + self._times.lag_s
@@ -278,11 +288,12 @@ class HoldKey(Target):
         return await client.deliver(call, self._play.stage.pool.nodes)
 
     def _timeout_s(self, request: ScriptRequest) -> float:
-        """Return the least timeout of a request. One that may only time out gets the run's own."""
+        """Return the minimum timeout of a request; 0 leaves the run's timeout to a request that may well time out."""
         times = self._times
         if self._play.is_in_fault:
             return 0.0
-        if request.f != self._operations.wait or (self._first is None and self._is_alone(request)):
+        cannot_block = request.f != self._operations.wait or (self._first is None and self._is_alone(request))
+        if cannot_block:
             return PATIENT_S
         if request.manner is Manner.PATIENTLY:
             return times.patience_s + times.late_s + DECIDING_S

@@ -20,7 +20,7 @@ def enumerated(operations: HoldOperations, cycles: Sequence[Cycle]) -> Iterator[
 
 
 def swept(operations: HoldOperations, f: str, offset_ttls: float) -> Script:
-    """Return the life cycle in which the holder acts at some time around the return of its expired hold."""
+    """Return a script in which the holder sends `f`, `offset_ttls` from when a rival could get its expired hold."""
     way = [line("a", operations.take), f"wait until returned {offset_ttls:+}"]
     return _life_cycle(operations, Cycle(State.EXPIRED, f), way)
 
@@ -39,7 +39,7 @@ def waiters(operations: HoldOperations, *, expires: bool) -> Iterator[Script]:
 
 
 def _ways_into(operations: HoldOperations, cycle: Cycle) -> list[list[str]]:
-    """Return the ways in which the hold of the actor `a` reaches a state."""
+    """Return the alternative sequences of lines that bring the hold of the actor `a` into the cycle's state."""
     take = line("a", operations.take)
     take_short = line("a", operations.take, "ttl=short")
     successor = operations.rival("b", "until granted")
@@ -99,7 +99,7 @@ def _takeovers(operations: HoldOperations, cycle: Cycle) -> Iterator[Script]:
         return
 
     # The successor renews once, and goes silent. The renewals of a former holder must not keep its hold alive.
-    late = Cycle(State.FINISHED if operations.is_named else State.TAKEN, operations.renew)
+    late_renewal = Cycle(State.FINISHED if operations.is_named else State.TAKEN, operations.renew)
     former_renews = line("a", operations.renew, "meanwhile")
     yield script(
         take,
@@ -108,7 +108,7 @@ def _takeovers(operations: HoldOperations, cycle: Cycle) -> Iterator[Script]:
         line("b", operations.renew),
         together("wait until expiring", former_renews),
         together(operations.rival("any", "until granted"), former_renews),
-        cycles=(late,),
+        cycles=(late_renewal,),
     )
     if operations.renews_longer:
         take_short = line("a", operations.take, "ttl=short")

@@ -32,12 +32,14 @@ def that_wait(operations: HoldOperations, *, expires: bool) -> list[Script]:
     """Return the races after an expiry, and those after which a rival waits to see that the key becomes free."""
     if not expires:
         return []
-    late = [*_races(operations, GrantState.TAKEN), *_races(operations, GrantState.EXPIRED)]
-    scripts = [_probed(operations, lines) for lines in late]
+    after_expiry = [*_races(operations, GrantState.TAKEN), *_races(operations, GrantState.EXPIRED)]
+    scripts = [_probed(operations, lines) for lines in after_expiry]
     if operations.is_contended:
         # A renewal that has revived a released hold blocks the key for longer than a correct service may.
-        frees = [lines for lines in _races(operations, GrantState.VALID) if line("a", operations.end) in lines[-1]]
-        scripts += [script(*lines, operations.rival("c", "until granted"), prefix=RACE) for lines in frees]
+        with_release = [
+            lines for lines in _races(operations, GrantState.VALID) if line("a", operations.end) in lines[-1]
+        ]
+        scripts += [script(*lines, operations.rival("c", "until granted"), prefix=RACE) for lines in with_release]
     return scripts
 
 
@@ -50,7 +52,8 @@ def returns(operations: HoldOperations, *, expires: bool) -> list[Script]:
     elif expires:
         scripts.append(script(take, "wait until overdue", line("a", operations.check or operations.renew)))
 
-    for f in operations.of_holder if operations.is_named and operations.is_contended else ():
+    stale_fs = operations.of_holder if operations.is_named and operations.is_contended else ()
+    for f in stale_fs:
         reuse = [take, line("a", operations.end), line("a", f), operations.rival("a", "until granted")]
         keep = together("wait until settled", line("a", operations.renew, "meanwhile"), *operations.probes("meanwhile"))
         scripts.append(script(*reuse, line("a", f, "grant=former"), keep, prefix=REUSE))
@@ -91,24 +94,24 @@ def _probed(operations: HoldOperations, lines: list[str]) -> Script:
     return script(*lines, rival, line("any", operations.look), *renewals, prefix=RACE)
 
 
-def _races(operations: HoldOperations, standing: GrantState) -> list[list[str]]:
-    """Return the way into a standing, followed by each race in it."""
-    if standing is GrantState.TAKEN and not operations.is_contended:
+def _races(operations: HoldOperations, state: GrantState) -> list[list[str]]:
+    """Return the lines of each race in a state of the grant: those that reach the state, and then the racing step."""
+    if state is GrantState.TAKEN and not operations.is_contended:
         return []
-    way = {
+    setup = {
         GrantState.VALID: [],
         GrantState.FREE: [line("a", operations.end)],
         GrantState.EXPIRED: ["wait until returned +0.05"],
         GrantState.TAKEN: ["wait until expiring", operations.rival("b", "until granted")],
-    }[standing]
-    return [[line("a", operations.take), *way, race] for race in _racing_steps(operations, standing)]
+    }[state]
+    return [[line("a", operations.take), *setup, race] for race in _racing_steps(operations, state)]
 
 
-def _racing_steps(operations: HoldOperations, standing: GrantState) -> list[str]:
+def _racing_steps(operations: HoldOperations, state: GrantState) -> list[str]:
     """Return what the first holder, a second client and a rival send at once."""
-    fs = operations.of_holder if standing is not GrantState.FREE or operations.is_named else []
+    fs = operations.of_holder if state is not GrantState.FREE or operations.is_named else []
     # The second client needs a grant: its own as the successor, or else that of the holder, as a twin.
-    is_successor = standing is GrantState.TAKEN
+    is_successor = state is GrantState.TAKEN
     pairs = [(f, "") for f in fs]
     if is_successor or operations.is_portable:
         changes = {operations.renew, operations.end}  # mere questions need no race with each other
@@ -117,11 +120,11 @@ def _racing_steps(operations: HoldOperations, standing: GrantState) -> list[str]
     steps = []
     for first_f, second_f in pairs:
         owners_f = second_f if is_successor else first_f
-        stays_held = standing in (GrantState.VALID, GrantState.TAKEN) and owners_f != operations.end
+        stays_held = state in (GrantState.VALID, GrantState.TAKEN) and owners_f != operations.end
         rival = operations.rival("c", "meanwhile")
         if operations.blocks:  # a request for a key that stays held would only time out
             rival = "" if stays_held else operations.rival("c")
         steps.append(together(line("a", first_f), line("b", second_f, "" if is_successor else "grant=a"), rival))
-    if operations.is_contended and standing in (GrantState.FREE, GrantState.EXPIRED):
+    if operations.is_contended and state in (GrantState.FREE, GrantState.EXPIRED):
         steps.append(together(*map(operations.rival, "bc")))
     return steps

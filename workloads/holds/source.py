@@ -90,7 +90,10 @@ class HoldScripts(ScriptSource):
             raise UsageError(f"{request.f} is about no grant", f"write `{ANY}: {request.f}`")
         if request.grant == "former" and not operations.is_named:
             raise UsageError("a request cannot name a former grant", 'if it can, add "named_grants" to `promises`')
-        if not operations.is_contended and (request.f == operations.take) == bool(earlier):
+
+        # The first request must be the grant, and no later one may be.
+        is_misplaced = (request.f == operations.take) == bool(earlier)
+        if not operations.is_contended and is_misplaced:
             raise UsageError("a script has exactly one lease", f"send {operations.take} first, and only once")
 
     def whole_run(self) -> Script:
@@ -104,7 +107,7 @@ class HoldScripts(ScriptSource):
         )
 
     def life_cycles(self, random: Random) -> Iterator[Round]:
-        """Yield all life cycles side by side, and then the sweep, which needs the lag that they have measured."""
+        """Yield a round with all life cycles. Then yield the sweep, whose times need the lag measured in that round."""
         operations = self.by_role
         expires = self.times.expires
         yield Round(
@@ -118,15 +121,17 @@ class HoldScripts(ScriptSource):
         """Yield the quick races, those that wait, and last the crowds, which may use up a service's limits."""
         operations = self.by_role
         expires = self.times.expires
-        valid = races.of_valid_holds(operations)
-        repeats = [race for _ in range(RACE_REPEATS) for race in random.sample(valid, len(valid))]
-        yield Round([], valid + races.of_released_holds(operations) + repeats, RACING_S, self.at_once(are_races=True))
+        valid_hold_races = races.of_valid_holds(operations)
+        repeats = [race for _ in range(RACE_REPEATS) for race in random.sample(valid_hold_races, len(valid_hold_races))]
+        yield Round(
+            [], valid_hold_races + races.of_released_holds(operations) + repeats, RACING_S, self.at_once(are_races=True)
+        )
 
-        slow = races.that_wait(operations, expires=expires)
+        waiting_races = races.that_wait(operations, expires=expires)
         # Clients that have one hold at a time need several times to live for these.
-        slow_s = RACING_S + 2 * self.times.beat_s
-        beside = [races.healthy_crowd(operations)] if self.holds_many and expires else []
-        yield Round([*beside, *races.returns(operations, expires=expires)], slow * 2, slow_s)
+        waiting_s = RACING_S + 2 * self.times.beat_s
+        background_crowd = [races.healthy_crowd(operations)] if self.holds_many and expires else []
+        yield Round([*background_crowd, *races.returns(operations, expires=expires)], waiting_races * 2, waiting_s)
         yield Round(races.crowds(operations, expires=expires, holds_many=self.holds_many))
 
     def across(self, plan: FaultPlan, random: Random) -> Iterator[Round]:

@@ -59,6 +59,7 @@ class ClassWorkload:
             self.checkers()  # a mistake shows before a cluster boots
 
     def __getattr__(self, name: str) -> Any:
+        """Return a member of the user's workload. Errors in `client` and in its generators are blamed on the user."""
         member = getattr(self._workload, name)
         if name == "client":
             return blamed(self._what)(member)
@@ -75,6 +76,7 @@ class ClassWorkload:
             return [self._wrapped(checker) for checker in checkers]
 
     def _wrapped(self, checker: Checker) -> Checker:
+        """Give a user's checker a time limit. If a checker stands for a promise, also count its evidence."""
         # Our own checkers have their own time limits, and a run knows some by their class.
         bounded = checker if is_shipped(checker) else OwnChecker(checker)
         if not self._promises or has_cluster_row(checker):

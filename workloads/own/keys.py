@@ -113,6 +113,7 @@ class OwnKeys:
             elif name not in KEYS:
                 values[name] = self._usual(name, key, actor)
 
+        # The number links later requests to their grant in the history.
         if operation.role is Role.TAKE:
             values[NUMBER] = next(self._numbers)
         elif grant and f in self.of_holders:
@@ -142,6 +143,7 @@ class OwnKeys:
         return [f for f, signature in self.signatures.items() if signature.operation.role is role]
 
     def _task(self, f: str, key: Key) -> Any:
+        """Return the argument `task`: a new task for submit, None (any task) for claim, and otherwise the task's id."""
         if f == "submit":
             return msgspec.to_builtins(Task(key.name, payload=key.name, retries_max=RETRIES, timeout_s=self.ttl_s))
         if f == "claim":
@@ -149,6 +151,7 @@ class OwnKeys:
         return key.name if key.server_id is None else key.server_id
 
     def _usual(self, argument: str, key: Key, actor: str) -> Any:
+        """Return the default value of an argument, by its name. Each written value is unique."""
         if argument in OWNERS:
             return f"{key.name}-{actor}"
         if argument in ("value", "new", "result"):

@@ -49,6 +49,7 @@ class OwnLoad(Generator, Source):
         return call
 
     def _draw(self, process: int | str) -> tuple[Call, Key]:
+        """Return a call with its key: the first call on a new key if one is needed, or else a random call."""
         keys = self._keys
         random = self._random
         self._active = [key for key in self._active if not self._is_used_up(key)]
@@ -71,6 +72,7 @@ class OwnLoad(Generator, Source):
         return self._calls[key.name] >= CALLS_MAX or self._unsettled[key.name] >= UNSETTLED_MAX
 
     def _note_end(self, call: Call, key: Key, process: int | str, context: Context, outcome: EventType) -> None:
+        """Record a call's outcome. After some grants, plan a request about the grant as the process's next call."""
         keys = self._keys
         if outcome != "info":
             self._unsettled[key.name] -= 1
@@ -83,8 +85,9 @@ class OwnLoad(Generator, Source):
 
         # A grant that only its own client can use would hardly ever be drawn. Nor would the claim of an old task.
         actor = str(process)
-        about = keys.note_success(call, key, actor, context.result, process)
-        must_go_on = call.f in keys.granting_fs and (about is not key or not keys.is_portable)
-        if must_go_on and keys.of_holders and not about.is_played:
-            grant = key.grants[actor][-1] if about is key else about.claim_by_other
-            self._next_calls[process] = self._call(self._random.choice(keys.of_holders), about, actor, grant), about
+        granted_key = keys.note_success(call, key, actor, context.result, process)
+        needs_follow_up = call.f in keys.granting_fs and (granted_key is not key or not keys.is_portable)
+        if needs_follow_up and keys.of_holders and not granted_key.is_played:
+            grant = key.grants[actor][-1] if granted_key is key else granted_key.claim_by_other
+            follow_up = self._call(self._random.choice(keys.of_holders), granted_key, actor, grant)
+            self._next_calls[process] = follow_up, granted_key

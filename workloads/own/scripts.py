@@ -33,7 +33,7 @@ class ScriptWriter:
             self._depths = (1, 2)
 
     def each_change(self, *between: str, ttl: Ttl = Ttl.LONG) -> Iterator[Script]:
-        """Yield each change in each state, and no change, followed by some lines and by the probes."""
+        """Yield, for each state, a script without a change and one for each change. `between` precedes the probes."""
         for depth in self._depths:
             yield script(*self._state(depth, ttl), *between, *self._probes(depth))
             for f in self._possible(self._changes, depth):
@@ -78,13 +78,15 @@ class ScriptWriter:
             lines.insert(random.randint(1, len(lines)), ANY_FAULT)
         return script(*lines, *self._probes(0))
 
-    def _possible(self, fs: list[str], holders: int) -> list[str]:
-        return [f for f in fs if holders or f not in self._keys.of_holders]
+    def _possible(self, fs: list[str], holder_count: int) -> list[str]:
+        """Return these operations, without those that need a grant if there is no holder."""
+        return [f for f in fs if holder_count or f not in self._keys.of_holders]
 
     def _state(self, depth: int, ttl: Ttl = Ttl.LONG) -> list[str]:
-        """Return the lines that fill a key. A short grant comes last, because waits count from the latest one."""
+        """Return the lines in which `depth` actors take or change a key. Only the actor `a` asks for `ttl`."""
         keys = self._keys
         f = keys.granting_fs[0] if keys.granting_fs else keys.first_f
+        # A short grant comes last, because waits count from the latest grant.
         actors = ACTORS[:depth] if ttl is Ttl.LONG else ACTORS[:depth][::-1]
         lines = [self._line(actor, f, ttl if actor == "a" else Ttl.LONG) for actor in actors]
         return lines if f == keys.first_f else [self._line("a", keys.first_f), *lines]
@@ -99,6 +101,7 @@ class ScriptWriter:
         return [*reads, *changes, *second_take, *end]
 
     def _line(self, actor: str, f: str, ttl: Ttl = Ttl.LONG) -> str:
+        """Return the line of a request with random choices, such as `a: take(count=2) ttl=long`."""
         if self._may_wait:  # a request that waits behind a long grant would only time out
             ttl = Ttl.SHORT
         choices = ",".join(f"{name}={value}" for name, value in self._keys.draw_choices(f, self._random).items())

@@ -108,7 +108,10 @@ class OwnScripts(ScriptSource):
             valid = [str(value) for value in keys.signatures[request.f].operation.choices[name]]
             if word not in valid:
                 raise UsageError(f"{name}={word} is not valid", f"choose one of {', '.join(valid)}")
-        if keys.is_queue and (request.f == keys.first_f) == bool(earlier):
+
+        # In a queue, the first request must be the submit, and no later one may be.
+        is_misplaced = (request.f == keys.first_f) == bool(earlier)
+        if keys.is_queue and is_misplaced:
             raise UsageError("a script has exactly one task", f"send {keys.first_f} first, and only once")
         if not earlier and request.f != keys.first_f:
             raise UsageError(f"each key begins with {keys.first_f}", f"put `a: {keys.first_f}` before it")
@@ -119,6 +122,7 @@ class OwnScripts(ScriptSource):
             self._load.allowed = allowed
 
     def _arguments_of(self, f: str) -> list[str]:
+        """Return the arguments that a script may give to an operation, such as ["(count)", "ttl", "grant"]."""
         names = [f"({name})" for name in self._keys.signatures[f].operation.choices]
         if self._keys.has_free_ttl(f):
             names.append("ttl")

@@ -62,15 +62,15 @@ class OwnKey(Target):
         return self._timer
 
     async def send(self, request: ScriptRequest) -> bool:
-        """Send a request, and return whether it has got a grant."""
+        """Send a request once. Return whether there is no point in repeating it: it got a grant, or cannot be sent."""
         keys = self._keys
         grant = None
         if request.f in keys.of_holders:
             grants = self._key.grants[request.actor]
-            age = 2 if request.grant == "former" else 1
-            if len(grants) < age:
+            from_end = 2 if request.grant == "former" else 1
+            if len(grants) < from_end:
                 return True
-            grant = grants[-age]
+            grant = grants[-from_end]
 
         client = self._client_for(request, grant)
         if client is None:
@@ -108,6 +108,7 @@ class OwnKey(Target):
         return self._play.stage.times.patience_s
 
     def _client_for(self, request: ScriptRequest, grant: Granted | None) -> ScriptClient | None:
+        """Return the client that sends a request; None if the grant is bound to a process that is gone."""
         clients = self._play.stage.pool.clients
         if grant and not self._keys.is_portable:
             return next((client for client in clients if client.process == grant.process), None)
@@ -123,6 +124,7 @@ class OwnKey(Target):
         return replace(self._keys.call(request.f, self._key, request.actor, grant, chosen), lasts_s=PATIENT_S)
 
     async def _ask(self, request: ScriptRequest, call: Call, client: ScriptClient) -> Answer:
+        """Send a call, and return the answer. A successful change restarts the timer from which waits count."""
         keys = self._keys
         keys.used[self.name] = self._key
         is_bound_to_client = request.f in keys.of_holders and not keys.is_portable

@@ -81,6 +81,7 @@ class OwnWorkload:
             yield from (keys.call(f, key, "a") for f in keys.reads if f not in keys.of_holders)
 
     def _finish(self, reads: Iterator[Call]) -> Script:
+        """Yield one client's share of the final reads. On a queue, then claim until a claim fails."""
         keys = self.keys
         for call in reads:
             if (yield call) == "info":  # a fault may have broken this connection while it was idle

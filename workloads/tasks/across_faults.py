@@ -18,7 +18,8 @@ def each_state(operations: TaskOperations, plan: FaultPlan) -> list[Script]:
     promised = operations.promised
     status = operations.status
     scripts = []
-    for faults in (["fault"], ["fault", "fault"]) if plan.spans_next else (["fault"],):
+    fault_sequences = (["fault"], ["fault", "fault"]) if plan.spans_next else (["fault"],)
+    for faults in fault_sequences:
         scripts.append(script(_LONG_CLAIM, *faults, status, "any: submit", OBSERVE, "a: complete", status))
         # If the completion is lost, the task comes back only when its claim has expired.
         scripts.append(script(claim("a"), "a: complete", *faults, status, "any: submit", OBSERVE))
@@ -47,19 +48,21 @@ def each_report(operations: TaskOperations) -> list[Script]:
     """Return each report of the first worker after the fault, in each state in which its claim has ended."""
     if not operations.can_repeat:
         return []
-    ways = [[_LONG_CLAIM, "a: complete"]]
+    setups = [[_LONG_CLAIM, "a: complete"]]
     if operations.retries:
-        ways += [[_LONG_CLAIM, "a: fail"], [_LONG_CLAIM, "a: fail", claim("b", "ttl=long")]]
-    return [script(*way, "fault", f"a: {f}", OBSERVE, operations.status) for way in ways for f in operations.reports]
+        setups += [[_LONG_CLAIM, "a: fail"], [_LONG_CLAIM, "a: fail", claim("b", "ttl=long")]]
+    return [
+        script(*setup, "fault", f"a: {f}", OBSERVE, operations.status) for setup in setups for f in operations.reports
+    ]
 
 
 def medium_claims(operations: TaskOperations, plan: FaultPlan) -> list[Script]:
     """Return the scripts whose claim must last until its last moment after the fault, and must then end."""
-    first = claim("a", "ttl=medium")
-    lasts = together("wait until expiring", CLAIMS_MEANWHILE)
-    scripts = [script(first, "fault", lasts, COMES_BACK)]
+    medium_claim = claim("a", "ttl=medium")
+    probe_until_expiry = together("wait until expiring", CLAIMS_MEANWHILE)
+    scripts = [script(medium_claim, "fault", probe_until_expiry, COMES_BACK)]
     if plan.spans_next:  # the claim of a successor crosses the next fault
-        scripts.append(script(first, "fault", "wait until expiring", claim("b", "ttl=medium"), "fault", OBSERVE))
+        scripts.append(script(medium_claim, "fault", "wait until expiring", claim("b", "ttl=medium"), "fault", OBSERVE))
     if "heartbeat" in operations.reports:
-        scripts.append(script(first, "wait until aged", "a: heartbeat", "fault", lasts))
+        scripts.append(script(medium_claim, "wait until aged", "a: heartbeat", "fault", probe_until_expiry))
     return scripts

@@ -73,14 +73,14 @@ class Dispatcher:
     async def run(self, stage: Stage) -> None:
         """Claim for the scripts until the run ends."""
         self.stage = stage
-        width = 1
-        granted_s = now_s()
+        parallel_claims = 1
+        last_grant_s = now_s()
         while not stage.is_hopeless:
             self.has_news.clear()
             wanting = [task for task in self.tasks.values() if task.wish]
             if not wanting:
                 await self.has_news.wait()
-                granted_s = now_s()
+                last_grant_s = now_s()
                 continue
             if stage.outage.is_on or any(task.must_stay for task in self.tasks.values()):
                 await asyncio.sleep(TICK_S)
@@ -90,14 +90,17 @@ class Dispatcher:
             # A wrong heartbeat keeps a task only if it meets the expired claim before the next claim does.
             repeated = [await task.repeat_reports() for task in wanting]
             async with self.sweep:
-                grants = await asyncio.gather(*(self._claim_for(wanting) for _ in range(min(width, len(wanting)))))
-            width = CLAIMS_AT_ONCE if all(grants) else 1
+                grants = await asyncio.gather(
+                    *(self._claim_for(wanting) for _ in range(min(parallel_claims, len(wanting))))
+                )
+            parallel_claims = CLAIMS_AT_ONCE if all(grants) else 1
             if any(grants):
-                granted_s = now_s()
+                last_grant_s = now_s()
             elif any(repeated):
                 await asyncio.sleep(REPEAT_BEATS * stage.times.beat_s)
             else:  # slow down, so that a slow reaper causes no flood
-                await within(min(TICK_S + (now_s() - granted_s) / 50, 0.5), self.has_news.wait())
+                pause_s = min(TICK_S + (now_s() - last_grant_s) / 50, 0.5)
+                await within(pause_s, self.has_news.wait())
                 await stage.pool.await_slot()
 
     async def claim(self, client: ScriptClient, timeout_s: float) -> bool:
@@ -140,11 +143,11 @@ class Dispatcher:
             return await self.claim(chosen, timeout_s)
 
         # A successor must be another client. So first claims go to one half of the clients, and leave the other half.
-        earlier = [client for wish in wishes for client in wish.avoided]
+        avoided = [client for wish in wishes for client in wish.avoided]
         if not pool.holds_many:
             candidates = [client for client in pool.clients if not client.roles] or pool.clients
         else:
-            candidates = pool.clients if earlier else pool.clients[: len(pool.clients) // 2]
-        fewest = min(map(earlier.count, candidates))
-        unrelated = [client for client in candidates if earlier.count(client) == fewest]
-        return await self.claim(least_busy(unrelated), timeout_s)
+            candidates = pool.clients if avoided else pool.clients[: len(pool.clients) // 2]
+        fewest = min(map(avoided.count, candidates))
+        least_avoided = [client for client in candidates if avoided.count(client) == fewest]
+        return await self.claim(least_busy(least_avoided), timeout_s)

@@ -210,7 +210,8 @@ class _Drain(Generator, Source):
 
     def _count_idle_time(self, now_ns: int) -> None:
         """Accumulate how long claims have found the queue empty, as the checker's `asked_for` measures it."""
-        if self.board.empty_claims > self._empty_claims > 0:
+        is_still_empty = self.board.empty_claims > self._empty_claims > 0
+        if is_still_empty:
             # One gap counts for a tenth of the wait at most, so that a stall cannot fill it.
             self._idle_s += min((now_ns - self._empty_ns) / SECOND_NS, self.delivery.wait_s / 10)
         if self.board.empty_claims != self._empty_claims:
@@ -232,12 +233,11 @@ class _Drain(Generator, Source):
         """Return for how long the queue must be empty before workers give up on a task.
 
         An abandoned task gets `delay_s` more, unless the queue was seen to look for such tasks often.
-
-        `period_s` is the observed time between two such looks. MARGIN lets workers ask a little longer than the checker
-        needs.
+        MARGIN lets workers ask a little longer than the checker needs.
         """
         wait_s = self._wait_s(task)
         may_be_claimed = task in self.board.claims or self.board.has_unknown_claims
+        # The board has measured how often the queue's reaper runs.
         if may_be_claimed and self.board.period_s >= self.delivery.wait_s / 2:
             return MARGIN * wait_s + self.delay_s
         return MARGIN * wait_s

@@ -85,13 +85,13 @@ def failed_long_claims(operations: TaskOperations) -> Iterator[Script]:
 
 def retaken(cycles: Sequence[Cycle]) -> list[Script]:
     """Return the script in which a worker gets its task again. A queue that checks only the worker is fooled."""
-    own = tuple(cycle for cycle in cycles if cycle.state is State.RETAKEN)
-    reports = [f"a: {f} grant=former" for _, f in own]
-    return [script(claim("a"), claim("a"), *reports, OBSERVE, cycles=own)] if own else []
+    retaken_cycles = tuple(cycle for cycle in cycles if cycle.state is State.RETAKEN)
+    reports = [f"a: {f} grant=former" for _, f in retaken_cycles]
+    return [script(claim("a"), claim("a"), *reports, OBSERVE, cycles=retaken_cycles)] if retaken_cycles else []
 
 
 def _between_claims(operations: TaskOperations) -> list[str]:
-    """Return the way to a task that waits after its second claim."""
+    """Return the lines after which a task has been claimed twice, and is back in the queue."""
     return [claim("a"), claim("b"), "b: fail" if "fail" in operations.reports else "wait until expired"]
 
 

@@ -21,8 +21,8 @@ def for_new_task(operations: TaskOperations) -> Script:
 
 
 def in_standing(operations: TaskOperations, standing: ClaimState, twins: Collection[str]) -> list[Script]:
-    """Return each race in a standing. `twins` are the reports that another client may send about the first claim."""
-    way = {
+    """Return each race in a state of the first claim. `twins` are the reports that others may send about it."""
+    setup = {
         ClaimState.VALID: "",
         ClaimState.COMPLETED: "a: complete",
         ClaimState.FAILED: "a: fail",
@@ -37,7 +37,7 @@ def in_standing(operations: TaskOperations, standing: ClaimState, twins: Collect
             rival = ""
         # If the race has put the task back twice, a further worker gets it while the rival has it.
         probe = "d: claim" if standing is ClaimState.VALID else ""
-        scripts.append(script(claim("a"), way, together(first, second, rival), probe, prefix=RACE))
+        scripts.append(script(claim("a"), setup, together(first, second, rival), probe, prefix=RACE))
     return scripts
 
 
@@ -48,11 +48,17 @@ def reuse(operations: TaskOperations) -> Iterator[Script]:
     # If a late report has completed the new task, only a task that must come back shows that.
     ending = "b: fail" if "fail" in operations.reports else ""
     for f in operations.reports:
-        late = f"a: {f}" if operations.is_fenced else ""
+        late_report = f"a: {f}" if operations.is_fenced else ""
         # The pause makes the timer of the first claim fire during the second one.
-        first = [claim("a"), "a: complete", late, "wait until aged"]
-        second = ["any: submit id=reused", late, claim("b"), late, together("wait until expiring", CLAIMS_MEANWHILE)]
-        yield script(*first, *second, ending, prefix=REUSE)
+        first_use = [claim("a"), "a: complete", late_report, "wait until aged"]
+        second_use = [
+            "any: submit id=reused",
+            late_report,
+            claim("b"),
+            late_report,
+            together("wait until expiring", CLAIMS_MEANWHILE),
+        ]
+        yield script(*first_use, *second_use, ending, prefix=REUSE)
 
     if REUSABLE_DEAD_IDS not in operations.promised.facts:
         return

@@ -56,7 +56,8 @@ class TaskScripts(ScriptSource):
         is_named = promises.NAMED_GRANTS in promised and not features.is_at_most_once
         expires = comes_back and promises.REDELIVERY in promised
         late_s = max(DISPATCH_S, features.redelivery_s or 0)
-        times = Times(features, timeout_s, late_s, max(late_s, features.redelivery_s or RETURN_S), expires=expires)
+        delay_s = max(late_s, features.redelivery_s or RETURN_S)
+        times = Times(features, timeout_s, late_s, delay_s, expires=expires)
         if "timeouts" not in features:
             times.longest_s = timeout_s
             times.briefest_s = timeout_s
@@ -66,7 +67,8 @@ class TaskScripts(ScriptSource):
         self.of_outsiders = [f for f in self.operations if f not in (*reports, DISCONNECT)]
         self.changes = ["claim", "submit", *reports]
         self.holds_many = expires and not features.needs_connection
-        self._operations = TaskOperations(reports, promised, expires, is_named or promises.SINGLE_END in promised)
+        can_repeat = is_named or promises.SINGLE_END in promised
+        self._operations = TaskOperations(reports, promised, expires, can_repeat)
         self._numbers = itertools.count(1)
         self._board = board
         # A twin's report may lose its race, so the queue must refuse and ignore reports about a replaced claim.
@@ -104,7 +106,8 @@ class TaskScripts(ScriptSource):
         """Refuse a request about a task that does not exist yet, and one whose effect the queue leaves open."""
         if earlier and request.f == "submit" and not request.id:
             may_be_completed = any(other.f == "complete" for other in earlier)
-            if (promises.LASTING_IDS if may_be_completed else promises.UNIQUE_IDS) not in self._operations.promised:
+            needed_promise = promises.LASTING_IDS if may_be_completed else promises.UNIQUE_IDS
+            if needed_promise not in self._operations.promised:
                 hint = "that needs the promise `unique_ids`, or `lasting_ids` after a completion"
                 raise UsageError("the task has already been submitted", hint)
         if not earlier and (request.f == "status" or request.id):
@@ -117,7 +120,8 @@ class TaskScripts(ScriptSource):
     def adapted(self, given: Script) -> Script:
         """Leave each claim outside a race to the dispatcher, because a single request may get any copy's task.
 
-        The first claim, and that of an actor who reports later, waits for the task. Any other one asks for a moment.
+        The first claim, and the claim of an actor who reports later, become `until granted`. Any other claim becomes
+        `meanwhile`, with a short wait.
         """
         steps = [*given.steps]
         for position, step in enumerate(steps):
@@ -143,6 +147,7 @@ class TaskScripts(ScriptSource):
         times = self.times
         at_once = self.at_once()
         yield Round([*life_cycles.beside_claims(operations, self.cycles)], at_once=at_once)
+
         before_return = ["expired", *(f"returned {offset:+}" for offset in self.sweep())]
         unclaimed = [*life_cycles.expired(operations, self.cycles, before_return)]
         returned = [*life_cycles.expired(operations, self.cycles, ["returned +0.2"])]
@@ -152,6 +157,7 @@ class TaskScripts(ScriptSource):
         else:
             yield Round(unclaimed, self._drawn(random, Ttl.USUAL), at_once=at_once)
             yield Round(returned, at_once=at_once)
+
         yield Round(life_cycles.retaken([cycle for cycle in self.cycles if self.is_wanted(cycle)]))
         if operations.retries and times.seconds(Ttl.LONG) > times.usual_s:
             yield Round([*life_cycles.failed_long_claims(operations)])
@@ -175,8 +181,8 @@ class TaskScripts(ScriptSource):
         if self.holds_many:
             yield Round(races.in_standing(operations, ClaimState.EXPIRED, twins))
             can_last = self.times.seconds(Ttl.LONG) > self.times.usual_s
-            beside = [races.healthy_crowd()] if can_last else []
-            yield Round([*beside, *races.in_standing(operations, ClaimState.TAKEN, twins)])
+            background_crowd = [races.healthy_crowd()] if can_last else []
+            yield Round([*background_crowd, *races.in_standing(operations, ClaimState.TAKEN, twins)])
         yield Round([*races.reuse(operations)], at_once=self.at_once())
         yield Round([races.crowd(can_abandon=self.holds_many)])
 

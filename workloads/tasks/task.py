@@ -74,8 +74,8 @@ class ScriptTask(Target):
             return None
         if request.actor == ANY:
             return Wish(None, None, [claimed.client for claimed in self._claims])
-        own = self._claims_of(request.actor)
-        client = own[-1].client if own else self._play.actors.get(request.actor)
+        actors_claims = self._claims_of(request.actor)
+        client = actors_claims[-1].client if actors_claims else self._play.actors.get(request.actor)
         return Wish(self._times.seconds(request.ttl), client, [claimed.client for claimed in self._claims])
 
     @property
@@ -107,7 +107,7 @@ class ScriptTask(Target):
         elif needs_task and any(request.f in ("fail", "submit") for request in step.requests):
             self._stays_from_s = now_s()
             async with self._dispatcher.sweep:
-                pass  # its open claims have returned
+                pass  # only wait until the dispatcher's open claims have returned
 
     async def send(self, request: ScriptRequest) -> bool:
         """Send a request once. Return whether there is no point in repeating it."""
@@ -162,9 +162,8 @@ class ScriptTask(Target):
         self._claims.append(claimed)
         if self._reserves_client(claimed):
             client.roles += 1
-        elif actor == ANY and await until(
-            lambda: not self._open_submits, PATIENT_S
-        ):  # a later submit could make a second task
+        elif actor == ANY and await until(lambda: not self._open_submits, PATIENT_S):
+            # Open submits had to end first: a submit after the completion could make a second task.
             await client.send(replace(report(claim, "complete", 0), lasts_s=PATIENT_S))
         self._has_claim.set()
 
@@ -232,9 +231,9 @@ class ScriptTask(Target):
         """Return whether a claim has the timeout that an actor asks for, and a client that can play the actor."""
         if request.actor == ANY or request.manner is not Manner.UNTIL_GRANTED:
             return True
-        own = self._claims_of(request.actor)
+        actors_claims = self._claims_of(request.actor)
         is_new_client = all(claimed.process != client.process for claimed in self._claims)
-        is_right_client = own[-1].process == client.process if own else is_new_client
+        is_right_client = actors_claims[-1].process == client.process if actors_claims else is_new_client
         return is_right_client and timer.ttl_s == self._times.seconds(request.ttl)
 
     async def _claim(self, request: ScriptRequest) -> bool:
@@ -275,6 +274,7 @@ class ScriptTask(Target):
         """Return whether it is worth waiting longer for a claim of the task."""
         times = self._times
         latest = self._claims[-1] if self._claims else None
+        # Do not wait for a long claim to expire.
         if latest and latest.timer.ttl_s > times.usual_s and latest.timer.is_running:
             is_given_back = self._board.ledger.entries[self.name].attempts[-1].is_given_back
             if not is_given_back and latest.timer.asked_s + latest.timer.ttl_s > now_s() + times.medium_s:
@@ -318,8 +318,8 @@ class ScriptTask(Target):
         if promises.LASTING_IDS in self._promised:
             return True
         is_finishing = any(claimed.ended_by == "complete" for claimed in self._claims)
-        has_strangers = self._board.claims[self.name] > len(self._claims)
-        may_be_completed = is_finishing or has_strangers or self._board.ledger.entries[self.name].may_be_completed
+        has_outside_claims = self._board.claims[self.name] > len(self._claims)
+        may_be_completed = is_finishing or has_outside_claims or self._board.ledger.entries[self.name].may_be_completed
         return promises.UNIQUE_IDS in self._promised and not may_be_completed
 
     def _new_task(self, request: ScriptRequest) -> Task:
@@ -339,12 +339,12 @@ class ScriptTask(Target):
 
     async def _report(self, request: ScriptRequest) -> bool:
         """Let an actor report on its claim. Return whether the request could be sent."""
-        own = self._claims_of(request.actor)
+        actors_claims = self._claims_of(request.actor)
         if request.grant == "former":
-            own = own[:-1]
-        if not own:
+            actors_claims = actors_claims[:-1]
+        if not actors_claims:
             return False
-        claimed = own[-1]
+        claimed = actors_claims[-1]
         if request.manner is Manner.MEANWHILE and claimed.is_revived:
             return False  # further heartbeats would rightly keep the task
         await asyncio.sleep(INSTANT_S)
@@ -362,13 +362,17 @@ class ScriptTask(Target):
         return True
 
     def _mark_of(self, claimed: _Claimed, request: ScriptRequest) -> dict[str, Any] | None:
-        """Return how the history marks a report; None if the queue need not tell its claim from another one."""
+        """Return a report's mark: FORMER if its process has claimed again, AGAIN if the claim has ended, or else {}.
+
+        Return None if the report must not be sent, because the queue need not tell its claim from another one.
+        """
         is_named = promises.NAMED_GRANTS in self._promised and not self._dispatcher.features.is_at_most_once
-        later = self._claims[self._claims.index(claimed) + 1 :]
-        if newer := [other.claim for other in later if other.process == claimed.process]:
-            is_distinct = newer[0].epoch == UNNUMBERED or newer[0].epoch != claimed.claim.epoch
-            is_previous = len(newer) == 1 and newer[0].worker == claimed.claim.worker
+        later_claims = self._claims[self._claims.index(claimed) + 1 :]
+        if reclaims := [other.claim for other in later_claims if other.process == claimed.process]:
+            is_distinct = reclaims[0].epoch == UNNUMBERED or reclaims[0].epoch != claimed.claim.epoch
+            is_previous = len(reclaims) == 1 and reclaims[0].worker == claimed.claim.worker
             return FORMER if request.grant and is_named and is_distinct and is_previous else None
+
         if not claimed.ended_by:
             return {}
         is_reused = claimed.claim.task != self.name and promises.FENCED_REPORTS in self._promised
@@ -379,7 +383,8 @@ class ScriptTask(Target):
         is_latest = claimed is self._claims[-1]
         is_rightful = not mark and is_latest and claimed.timer.is_running
         timeout = self._dispatcher.timeout_field(claimed.timer.ttl_s) if f == "heartbeat" else {}
-        call = report(claimed.claim, f, -1 if mark else 0, mark | timeout)
+        result = -1 if mark else 0
+        call = report(claimed.claim, f, result, mark | timeout)
         is_ending = not mark and f in _ENDS
         if is_ending:  # first, because the script may be cancelled while the request is open
             claimed.ended_by = f
@@ -407,13 +412,15 @@ class ScriptTask(Target):
                 self._dispatcher.rename_workers()
 
     def _outsider(self) -> ScriptClient:
-        """Return an idle client that has had no claim of the task. Every other script prefers its worker's node."""
+        """Return an idle client that has had no claim of the task. Half of the scripts prefer the worker's node."""
         pool = self._play.stage.pool
-        earlier = [claimed.client for claimed in self._claims]
-        outsiders = [client for client in pool.clients if client not in earlier] or pool.clients
-        if earlier and self._play.prefers_one_node:
-            near = [client for client in outsiders if pool.on_same_node(client, earlier[0]) and not client.users]
-            outsiders = near or outsiders
+        claimants = [claimed.client for claimed in self._claims]
+        outsiders = [client for client in pool.clients if client not in claimants] or pool.clients
+        if claimants and self._play.prefers_one_node:
+            neighbours = [
+                client for client in outsiders if pool.on_same_node(client, claimants[0]) and not client.users
+            ]
+            outsiders = neighbours or outsiders
         return least_busy(outsiders)
 
     async def _deliver(self, call: Call) -> Answer:

@@ -290,7 +290,8 @@ class _Work(Source):
 
     def _random_unfinished(self) -> str:
         """Return a random unfinished task."""
-        return next(itertools.islice(self._board.left, int(self._random.random() * len(self._board.left)), None))
+        position = int(self._random.random() * len(self._board.left))
+        return next(itertools.islice(self._board.left, position, None))
 
     def _task(self) -> Task:
         """Return a new task, with random values for the fields that the queue supports.
@@ -390,12 +391,12 @@ class TaskClaimWorkload:
         """
         board = self._board
         features = self._features
-        drain = drain_queue(board, self._delivery, self.traits.delay_s, SKILLS[0] if "capabilities" in features else ())
+        all_skills = SKILLS[0] if "capabilities" in features else ()
+        drain = drain_queue(board, self._delivery, self.traits.delay_s, all_skills)
         if "status" not in features:
             return drain
-        return phases(
-            drain, on_keys(lambda: [*filter(board.has_id, board.acknowledged)], 1, lambda _: retry(Call("status")))
-        )
+        statuses = on_keys(lambda: [*filter(board.has_id, board.acknowledged)], 1, lambda _: retry(Call("status")))
+        return phases(drain, statuses)
 
     def checkers(self) -> Sequence[Checker]:
         """Return the checkers for claim safety, and for liveness: tasks are claimable after the last heal."""
