@@ -15,7 +15,7 @@ from typing import Any
 
 from benchmarks.run import show
 from kingslayer.checkers.transactions.checker import ListAppend, RwRegister
-from kingslayer.checkers.transactions.keyspace import Keyspace
+from kingslayer.checkers.transactions.keyspace import KeyspaceChecker
 from kingslayer.history.history import History
 from kingslayer.history.op import Op
 
@@ -87,7 +87,7 @@ def main(count: int = TRANSACTIONS) -> None:
     for checker, make in (
         (ListAppend(), lambda: history(count, "append")),
         (RwRegister(), lambda: history(count, "w")),
-        (Keyspace(), lambda: keyspace_history(10 * count)),
+        (KeyspaceChecker(), lambda: keyspace_history(10 * count)),
     ):
         given = make()
         given.columns  # noqa: B018 # reading the file would have made them

@@ -45,7 +45,7 @@ _OBJECTS: Final = {
     "growing-ids": "unique_ids:GrowingIds",
     "counter": "counter:Counter",
     "counter-bounds": "counter:CounterBounds",
-    "echo": "answers:Echo",
+    "echo": "answers:EchoChecker",
     **dict.fromkeys(("broadcast", "g-set"), "convergence:ConvergentSet"),
     **dict.fromkeys(("g-counter", "pn-counter"), "convergence:ConvergentCounter"),
 }
@@ -56,7 +56,7 @@ TRANSACTIONS: Final[Mapping[str, Callable[..., Checker]]] = {
     "rw-register": partial(_create, "transactions.checker:RwRegister"),
     "bank": partial(_create, "transactions.bank:Bank"),
     "long-fork": partial(_create, "transactions.long_fork:LongFork"),
-    "keyspace": partial(_create, "transactions.keyspace:Keyspace"),
+    "keyspace": partial(_create, "transactions.keyspace:KeyspaceChecker"),
     "kafka": partial(_create, "objects.kafka:Kafka"),
 }
 """The checkers of transactions over several keys."""

@@ -11,13 +11,15 @@ from kingslayer.api.errors import ContractError
 from kingslayer.checkers.models.model import Model, ModelOp, State, answer, failed, with_choices
 from kingslayer.history.op import Op, freeze, thaw
 
-Step = Callable[[Any, ModelOp], State | None]
+ModelStep = Callable[[Any, ModelOp], State | None]
 Steps = Callable[[Any, ModelOp], Iterable[State]]
 
 _HASHABLE: Final = "use tuples in place of lists, and frozensets in place of sets and dicts"
 
 
-def model(name: str, initial: State, step: Step, *, unknown: Any = None, pure: frozenset[str] = frozenset()) -> Model:
+def model(
+    name: str, initial: State, step: ModelStep, *, unknown: Any = None, pure: frozenset[str] = frozenset()
+) -> Model:
     """Return a model from plain Python.
 
     Args:

@@ -12,7 +12,7 @@ from kingslayer.history.stalls import stalls
 from kingslayer.history.verdict import Verdict
 
 
-class Echo:
+class EchoChecker:
     """Each `echo` returns the text that it sent.
 
     Detects: "wrong echo".

@@ -38,7 +38,7 @@ _LOOKUPS_MAX: Final = 1 << 20
 """This many lookups of absent keys are compared at once."""
 
 
-class Keyspace:
+class KeyspaceChecker:
     """Strict serializability of ordered keys with one revision for all of them, as etcd has it.
 
     Each operation has a list of parts as its value, and a completion that is ok has a Committed; see facets.Keyspace.
@@ -437,4 +437,4 @@ class _Replay:
         return Finding(UNCHECKED if is_compare else INCONSISTENT, summary, events_of(*writers, reader), key)
 
 
-__all__ = ["Keyspace"]
+__all__ = ["KeyspaceChecker"]

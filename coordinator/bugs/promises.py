@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from kingslayer.coordinator.machine.outcome import DONE, outcome
 from kingslayer.coordinator.node.parts import Messages
-from kingslayer.coordinator.node.writes import Answer, WriteBatch, Writes
+from kingslayer.coordinator.node.writes import ClientAnswer, WriteBatch, Writes
 from kingslayer.coordinator.raft.contract import Effects
 from kingslayer.coordinator.raft.messages import AppendReply, Message, VoteReply
 
@@ -28,7 +28,7 @@ def _at_once(effects: Effects, kind: type[Message]) -> tuple[Messages, Messages]
 class AnswerByIndex(Writes):
     """Whoever waits for entry 57 is answered when any entry 57 is committed. Reported for redpanda (PR 3003)."""
 
-    def outlived(self, term: int) -> list[Answer]:
+    def outlived(self, term: int) -> list[ClientAnswer]:
         return [(client, outcome(DONE, revision=0)) for client, _ in super().outlived(term)]
 
 

@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 
 from kingslayer.coordinator.machine.outcome import RequestOutcome
 from kingslayer.coordinator.machine.state import ReplicatedState
-from kingslayer.coordinator.node.writes import NEVER, Answer
+from kingslayer.coordinator.node.writes import NEVER, ClientAnswer
 
 ASK_AGAIN_TICKS: Final = 10
 
@@ -70,7 +70,7 @@ class Reads:
             self._known.append((index, self._asked.reads))
             self._asked = None
 
-    def ready(self, state: ReplicatedState) -> list[Answer]:
+    def ready(self, state: ReplicatedState) -> list[ClientAnswer]:
         """Answer the reads for which enough of the log was applied."""
         if not self._known:
             return []
@@ -84,7 +84,7 @@ class Reads:
                 answers += [(read.client, read.query(state)) for read in reads]
         return answers
 
-    def expired(self, tick: int) -> list[Answer]:
+    def expired(self, tick: int) -> list[ClientAnswer]:
         """Remove the reads whose deadline has passed, and return a refusal for each."""
         if not (self._new or self._asked or self._known):
             return []

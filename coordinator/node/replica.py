@@ -22,7 +22,7 @@ from kingslayer.coordinator.node.messages import (
 )
 from kingslayer.coordinator.node.parts import NodeComponents
 from kingslayer.coordinator.node.reads import Query
-from kingslayer.coordinator.node.writes import Answer
+from kingslayer.coordinator.node.writes import ClientAnswer
 from kingslayer.coordinator.raft.contract import Effects, RaftRole, RaftTiming, Saved, Vote
 from kingslayer.coordinator.raft.members import Configuration, decode
 from kingslayer.coordinator.raft.messages import LogEntry, Message, Snapshot
@@ -51,7 +51,7 @@ class StepOutput:
     snapshot: Snapshot | None
     now: Sequence[tuple[int, Message | RequestMessage]]
     promises: Sequence[tuple[int, Message | RequestMessage]]
-    answers: Sequence[Answer]
+    answers: Sequence[ClientAnswer]
     changes: Sequence[KeyChange] | None
 
 
@@ -119,7 +119,7 @@ class Replica:
         self._stamped = 0
         self._forwarded: list[bytes] = []
         self._now: list[tuple[int, Message | RequestMessage]] = []
-        self._answers: list[Answer] = []
+        self._answers: list[ClientAnswer] = []
 
     # Inputs
 

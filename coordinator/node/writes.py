@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 
 from kingslayer.coordinator.machine.outcome import NEVER_HAPPENED, UNKNOWN, RequestOutcome, outcome
 
-Answer = tuple[Hashable, RequestOutcome]
+ClientAnswer = tuple[Hashable, RequestOutcome]
 """A client that waits, and what it gets."""
 
 NEVER = outcome(NEVER_HAPPENED, error="there is no leader that could do this; it did not happen")
@@ -65,7 +65,7 @@ class Writes:
             texts.append(write.text)
         return WriteBatch(min(new), max(new), ",".join(texts).encode())
 
-    def applied(self, number: int, result: RequestOutcome | None) -> list[Answer]:
+    def applied(self, number: int, result: RequestOutcome | None) -> list[ClientAnswer]:
         """Return the answer to an applied write, if its client waits here. Without a result, it keeps waiting."""
         write = self._sent.pop(number)[1] if number in self._sent else self._waiting.pop(number, None)
         if write is None:
@@ -75,12 +75,12 @@ class Writes:
             return []
         return [(write.client, result)]
 
-    def refused(self, first: int, last: int) -> list[Answer]:
+    def refused(self, first: int, last: int) -> list[ClientAnswer]:
         """Remove the writes that the leader refused, and return their answers."""
         numbers = [number for number in self._sent if first <= number <= last]
         return [(self._sent.pop(number)[1].client, NEVER) for number in numbers]
 
-    def outlived(self, term: int) -> list[Answer]:
+    def outlived(self, term: int) -> list[ClientAnswer]:
         """Remove and refuse the writes that cannot happen any more, because an entry of a later term was applied.
 
         An earlier term's leader got them, and all entries of earlier terms come before that entry.
@@ -88,19 +88,19 @@ class Writes:
         numbers = [number for number, (sent_term, _) in self._sent.items() if sent_term < term]
         return [(self._sent.pop(number)[1].client, NEVER) for number in numbers]
 
-    def lost(self) -> list[Answer]:
+    def lost(self) -> list[ClientAnswer]:
         """Remove all sent writes, and answer that their outcomes are unknown: a snapshot has skipped them."""
         writes = [*(write for _, write in self._sent.values()), *self._waiting.values()]
         self._sent = {}
         self._waiting = {}
         return [(write.client, LOST) for write in writes]
 
-    def expired(self, tick: int) -> list[Answer]:
+    def expired(self, tick: int) -> list[ClientAnswer]:
         """Remove overdue writes, and return their answers. Only an unsent write certainly did not happen."""
         if not (self._new or self._sent or self._waiting):
             return []
         overdue = [number for number, write in self._new.items() if write.deadline <= tick]
-        answers: list[Answer] = [(self._new.pop(number).client, NEVER) for number in overdue]
+        answers: list[ClientAnswer] = [(self._new.pop(number).client, NEVER) for number in overdue]
         overdue = [number for number, (_, write) in self._sent.items() if write.deadline <= tick]
         answers += [(self._sent.pop(number)[1].client, LOST) for number in overdue]
         overdue = [number for number, write in self._waiting.items() if write.deadline <= tick]

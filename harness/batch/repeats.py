@@ -50,7 +50,7 @@ CASE_S: Final = 90.0
 NIGHTLY_FACTOR: Final = 10
 """With --cluster-full, and in a night or a hunt with a budget, a case gets this many times as long."""
 
-Answer = Literal["back", "gone", "undecided", "not judged"]
+CaseResult = Literal["back", "gone", "undecided", "not judged"]
 
 
 @dataclass
@@ -95,7 +95,7 @@ class Repetition:
         return hashlib.sha256(run.encode(errors="replace") + self.case.path.read_bytes()).hexdigest()
 
     @property
-    def answer(self) -> Answer:
+    def answer(self) -> CaseResult:
         """What the runs so far say about the bug."""
         judged = len(self.outcomes) - len(self.unjudged)
         if self.hits:

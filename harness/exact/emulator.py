@@ -98,7 +98,7 @@ def require_memory(meminfo: Path = MEMINFO) -> None:
         raise ClusterError(what, "close other programs, or do fewer runs in parallel")
 
 
-class Guest:
+class EmulatedMachine:
     """A QEMU process whose guest stands still. `ask("cont")` lets it run.
 
     Args:
@@ -241,14 +241,14 @@ def booted(parts: Base) -> tuple[Path, Path]:
 
 
 @contextlib.contextmanager
-def restored(parts: GuestImages, instruction_ns: int) -> Iterator[Guest]:
+def restored(parts: GuestImages, instruction_ns: int) -> Iterator[EmulatedMachine]:
     """Give a guest that waits for its job. It raises what `booted` does."""
     memory, state = booted(parts)
     with contextlib.ExitStack() as stack:
         copy = _unnamed(stack)  # QEMU writes into it
         with state.open("rb") as file:
             shutil.copyfileobj(file, copy)
-        guest = Guest(stack, parts, memory, copy, instruction_ns)
+        guest = EmulatedMachine(stack, parts, memory, copy, instruction_ns)
         guest.monitor("loadvm booted")
         yield guest
 
@@ -262,7 +262,7 @@ def _boot(parts: Base, memory: Path, state: Path) -> None:
             [*tools.command("qemu-img"), "create", "-q", "-f", "qcow2", state, "1M"],
             "the emulated machine's state file",
         )
-        guest = Guest(stack, parts, memory, stack.enter_context(state.open("r+b")), max(INSTRUCTIONS_NS))
+        guest = EmulatedMachine(stack, parts, memory, stack.enter_context(state.open("r+b")), max(INSTRUCTIONS_NS))
         guest.ask("cont")
         while guest.is_running():
             guest.check()

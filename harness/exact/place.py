@@ -14,7 +14,7 @@ import msgspec
 from kingslayer.compat.format_version import stamped
 from kingslayer.harness.exact import box, emulator, run_files, system_files, tools
 from kingslayer.harness.exact.backend import GuestBackend
-from kingslayer.harness.exact.emulator import Base, Guest, GuestImages
+from kingslayer.harness.exact.emulator import Base, EmulatedMachine, GuestImages
 from kingslayer.harness.exact.machine import GuestTraits
 from kingslayer.harness.places import messages
 from kingslayer.harness.places.sandbox import Sandbox, SandboxJob
@@ -101,7 +101,7 @@ class GuestProgram:
 
     pid = 0
 
-    def __init__(self, guest: Guest, inputs: Inputs) -> None:
+    def __init__(self, guest: EmulatedMachine, inputs: Inputs) -> None:
         self._guest = guest
         self._inputs = inputs
         self._lines: deque[bytes] = deque()

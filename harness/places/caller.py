@@ -12,7 +12,7 @@ import msgspec
 from kingslayer.api.errors import ClusterError, ContractError, InternalError, UsageError
 from kingslayer.clusters.backends.programs import Program
 from kingslayer.harness.places import messages
-from kingslayer.harness.places.messages import Begun, Ended, Failure, Piece, Progressed, Recorded, Said
+from kingslayer.harness.places.messages import Begun, Ended, Piece, Progressed, Recorded, Said, SandboxFailure
 from kingslayer.harness.places.sandbox import Sandbox, SandboxJob
 from kingslayer.harness.run.observer import Result
 from kingslayer.harness.run.runner import Run
@@ -91,7 +91,7 @@ class SandboxedRun(Run):
                     self._sandbox_folder = path
                 case Piece():
                     self._write(message)
-                case Failure():
+                case SandboxFailure():
                     raise self._local(message).error()
                 case Recorded() | Ended():
                     return message
@@ -109,7 +109,7 @@ class SandboxedRun(Run):
         else:
             self.folder.write(piece.name, piece.data)
 
-    def _local(self, failure: Failure) -> Failure:
+    def _local(self, failure: SandboxFailure) -> SandboxFailure:
         """Return a sandbox's failure with local paths. A user's mistake also gets the sandbox's hint."""
         message, hint = map(self._local_text, (failure.message, failure.hint))
         if self._hint and failure.kind in (UsageError.__name__, ContractError.__name__):

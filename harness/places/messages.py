@@ -46,7 +46,7 @@ class Piece(msgspec.Struct, tag=True):
     data: bytes
 
 
-class Failure(msgspec.Struct, tag=True):
+class SandboxFailure(msgspec.Struct, tag="Failure"):  # the guests of exported exact runs send this tag
     """An error. As a message, it says that the run has ended without a history."""
 
     kind: str
@@ -56,7 +56,7 @@ class Failure(msgspec.Struct, tag=True):
     family: str = ""
 
     @classmethod
-    def of(cls, error: BaseException) -> Failure:
+    def of(cls, error: BaseException) -> SandboxFailure:
         """Return an error as data."""
         if not isinstance(error, HarnessError):
             return cls(InternalError.__name__, describe(error))
@@ -82,14 +82,14 @@ class Recorded(msgspec.Struct, tag=True):
     """
 
     is_stopped: bool
-    failure: Failure | None
+    failure: SandboxFailure | None
 
 
 class Ended(msgspec.Struct, tag=True):
     """The last message of a run that was recorded."""
 
 
-Message = Said | Progressed | Begun | Piece | Failure | Recorded | Ended
+Message = Said | Progressed | Begun | Piece | SandboxFailure | Recorded | Ended
 decode: Final = msgspec.json.Decoder(Message).decode
 
 

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from kingslayer.api.errors import HistoryError, UsageError
 from kingslayer.harness.batch.outcome import Outcome
-from kingslayer.harness.batch.sessions.record import RecordedRun, RecordedTest, Replayed, State
+from kingslayer.harness.batch.sessions.record import PytestOutcome, RecordedRun, RecordedTest, Replayed
 from kingslayer.harness.plugin import github
 from kingslayer.harness.plugin.collection import needs_cluster
 from kingslayer.harness.plugin.selection import WHY
@@ -156,7 +156,7 @@ class Tally:
         """Return a test's entry. A new entry begins as "not run"."""
         return self.cases.setdefault(test, RecordedTest(visible(test), "not run", why))
 
-    def _set_outcome(self, test: str, state: State, why: str) -> None:
+    def _set_outcome(self, test: str, state: PytestOutcome, why: str) -> None:
         """Record how a test ended. A failure is final, so that no later phase or rerun hides it."""
         case = self._case(test)
         if case.state != "failed":

@@ -26,7 +26,7 @@ SETTLE_S_MAX: Final = 5.0
 """The longest wait for the cluster to recover before a fault sequence is repeated anyway."""
 SETTLE_POLL_NS: Final = SECOND_NS // 20
 
-State = Literal[
+FaultState = Literal[
     "planned", "waiting", "triggered", "injecting", "before_write", "awaiting_write", "active", "healing", "done"
 ]
 """The states of a fault, in their order.
@@ -128,7 +128,7 @@ class _FaultProgress:
 
     def __init__(self, step: Step, after: Sequence[_FaultProgress]) -> None:
         self.step = step
-        self.state: State = "planned"
+        self.state: FaultState = "planned"
         self._predecessor_faults = after
         self._heal_s = step.stop_s
 

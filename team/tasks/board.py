@@ -18,7 +18,7 @@ from kingslayer.team.storage.calls import UnreachableError
 from kingslayer.team.storage.records import ProjectRecords
 from kingslayer.team.storage.store import Fence, Transaction, below, no_fence
 from kingslayer.team.tasks.card_index import CardHolders, CardIndex, NoTaskError, StoredCard, card_key
-from kingslayer.team.tasks.cards import TRIES, Card, Event, State
+from kingslayer.team.tasks.cards import TRIES, Card, CardState, Event
 from kingslayer.team.tasks.old_tasks import CHECKED, COUNT, OldTasks
 from kingslayer.team.tasks.plans import reachable
 
@@ -50,7 +50,7 @@ class TaskInfo(msgspec.Struct, frozen=True, omit_defaults=True):
 
     id: str
     payload: Any
-    state: State
+    state: CardState
     needs: tuple[str, ...] = ()
     agent: str | None = None
     since_s: float | None = None

@@ -29,8 +29,8 @@ PRIORITY_MAX: Final = 1_000_000
 TEXT_CHARS_MAX: Final = 4000
 HISTORY_BYTES_MAX: Final = 30_000
 
-State = Literal["waiting", "ready", "claimed", "completed", "failed", "cancelled"]
-STATES: Final[tuple[State, ...]] = ("waiting", "ready", "claimed", "completed", "failed", "cancelled")
+CardState = Literal["waiting", "ready", "claimed", "completed", "failed", "cancelled"]
+STATES: Final[tuple[CardState, ...]] = ("waiting", "ready", "claimed", "completed", "failed", "cancelled")
 OPEN: Final = STATES[:3]
 
 
@@ -103,7 +103,7 @@ class Card(msgspec.Struct, frozen=True, omit_defaults=True):
 
     id: str
     number: int
-    state: State
+    state: CardState
     created_s: float | None = None
     type: str = ""
     needs: tuple[str, ...] = ()
@@ -342,7 +342,7 @@ class Card(msgspec.Struct, frozen=True, omit_defaults=True):
             return replace(self, stopping=(*self.stopping, self.claim.key))
         return self
 
-    def after_event(self, state: State, event: Event) -> Card:
+    def after_event(self, state: CardState, event: Event) -> Card:
         """Return the card in a state, with one more event. A long history loses its oldest events."""
         events = (*self.events, replace(event, text=event.text[-TEXT_CHARS_MAX:]))
         while len(events) > 1 and len(msgspec.json.encode(events)) > HISTORY_BYTES_MAX:
@@ -361,4 +361,4 @@ def has_lapsed(claim: CardClaim, lease_s: float, now_s: float, gone: Collection[
     return claim.key in gone and not claim.since_s <= now_s < claim.since_s + lease_s
 
 
-__all__ = ["LEASE_S", "OPEN", "STATES", "TRIES", "Card", "CardClaim", "Event", "LostError", "State", "has_lapsed"]
+__all__ = ["LEASE_S", "OPEN", "STATES", "TRIES", "Card", "CardClaim", "CardState", "Event", "LostError", "has_lapsed"]

@@ -24,7 +24,7 @@ from kingslayer.team.storage.records import ProjectRecords
 from kingslayer.team.storage.store import REMOVED, Transaction, below, only
 from kingslayer.team.storage.versions import UnreadableError, decode
 from kingslayer.team.tasks.card_index import CardIndex, number_key
-from kingslayer.team.tasks.cards import OPEN, Card, CardClaim, Event, State
+from kingslayer.team.tasks.cards import OPEN, Card, CardClaim, CardState, Event
 from kingslayer.team.tasks.sure_tasks import VerifiedTasks
 
 COUNT: Final = "tasks"
@@ -158,7 +158,7 @@ def _with_upgrade(record: _Record | None) -> _Record:
 
 def _card(number: int, record: _Record, status: facets.TaskStatus, outcome: _Outcome | None) -> Card:
     """Convert a task of release 0.1 into a card. The card is a mirror while the task is open in that release."""
-    state: State
+    state: CardState
     if outcome:
         state = outcome.state
     elif status.state == "submitted":

@@ -14,7 +14,7 @@ from kingslayer.harness.batch.night.omissions import Missing, gaps_of, missing_c
 from kingslayer.harness.batch.night.promises import standings_of
 from kingslayer.harness.batch.night.results import BatchStatus, FoundBug, counted, results_of
 from kingslayer.harness.batch.outcome import Outcome, is_judged
-from kingslayer.harness.batch.sessions.record import RecordedRun, RecordedTest, SessionRecord, State
+from kingslayer.harness.batch.sessions.record import PytestOutcome, RecordedRun, RecordedTest, SessionRecord
 from kingslayer.harness.findings.known import Known
 from kingslayer.harness.findings.sightings import BugSighting
 from kingslayer.harness.run.withdrawals import advice
@@ -128,7 +128,7 @@ class Overview:
     def headline(self) -> str:
         """Return a line that counts the tests and the runs by outcome."""
         states = Counter(case.state for case in self.cases)
-        tests = counted({state: states[state] for state in get_args(State) if states[state]})
+        tests = counted({state: states[state] for state in get_args(PytestOutcome) if states[state]})
         runs = dict(Counter(label_of(*pair) for pair in self.runs).most_common())
         return f"Tests: {tests}. Runs in {self.results.minutes:g} min: {counted(runs)}."
 

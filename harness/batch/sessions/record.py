@@ -15,7 +15,7 @@ from kingslayer.compat.format_version import decoded
 from kingslayer.harness.batch.hunt.findings import CASES, Tried
 from kingslayer.harness.batch.night.journal import RUNS, in_store
 from kingslayer.harness.batch.outcome import Outcome
-from kingslayer.harness.batch.repeats import Answer, Repetition
+from kingslayer.harness.batch.repeats import CaseResult, Repetition
 from kingslayer.harness.findings.cases import known_line
 from kingslayer.harness.findings.known import Known
 from kingslayer.harness.run import stored_paths
@@ -27,7 +27,7 @@ RECORD: Final = "session.json"
 PREFIX: Final = "session-"
 LATEST: Final = "latest-session"
 
-State = Literal["failed", "passed", "xfailed", "skipped", "not run"]
+PytestOutcome = Literal["failed", "passed", "xfailed", "skipped", "not run"]
 
 
 class RecordedRun(msgspec.Struct, frozen=True):
@@ -48,7 +48,7 @@ class Replayed(msgspec.Struct, frozen=True):
     """
 
     entry: Known
-    answer: Answer
+    answer: CaseResult
     counts: str
     known_line: int = 0
 
@@ -78,7 +78,7 @@ class RecordedTest(msgspec.Struct, frozen=True):
     """A test that uses the cluster, or any test that failed. `why` is the message of its failure or skip."""
 
     id: str
-    state: State
+    state: PytestOutcome
     why: str = ""
     runs: tuple[RecordedRun, ...] = ()
     replayed: Replayed | None = None

@@ -88,7 +88,7 @@ class EchoWorkload(MaelstromWorkload):
         return await node.ask({"type": "echo", "echo": call.value}, Field("echo"))
 
     def checkers(self) -> Sequence[Checker]:
-        return [answers.Echo()]
+        return [answers.EchoChecker()]
 
 
 class UniqueIdsWorkload(MaelstromWorkload):

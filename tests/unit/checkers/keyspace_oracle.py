@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from kingslayer.api.facet_values import OldRange
 from kingslayer.api.facets import Committed, Compare, Delete, Entry, Part, Put, Range
-from kingslayer.checkers.transactions.keyspace import Keyspace
+from kingslayer.checkers.transactions.keyspace import KeyspaceChecker
 from kingslayer.history.history import History
 from kingslayer.history.op import Op
 
@@ -150,7 +150,7 @@ def _explains(order: Sequence[Tried], revision: int, state: State, top: int) -> 
 def agree(random: Random) -> str:
     """Compare the checker with the oracle on a random history, and return the verdict."""
     tried = small_history(random)
-    verdict = Keyspace().check(history_of(tried))
+    verdict = KeyspaceChecker().check(history_of(tried))
     is_allowed = allows(tried)
     assert verdict.status == "valid" or not is_allowed, f"{tried}\n{verdict}"
     is_certain = all(each.outcome != "info" for each in tried)

@@ -9,7 +9,7 @@ import pytest
 from kingslayer.api.errors import HistoryError
 from kingslayer.api.facet_values import OldRange
 from kingslayer.api.facets import Compare, Delete, Entry, Part, Put, Range
-from kingslayer.checkers.transactions.keyspace import Keyspace
+from kingslayer.checkers.transactions.keyspace import KeyspaceChecker
 from kingslayer.history.history import History
 from kingslayer.history.op import Op
 from tests.unit.checkers.keyspace_oracle import Tried, agree, history_of
@@ -32,7 +32,7 @@ def kinds(*steps: Step, apart: bool = True, outcomes: str = "") -> list[str]:
         begin, end = (2 * number, 2 * number + 1) if apart else (number, len(steps) + number)
         outcome = "info" if outcomes[number : number + 1] == "?" else "ok"
         tried.append(Tried(parts, revision, begin, end, outcome))
-    return [anomaly.kind for anomaly in Keyspace().check(history_of(tried)).anomalies]
+    return [anomaly.kind for anomaly in KeyspaceChecker().check(history_of(tried)).anomalies]
 
 
 @pytest.mark.parametrize(
@@ -66,7 +66,7 @@ def test_a_read_at_an_old_revision_sees_the_keys_of_that_one(revision: int, saw:
     old = OldRange("a", "z", revision, [Entry("a", each, each) for each in saw])
     tried = [Tried(PUT[1], 1, 0, 1), Tried(AGAIN[1], 2, 2, 3), Tried([Put("b", 1)], 3, 4, 5, old=[old])]
     compaction = [Op(6, 6, 9, "invoke", "compact", value=1), Op(7, 7, 9, "ok", "compact", value=1)]
-    verdict = Keyspace().check(History([*history_of(tried).events, *compaction]))
+    verdict = KeyspaceChecker().check(History([*history_of(tried).events, *compaction]))
     assert [anomaly.kind for anomaly in verdict.anomalies] == found
 
 
@@ -85,7 +85,7 @@ def test_malformed_answers_are_errors(answer: object, wording) -> None:
     """Nothing is cut off or guessed."""
     events = [Op(0, 0, 0, "invoke", "txn", value=[]), Op(1, 1, 0, "ok", "txn", value=answer)]
     with wording.raises(HistoryError, "event 1", "txn", "ok"):
-        Keyspace().check(History(events))
+        KeyspaceChecker().check(History(events))
 
 
 def test_a_range_shows_each_key_once_with_its_own_value() -> None:
@@ -131,7 +131,9 @@ def test_a_key_with_a_time_to_live_can_vanish() -> None:
 def test_what_cannot_be_decided_is_an_error(wording) -> None:
     """The error names the event, or the reason."""
     with wording.raises(HistoryError, "event 1", "txn", "ok"):
-        Keyspace().check(History([Op(0, 0, 0, "invoke", "txn", value=[]), Op(1, 1, 0, "ok", "txn", value=[["put"]])]))
+        KeyspaceChecker().check(
+            History([Op(0, 0, 0, "invoke", "txn", value=[]), Op(1, 1, 0, "ok", "txn", value=[["put"]])])
+        )
     with wording.raises(HistoryError, "key a", 1):
         kinds((0, PUT[1]), (0, PUT[1]), (1, [seen(1)]), outcomes="??")
 

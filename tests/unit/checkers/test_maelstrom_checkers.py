@@ -10,7 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from kingslayer.api.protocols import Checker
-from kingslayer.checkers.objects.answers import Echo, SuccessShare
+from kingslayer.checkers.objects.answers import EchoChecker, SuccessShare
 from kingslayer.checkers.objects.convergence import ConvergentCounter, ConvergentSet, stable_latencies_ns
 from kingslayer.checkers.objects.kafka import Kafka
 from kingslayer.history.history import History
@@ -52,7 +52,7 @@ def found(checker: Checker, *ops: Did) -> str:
 SET, COUNTER, LOG = ConvergentSet(), ConvergentCounter(), Kafka()
 SENT, ALL = [send(7, 1), send(8, 3), send(9, 5)], poll(0, (1, 7), (3, 8), (5, 9))
 TWINS = [
-    (Echo(), "wrong echo", [], Did("echo", None, "a", "ok", "b"), Did("echo", None, "a", "ok", "a")),
+    (EchoChecker(), "wrong echo", [], Did("echo", None, "a", "ok", "b"), Did("echo", None, "a", "ok", "a")),
     (SuccessShare(0.5), "unavailable", [add(1, "fail")], add(2, "info"), add(2)),
     (SET, "lost element", [add(1), read([]), END, read([1])], read([], "n1"), read([1, 1], "n1")),
     (SET, "lost element", [add(1), add(2, "info"), add(3, "info"), read([2]), END], read([1]), read([2, 1])),

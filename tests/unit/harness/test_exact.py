@@ -159,11 +159,11 @@ def test_the_box_gives_whole_lines_and_the_inputs(tmp_path):
     begun, said = messages.Begun("/run"), messages.Said("x" * 5000)
     data = messages.encode(begun) + messages.encode(said)
 
-    class Guest:
+    class EmulatedMachine:
         def check(self, said: int) -> None:
             os.pwrite(self.box.fileno(), data[4096:], box.MESSAGES_AT + 4096)
 
-    guest, given = Guest(), inputs(RunConfig(system="etcd"))
+    guest, given = EmulatedMachine(), inputs(RunConfig(system="etcd"))
     with (tmp_path / "box").open("w+b") as guest.box:
         guest.box.truncate(2 * box.MESSAGES_AT)
         os.pwrite(guest.box.fileno(), data[:4096], box.MESSAGES_AT)

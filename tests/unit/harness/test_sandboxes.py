@@ -102,7 +102,7 @@ def test_an_error_keeps_its_class_and_cause(in_sandbox):
     """The exit code and the summary are those of a local run."""
     sent = ImpossibleFault("no clock", "remove it", "clock")
     with pytest.raises(ImpossibleFault) as caught:
-        in_sandbox(code=saying(messages.Failure.of(sent)))
+        in_sandbox(code=saying(messages.SandboxFailure.of(sent)))
     assert (str(caught.value), caught.value.cause, caught.value.family) == (str(sent), Cause.REFUSED, "clock")
 
 
@@ -121,7 +121,7 @@ def test_a_file_stays_in_the_folder_of_its_run(in_sandbox, tmp_path):
 
 def test_ctrl_c_is_passed_on(in_sandbox):
     """The sandbox is told to stop, and is not killed."""
-    failure = messages.encode(messages.Failure.of(ClusterError("was-told")))
+    failure = messages.encode(messages.SandboxFailure.of(ClusterError("was-told")))
     code = f"import os; input(); os.write(1, {messages.encode(messages.Said('up'))!r})\n"
     code += f"if input() == 'stop': os.write(1, {failure!r})"
 

@@ -11,7 +11,17 @@ from typing import Final
 
 from kingslayer.api.protocols import Backend
 from kingslayer.clusters.packages import answers
-from kingslayer.harness.places.messages import Begun, Ended, Failure, Message, Piece, Progressed, Recorded, Said, encode
+from kingslayer.harness.places.messages import (
+    Begun,
+    Ended,
+    Message,
+    Piece,
+    Progressed,
+    Recorded,
+    Said,
+    SandboxFailure,
+    encode,
+)
 from kingslayer.harness.places.sandbox import SandboxJob
 from kingslayer.harness.run.observer import Progress, Quiet, Result
 from kingslayer.harness.run.runner import Run, Subject
@@ -47,7 +57,7 @@ def serve(job: SandboxJob, backend: Backend, send: Callable[[bytes], None], want
         run = Run(subject, store, sender, stop)
         await run.record()
         sender.files()
-        sender.tell(Recorded(stop.is_set(), None if stop.error is None else Failure.of(stop.error)))
+        sender.tell(Recorded(stop.is_set(), None if stop.error is None else SandboxFailure.of(stop.error)))
         # The wait for the verdict blocks the event loop on purpose, and must not count as a hang.
         with computing():
             is_wanted = wants_evidence()
@@ -57,7 +67,7 @@ def serve(job: SandboxJob, backend: Backend, send: Callable[[bytes], None], want
         testbed = Session.open(job.config, Quiet(), backend=backend)
         testbed.perform(testbed.prepare(job.config, Quiet()), Quiet(), record)  # the caller tells of these steps
     except Exception as error:  # the caller raises it
-        last: Message = Failure.of(error)
+        last: Message = SandboxFailure.of(error)
     else:
         last = Ended()
     sender.files()
