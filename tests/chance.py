@@ -30,7 +30,7 @@ def bad_luck(raised: pytest.ExceptionInfo[BaseException]) -> str:
     """Return the kind of bad luck that ended a test; "" if it was a failure."""
     error = raised.value
     if isinstance(error, Unlucky):
-        return error.why
+        return str(error.why)  # xdist cannot send a Cause
     if isinstance(error, Inconclusive):
         return str(error.cause) if error.cause in CAUSES else ""
     if isinstance(error, pytest.fail.Exception):  # `pytest.raises(AnomalyFound)` around a valid run
