@@ -72,6 +72,9 @@ class DaskExecutor:
                 if losses == LOSSES_MAX:
                     return Outcome.of_error(config, f"{losses} workers died during this run")
                 continue
+            except BaseException:
+                self._free(worker)  # later pools of the batch need it
+                raise
 
             with self._fleet.changed:
                 self._free(worker)

@@ -5,12 +5,13 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
 
-from kingslayer import RunConfig
+from kingslayer import RunConfig, UsageError
 from kingslayer.api.errors import ClusterError
 from kingslayer.harness.batch.children import COMMAND
 from kingslayer.harness.batch.outcome import Outcome
@@ -122,6 +123,29 @@ def test_later_pools_of_a_batch_test_its_first_build(fleet):
                 verdicts += [outcome.summary.verdict for outcome in pool.in_order([run])]
             Path("edited.py").write_text(BROKEN)
     assert verdicts == ["valid", "valid"]
+
+
+def test_two_projects_with_the_same_names_have_two_builds(fleet, monkeypatch, tmp_path):
+    """A session runs the cases of each project in its folder, on one fleet."""
+    monkeypatch.setattr("sys.path", [*sys.path])
+    config = RunConfig(system="namesake:Broken", time_limit_s=2.0, rate=50.0)
+
+    verdicts = []
+    with ExecutorConfig(1, fleet.address).connected(print) as executor:
+        for project, source in (("a", BROKEN.replace("def boot", "def unused")), ("b", BROKEN)):
+            (tmp_path / project).mkdir()
+            monkeypatch.chdir(tmp_path / project)
+            Path("namesake.py").write_text(source)
+            with executor.pool(None, print) as pool:
+                verdicts += [outcome.summary.verdict for outcome in pool.in_order([config])]
+    assert verdicts == ["valid", "error"]
+
+
+def test_a_run_that_cannot_be_sent_leaves_its_worker_free(fleet):
+    with ExecutorConfig(1, fleet.address).connected(print) as executor:
+        with pytest.raises(UsageError), executor.pool(None, print) as pool:
+            list(pool.in_order([replace(MEMORY, system="missing:System")]))
+        assert [worker.active for worker in executor.fleet.roster.usable()] == [0, 0]
 
 
 def test_a_run_on_a_worker_names_the_users_file_of_faults(fleet):

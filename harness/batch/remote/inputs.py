@@ -153,6 +153,12 @@ class BuildInputs:
 
         depth = name.count(".") + (source.stem == "__init__")
         import_root = source.parents[depth]
+        # This process may have imported another project's module of that name. A run prefers the current folder.
+        namesake = Path.cwd() / source.relative_to(import_root)
+        if namesake.is_file():
+            source = namesake
+            import_root = Path.cwd()
+
         if _is_installed(import_root):
             self.paths.add(import_root / source.relative_to(import_root).parts[0])
         else:

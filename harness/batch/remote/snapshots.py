@@ -81,15 +81,18 @@ class Snapshots:
 
     def _key(self, config: RunConfig) -> str:
         """Return the settings that choose a build. An option can do that as a placeholder, or as a path."""
-        if config.system not in self._descriptions:
-            is_described = config.system.endswith(".toml") and os.path.isfile(config.system)
-            self._descriptions[config.system] = Path(config.system).read_text() if is_described else ""
+        description = os.path.abspath(config.system)
+        if description not in self._descriptions:
+            is_described = description.endswith(".toml") and os.path.isfile(description)
+            self._descriptions[description] = Path(description).read_text() if is_described else ""
 
-        settings: list[object] = [config.system_and_version(), config.binary, config.image, config.upgrade_to]
+        # The names are relative, and a session runs the cases of each project in that project's folder.
+        settings: list[object] = [os.getcwd()]
+        settings += [config.system_and_version(), config.binary, config.image, config.upgrade_to]
         settings += [config.hosts, config.subject_options.get("bin"), config.subject_options.get("args")]
         settings.append(config.workload_file())
         for name, value in sorted(config.options.items()):
-            if f"{{{name}}}" in self._descriptions[config.system] or os.path.exists(str(value)):
+            if f"{{{name}}}" in self._descriptions[description] or os.path.exists(str(value)):
                 settings.append((name, value))
         return repr(settings)
 
@@ -102,7 +105,7 @@ class Snapshots:
         # A stored run or a case names its version and its paths in other words. It must get the same files.
         project = inputs.project
         paths = sorted(map(os.path.abspath, inputs.paths))
-        files = repr((paths, inputs.import_roots, project.folder, project.listed, project.local))
+        files = repr((os.getcwd(), paths, inputs.import_roots, project.folder, project.listed, project.local))
         if files not in self._packed:
             self._packed[files] = self._pack(config, inputs)
         packed = self._packed[files]
