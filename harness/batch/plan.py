@@ -127,6 +127,9 @@ def _follow_up(plan: Plan, batch: Batch, repetitions: Sequence[Repetition], stor
             finally:
                 for repetition in repetitions:
                     batch.notice_case(repetition)
+                    if repetition.answer == "not judged" and repetition.unjudged:
+                        why = repetition.why_unjudged(repetition.unjudged[0])
+                        batch.log(f"the case {repetition.case.path} cannot be judged: {why}")
             if pool.is_stopped:
                 return False
 
@@ -176,11 +179,11 @@ def _results(plan: Plan, batch: Batch, *, is_finished: bool) -> Results:
         for run in outcomes + of_cases
         if any(summary.has_crashed for summary in (run.summary, *run.others))
     }
-    # As under pytest, a case fails if its runs say nothing. One for which no time was left is only reported.
+    # As under pytest, a case fails if its runs say nothing. If the time ended first, it is only reported.
     unjudged_cases = {
         formats.case_row(repetition.case.as_known())
         for repetition in batch.repetitions
-        if repetition.unjudged and repetition.answer == "not judged"
+        if repetition.answer == "not judged" and not repetition.wants_run
     }
     return results_of(
         outcomes,
