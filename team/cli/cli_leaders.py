@@ -143,8 +143,12 @@ def hold(pattern: str, lease_s: float, only_tries: bool, wait_s: float, command:
     from kingslayer.team.cli import actions
     from kingslayer.team.commands import commands
 
+    words_after_dashes = click.get_current_context().meta[_WORDS]
+    if words_after_dashes == 0:
+        raise click.UsageError("Missing COMMAND after '--'.")
+
     # click passes every pattern after the first as a word of the command.
-    command_length = click.get_current_context().meta[_WORDS] or len(command)
+    command_length = words_after_dashes or len(command)
     command_start = max(0, len(command) - command_length)
     patterns = (pattern, *command[:command_start])
     command = command[command_start:]

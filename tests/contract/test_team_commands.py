@@ -184,6 +184,7 @@ def test_one_agent_changes_a_file_at_a_time(team: Shell) -> None:
     second = team.start("hold", "src/*/login.py", "--", "sh", "-c", "echo late >> order; exit 5")
     reached(lambda: "holds src/auth/**. Waiting" in team.read("output"))
     assert team.run("hold", "docs", "--", "sh", "-c", "echo early >> order").code == 0
+    assert team.run("hold", "docs", "true", "--").code == 2
     (team.folder / "go").touch()
     assert [first.wait(PATIENCE_S), second.wait(PATIENCE_S)] == [0, 5]
     assert team.read("order") == "early\nlate\n"
