@@ -31,7 +31,7 @@ def connect(
     n: cython.longlong = len(first) - 1
     count: cython.longlong = 0
     time: cython.longlong = 0
-    waiting: cython.longlong = 0
+    stack_size: cython.longlong = 0
     depth: cython.longlong
     root: cython.longlong
     node: cython.longlong
@@ -46,12 +46,13 @@ def connect(
                 time += 1
                 seen[other] = time
                 low[other] = time
-                stack[waiting] = other
-                waiting += 1
+                stack[stack_size] = other
+                stack_size += 1
                 path[depth] = other
                 depth += 1
                 other = -1
             node = path[depth - 1]
+            # Follow the next edge of this node. A seen target without a component is still on the stack.
             if following[node] < first[node + 1]:
                 other = target[following[node]]
                 following[node] += 1
@@ -60,11 +61,13 @@ def connect(
                         low[node] = seen[other]
                     other = -1
                 continue
+
+            # All edges are done. If none leads back to an earlier node, pop this node's component off the stack.
             if low[node] == seen[node]:
                 while True:
-                    waiting -= 1
-                    component[stack[waiting]] = count
-                    if stack[waiting] == node:
+                    stack_size -= 1
+                    component[stack[stack_size]] = count
+                    if stack[stack_size] == node:
                         break
                 count += 1
             depth -= 1

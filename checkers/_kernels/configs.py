@@ -33,7 +33,7 @@ class Configs:
         """Remove all rows."""
         self.count = 0
         self.merged = False
-        self.stamp += 1
+        self.stamp += 1  # entries of the index with an older stamp count as empty
         return 1
 
     def grow(self):
@@ -63,6 +63,7 @@ class Configs:
             mixed = ((mixed ^ self.words[base + word]) * _FACTOR) & _WIDE
             mixed = mixed ^ (mixed >> 29)
         at = cython.cast(cython.int, mixed & cython.cast(cython.ulonglong, self.mask))
+        # Probe linearly. An entry of the index is in use only if it has the current stamp.
         while self.stamps[at] == self.stamp:
             other = cython.cast(cython.Py_ssize_t, self.index[at]) * self.stride
             same = True
@@ -83,6 +84,7 @@ class Configs:
     def add(self, row):
         """Add a row. Return 1, or 2 if it is a duplicate."""
         self.append(row)
+        # `place` needs the row in `words`, but the row counts only if it turns out to be new.
         self.count -= 1
         if self.place(self.count) == 2:
             return 2

@@ -23,7 +23,10 @@ def _add(
     least: cython.longlong[::1], extra: cython.longlong[::1], size: cython.longlong, first: cython.longlong,
     end: cython.longlong, amount: cython.longlong,
 ) -> cython.void:  # fmt: skip
-    """Add `amount` to the leaves `first` to `end` - 1 of a tree of minima."""
+    """Add `amount` to the leaves `first` to `end` - 1 of a segment tree with `size` leaves.
+
+    For each node, `least` has the minimum of its subtree, and `extra` what was added to the whole subtree.
+    """
     left: cython.longlong = first + size
     right: cython.longlong = end + size
     low: cython.longlong = left
@@ -39,6 +42,8 @@ def _add(
             extra[right] += amount
         left >>= 1
         right >>= 1
+
+    # Recompute the minima above both ends of the range.
     low >>= 1
     while low >= 1:
         least[low] = min(least[2 * low], least[2 * low + 1]) + extra[low]
@@ -60,6 +65,7 @@ def _cover(
     """Fill a tree of minima with how many values cover each gap."""
     value: cython.longlong
     place: cython.longlong
+    # Mark where each cover begins and ends. The running sum of these marks is the count.
     for value in range(len(cover_first)):
         if cover_first[value] < cover_end[value]:
             least[size + cover_first[value]] += 1
@@ -99,10 +105,10 @@ def peel(
         FITS, or STUCK + the number of a value.
     """
     count: cython.longlong = len(cover_first)
-    many: cython.longlong = len(start)
+    operation_count: cython.longlong = len(start)
     size: cython.longlong = len(least) // 2
     leaves: cython.longlong = len(latest) // 2
-    left: cython.longlong = count
+    remaining: cython.longlong = count
     if not cython.compiled:
         start = start.tolist()
         end = end.tolist()
@@ -113,17 +119,19 @@ def peel(
     node: cython.longlong
     value: cython.longlong
     place: cython.longlong
+
+    # Build two trees: the minima of how many values cover a gap, and the maxima of the operations' ends.
     _cover(least, size, cover_first, cover_end)
-    for place in range(many):
+    for place in range(operation_count):
         latest[leaves + place] = end[place]
     for node in range(leaves - 1, 0, -1):
         latest[node] = max(latest[2 * node], latest[2 * node + 1])
-    while left and least[1] == 0:
+    while remaining and least[1] == 0:
         node = 1
         while node < size:  # some gap that nothing covers
             node = 2 * node if least[2 * node] + extra[node] == least[node] else 2 * node + 1
         gap = node - size
-        _add(least, extra, size, gap, gap + 1, count + 1)  # each gap is found once
+        _add(least, extra, size, gap, gap + 1, count + 1)  # so that this gap is never found again
         while latest[1] > gap:  # an insertion or removal that can take place there
             node = 1
             while node < leaves:
@@ -131,13 +139,14 @@ def peel(
             place = node - leaves
             if start[place] > gap:
                 break
+            # The operation takes place in this gap, so remove it from its tree.
             while node >= 1:
                 latest[node] = 0 if node >= leaves else max(latest[2 * node], latest[2 * node + 1])
                 node >>= 1
             value = owner[place]
             wants[value] -= 1
             if wants[value] == 0:
-                left -= 1
+                remaining -= 1
                 if cover_first[value] < cover_end[value]:
                     _add(least, extra, size, cover_first[value], cover_end[value], -1)
     for value in range(count):
@@ -150,15 +159,15 @@ def peel(
 @cython.exceptval(-1, check=True)
 def _open_gap(following: cython.longlong[::1], gap: cython.longlong) -> cython.longlong:
     """Return the first gap from `gap` on that is not covered yet, and shorten the way to it."""
-    found: cython.longlong = gap
-    after: cython.longlong
-    while following[found] != found:
-        found = following[found]
-    while following[gap] != found:
-        after = following[gap]
-        following[gap] = found
-        gap = after
-    return found
+    uncovered: cython.longlong = gap
+    next_gap: cython.longlong
+    while following[uncovered] != uncovered:
+        uncovered = following[uncovered]
+    while following[gap] != uncovered:
+        next_gap = following[gap]
+        following[gap] = uncovered
+        gap = next_gap
+    return uncovered
 
 
 def climb(
@@ -191,6 +200,7 @@ def climb(
     for value in range(len(start)):
         if start[value] >= 0 and _open_gap(following, start[value]) >= end[value]:
             return STUCK + value
+        # Cover the gaps of this value, so that later searches skip them.
         gap = _open_gap(following, cover_first[value]) if cover_first[value] < cover_end[value] else cover_end[value]
         while gap < cover_end[value]:
             following[gap] = gap + 1

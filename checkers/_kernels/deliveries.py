@@ -32,11 +32,11 @@ def flatten(
     Args:
         watches: for each watch, the list of its changes.
         keys: the numbers of keys. New keys are added.
-        names: the numbers of values, by their names. New values are added.
-        name_of: returns a hashable that is equal for equal values.
+        names: the numbers of values, by their hashable forms. New values are added.
+        name_of: returns the hashable form of a value, which is equal for equal values.
         revision: room for the revisions of all changes.
-        key: room for their keys.
-        name: room for their values.
+        key: room for the numbers of their keys.
+        name: room for the numbers of their values.
 
     Returns:
         FITS, or MALFORMED + the number of a watch.
@@ -58,11 +58,13 @@ def flatten(
                 revision[at] = change[0]
             except OverflowError:
                 return MALFORMED + watch
+
             number = keys.get(change[1])
             if number is None:
                 number = len(keys)
                 keys[change[1]] = number
             key[at] = number
+
             if size == 2:
                 name[at] = UNTOLD
             else:

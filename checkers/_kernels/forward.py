@@ -72,7 +72,7 @@ class Forward(Moves):
         at: cython.int
         for at in range(self.lanes):
             self.lane_of[self.lane_kind[at]] = -1
-        known: cython.int = self.lanes
+        previous_lanes: cython.int = self.lanes
         self.lanes = len(lane_kinds)
         self.lane_kind = array("i", lane_kinds)
         self.lane_end = array("q", lane_ends)
@@ -80,7 +80,7 @@ class Forward(Moves):
         for at in range(self.lanes):
             self.lane_of[self.lane_kind[at]] = at
         self.loose = False
-        if words != self.words or known != self.lanes:
+        if words != self.words or previous_lanes != self.lanes:
             self.widen(words)
             self.prepare(1 + 2 * words + (self.lanes + 3) // 4)
         self.most = most
@@ -102,7 +102,7 @@ class Forward(Moves):
             self.taken[at] = 0
         for at in range(self.stride):
             self.scratch[at] = 0
-        self.scratch[0] = 2
+        self.scratch[0] = 2  # the initial state 1, shifted past the bit `unseen`
         self.front.clear()
         self.front.append(self.scratch)
         return _VALID
@@ -133,13 +133,14 @@ class Forward(Moves):
             for number in range(count):
                 if code[number] == 0:
                     self.restart(cython.cast(cython.int, begin[number]), cython.cast(cython.int, begin[number + 1]))
+                    # Both positions lie past the end, so the walk never stops early and adds no marks.
                     self.pause = self.stop + 1
                     self.mark_at = self.pause
                     code[number] = self.walk()
                     row[number] = self.row
 
     def run(self, beam, cover, pause, marks):
-        """Walk on.
+        """Continue the walk from its current position.
 
         Args:
             beam: how many configurations to keep.
@@ -148,13 +149,14 @@ class Forward(Moves):
             marks: a list to which the walk adds a mark every `mark_every` operations. `resume` goes back to a mark.
 
         Returns:
-            A code.
+            Why the walk ended, such as VALID, LOST or STOPPED.
         """
         self.beam = beam
         self.cover = cover
         self.pause = pause
         self.marks = marks
         self.mark_at = self.at if not marks else self.at + self.mark_every
+        # A narrow beam treats configurations as duplicates if they differ in `used` alone (rule 7).
         self.work.keyed = self.stride if cover or beam > _FEW else 1 + 2 * self.words
         self.front.keyed = self.work.keyed
         code: cython.int
@@ -202,6 +204,7 @@ class Forward(Moves):
         state: cython.int
         for place in range(self.stride):
             self.scratch[place] = 0
+        # Make every open operation usable that can change the state, and owe none (rule 9).
         for place in range(self.opened):
             slot = self.order[place]
             if not self.pure[self.slot_kind[slot]]:
@@ -221,6 +224,7 @@ class Forward(Moves):
         self.version += 1
 
     def walk(self):
+        """Process invocations and completions in the order of the history. Return why the walk ended, as a code."""
         slot: cython.int
         code: cython.int
         while True:
@@ -229,6 +233,7 @@ class Forward(Moves):
                     self.mark()
             if self.at >= self.pause:
                 return _STOPPED
+            # The next event is a completion if an open operation returns before the next invocation.
             if self.opened and (self.at == self.stop or self.ret[self.slot_op[self.order[0]]] < self.invoke[self.at]):
                 slot = self.order[0]
                 self.row = self.ret[self.slot_op[slot]]
@@ -316,6 +321,8 @@ class Forward(Moves):
             base = cython.cast(cython.Py_ssize_t, item) * self.stride
             for at in range(self.stride):
                 self.scratch[at] = self.front.words[base + at]
+            # A configuration that still owes the operation must apply it. Any other one is kept, and is also expanded
+            # if the operation is still usable.
             if self.front.words[base + 1 + self.words + word] & bit:
                 self.work.add(self.scratch)
                 continue
@@ -346,6 +353,7 @@ class Forward(Moves):
         self.opened -= 1
         self.left -= 1
         place: cython.int
+        # `order` is sorted by completion, so the operation was its first entry.
         for place in range(self.opened):
             self.order[place] = self.order[place + 1]
         return _VALID

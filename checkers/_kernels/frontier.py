@@ -63,6 +63,7 @@ class Frontier(Steps):
         highest: cython.int = 0
         for item in range(count):
             base = cython.cast(cython.Py_ssize_t, item) * self.stride
+            # Owed operations and used unknown outcomes raise the score, and usable operations lower it.
             total = 64 * words
             for word in range(words):
                 total += 2 * popcount(self.out.words[base + 1 + words + word])
@@ -76,6 +77,8 @@ class Frontier(Steps):
             self.score[item] = total
             lowest = min(lowest, total)
             highest = max(highest, total)
+
+        # This is a counting sort. `heads` gets the position in `ranked` at which each score begins.
         for item in range(lowest, highest + 2):
             self.heads[item] = 0
         for item in range(count):
@@ -92,21 +95,23 @@ class Frontier(Steps):
         item: cython.int
         word: cython.int
         other: cython.Py_ssize_t
-        apart: cython.int
-        least: cython.int = 1 << 30
+        advantages: cython.int
+        fewest_advantages: cython.int = 1 << 30
         nearest: cython.Py_ssize_t = -1
         for item in range(self.front.count):
             if item == _COMPARED and not self.cover:
                 break
             other = cython.cast(cython.Py_ssize_t, item) * self.stride
-            if self.front.words[other] != self.out.words[base]:
+            if self.front.words[other] != self.out.words[base]:  # another state
                 continue
-            apart = self.beyond(self.out.words, base, self.front.words, other)
-            if apart == 0:
+            advantages = self.beyond(self.out.words, base, self.front.words, other)
+            if advantages == 0:
                 return _VALID
-            if apart < least:
-                least = apart
+            if advantages < fewest_advantages:
+                fewest_advantages = advantages
                 nearest = other
+
+        # A cover must drop nothing. If it is full, it joins the row with the nearest row of the same state.
         if self.front.count < self.beam or (self.cover and nearest < 0):
             for word in range(self.stride):
                 self.scratch[word] = self.out.words[base + word]
@@ -117,8 +122,10 @@ class Frontier(Steps):
         return _VALID
 
     def beyond(self, row, base, rows, other):
-        """Count in how many ways the configuration at `row[base]` is better than that at `rows[other]`; 0:
-        dominated."""
+        """Count in how many ways the configuration at `row[base]` is better than the one at `rows[other]`.
+
+        It is better where it may use more, owes less or has used less. With a count of 0, it is dominated.
+        """
         words: cython.int = self.words
         word: cython.int
         shift: cython.int
@@ -145,6 +152,7 @@ class Frontier(Steps):
         shift: cython.int
         least: cython.ulonglong
         lane: cython.ulonglong
+        # Take the union of `usable`, the intersection of `owed`, and the minimum of each count in `used`.
         for word in range(1, 1 + words):
             rows[other + word] |= row[base + word]
             rows[other + words + word] &= row[base + words + word]
@@ -161,7 +169,7 @@ class Frontier(Steps):
         lane: cython.int
         item: cython.int
         word: cython.int
-        keep: cython.ulonglong
+        other_lanes: cython.ulonglong
         self.retire_at = self.never
         for lane in range(self.lanes):
             if self.lane_end[lane] > row:
@@ -169,7 +177,7 @@ class Frontier(Steps):
             elif self.pending[lane]:
                 self.pending[lane] = 0
                 word = 1 + 2 * self.words + (lane >> 2)
-                keep = ~(_LANE_MAX << (16 * (lane & 3)))
+                other_lanes = ~(_LANE_MAX << (16 * (lane & 3)))
                 for item in range(self.front.count):
-                    self.front.words[cython.cast(cython.Py_ssize_t, item) * self.stride + word] &= keep
+                    self.front.words[cython.cast(cython.Py_ssize_t, item) * self.stride + word] &= other_lanes
         return _VALID

@@ -96,6 +96,7 @@ class Order:
             for at in range(self.first_close[node], self.first_close[node + 1]):
                 one = self.closes[at]
                 self.passed[one] += 1
+                # An interval closes when the cursor has passed all its last nodes.
                 if self.passed[one] == self.first_end[one + 1] - self.first_end[one]:
                     self.holder[self.group[one]] = -1
             self.cursor += 1
@@ -113,12 +114,14 @@ class Order:
         self.later[one].append(other)
         start: cython.longlong = self.begin[other]
         high: cython.longlong = self._end(one)
-        if self.place[start] > high:
+        if self.place[start] > high:  # the order is already right
             return None
         node: cython.longlong = self._walk(start, one, high)
         if node < 0:
             self._move(self.place[start], high)
             return None
+
+        # The walk from `other` reached an end of `one`. Follow that path back.
         pairs = [(one, other)]
         while node != start:
             if self.through[node] is not None:
@@ -166,6 +169,7 @@ class Order:
 
     @cython.cfunc
     def _reach(self, node: cython.longlong, parent: cython.longlong, high: cython.longlong, pair: Any) -> None:
+        """Queue a node for the current walk, unless it was visited already or lies after the place `high`."""
         if self.place[node] <= high and self.visited[node] != self.visit:
             self.visited[node] = self.visit
             self.parent[node] = parent
@@ -178,6 +182,7 @@ class Order:
         """Between two places, move the visited nodes behind the others."""
         at: cython.longlong
         node: cython.longlong
+        # The order changes from `low` on, so undo the scan of `overlap` back to there.
         while self.cursor > low:
             self.cursor -= 1
             node = self.nodes[self.cursor]
@@ -186,6 +191,7 @@ class Order:
                 self.holder[self.group[self.closes[at]]] = self.closes[at]
             for at in range(self.first_open[node], self.first_open[node + 1]):
                 self.holder[self.group[self.opens[at]]] = -1
+
         moved: cython.longlong = 0
         for at in range(low, high + 1):
             node = self.nodes[at]

@@ -71,6 +71,8 @@ class Moves(Frontier):
                 self.blind_mask[slot >> 6] |= one << (slot & 63)
             self.moves += 1
         self.certain_moves = self.moves
+
+        # Add the operations of unknown outcome. They have no slot, so a negative number names their lane.
         for place in range(self.lanes):
             if self.pending[place] == 0:
                 continue
@@ -80,6 +82,8 @@ class Moves(Frontier):
             for word in range(words):
                 self.move_equal[self.moves * words + word] = self.kind_mask[kind * words + word]
             self.moves += 1
+
+        # `kind_mask` is scratch space, and must be empty for the next call.
         for place in range(self.opened):
             for word in range(words):
                 self.kind_mask[self.slot_kind[self.order[place]] * words + word] = 0
@@ -99,7 +103,7 @@ class Moves(Frontier):
         return code
 
     def expand_by(self, slot, moves):
-        """Do the same with the first `moves` moves only."""
+        """Expand each configuration of `work` like `expand`, but with only the first `moves` moves."""
         one: cython.ulonglong = 1
         bit: cython.ulonglong = one << (slot & 63)
         item: cython.int = 0
@@ -139,7 +143,7 @@ class Moves(Frontier):
         kind: cython.int = self.move_kind[which]
         blind: cython.bint = self.blind[kind]
         head: cython.ulonglong = self.work.words[base]
-        if head & 1 and blind:
+        if head & 1 and blind:  # the bit `unseen` forbids a blind move (rule 4)
             return 0
         one: cython.ulonglong = 1
         bit: cython.ulonglong = 0
@@ -148,9 +152,10 @@ class Moves(Frontier):
         owed: cython.bint = False
         if slot >= 0:
             bit = one << (slot & 63)
-            if not self.work.words[base + 1 + (slot >> 6)] & bit:
+            if not self.work.words[base + 1 + (slot >> 6)] & bit:  # not usable
                 return 0
             owed = self.work.words[base + 1 + words + (slot >> 6)] & bit != 0
+        # An equal operation that is usable and returns sooner goes first, unless only this one is owed (rule 3).
         for word in range(words):
             usable = self.move_equal[which * words + word] & self.work.words[base + 1 + word]
             if usable and (not owed or usable & self.work.words[base + 1 + words + word]):
@@ -170,6 +175,7 @@ class Moves(Frontier):
         lane: cython.int
         word: cython.int
         shift: cython.int
+        # Use up the operation: clear its bits in `usable` and `owed`, or count it in its lane.
         if slot >= 0:
             self.scratch[1 + (slot >> 6)] &= ~(one << (slot & 63))
             self.scratch[1 + words + (slot >> 6)] &= ~(one << (slot & 63))
@@ -188,22 +194,25 @@ class Moves(Frontier):
             # a narrow cover may use unknown outcomes again and again, if the number of states is limited
             elif not self.cover or not self.closed or self.beam > (_SCARCE if self.pending[lane] > _FEW else _THRIFTY):
                 self.scratch[word] += one << shift
+
+        # Other operations are no longer owed if this one absorbs them (rule 2), or if they leave the new state as it is
+        # (rule 1).
         admits: cython.int = self.admit(after)
         seen: cython.bint = False
-        cleared: cython.bint = False
+        has_absorbed: cython.bint = False
         for word in range(words):
             if blind and self.scratch[1 + words + word] & self.blind_mask[word]:
                 self.scratch[1 + words + word] &= ~self.blind_mask[word]
-                cleared = True
+                has_absorbed = True
             if self.scratch[1 + words + word] & self.admit_mask[admits + word]:
                 self.scratch[1 + words + word] &= ~self.admit_mask[admits + word]
                 seen = True
-        if after == state and not cleared and not seen:
+        if after == state and not has_absorbed and not seen:
             return 0
         self.scratch[0] = cython.cast(cython.ulonglong, after) << 1
         if seen or (owed and not blind):
             return 1
-        self.scratch[0] |= 1
+        self.scratch[0] |= 1  # the bit `unseen` (rule 4)
         return 2
 
     def enough(self, lane):
@@ -218,8 +227,11 @@ class Moves(Frontier):
         bit: cython.ulonglong = one << (slot & 63)
         head: cython.ulonglong = self.scratch[0]
         if self.move_slot[which] == slot:
-            self.scratch[0] = (head >> 1) << 1
+            self.scratch[0] = (head >> 1) << 1  # without the bit `unseen`
             return self.out.add(self.scratch)
+
+        # If another move has made the returning operation no longer owed, other than by absorbing it, the result also
+        # goes to `out`. It is expanded further only if that operation is still usable.
         if (
             owed
             and not self.scratch[1 + words + word] & bit
@@ -247,13 +259,14 @@ class Moves(Frontier):
         waiting: cython.Py_ssize_t = -1
         for item in range(self.work.count):
             base = cython.cast(cython.Py_ssize_t, item) * self.stride
+            # Compare only rows that have the same state, and agree on whether the returning operation is owed.
             if self.work.words[base] >> 1 != self.scratch[0] >> 1:
                 continue
             if (self.work.words[base + word] ^ self.scratch[word]) & bit:
                 continue
             if self.work.words[base] <= self.scratch[0] and self.beyond(self.scratch, 0, self.work.words, base) == 0:
                 return _VALID
-            if item > self.item:
+            if item > self.item:  # not expanded yet
                 waiting = base
         if waiting < 0:
             return self.work.append(self.scratch)

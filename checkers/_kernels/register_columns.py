@@ -87,6 +87,8 @@ class Columns:
             return _READ if outcome == _OK else _SILENT
         if kind == _WRITE:
             return _WRITE if outcome != _FAIL else _SILENT
+
+        # The operation is a cas. A negative id means that the value is absent.
         if self.old[row] < 0:
             return _MALFORMED
         if outcome != _FAIL:
@@ -168,8 +170,8 @@ def read(columns: Any, kind_of_f: Any, comparing: bool) -> tuple[int, Any]:
     """
     views = Columns(columns, kind_of_f, comparing)
     counts = np.zeros(len(columns.keys) + 1, np.int64)
-    said = np.empty(len(columns), np.int8)
-    malformed = views.count(counts, said)
+    kind_of_row = np.empty(len(columns), np.int8)
+    malformed = views.count(counts, kind_of_row)
     if malformed:
         return malformed - 1, ()
     offsets = np.cumsum(counts)
@@ -180,9 +182,10 @@ def read(columns: Any, kind_of_f: Any, comparing: bool) -> tuple[int, Any]:
     olds = np.empty(count, np.int32)
     invokes = np.empty(count, np.int32)
     rets = np.empty(count, np.int32)
-    views.fill(said, offsets.copy(), rows, kinds, values, olds, invokes, rets)
+    views.fill(kind_of_row, offsets.copy(), rows, kinds, values, olds, invokes, rets)
     return -1, (offsets, rows, kinds, values, olds, invokes, rets)
 
 
 def _plain(array: Any) -> Any:
+    """Return an array as it is for the compiled kernel, and as a list for plain Python."""
     return array if cython.compiled else array.tolist()

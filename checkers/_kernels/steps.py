@@ -91,7 +91,7 @@ class Steps:
         old_afters: cython.int[::1] = self.afters
         size: cython.int = self.pair_mask + 1
         at: cython.int
-        if 2 * self.pair_count >= size:
+        if 2 * self.pair_count >= size:  # the hash table is half full
             self.pair_mask = 4 * size - 1
             self.pair_count = 0
             self.pairs = array("q", bytes(8 * 4 * size))
@@ -103,6 +103,7 @@ class Steps:
         return reached
 
     def note(self, pair, reached):
+        """Store in the hash table that a pair of a state and a kind leads to the state `reached`."""
         at: cython.int = _place(pair, self.pair_mask)
         while self.pairs[at]:
             at = (at + 1) & self.pair_mask
@@ -114,9 +115,9 @@ class Steps:
     def admit(self, state):
         """Return the place in `admit_mask` of the mask of the open operations that leave a state as it is."""
         words: cython.int = self.words
-        line: cython.int = state & (_ADMITS - 1)
-        base: cython.int = line * words
-        if self.admit_state[line] == state and self.admit_version[line] == self.version:
+        cache_line: cython.int = state & (_ADMITS - 1)
+        base: cython.int = cache_line * words
+        if self.admit_state[cache_line] == state and self.admit_version[cache_line] == self.version:
             return base
         one: cython.ulonglong = 1
         place: cython.int
@@ -127,8 +128,8 @@ class Steps:
             slot = self.order[place]
             if self.after(state, self.slot_kind[slot]) == state:
                 self.admit_mask[base + (slot >> 6)] |= one << (slot & 63)
-        self.admit_state[line] = state
-        self.admit_version[line] = self.version
+        self.admit_state[cache_line] = state
+        self.admit_version[cache_line] = self.version
         return base
 
     def spent(self):

@@ -65,15 +65,15 @@ def number_all(names: list[Any], known: dict[Any, int], numbers: cython.longlong
     """
     at: cython.Py_ssize_t
     for at in range(len(names)):
-        found = known.get(names[at])
-        if found is None:
-            found = len(known)
-            known[names[at]] = found
-        numbers[at] = found
+        number = known.get(names[at])
+        if number is None:
+            number = len(known)
+            known[names[at]] = number
+        numbers[at] = number
 
 
 def tell(answers: list[Any], kinds: dict[str, int], first_reader: int) -> tuple[list[Any], ...]:
-    """Take apart what a key space told about transactions; see facet_values.Committed.
+    """Split a key space's answers to transactions into columns; see facet_values.Committed.
 
     Args:
         answers: each {"revision": revision, "parts": [part, …]}. A part is [kind, key, other, …], or if it saw keys,
@@ -90,8 +90,8 @@ def tell(answers: list[Any], kinds: dict[str, int], first_reader: int) -> tuple[
         TypeError: something has another type.
         ValueError: something has another length.
     """
-    told: list = []
-    of: list = []
+    transaction_revisions: list = []
+    transaction_of_part: list = []
     kind: list = []
     keys: list = []
     others: list = []
@@ -106,7 +106,7 @@ def tell(answers: list[Any], kinds: dict[str, int], first_reader: int) -> tuple[
     for answer in answers:
         if type(answer["revision"]) is not int:
             raise TypeError(answer)
-        told.append(answer["revision"])
+        transaction_revisions.append(answer["revision"])
         parts = _listed(answer["parts"])
         for raw_part in parts:
             part = _listed(raw_part)
@@ -114,10 +114,10 @@ def tell(answers: list[Any], kinds: dict[str, int], first_reader: int) -> tuple[
                 raise ValueError(part)
             if type(part[1]) is not str:
                 raise TypeError(part)
-            number = kinds[part[0]]
-            if number == 0 and type(part[2]) is not int:
+            kind_number = kinds[part[0]]
+            if kind_number == 0 and type(part[2]) is not int:
                 raise TypeError(part)
-            if number >= first_reader:
+            if kind_number >= first_reader:
                 if len(part) != 4 or type(part[2]) is not str:
                     raise ValueError(part)
                 seen = _listed(part[3])
@@ -131,11 +131,11 @@ def tell(answers: list[Any], kinds: dict[str, int], first_reader: int) -> tuple[
                     seen_keys.append(entry[0])
                     values.append(entry[1])
                     revisions.append(entry[2])
-            of.append(len(told) - 1)
-            kind.append(number)
+            transaction_of_part.append(len(transaction_revisions) - 1)
+            kind.append(kind_number)
             keys.append(part[1])
             others.append(part[2])
-    return told, of, kind, keys, others, seen_by, seen_keys, values, revisions
+    return transaction_revisions, transaction_of_part, kind, keys, others, seen_by, seen_keys, values, revisions
 
 
 def find_longest(keys: cython.longlong[::1], lists: list[Any], longest: cython.longlong[::1]) -> None:

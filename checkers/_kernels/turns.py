@@ -75,50 +75,52 @@ def take_turns(
         by_ret = by_ret.tolist()
         opened = opened.tolist()
         place = place.tolist()
+    # For each kind, count the open operations, and the unused ones of unknown outcome.
     size = cython.declare(cython.longlong[2], [0, 0])
     spare = cython.declare(cython.longlong[2], [0, 0])
     held: cython.longlong = 0
-    number: cython.longlong = 0
-    done: cython.longlong = 0
-    at: cython.longlong
+    next_invoked: cython.longlong = 0
+    completed: cython.longlong = 0
+    returning: cython.longlong
     here: cython.longlong
-    other: cython.longlong
+    applied_kind: cython.longlong
     step: cython.longlong
-    while done < certain:
-        if number < n and invoke[number] < ret[by_ret[done]]:
-            here = kind[number]
-            if ret[number] == _NEVER:
+    while completed < certain:
+        if next_invoked < n and invoke[next_invoked] < ret[by_ret[completed]]:
+            here = kind[next_invoked]
+            if ret[next_invoked] == _NEVER:
                 spare[here] += 1
             else:
-                place[number] = here * n + size[here]
-                opened[place[number]] = number
+                place[next_invoked] = here * n + size[here]
+                opened[place[next_invoked]] = next_invoked
                 size[here] += 1
-            number += 1
+            next_invoked += 1
             continue
-        at = by_ret[done]
-        done += 1
-        if place[at] < 0:
+        returning = by_ret[completed]
+        completed += 1
+        if place[returning] < 0:  # it has already taken effect
             continue
         for step in range(2):  # if it does not fit, one of the other kind first; then the operation itself
             if step == 0:
-                if kind[at] == held:
+                if kind[returning] == held:  # an acquire of the free lock, or a release of the held one
                     continue
-                other = 1 - kind[at]
-                if size[other] == 0:
-                    if spare[other] == 0:
-                        return STUCK + at
-                    spare[other] -= 1
+                applied_kind = 1 - kind[returning]
+                if size[applied_kind] == 0:
+                    if spare[applied_kind] == 0:
+                        return STUCK + returning
+                    spare[applied_kind] -= 1
                     continue
-                here = _soonest(opened, other * n, size[other], ret)
+                here = _soonest(opened, applied_kind * n, size[applied_kind], ret)
             else:
-                other = kind[at]
-                here = place[at]
+                applied_kind = kind[returning]
+                here = place[returning]
+            # Remove the operation from `opened`, and move the last one of its kind into the hole.
             place[opened[here]] = -1
-            size[other] -= 1
-            if here != other * n + size[other]:
-                opened[here] = opened[other * n + size[other]]
+            size[applied_kind] -= 1
+            if here != applied_kind * n + size[applied_kind]:
+                opened[here] = opened[applied_kind * n + size[applied_kind]]
                 place[opened[here]] = here
-        held = 1 - kind[at]
+        held = 1 - kind[returning]
     return FITS
 
 
@@ -151,48 +153,49 @@ def count_up(
         by_ret = by_ret.tolist()
         opened = opened.tolist()
         place = place.tolist()
-    size: cython.longlong = 0
-    spare: cython.longlong = 0
+    open_additions: cython.longlong = 0
+    unknown_additions: cython.longlong = 0
     count: cython.longlong = 0
-    number: cython.longlong = 0
-    done: cython.longlong = 0
-    at: cython.longlong
+    next_invoked: cython.longlong = 0
+    completed: cython.longlong = 0
+    returning: cython.longlong
     here: cython.longlong
-    while done < certain:
-        if number < n and invoke[number] < ret[by_ret[done]]:
-            if target[number] != -1:
-                place[number] = count  # of a read: the count at its invocation
-            elif ret[number] == _NEVER:
-                spare += 1
+    while completed < certain:
+        if next_invoked < n and invoke[next_invoked] < ret[by_ret[completed]]:
+            if target[next_invoked] != -1:
+                place[next_invoked] = count  # of a read: the count at its invocation
+            elif ret[next_invoked] == _NEVER:
+                unknown_additions += 1
             else:
-                place[number] = size
-                opened[size] = number
-                size += 1
-            number += 1
+                place[next_invoked] = open_additions
+                opened[open_additions] = next_invoked
+                open_additions += 1
+            next_invoked += 1
             continue
-        at = by_ret[done]
-        done += 1
-        if target[at] == -1 and place[at] < 0:
+        returning = by_ret[completed]
+        completed += 1
+        if target[returning] == -1 and place[returning] < 0:  # an addition that has already taken effect
             continue
-        if target[at] != -1 and target[at] < place[at]:
-            return STUCK + at
-        while target[at] == -1 or count < target[at]:
-            if target[at] == -1:
-                here = place[at]
-            elif size:
-                here = _soonest(opened, 0, size, ret)
-            elif spare:
-                spare -= 1
+        if target[returning] != -1 and target[returning] < place[returning]:
+            return STUCK + returning
+        # Apply a returning addition itself. For a read, apply additions until the count is what the read saw.
+        while target[returning] == -1 or count < target[returning]:
+            if target[returning] == -1:
+                here = place[returning]
+            elif open_additions:
+                here = _soonest(opened, 0, open_additions, ret)
+            elif unknown_additions:
+                unknown_additions -= 1
                 count += 1
                 continue
             else:
-                return STUCK + at
+                return STUCK + returning
             count += 1
             place[opened[here]] = -1
-            size -= 1
-            if here != size:
-                opened[here] = opened[size]
+            open_additions -= 1
+            if here != open_additions:
+                opened[here] = opened[open_additions]
                 place[opened[here]] = here
-            if target[at] == -1:
+            if target[returning] == -1:
                 break
     return FITS

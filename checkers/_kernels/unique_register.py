@@ -84,8 +84,8 @@ class Keys:
         self.codes = codes
         self.proofs = proofs
         known = np.full((values, 8), -1, np.int32)
-        known[:, 0] = -2
-        known[:, 2] = 2**31 - 1
+        known[:, 0] = -2  # _INVOKE: no writer
+        known[:, 2] = 2**31 - 1  # _SEEN: never
         self.known = _plain(known.reshape(-1))
         self.first, self.last, self.begin, self.end = (_plain(np.empty(values, np.int32)) for _ in range(4))
         longest = int(np.diff(ops[0]).max(initial=0)) + 1
@@ -105,6 +105,7 @@ class Keys:
                     self.forget()
 
     def one_key(self):
+        """Return VALID, INVALID or INELIGIBLE for the current key, by the steps in the module's docstring."""
         code: cython.int = self.collect()
         if code == _VALID:
             code = self.need()
@@ -146,8 +147,9 @@ class Keys:
         """Find the writer and the readers of each value."""
         at: cython.Py_ssize_t
         refuted: cython.Py_ssize_t = -1
-        again: cython.bint = False
+        is_written_twice: cython.bint = False
         self.nots = False
+        # The initial value counts as written before all events, and is always needed.
         at = _NULL * _WIDTH
         self.known[at + _INVOKE] = -1
         self.known[at + _RETURN] = -1
@@ -167,7 +169,7 @@ class Keys:
                 refuted = i
             else:
                 if self.known[at + _INVOKE] != -2:
-                    again = True
+                    is_written_twice = True
                 self.known[at + _INVOKE] = self.invoke[i]
                 self.known[at + _RETURN] = self.ret[i]
                 self.known[at + _OLD] = self.old[i]
@@ -175,7 +177,7 @@ class Keys:
                     self.known[at + _WHY] = cython.cast(cython.int, i)
         if refuted >= 0:
             return self.prove(self.invoke[refuted], -1, -1, -1)
-        return _INELIGIBLE if again else _VALID
+        return _INELIGIBLE if is_written_twice else _VALID
 
     def need(self):
         """Find the needed values, and link each to the cas that replaced it (step 2)."""
@@ -186,8 +188,9 @@ class Keys:
             why = self.known[at + _WHY]
             if why < 0 or self.kind[i] == _NOT:
                 continue
+            # A needed cas also needs the value that it replaced, so follow the chain backwards.
             while True:
-                if self.known[at + _INVOKE] == -2:
+                if self.known[at + _INVOKE] == -2:  # nothing wrote this value
                     return self.prove(self.invoke[why], -1, -1, -1)
                 before = self.known[at + _OLD]
                 if before < 0:
@@ -199,6 +202,7 @@ class Keys:
         return self.link()
 
     def link(self):
+        """Link each value to the needed cas that replaced it. Return INVALID if two of them replaced one value."""
         at: cython.Py_ssize_t
         before: cython.int
         other: cython.int
@@ -227,28 +231,33 @@ class Keys:
                 return _INVALID
         for i in range(self.lo, self.hi):
             at = self.value[i] * _WIDTH
+            # A needed value that is on no chain is part of a cycle of cas.
             if self.known[at + _WHY] >= 0 and self.known[at + _ROOT] < 0:
                 return self.prove(self.invoke[self.known[at + _WHY]], -1, -1, -1)
         return _VALID
 
     def walk(self, root):
+        """Follow the chain that begins with the value `root`, and store its zone.
+
+        Return INVALID if an operation returned before one that must precede it was invoked.
+        """
         value: cython.int = root
         at: cython.Py_ssize_t
-        first: cython.int = _NEVER
-        last: cython.int = -1
+        first_return: cython.int = _NEVER
+        last_invocation: cython.int = -1
         while value >= 0:
             at = value * _WIDTH
-            if self.known[at + _RETURN] < last:
-                return self.prove(self.known[at + _RETURN], last, -1, -1)
-            last = max(last, self.known[at + _INVOKE])
-            if self.known[at + _SEEN] < last:
-                return self.prove(self.known[at + _SEEN], last, -1, -1)
-            last = max(last, self.known[at + _SOUGHT])
-            first = min(first, min(self.known[at + _RETURN], self.known[at + _SEEN]))
+            if self.known[at + _RETURN] < last_invocation:
+                return self.prove(self.known[at + _RETURN], last_invocation, -1, -1)
+            last_invocation = max(last_invocation, self.known[at + _INVOKE])
+            if self.known[at + _SEEN] < last_invocation:
+                return self.prove(self.known[at + _SEEN], last_invocation, -1, -1)
+            last_invocation = max(last_invocation, self.known[at + _SOUGHT])
+            first_return = min(first_return, min(self.known[at + _RETURN], self.known[at + _SEEN]))
             self.known[at + _ROOT] = root
             value = self.known[at + _NEXT]
-        self.first[root] = first
-        self.last[root] = last
+        self.first[root] = first_return
+        self.last[root] = last_invocation
         return _VALID
 
     def zones(self):
@@ -263,9 +272,9 @@ class Keys:
             root = self.known[self.value[i] * _WIDTH + _ROOT]
             if root < 0:
                 continue
-            if self.last[root] != self.invoke[i]:
+            if self.last[root] != self.invoke[i]:  # each chain is handled at its last invocation
                 continue
-            if self.first[root] > self.last[root]:
+            if self.first[root] > self.last[root]:  # not a forward zone
                 self.waiting[tail] = root
                 tail += 1
                 continue
@@ -287,11 +296,13 @@ class Keys:
         return _VALID
 
     def emit(self, root):
+        """Append the chain that begins with the value `root` to the order."""
         self.order[self.ordered] = root
         self.ordered += 1
         return 1
 
     def conflict(self, one, two):
+        """Prove the key INVALID by the zones of two chains, each of which must precede the other."""
         return self.prove(self.first[one], self.last[one], self.first[two], self.last[two])
 
     def failed_cas(self):
@@ -300,15 +311,16 @@ class Keys:
             return _INVALID
         for _ in range(_MAX_DELAYS):
             self.schedule()
-            misfits = self.delay()
-            if misfits == 1:
+            delay_code = self.delay()
+            if delay_code == 1:  # all fit
                 return _VALID
-            if misfits == 2 or self.order_again() != _VALID:
+            # Give up if a failed cas cannot fit, or if the delays leave no order.
+            if delay_code == 2 or self.order_again() != _VALID:
                 break
         return _INELIGIBLE
 
     def covered(self):
-        """Look for a failed cas that the block of its `old` covers."""
+        """Return INVALID if a cas failed although the register certainly held its `old` all the time."""
         at: cython.Py_ssize_t
         last: cython.int
         for i in range(self.lo, self.hi):
@@ -382,6 +394,7 @@ def decide(ops: Any, values: int, threads: int = 1) -> tuple[Any, Any]:
     """
     offsets = ops[0]
     keys = len(offsets) - 1
+    # `ops[2]` is the column `value`. `ops[3]` is `old`, which may be -1.
     if max(ops[2].max(initial=0), ops[3].max(initial=0)) >= values or ops[2].min(initial=0) < 0:
         raise IndexError("the id of a value is out of range")
     codes = np.zeros(keys, np.int8)
@@ -391,6 +404,7 @@ def decide(ops: Any, values: int, threads: int = 1) -> tuple[Any, Any]:
     else:
         from concurrent.futures import ThreadPoolExecutor  # late: most commands need no threads
 
+        # Split the keys so that each thread gets about as many operations.
         parts = np.linspace(0, int(offsets.max(initial=0)), threads + 1)
         bounds = [0, *np.searchsorted(offsets, parts[1:threads]).tolist(), keys]
         with ThreadPoolExecutor(threads) as pool:
@@ -400,4 +414,5 @@ def decide(ops: Any, values: int, threads: int = 1) -> tuple[Any, Any]:
 
 
 def _plain(array: Any) -> Any:
+    """Return an array as it is for the compiled kernel, and as a list for plain Python."""
     return array if cython.compiled else array.tolist()
