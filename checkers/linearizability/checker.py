@@ -187,7 +187,8 @@ class Linearizable:
             ops = registers.touching(history, decision, number, rows)
             return _Proof([ops[at] for at in np.searchsorted(ops.row, rows).tolist()], ops)
 
-        return _Bad(history.columns.keys[number], int(decision.proofs[number].max()), prove)
+        last_event_row = int(decision.proofs[number].max())
+        return _Bad(history.columns.keys[number], last_event_row, prove)
 
     def _by_search(self, history: History, ops: Operations, number: int, row: int, time_s: float) -> _Proof:
         """Find the proof that an object has no linearization up to a row.
@@ -203,8 +204,8 @@ class Linearizable:
         witness = minimal_witness(self._model, of_object, row, budget)
         # These are not operations of a client, so the sentence does not count them.
         initial_writes = int(np.count_nonzero(history.columns.process[of_object.row] == INITIAL))
-        given = after_others(max(witness.given - initial_writes, 0), witness.states) if witness.given else ""
-        return _Proof([of_object[at] for at in witness.at], of_object, witness.smallest, given)
+        preamble = after_others(max(witness.given - initial_writes, 0), witness.states) if witness.given else ""
+        return _Proof([of_object[at] for at in witness.at], of_object, witness.smallest, preamble)
 
     def _smallest(self, ops: Operations, proof: Sequence[Interval]) -> _Proof:
         """Reduce a proof on one object to its necessary operations."""
@@ -236,6 +237,7 @@ class Linearizable:
             summary = explained.summary if proof.smallest else f"{explained.summary} ({NOT_SMALLEST})"
             summary = proof.given + summary
 
+            # A lone answer may show the value of a failed write. Name that write if it explains the anomaly.
             failed = failed_write(history, proof.witness[0].row) if len(proof.witness) == 1 else None
             end = proof.witness[0].complete
             budget = self._witness_budget(_BLAME_TIME_S)
@@ -279,4 +281,5 @@ class Linearizable:
 
 
 def _more(count: int) -> list[str]:
+    """Return the remark on `count` invalid keys that are not reported; nothing if there are none."""
     return [f"{count} more {'key is' if count == 1 else 'keys are'} not linearizable"] if count > 0 else []

@@ -37,7 +37,8 @@ def culprit(model: Model, witness: Sequence[Interval], ops: Operations, budget: 
     """
     values = {value for item in witness for value in (written(item.op), observed(item.op))} - {UNSET}
     related = _on_values(ops, _with_sources(ops.kinds, values))
-    if len(related) > _OPERATIONS or _is_explained(model, related, budget):
+    # If the related operations are linearizable by themselves, the test below would blame any of them.
+    if len(related) > _OPERATIONS or _is_linearizable(model, related, budget):
         return None
 
     reads = [item for item in witness if written(item.op) is UNSET]
@@ -48,7 +49,7 @@ def culprit(model: Model, witness: Sequence[Interval], ops: Operations, budget: 
     cas_places = related.where(lambda op: op.f == "cas")
     latest_first = cas_places[related.ret[cas_places] != NEVER_COMPLETES][::-1]
     for place in latest_first[:_MOST_CAS].tolist():
-        if _is_explained(model, _with_write(related, place), budget):
+        if _is_linearizable(model, _with_write(related, place), budget):
             return related[place]
     return None
 
@@ -68,7 +69,7 @@ def wrong_read(
     first_completion = min(item.complete for item in witness)
     suspects = [item for item in reads if item.invoke > first_completion] if len(ops) <= _OPERATIONS else []
     for item in sorted(suspects, key=lambda item: -item.invoke):
-        if _is_explained(model, ops.pick(ops.row != item.row), budget):
+        if _is_linearizable(model, ops.pick(ops.row != item.row), budget):
             return item
     return None
 
@@ -82,7 +83,7 @@ def _with_write(ops: Operations, place: int) -> Operations:
 
 
 def _with_sources(kinds: Sequence[ModelOp], values: set[Any]) -> set[Any]:
-    """Return some values, those that a cas replaced by them, and so on."""
+    """Return these values and, transitively, the old value of each cas that writes one of them."""
     swaps = [op.value for op in kinds if op.f == "cas"]
     before = set[Any]()
     while values != before:
@@ -96,15 +97,15 @@ def _on_values(ops: Operations, values: set[Any]) -> Operations:
 
     A cas from any other value becomes a write, and a cas to any other value becomes a read.
     """
-    numbers: dict[ModelOp, int] = {}
-    new_kinds = np.full(len(ops.kinds), -1, np.int32)
+    number_of_kind: dict[ModelOp, int] = {}
+    new_kinds = np.full(len(ops.kinds), -1, np.int32)  # -1 drops the operations of a kind
     for at, op in enumerate(ops.kinds):
         reduced = _about(op, values.__contains__)
         if reduced is not None:
-            new_kinds[at] = numbers.setdefault(reduced, len(numbers))
+            new_kinds[at] = number_of_kind.setdefault(reduced, len(number_of_kind))
     kind = new_kinds[ops.kind]
     chosen = ops.pick(kind >= 0)
-    return Operations(tuple(numbers), kind[kind >= 0], chosen.invoke, chosen.ret, chosen.row, chosen.offsets)
+    return Operations(tuple(number_of_kind), kind[kind >= 0], chosen.invoke, chosen.ret, chosen.row, chosen.offsets)
 
 
 def _about(op: ModelOp, wanted: Callable[[Any], bool]) -> ModelOp | None:
@@ -136,7 +137,7 @@ def would_explain(history: History, model: Model, failed: Operation, end: int, b
 
     # Insert the failed operation with an unknown outcome. Operations that end after `end` become unknown too.
     order = np.argsort(np.append(ops.invoke, failed.invoke))
-    return _is_explained(
+    return _is_linearizable(
         model,
         Operations(
             kinds=(*ops.kinds, as_unknown),
@@ -150,5 +151,5 @@ def would_explain(history: History, model: Model, failed: Operation, end: int, b
     )
 
 
-def _is_explained(model: Model, ops: Operations, budget: SearchBudget) -> bool:
+def _is_linearizable(model: Model, ops: Operations, budget: SearchBudget) -> bool:
     return decide(model, ops, budget)[0].status == "valid"

@@ -72,12 +72,13 @@ def _omitted(witness: Sequence[Interval], ops: Operations, model: Model) -> list
     end = max(item.complete for item in witness)
     updates = ops.where(lambda op: op.f not in model.pure)
     updates = updates[(ops.invoke[updates] < end) & ~np.isin(ops.row[updates], [item.row for item in witness])]
-    if len(updates) > _FEW:
+    if len(updates) > _FEW:  # keep only those that overlap the witness
         updates = updates[ops.ret[updates] > begin]
     return [ops[place] for place in updates.tolist()] if len(updates) <= _FEW else []
 
 
 def _lock(ops: Sequence[Op]) -> str:
+    """Return the kind of a lock's anomaly, from the completions of its minimal witness."""
     return "double grant" if ops[-1].f == "acquire" else "released without holding"
 
 
@@ -93,7 +94,7 @@ def _container(take: str, never: str, twice: str, order: str | None) -> Callable
 
     def kind(ops: Sequence[Op]) -> str | None:
         taken = [op.value for op in ops if op.f == take]
-        if None in taken:
+        if None in taken:  # the container seemed empty
             return "element missed"
         if len(ops) == len(taken) == 1:
             return never
@@ -105,12 +106,14 @@ def _container(take: str, never: str, twice: str, order: str | None) -> Callable
 
 
 def _set(ops: Sequence[Op]) -> str | None:
+    """Return the kind of a set's anomaly, from the completions of its minimal witness."""
     if len(ops) == 1:
         return "element never added"
     return "lost element" if [op.f for op in ops].count("read") == 1 else "reads disagree"
 
 
 def _task(ops: Sequence[Op]) -> str:
+    """Return the kind of a task's anomaly, from the completions of its minimal witness."""
     kinds = {"claim": "double claim", "submit": "submitted twice", "status": "stale status"}
     return kinds.get(ops[-1].f, "stale completion")
 

@@ -31,11 +31,13 @@ class _Words(NamedTuple):
 
 
 def _string_shows(read: ModelOp, write: ModelOp) -> bool:
+    """Return whether a read string begins with the value of a put, or contains the value of an append."""
     text: str = read.value
     return text.startswith(write.value) if write.f == "put" else write.value in text
 
 
 def _list_shows(read: ModelOp, write: ModelOp) -> bool:
+    # The first item of a frozen list is a tag, not an element.
     return write.value in read.value[1:]
 
 
@@ -75,14 +77,14 @@ def explain_read(
 
     # No single read explains the anomaly, so blame the last one.
     wrong = max(reads, key=lambda item: item.invoke)
-    before = [item for item in witness if item.complete < wrong.invoke]
-    missing = [item for item in before if item not in reads and not words.shows(wrong.op, item.op)]
-    if not missing:
-        has_only_earlier_reads = len(before) == len(witness) - 1 == len(reads) - 1
+    ended_before = [item for item in witness if item.complete < wrong.invoke]
+    missing_writes = [item for item in ended_before if item not in reads and not words.shows(wrong.op, item.op)]
+    if not missing_writes:
+        has_only_earlier_reads = len(ended_before) == len(witness) - 1 == len(reads) - 1
         return ("stale read", wrong) if has_only_earlier_reads else None
 
     # The write counts as lost only if no read ever shows it, and at least two reads came after it.
-    write = max(missing, key=lambda item: item.complete)
+    write = max(missing_writes, key=lambda item: item.complete)
     if any(kind.f == words.read and words.shows(kind, write.op) for kind in ops.kinds):
         return "stale read", wrong
     later_reads = ops.where(lambda op: op.f == words.read)

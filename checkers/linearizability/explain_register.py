@@ -56,9 +56,9 @@ def explain_register(
         budget: for the search for the one operation that is to blame.
     """
     case = _Case(history, witness, ops, values_of(history.operation(item.row) for item in witness))
-    found = _contradiction(case) or _unwritten(case) or _replaced_twice(case)
-    if found:
-        return found
+    explanation = _contradiction(case) or _unwritten(case) or _replaced_twice(case)
+    if explanation:
+        return explanation
     blamed = culprit(model, witness, ops, budget)
     return _returned_to_old(case, blamed) or _overwritten(case, blamed) or _fits_nowhere(case, blamed)
 
@@ -106,55 +106,58 @@ class _Case:
 
 
 def _contradiction(case: _Case) -> Explanation | None:
-    """A cas failed although it saw the value that it asked for."""
+    """Explain a cas that failed although it saw the value that it asked for."""
     if len(case.witness) != 1:
         return None
-    (seen,) = case.witness
-    if seen.op.f != FAILED_CAS or seen.op.value[0] != seen.op.value[1]:
+    (cas,) = case.witness
+    # The value of a failed cas is (expected, observed).
+    if cas.op.f != FAILED_CAS or cas.op.value[0] != cas.op.value[1]:
         return None
-    (returned,) = case.moments(case.returned(seen))
-    return Explanation("not linearizable", f"{case.did(seen)}{returned}, but then the cas must not fail")
+    (returned,) = case.moments(case.returned(cas))
+    return Explanation("not linearizable", f"{case.did(cas)}{returned}, but then the cas must not fail")
 
 
 def _unwritten(case: _Case) -> Explanation | None:
-    """An operation saw a value that nothing can have written before."""
+    """Explain an operation that saw a value that nothing can have written before."""
     if len(case.witness) != 1:
         return None
-    (seen,) = case.witness
-    value = observed(seen.op)
+    (reader,) = case.witness
+    value = observed(reader.op)
     if value is UNSET or value == INITIAL_VALUE:
         return None
-    writers = [at for at in case.writers(value)[:2].tolist() if case.ops.row[at] != seen.row]
-    blame = case.blame(seen)
+    writers = [at for at in case.writers(value)[:2].tolist() if case.ops.row[at] != reader.row]
+    blame = case.blame(reader)
     if not writers:
-        (returned,) = case.moments(case.returned(seen))
-        other = "other " if written(seen.op) == value else ""
+        (returned,) = case.moments(case.returned(reader))
+        other = "other " if written(reader.op) == value else ""
         why = f"no {other}operation that writes {case.text(value)} succeeded or has an unknown outcome"
-        return Explanation("value never written", f"{case.did(seen)}{returned}, but {why}", blame=blame)
-    first = case.ops[writers[0]]
-    if first.invoke < seen.complete:  # a cas, which cannot have found its old value
-        (returned,) = case.moments(case.returned(seen))
+        return Explanation("value never written", f"{case.did(reader)}{returned}, but {why}", blame=blame)
+    first_writer = case.ops[writers[0]]
+    if first_writer.invoke < reader.complete:  # a cas, which cannot have found its old value
+        (returned,) = case.moments(case.returned(reader))
         why = f"nothing can have written {case.text(value)} before"
-        return Explanation("value never written", f"{case.did(seen)}{returned}, but {why}", [first.invoke], blame=blame)
-    returned, began = case.moments(case.returned(seen), case.began(first))
-    why = f"the first operation that writes {case.text(value)}, by {case.process(first)}, came only later{began}"
-    return Explanation("future read", f"{case.did(seen)}{returned}, but {why}", [first.invoke], blame=blame)
+        return Explanation(
+            "value never written", f"{case.did(reader)}{returned}, but {why}", [first_writer.invoke], blame=blame
+        )
+    returned, began = case.moments(case.returned(reader), case.began(first_writer))
+    why = f"the first operation that writes {case.text(value)}, by {case.process(first_writer)}, came only later{began}"
+    return Explanation("future read", f"{case.did(reader)}{returned}, but {why}", [first_writer.invoke], blame=blame)
 
 
 def _replaced_twice(case: _Case) -> Explanation | None:
-    """Two cas replaced one value, which was written only once."""
+    """Explain two cas that replaced the same value, although that value was written only once."""
     swaps = [item for item in case.witness if item.op.f == "cas"]
     if len(swaps) != 2 or any(old == new for old, new in (item.op.value for item in swaps)):
         return None
     first, second = sorted(swaps, key=lambda item: item.complete)
-    value = first.op.value[0]
-    if second.op.value[0] != value:
+    old_value = first.op.value[0]
+    if second.op.value[0] != old_value:
         return None
 
     witness_end = max(item.complete for item in case.witness)
-    places = case.writers(value)
+    places = case.writers(old_value)
     writers = [case.ops[at] for at in places[case.ops.invoke[places] < witness_end][:2].tolist()]
-    times_written = len(writers) + (value == INITIAL_VALUE)
+    times_written = len(writers) + (old_value == INITIAL_VALUE)
     if any(item not in (*writers, *swaps) for item in case.witness) or times_written != 1:
         return None
 
@@ -162,12 +165,13 @@ def _replaced_twice(case: _Case) -> Explanation | None:
     origin = f"written only once, by {case.process(writers[0])}" if is_written else "there only at the start"
     first_at, second_at = case.moments(case.returned(first), case.returned(second))
     both = f"{case.did(first)}{first_at} and {case.did(second)}{second_at}"
-    summary = f"{both}, but {case.text(value)} was {origin}: one of the two updates is lost"
+    summary = f"{both}, but {case.text(old_value)} was {origin}: one of the two updates is lost"
     return Explanation(LOST, summary, [item.invoke for item in writers], blame=case.blame(second))
 
 
 def _returned_to_old(case: _Case, blamed: Interval | None) -> Explanation | None:
-    """An operation saw a value after a newer value had been written or seen."""
+    """Explain an operation that saw a value after a newer value had been written or seen."""
+    # The pattern has no overlaps: `before`, if any, has the old value, `middle` the new, and `after` the old again.
     chain = sorted(case.witness, key=lambda item: item.invoke)
     if len(chain) not in (2, 3) or any(earlier.complete > later.invoke for earlier, later in pairwise(chain)):
         return None
@@ -180,31 +184,36 @@ def _returned_to_old(case: _Case, blamed: Interval | None) -> Explanation | None
     if (before is not None and _left(before) != old_value) or blamed not in (None, after):
         return None
 
-    kind, reads = _kind(case, blamed) if blamed else kind_of_old_value(case.history, middle, after)
-    after = case.first(after, reads)
+    kind, proving_reads = _kind(case, blamed) if blamed else kind_of_old_value(case.history, middle, after)
+    after = case.first(after, proving_reads)
     old = case.text(old_value)
     new = case.text(new_value)
-    if reads:
-        why = f". No operation saw {new}, and {len(reads)} later ones saw {old}: the update is lost"
+    if proving_reads:
+        why = f". No operation saw {new}, and {len(proving_reads)} later ones saw {old}: the update is lost"
     elif before is None:
         why = f", and nothing can have written {old} after that"
     elif written(middle.op) is UNSET:
         why = f". Before that, {case.did(before)}, so {new} is the newer value"
     else:
         why = f", which replaced {old}"
-    return Explanation(kind, _after(case, middle, after) + why, reads[:_MAX_NAMED], blame=case.blame(after, new_value))
+    return Explanation(
+        kind, _after(case, middle, after) + why, proving_reads[:_MAX_NAMED], blame=case.blame(after, new_value)
+    )
 
 
 def _kind(case: _Case, blamed: Interval) -> tuple[str, list[int]]:
-    """Return the kind of an anomaly for which one operation is to blame, and no further proof."""
+    """Return the kind of an anomaly for which one operation is to blame.
+
+    The result has the form of `kind_of_old_value`, but its list of proving reads is always empty.
+    """
     value = observed(blamed.op)
     ops = case.ops
     if blamed.op.f == "cas":
         return LOST, []
     others = ops.where(lambda op: value in (observed(op), written(op)))
     others = others[ops.row[others] != blamed.row]
-    is_known = value == INITIAL_VALUE or bool(np.any(ops.ret[others] != NEVER_COMPLETES))
-    return STALE if is_known else UNDONE, []
+    is_value_confirmed = value == INITIAL_VALUE or bool(np.any(ops.ret[others] != NEVER_COMPLETES))
+    return STALE if is_value_confirmed else UNDONE, []
 
 
 def _fits_nowhere(case: _Case, blamed: Interval | None) -> Explanation | None:
@@ -286,7 +295,7 @@ def _latest_two(items: list[Interval]) -> list[Interval]:
 
 
 def _overwritten(case: _Case, blamed: Interval | None) -> Explanation | None:
-    """An operation saw a value after a newer one, and all writers of the old value had returned before the newer one.
+    """Explain an operation that saw an old value, all of whose writers had returned before a newer value appeared.
 
     This is true whatever else happened, so the witness need not be minimal. Since `middle` began, nothing can have
     written the old value, and `middle` wrote or saw another one.
@@ -300,12 +309,14 @@ def _overwritten(case: _Case, blamed: Interval | None) -> Explanation | None:
     if old_value is UNSET or new_value is UNSET or new_value == old_value or blamed not in (None, after):
         return None
 
-    places = case.writers(old_value)
-    places = places[(case.ops.invoke[places] < after.complete) & (case.ops.row[places] != after.row)]
-    if not len(places) or case.ops.ret[places].max() > middle.invoke:
+    old_writers = case.writers(old_value)
+    old_writers = old_writers[
+        (case.ops.invoke[old_writers] < after.complete) & (case.ops.row[old_writers] != after.row)
+    ]
+    if not len(old_writers) or case.ops.ret[old_writers].max() > middle.invoke:
         return None
 
-    kind, reads = _kind(case, after) if blamed else kind_of_old_value(case.history, middle, after)
+    kind, proving_reads = _kind(case, after) if blamed else kind_of_old_value(case.history, middle, after)
     why = f"every operation that writes {case.text(old_value)} had finished before that"
     sentence = f"{_after(case, middle, after)}, and {why}"
-    return Explanation(kind, sentence, reads[:_MAX_NAMED], blame=case.blame(after, new_value))
+    return Explanation(kind, sentence, proving_reads[:_MAX_NAMED], blame=case.blame(after, new_value))

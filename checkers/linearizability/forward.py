@@ -215,6 +215,7 @@ class Engine:
         module = self._module
         count = len(offsets) - 1
         skipped = (np.diff(self._unknown_from) > _OPEN) | (np.diff(offsets) > _LONG)
+        # The kernel walks only the objects whose code is 0, so LOST makes it skip the others.
         codes = array("i", (skipped * module.LOST).tolist())
         rows = array("q", bytes(8 * count))
         self._walk.most = self._most
@@ -235,10 +236,10 @@ class Engine:
         lo, hi = self._ops.offsets[number : number + 2].tolist()
         unknown = self._unknown[slice(*self._unknown_from[number : number + 2].tolist())]
         self._walk.deadline = deadline_s
-        if self._stopped:
+        if self._stopped:  # the line above may have overwritten the deadline that `stop` had set
             self.stop()
         self._is_mostly_unknown = 2 * len(unknown) > hi - lo
-        lanes = self._lanes(unknown)
+        lanes = self._lanes(unknown)  # (kinds, last useful rows)
 
         # Repeat the search with one more word in each mask while the kernel finds the masks too narrow.
         code = self._module.NARROW
@@ -286,16 +287,16 @@ class Engine:
         most = int(already_open.max(initial=0))
         return most // _WORD_BITS + 1
 
-    def _decide(self, hi: int) -> int:
+    def _decide(self, object_end: int) -> int:
         """Search with the narrow beam, and widen it wherever it loses every configuration. Return the kernel's code."""
         self._marks = []
         self._covers = []
         self._walk.enter(*self._enter)
-        code: int = self._walk.run(_BEAM, cover=False, pause=hi + 1, marks=self._marks)
+        code: int = self._walk.run(_BEAM, cover=False, pause=object_end + 1, marks=self._marks)
         while code == self._module.LOST:
             code = self._widen(self._walk.at + _AHEAD)
             if code == self._module.STOPPED:
-                code = self._walk.run(_BEAM, cover=False, pause=hi + 1, marks=self._marks)
+                code = self._walk.run(_BEAM, cover=False, pause=object_end + 1, marks=self._marks)
         return code
 
     def _widen(self, until: int) -> int:
@@ -305,7 +306,8 @@ class Engine:
                 return int(self._module.INVALID)
             walks = [(self._marks, level.beam, False), (self._covers, level.cover, True)]
             last_cover_at = self._covers[-1][0][0] if self._covers else self._enter[0]
-            if self._is_mostly_unknown or (until - last_cover_at < _NEAR and not self._tables.closed):
+            tries_cover_first = self._is_mostly_unknown or (until - last_cover_at < _NEAR and not self._tables.closed)
+            if tries_cover_first:
                 walks.reverse()
             for marks, width, is_cover in walks:
                 code = self._from(marks, until - level.back, width, is_cover, until)
@@ -317,11 +319,13 @@ class Engine:
         # No level has decided. Start again with the widest beam that the budget allows.
         self._walk.enter(*self._enter)
         self._marks.clear()
-        code = self._walk.run(max(self._most, _BEAM + 1), cover=False, pause=self._enter[1] + 1, marks=self._marks)
+        past_the_end = self._enter[1] + 1
+        code = self._walk.run(max(self._most, _BEAM + 1), cover=False, pause=past_the_end, marks=self._marks)
         return int(self._module.MEMORY if code == self._module.LOST else code)
 
     def _fresh_cover_dies(self, at: int, beam: int, until: int) -> bool:
         """Return whether a cover dies out if it starts at the last checkpoint at or before operation `at` (rule 9)."""
+        # `_enter[0]` is the object's first operation, and `mark[0][0]` the operation at which a mark was made.
         marks = [mark for mark in self._marks if self._enter[0] < mark[0][0] <= at]
         if not self._tables.closed or not marks:
             return False
@@ -345,7 +349,7 @@ class Engine:
         Returns:
             A code of the kernel.
         """
-        while len(marks) > 1 and marks[-1][0][0] > at:
+        while len(marks) > 1 and marks[-1][0][0] > at:  # the operation at which the last mark was made
             marks.pop()
         self._walk.enter(*self._enter)
         if marks:

@@ -53,25 +53,29 @@ def kind_of_old_value(history: History, newer: Interval, after: Interval) -> tup
     old = ops.saw[reader_at]
     new = ops.saw[newer_at] if ops.wrote[newer_at] == ABSENT else ops.wrote[newer_at]
     saw_other = (ops.saw != old) & (ops.saw != ABSENT)
-    is_acknowledged = np.any((ops.wrote == new) & (ops.ret < after.invoke))
-    if not is_acknowledged:
-        return STALE if np.any(saw_other & (ops.ret > after.complete)) else UNDONE, []
+    is_new_acknowledged = np.any((ops.wrote == new) & (ops.ret < after.invoke))
+    if not is_new_acknowledged:
+        is_other_seen_later = np.any(saw_other & (ops.ret > after.complete))
+        return STALE if is_other_seen_later else UNDONE, []
 
     # Compare the two explanations: the reads that would be stale, and the writes that would be lost.
-    begin = _origin(ops, old, newer.invoke)
+    old_since = _origin(ops, old, newer.invoke)
     changed = (saw_other | (ops.wrote == old)) & (ops.invoke > newer.complete)
-    until = ops.ret[changed].min(initial=NEVER_COMPLETES)
-    stale_reads = (ops.saw == old) & (ops.invoke > newer.complete) & (ops.invoke < until)
-    lost_writes = (ops.wrote != ABSENT) & (ops.wrote != old) & (ops.invoke > begin)
+    old_until = ops.ret[changed].min(initial=NEVER_COMPLETES)
+    stale_reads = (ops.saw == old) & (ops.invoke > newer.complete) & (ops.invoke < old_until)
+    lost_writes = (ops.wrote != ABSENT) & (ops.wrote != old) & (ops.invoke > old_since)
     lost_writes &= ops.ret < ops.invoke[stale_reads].max(initial=-1)
-    was_seen = np.any(np.isin(ops.saw, ops.wrote[lost_writes]) & (ops.ret > begin))
+    was_seen = np.any(np.isin(ops.saw, ops.wrote[lost_writes]) & (ops.ret > old_since))
     if was_seen or np.count_nonzero(stale_reads) <= np.count_nonzero(lost_writes):
         return STALE, []
     return LOST, ops.invoke[stale_reads].tolist()
 
 
 def _origin(ops: _Operations, old: int, before: int) -> int:
-    """Return when the old value was there: at its last write before a row, or else when it was first seen."""
+    """Return the event row from which the register held `old`; -1 if no event before the row `before` shows it.
+
+    That is the return of the last write of `old`, or else of the first operation that saw it.
+    """
     written = ops.ret[(ops.wrote == old) & (ops.ret < before)]
     seen = ops.ret[(ops.saw == old) & (ops.ret < before)]
     if len(written):
@@ -82,6 +86,7 @@ def _origin(ops: _Operations, old: int, before: int) -> int:
 def _on_key_of(history: History, row: int) -> _Operations:
     """Return the operations that succeeded or saw a value, on the key of the operation in this row."""
     columns = history.columns
+    # Give each operation a code: 0 for a read, 1 for a write, 2 for a cas.
     f = np.array([{"write": 1, "cas": 2}.get(name, 0) for name in columns.fs], np.int8)[columns.f]
     known = (columns.outcome == OK) | ((columns.outcome == FAIL) & (columns.observed != ABSENT))
     rows = np.flatnonzero((columns.key == columns.key[row]) & known)

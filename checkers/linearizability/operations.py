@@ -106,22 +106,23 @@ def read_object(history: History, model: Model, rows: NDArray[np.int64]) -> Oper
     """
     columns = history.columns
     parts = (columns.f, columns.value, columns.result, columns.observed, columns.outcome, columns.process)
-    firsts, group_of_row = _first_of_equal([part[rows] for part in parts])
+    first_of_group, group_of_row = _first_of_equal([part[rows] for part in parts])
 
-    numbers: dict[ModelOp, int] = {}
-    kind_of_group = np.full(len(firsts), -1, np.int32)
+    number_of_kind: dict[ModelOp, int] = {}
+    kind_of_group = np.full(len(first_of_group), -1, np.int32)
     with naming(history):
-        for group in np.argsort(firsts).tolist():
-            row = int(rows[firsts[group]])
+        for group in np.argsort(first_of_group).tolist():
+            row = int(rows[first_of_group[group]])
             op = model.interpret(history.invocation(row), history.completion(row))
             if op is not None:
-                kind_of_group[group] = numbers.setdefault(op, len(numbers))
+                kind_of_group[group] = number_of_kind.setdefault(op, len(number_of_kind))
 
+    # The kind stays -1 for operations that the model ignores. Drop them.
     kind = kind_of_group[group_of_row]
     rows = rows[kind >= 0]
     kind = kind[kind >= 0]
     return Operations(
-        kinds=tuple(numbers),
+        kinds=tuple(number_of_kind),
         kind=kind,
         invoke=columns.invoke[rows],
         ret=np.where(columns.outcome[rows] == INFO, NEVER_COMPLETES, columns.complete[rows]),
@@ -148,7 +149,8 @@ def different(ids: NDArray[Any]) -> tuple[NDArray[np.int64], NDArray[np.int64]]:
     The ids of one key are usually dense. Then a table gives the answer, and nothing has to be sorted.
     """
     low, high = (int(ids.min()), int(ids.max())) if len(ids) else (0, -1)
-    if high - low > 4 * len(ids) + 64:
+    is_sparse = high - low > 4 * len(ids) + 64
+    if is_sparse:
         numbers, places = np.unique(ids, return_inverse=True)
         return numbers.astype(np.int64), places
     occurs = np.zeros(high - low + 1, bool)

@@ -64,7 +64,7 @@ class RegisterOps(NamedTuple):
 
     def pick(self, at: Any) -> RegisterOps:
         """Return some operations, as those on one key: a slice, a mask, or places in ascending order."""
-        row, *columns = (column[at] for column in self[1:])
+        row, *columns = (column[at] for column in self[1:])  # all fields but `offsets`
         return RegisterOps(np.array([0, len(row)]), row, *columns)
 
 
@@ -117,8 +117,9 @@ def decide(history: History, model: Model) -> Decision:
     return Decision(ops, codes, proofs)
 
 
-def _decide(ops: RegisterOps, values: int, threads: int = 1) -> tuple[NDArray[np.int8], Ids]:
-    codes, proofs = unique_register.decide((ops.offsets, *ops[2:]), values, threads)
+def _decide(ops: RegisterOps, value_count: int, threads: int = 1) -> tuple[NDArray[np.int8], Ids]:
+    """Run the kernel on all columns but `row`. Return the code and the proof of each key."""
+    codes, proofs = unique_register.decide((ops.offsets, *ops[2:]), value_count, threads)
     return codes, proofs
 
 
@@ -157,10 +158,12 @@ def witness(decision: Decision, key: int) -> list[int]:
     writes = np.flatnonzero(is_candidate & written)
     members = [*reads.tolist(), *writes.tolist()]
 
-    if len(small.row) << len(members) <= _AT_ONCE:
+    size_of_all_subsets = len(small.row) << len(members)
+    if size_of_all_subsets <= _AT_ONCE:
         subsets = _subsets(len(members))
         proving = _proving(small, written, members, subsets)
-        kept = [members[at] for at in np.flatnonzero(subsets[int(proving.argmax())]).tolist()]
+        smallest_proving_subset = subsets[int(proving.argmax())]
+        kept = [members[at] for at in np.flatnonzero(smallest_proving_subset).tolist()]
     else:
 
         def proves(kept: Sequence[int]) -> bool:
@@ -199,7 +202,8 @@ def _proving(
         offsets=np.searchsorted(subset, np.arange(len(subsets) + 1)),
         ret=np.where(certain[subset, at], picked.ret, np.int32(NEVER)),
     )
-    codes, _ = _decide(weaker, 1 + max(int(ops.value.max()), int(ops.old.max())))
+    value_count = 1 + max(int(ops.value.max()), int(ops.old.max()))
+    codes, _ = _decide(weaker, value_count)
     proving: NDArray[np.bool_] = codes == INVALID
     return proving
 
@@ -232,13 +236,13 @@ def _first_observer(ops: RegisterOps, place: int) -> int:
 
     If its value was only replaced by other operations of unknown outcome, those must have been observed.
     """
-    seen = {-1}
-    while place not in seen and ops.ret[place] == NEVER:
-        seen.add(place)
+    visited = {-1}  # so that the loop ends when there is no observer, as it does on a cycle
+    while place not in visited and ops.ret[place] == NEVER:
+        visited.add(place)
         value = ops.value[place]
-        saw = np.flatnonzero(((ops.kind == register_columns.READ) & (ops.value == value)) | (ops.old == value))
-        place = int(saw[np.argmin(ops.ret[saw])]) if len(saw) else -1
-    return -1 if place in seen else place
+        observers = np.flatnonzero(((ops.kind == register_columns.READ) & (ops.value == value)) | (ops.old == value))
+        place = int(observers[np.argmin(ops.ret[observers])]) if len(observers) else -1
+    return -1 if place in visited else place
 
 
 def _with_sources(ops: RegisterOps, places: Iterable[int], writer_of: NDArray[np.intp]) -> set[int]:

@@ -61,6 +61,7 @@ def _round(engines: Sequence[Engine], pending: Sequence[int], budget: SearchBudg
     def work(engine: Engine) -> None:
         for at, number in waiting:
             now = budget.clock()
+            # Divide the remaining time by the number of objects that each thread still has to try.
             share_s = max(budget.deadline_s - now, 0.0) / math.ceil((len(pending) - at) / len(engines))
             outcomes[number] = engine.decide(number, now + share_s)
 
@@ -88,21 +89,21 @@ def _useful(model: Model, ops: Operations) -> tuple[Operations, NDArray[np.int64
     """
     until = np.full(len(ops), NEVER_COMPLETES)
     is_unknown = ops.ret == NEVER_COMPLETES
-    has_unknown = np.diff(np.append(0, np.cumsum(is_unknown))[ops.offsets]) > 0
-    long_objects = np.flatnonzero(has_unknown & (np.diff(ops.offsets) >= _MANY)).tolist()
+    object_has_unknown = np.diff(np.append(0, np.cumsum(is_unknown))[ops.offsets]) > 0
+    long_objects = np.flatnonzero(object_has_unknown & (np.diff(ops.offsets) >= _MANY)).tolist()
     if model.useful_until is None or not long_objects:
         return ops, until
 
     for number in long_objects:
         part = slice(*ops.offsets[number : number + 2].tolist())
-        numbers, place = different(ops.kind[part])
-        last_return = np.full(len(numbers), -1, np.int64)
-        kind_has_unknown = np.zeros(len(numbers), bool)
-        np.maximum.at(last_return, place[~is_unknown[part]], ops.ret[part][~is_unknown[part]])
-        kind_has_unknown[place[is_unknown[part]]] = True
-        kinds = [ops.kinds[number] for number in numbers.tolist()]
+        kind_numbers, kind_of_op = different(ops.kind[part])
+        last_return = np.full(len(kind_numbers), -1, np.int64)
+        kind_has_unknown = np.zeros(len(kind_numbers), bool)
+        np.maximum.at(last_return, kind_of_op[~is_unknown[part]], ops.ret[part][~is_unknown[part]])
+        kind_has_unknown[kind_of_op[is_unknown[part]]] = True
+        kinds = [ops.kinds[number] for number in kind_numbers.tolist()]
         until_by_kind = model.useful_until(kinds, last_return.tolist(), kind_has_unknown.tolist())
-        until[part] = np.array(until_by_kind, np.int64)[place]
+        until[part] = np.array(until_by_kind, np.int64)[kind_of_op]
 
     kept = ~is_unknown | (until > ops.invoke)
     return ops.pick(kept), until[kept]

@@ -66,7 +66,7 @@ def smallest(kept: Sequence[int], split: Split, proves: Proves, spent: Spent) ->
         A proof, in ascending order.
     """
     proof = sorted(kept)
-    previous = [-1]
+    previous = [-1]  # differs from every proof, so that the loop begins
     while proof != previous and not spent():
         previous = proof
         groups, ungrouped = split(proof)
@@ -105,6 +105,7 @@ def shrink(kept: Sequence[T], proves: Callable[[Sequence[T]], bool], spent: Spen
             untested = untested[1:]
             continue
         suffix = shortest_end(untested, _beside(needed, proves), spent, dense=dense)
+        # If nothing could be left out, the next member is probably necessary too.
         dense = len(suffix) == len(untested)
         needed += suffix[:1]
         untested = suffix[1:]

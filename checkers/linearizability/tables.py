@@ -81,7 +81,7 @@ class Tables:
             return STUCK
         reached = self._alike(reached) if self._alike else reached
         number = self._numbers.setdefault(reached, len(self._states))
-        if number == len(self._states):
+        if number == len(self._states):  # a new state
             self._states.append(reached)
             self._bytes += sys.getsizeof(reached) + _STEP_BYTES
         return number
@@ -89,9 +89,9 @@ class Tables:
     def _close(self, cells_max: int) -> array[int]:
         """Return the table of steps for all reachable states; an empty one if there are too many states or cells."""
         width = len(self._kinds)
-        table = array("i", [STUCK] * width)
+        table = array("i", [STUCK] * width)  # row 0 is no state
         state = 1
-        while state <= self.states:
+        while state <= self.states:  # `ask` adds the states that it reaches
             if state > _MAX_STATES or state * width > cells_max:
                 return array("i")
             table.extend([self.ask(state, kind) for kind in range(width)])

@@ -98,9 +98,11 @@ def _recent(model: Model, ops: Operations, latest_first: Sequence[int], budget: 
     earlier = latest_first
     size = _FEW
     search_budget = _share(budget, _RECENT_SHARE)
+    # Double the number of recent operations that may be left out, for as long as the proof stays exact and small.
     while size < len(latest_first) and not search_budget.spent():
         weakened = _Weakened(model, ops, replace(search_budget, max_configurations=_EASY), latest_first[size:])
-        kept = shrink(latest_first[size - 1 :: -1], weakened.proves, search_budget.spent)
+        recent_oldest_first = latest_first[size - 1 :: -1]
+        kept = shrink(recent_oldest_first, weakened.proves, search_budget.spent)
         if witness and (not weakened.exact or search_budget.spent() or len(kept) > _FEW):
             break
         witness = Witness(sorted(kept), weakened.exact and not search_budget.spent())
@@ -128,8 +130,11 @@ def part_of(model: Model, ops: Operations, proof: Sequence[int], budget: SearchB
     before = ops.pick(ops.invoke < int(ops.ret[list(proof)].max()))
     kept = list(proof)
     exact = False
-    for most in (_EASY, budget.max_configurations):
-        weakened = _Weakened(model, before, replace(budget, max_configurations=min(most, budget.max_configurations)))
+    # Shrink with a cheap search first. Use the whole budget only if that search left a set undecided.
+    for configurations_max in (_EASY, budget.max_configurations):
+        weakened = _Weakened(
+            model, before, replace(budget, max_configurations=min(configurations_max, budget.max_configurations))
+        )
         kept = smallest(kept, weakened.split, weakened.proves, budget.spent)
         exact = weakened.exact
         if exact:
@@ -183,14 +188,14 @@ class _Weakened:
         The pure operations come first in the rest, so that they are left out first: writes explain more than reads. The
         last operation to return comes last, because nearly every proof needs it.
         """
-        at = np.sort(np.array(kept, np.int64))
-        hidden = self._hidden(at)
-        alike = at[hidden]
-        rest = at[~hidden]
-        kinds, place = different(self._ops.kind[alike])
-        groups = [alike[place == number].tolist() for number in range(len(kinds))]
-        last = self._ops.ret[rest] == self._ops.ret[rest].max(initial=-1)
-        return groups, rest[np.lexsort((rest, ~self._pure[self._ops.kind[rest]], last))].tolist()
+        places = np.sort(np.array(kept, np.int64))
+        hidden = self._hidden(places)
+        interchangeable = places[hidden]
+        ungrouped = places[~hidden]
+        kinds, place = different(self._ops.kind[interchangeable])
+        groups = [interchangeable[place == number].tolist() for number in range(len(kinds))]
+        returns_last = self._ops.ret[ungrouped] == self._ops.ret[ungrouped].max(initial=-1)
+        return groups, ungrouped[np.lexsort((ungrouped, ~self._pure[self._ops.kind[ungrouped]], returns_last))].tolist()
 
     def proves(self, numbers: Collection[int]) -> bool:
         """Return whether these operations are not linearizable if all others get the benefit of the doubt."""
@@ -226,34 +231,39 @@ class _Weakened:
         return Engine(self._model, weaker, useful, self._budget, tables=self._tables)
 
     def _hidden(self, certain: Places) -> NDArray[np.bool_]:
-        """Return a mask of the certain blind operations that a later one overwrites: z in the module's docstring."""
+        """Return a mask of the certain blind operations that a later blind one overwrites unobserved.
+
+        That later operation is z in the module's docstring.
+        """
         blind = self._blind[self._ops.kind[certain]]
         invoke = self._ops.invoke[certain]
         ret = self._ops.ret[certain]
         first_not_blind = invoke[~blind].min(initial=NEVER_COMPLETES)
-        z_invoke = invoke[blind & (ret < first_not_blind)].max(initial=-1)
-        hidden: NDArray[np.bool_] = blind & (ret < z_invoke)
+        overwriter_invoke = invoke[blind & (ret < first_not_blind)].max(initial=-1)
+        hidden: NDArray[np.bool_] = blind & (ret < overwriter_invoke)
         return hidden
 
     def _perhaps(self, certain: Places) -> tuple[Places, NDArray[np.int64]]:
         """Return the operations that are left out and can matter, and for each the last row at which it can."""
-        at = self._left_out(certain)
-        until = self._useful(certain, at)[self._ops.kind[at]]
-        used = self._ops.invoke[at] < until
-        return at[used], until[used]
+        left_out = self._left_out(certain)
+        until = self._useful(certain, left_out)[self._ops.kind[left_out]]
+        can_matter = self._ops.invoke[left_out] < until
+        return left_out[can_matter], until[can_matter]
 
     def _left_out(self, certain: Places) -> Places:
         """Return the operations that are left out and not pure: of each kind as many as a linearization can use."""
         sizes = np.where(self._pure, 0, self._sizes)
         if self._tables.closed:
-            known = np.bincount(self._ops.kind[certain], minlength=len(sizes))
-            sizes = np.minimum(sizes, known + len(certain) * self._targets)
+            # Before each certain operation, a kind is needed at most once for each target (rule 10 in forward.py).
+            certain_counts = np.bincount(self._ops.kind[certain], minlength=len(sizes))
+            sizes = np.minimum(sizes, certain_counts + len(certain) * self._targets)
 
         # Take the first `sizes[kind]` operations of each kind.
         ends = np.cumsum(sizes)
         kind_starts = np.cumsum(self._sizes) - self._sizes
         at = self._by_kind[np.repeat(kind_starts - ends + sizes, sizes) + np.arange(ends[-1])]
 
+        # Remove the certain ones. The mask is scratch space, and must be all False again afterwards.
         self._certain[certain] = True
         left_out: Places = at[~self._certain[at]]
         self._certain[certain] = False

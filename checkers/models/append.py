@@ -29,7 +29,7 @@ def _alike(kinds: Sequence[ModelOp]) -> Callable[[State], State]:
     longest: list[tuple[Any, ...]] = []  # the reads that are not a prefix of another read
     for read in sorted((op.value[1:] for op in kinds if op.f == "read"), key=len, reverse=True):
         longest += [] if _begins(read, longest) else [read]
-    unreadable_state = (None,) * (1 + max(map(len, longest), default=0))
+    unreadable_state = (None,) * (1 + max(map(len, longest), default=0))  # too long to be a prefix of any read
     return lambda state: state if not state or _begins(state, longest) else unreadable_state
 
 
@@ -38,13 +38,16 @@ def _begins(state: Any, lists: Sequence[tuple[Any, ...]]) -> bool:
     return any(elements[: len(state)] == state for elements in lists)
 
 
-def _useful_until(kinds: Sequence[ModelOp], last: Sequence[int], lost: Sequence[bool]) -> list[int]:
-    """Return the last row at which an append of unknown outcome can still explain something: every read shows it."""
-    shown: dict[Any, int] = {}
-    for op, row in zip(kinds, last, strict=True):
+def _useful_until(kinds: Sequence[ModelOp], last_returns: Sequence[int], has_unknown: Sequence[bool]) -> list[int]:
+    """Return for each append the row of the last read that shows its element; -1 if there is none, and for reads.
+
+    Every later read would show the element, so an append of unknown outcome explains nothing after that row.
+    """
+    last_shown_row: dict[Any, int] = {}
+    for op, row in zip(kinds, last_returns, strict=True):
         if op.f == "read":
-            shown.update((element, max(row, shown.get(element, -1))) for element in op.value[1:])
-    return [-1 if op.f == "read" else shown.get(op.value, -1) for op in kinds]
+            last_shown_row.update((element, max(row, last_shown_row.get(element, -1))) for element in op.value[1:])
+    return [-1 if op.f == "read" else last_shown_row.get(op.value, -1) for op in kinds]
 
 
 APPEND: Final = Model(

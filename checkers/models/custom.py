@@ -48,6 +48,7 @@ def model(
                 f"the step function of the model {name} returned {after!r} for {op.f}, but a state must be hashable"
             )
             raise ContractError(reason, _HASHABLE)
+        # A bool is a real state only if the initial state is one, or if it may come from the operation's argument.
         is_flag = type(after) is bool and type(initial) is not bool and not isinstance(thawed.value, bool | tuple)
         if is_flag or (not states_look_flagged and _is_flagged(after)):
             reason = (

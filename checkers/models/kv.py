@@ -44,26 +44,32 @@ def text_of(op: Op) -> str:
 
 def _alike(kinds: Sequence[ModelOp]) -> Callable[[State], State]:
     """Map all strings that are not a prefix of any read to one state: only a put can leave that state."""
-    read = sorted(op.value for op in kinds if op.f == "get")
-    other = " " * (1 + max(map(len, read), default=0))  # too long to be a prefix of any read
+    read_strings = sorted(op.value for op in kinds if op.f == "get")
+    unreadable_state = " " * (1 + max(map(len, read_strings), default=0))  # too long to be a prefix of any read
 
     def stands_for(state: State) -> State:
         assert isinstance(state, str)
-        at = bisect_left(read, state)
-        return state if state == "" or (at < len(read) and read[at].startswith(state)) else other
+        at = bisect_left(read_strings, state)
+        return (
+            state
+            if state == "" or (at < len(read_strings) and read_strings[at].startswith(state))
+            else unreadable_state
+        )
 
     return stands_for
 
 
-def _useful_until(kinds: Sequence[ModelOp], last: Sequence[int], lost: Sequence[bool]) -> list[int]:
+def _useful_until(kinds: Sequence[ModelOp], last_returns: Sequence[int], has_unknown: Sequence[bool]) -> list[int]:
     """Return the last row at which a put or append of unknown outcome can still explain something.
 
     A later get shows its string, unless a put replaced it before. Then it explains nothing.
     """
-    wanted = [unknown and op.f != "get" for op, unknown in zip(kinds, lost, strict=True)]
-    reads = [(op.value, row) for op, row in zip(kinds, last, strict=True) if op.f == "get"]
-    rows = _last_shown({op.value for op in compress(kinds, wanted)}, reads)
-    return [rows[op.value] if is_wanted else -1 for op, is_wanted in zip(kinds, wanted, strict=True)]
+    unknown_writes = [unknown and op.f != "get" for op, unknown in zip(kinds, has_unknown, strict=True)]
+    reads = [(op.value, row) for op, row in zip(kinds, last_returns, strict=True) if op.f == "get"]
+    rows = _last_shown({op.value for op in compress(kinds, unknown_writes)}, reads)
+    return [
+        rows[op.value] if is_unknown_write else -1 for op, is_unknown_write in zip(kinds, unknown_writes, strict=True)
+    ]
 
 
 def _last_shown(pieces: set[str], reads: Sequence[tuple[str, int]]) -> dict[str, int]:
@@ -84,6 +90,7 @@ def _last_shown(pieces: set[str], reads: Sequence[tuple[str, int]]) -> dict[str,
     for text, row in _longest(reads):
         starts = compress(count(), map(first_characters.__contains__, text))
         for at in starts:
+            # Only one root can begin here: the last one that does not sort after the rest of the text.
             if text.startswith(root := roots[bisect_right(roots, text[at : at + longest_root]) - 1], at):
                 rows[root] = max(rows[root], row)
     return {piece: rows[root_of[piece]] for piece in pieces}

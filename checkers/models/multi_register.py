@@ -42,6 +42,7 @@ def _interpret(invocation: Op, completion: Op | None) -> ModelOp | None:
 
 
 def _registers(op: Op) -> frozenset[tuple[str, Any]]:
+    """Return the pairs (register, value) that an event writes or has read."""
     if not isinstance(op.value, dict):
         raise unreadable(op, "an object that maps registers to values")
     return frozenset((name, freeze(value)) for name, value in op.value.items())
@@ -52,7 +53,7 @@ def _transaction(op: Op, unknown: bool) -> tuple[tuple[str, Any, Any], ...]:
 
     A transaction of unknown outcome has null in place of what it read, which tells nothing.
     """
-    parts: Any = op.value if isinstance(op.value, list | tuple) else [None]
+    parts: Any = op.value if isinstance(op.value, list | tuple) else [None]  # fails the test below
     if not all(isinstance(part, list | tuple) and len(part) == 3 and freeze(part[0]) in _FS for part in parts):
         raise unreadable(op, "a list of [read, register, value] and [write, register, value]")
     steps = [(_FS[f], freeze(name), freeze(value)) for f, name, value in parts]

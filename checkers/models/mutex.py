@@ -14,16 +14,16 @@ _ANYBODY: Final = "anybody"
 
 
 def _step(state: State, op: ModelOp) -> State | None:
-    """Apply an operation to (owner or None, last token or None)."""
+    """Apply an operation to (owner or None, last token or None). `op.value` is the caller, `op.result` its token."""
     assert isinstance(state, tuple)
-    owner, last = state
+    owner, last_token = state
     if op.f == "release":
-        return (None, last) if owner == op.value else None
+        return (None, last_token) if owner == op.value else None
     if owner is not None:
         return None
     if op.result is UNSET:  # if a token was given, assume the least possible one: any later token can follow it
-        return (op.value, None if last is None else last + 1)
-    return (op.value, op.result) if last is None or op.result > last else None
+        return (op.value, None if last_token is None else last_token + 1)
+    return (op.value, op.result) if last_token is None or op.result > last_token else None
 
 
 def _interpret(invocation: Op, completion: Op | None) -> ModelOp | None:

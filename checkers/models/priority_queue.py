@@ -21,7 +21,7 @@ def _step(state: State, op: ModelOp) -> State | None:
         return tuple(items)
     if op.f == _EMPTY:
         return None if state else state
-    if op.value is UNSET:
+    if op.value is UNSET:  # a dequeue of unknown outcome
         return state[1:]
     return state[1:] if state and op.value == state[0] else None
 

@@ -19,7 +19,7 @@ def _step(state: State, op: ModelOp) -> State | None:
         return (*state, op.value)
     if op.f == _EMPTY:
         return None if state else state
-    if op.value is UNSET:
+    if op.value is UNSET:  # a removal of unknown outcome
         return state[1:]
     return state[1:] if state and op.value == state[0] else None
 
@@ -30,7 +30,7 @@ def _step_stack(state: State, op: ModelOp) -> State | None:
         return (*state, op.value)
     if op.f == _EMPTY:
         return None if state else state
-    if op.value is UNSET:
+    if op.value is UNSET:  # a removal of unknown outcome
         return state[:-1]
     return state[:-1] if state and op.value == state[-1] else None
 
@@ -42,7 +42,7 @@ def _steps_unordered(state: State, op: ModelOp) -> Iterator[State]:
         yield tuple(sorted((*state, op.value), key=repr))
     elif op.f == _EMPTY:
         yield from [] if state else [state]
-    elif op.value is UNSET:
+    elif op.value is UNSET:  # a removal of unknown outcome
         yield from {state[:at] + state[at + 1 :] for at in range(len(state))} or {state}
     elif op.value in state:
         at = state.index(op.value)

@@ -26,6 +26,8 @@ def step_register(state: State, op: ModelOp) -> State | None:
     if op.f == "cas":
         old, new = op.value
         return (new,) if state == (old,) else None
+
+    # A cas can have failed only if the register did not hold `old`, and held what the cas observed, if it says so.
     old, observed = op.value
     if state == (old,) or (observed is not UNSET and state != (observed,)):
         return None
@@ -69,6 +71,7 @@ def interpret_comparing_register(invocation: Op, completion: Op | None) -> Model
 
 
 def _cas(invocation: Op) -> tuple[Any, Any]:
+    """Return the frozen (old, new) of a cas."""
     if not isinstance(invocation.value, list | tuple) or len(invocation.value) != 2:
         raise unreadable(invocation, "[old, new]")
     old, new = map(freeze, invocation.value)
@@ -107,16 +110,16 @@ def useful_until_register(kinds: Sequence[ModelOp], last: Sequence[int], lost: S
         lost: for each, whether one of unknown outcome exists.
     """
     until: dict[Any, int] = {}
-    refuted: dict[Any, int] = {}
+    failed_cas_row_by_old: dict[Any, int] = {}
     for op, row in zip(kinds, last, strict=True):
         value = observed(op)
         if op.f == FAILED_CAS and value is UNSET:
-            refuted[op.value[0]] = row
+            failed_cas_row_by_old[op.value[0]] = row
         elif value is not UNSET:
             until[value] = max(until.get(value, -1), row)
 
     # Case 2. The last two are enough: at least one of their different `old` values is not `value`.
-    latest = sorted(refuted.items(), key=lambda item: -item[1])[:2]
+    latest = sorted(failed_cas_row_by_old.items(), key=lambda item: -item[1])[:2]
     for value in {written(op) for op in kinds} - {UNSET}:
         until[value] = max([until.get(value, -1), *(row for old, row in latest if old != value)])
 

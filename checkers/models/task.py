@@ -20,6 +20,8 @@ def _step(state: State, op: ModelOp) -> State | None:
         return state if op.value == status else None
     if op.f == "submit":
         return _SUBMITTED if status is None else None
+
+    # In the remaining operations, `op.value` is the worker, and `op.result` is the epoch.
     if op.f == "claim":
         if status not in ("submitted", "claimed"):
             return None

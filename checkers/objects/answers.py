@@ -84,7 +84,11 @@ class SuccessShare:
         unexcused = [
             (op, end)
             for op, end in failed
-            if end.type == "fail" or not any(op.begin_ns <= to and since <= end.time for since, to, _ in stalled)
+            if end.type == "fail"
+            or not any(
+                op.begin_ns <= stall_end_ns and stall_begin_ns <= end.time
+                for stall_begin_ns, stall_end_ns, _ in stalled
+            )
         ]
         summary = f"{ok:,} of {len(ended):,} operations succeeded, and {100 * self._share:g} % must"
         if (len(ended) - len(unexcused)) / len(ended) >= self._share:

@@ -57,14 +57,16 @@ class Append(ObjectChecker):
             HistoryError: a read did not return a list.
         """
         appends = item.of("append")
-        names = list(map(name_of, item.values(item.asked[appends])))
-        append_of = dict(zip(names, appends.tolist(), strict=True))
-        if len(append_of) < len(names):
+        appended = list(map(name_of, item.values(item.asked[appends])))
+        append_of = dict(zip(appended, appends.tolist(), strict=True))
+        if len(append_of) < len(appended):
             raise NotEligible("the same element was appended twice")
         reads = [_Read(value, list(map(name_of, value)), at) for value, at in item.reads()]
         reads.sort(key=lambda read: len(read.names))
         return (
-            _unfounded(item, append_of, reads) or _disagreement(item, reads) or _misplaced(item, names, appends, reads)
+            _unfounded(item, append_of, reads)
+            or _disagreement(item, reads)
+            or _misplaced(item, appended, appends, reads)
         )
 
 
@@ -86,14 +88,14 @@ class _Read:
 def _unfounded(item: Object, append_of: dict[Any, int], reads: list[_Read]) -> Finding | None:
     """Look for a read that shows an element twice, or an element whose append had not begun."""
     for read in reads:
-        first = int(read.at[0])
+        first_reader = int(read.at[0])
         seen = set()
         for element, name in zip(read.elements, read.names, strict=True):
             append = append_of.get(name)
-            if append is not None and item.invoke[append] < item.ret[first] and name not in seen:
+            if append is not None and item.invoke[append] < item.ret[first_reader] and name not in seen:
                 seen.add(name)
                 continue
-            return _unfounded_element(item, first, element, append, twice=name in seen)
+            return _unfounded_element(item, first_reader, element, append, twice=name in seen)
     return None
 
 
@@ -111,8 +113,8 @@ def _unfounded_element(item: Object, read: int, element: Any, append: int | None
     reader = item.process(read)
     ended = item.completion(read)
     if twice:
-        once = "there" if append is not None and item.invocation(append).process == INITIAL else "appended"
-        summary = f"{reader} saw {text} twice in one answer{item.moments(ended)[0]}, but it was {once} only once"
+        verb = "there" if append is not None and item.invocation(append).process == INITIAL else "appended"
+        summary = f"{reader} saw {text} twice in one answer{item.moments(ended)[0]}, but it was {verb} only once"
         return item.finding("duplicate element", summary, [read])
     if append is None:
         summary = f"{reader} saw {text}{item.moments(ended)[0]}, but no append of {text} succeeded "
@@ -140,11 +142,15 @@ def _disagreement(item: Object, reads: list[_Read]) -> Finding | None:
     return None
 
 
-def _misplaced(item: Object, names: list[Any], appends: Rows, reads: list[_Read]) -> Finding | None:
-    """Look for an operation that returned before one of an earlier block was invoked."""
+def _misplaced(item: Object, appended: list[Any], appends: Rows, reads: list[_Read]) -> Finding | None:
+    """Look for an operation that returned before one was invoked that must precede it.
+
+    The longest read gives the order, in blocks: the reads of the empty list, the first append, the reads of one
+    element, and so on.
+    """
     longest = reads[-1].names if reads else []
     place_of = {name: place for place, name in enumerate(longest)}
-    places = np.array([place_of.get(name, len(longest)) for name in names], np.int64)
+    places = np.array([place_of.get(name, len(longest)) for name in appended], np.int64)
     positions = np.concatenate([appends, *(read.at for read in reads)])
     read_blocks = [np.full(len(read.at), 2 * len(read.names)) for read in reads]
     block = np.concatenate([2 * places + 1, *read_blocks])  # odd: appends, even: reads
@@ -158,27 +164,27 @@ def _misplaced(item: Object, names: list[Any], appends: Rows, reads: list[_Read]
         return None
 
     first_bad = int(too_early[np.argmin(item.ret[positions[too_early]])])
-    earlier = int(
+    predecessor = int(
         np.flatnonzero((block < block[first_bad]) & (item.invoke[positions] == last_invoke[block[first_bad]]))[0]
     )
     early = int(positions[first_bad])
-    late = int(positions[earlier])
+    late = int(positions[predecessor])
     end, began = item.moments(item.completion(early), item.invocation(late))
     is_never_read = block[first_bad] == 2 * len(longest) + 1
     unseen = f"but {item.process(late)} did not see it in a later read{began}"
 
     is_early_a_read = block[first_bad] % 2 == 0
     if is_early_a_read:
-        missing = show(reads[-1].elements[int(block[earlier]) // 2])
+        missing = show(reads[-1].elements[int(block[predecessor]) // 2])
         summary = f"{item.process(early)} saw {missing}{end}, {unseen}"
         return item.finding("stale read", summary, [early, late])
 
-    is_late_a_read = block[earlier] % 2 == 0
+    is_late_a_read = block[predecessor] % 2 == 0
     if is_late_a_read:
         summary = f"{item.did(early)}{end}, {unseen}" + (", and no other read shows it" if is_never_read else "")
         return item.finding("lost append" if is_never_read else "stale read", summary, [early, late])
 
-    reader = int(next(read for read in reads if len(read.names) > block[earlier] // 2).at[0])
+    reader = int(next(read for read in reads if len(read.names) > block[predecessor] // 2).at[0])
     early_value, late_value = (show(item.invocation(at).value) for at in (early, late))
     summary = f"{item.in_order(early, late)}, but {item.process(reader)} "
     summary += f"read {late_value} without {early_value}" + ("" if is_never_read else " before it")

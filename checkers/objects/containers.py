@@ -87,6 +87,7 @@ class ContainerChecker(ObjectChecker):
             at = _first(item, dequeues[unfounded])
             return findings.never_enqueued(item, self.puts, at, int(source[dequeues == at][0]))
 
+        # If two dequeues took one value, one of them overwrites the other here.
         dequeue_of[taken] = dequeues
         repeated = np.flatnonzero(dequeue_of[taken] != dequeues)
         if len(repeated):
@@ -126,10 +127,11 @@ class ValuesInside:
             unknown: invocations of these removals, in order.
         """
         remaining = np.flatnonzero(self.dequeue < 0)
+        # Take the values in the order in which their enqueues returned. No removal begins before its enqueue.
         remaining = remaining[np.argsort(self.re[remaining])][: len(unknown)]
-        removal = self.id.copy()
-        removal[remaining] = np.maximum(unknown[: len(remaining)], self.ie[remaining])
-        return ValuesInside(self.enqueue, self.dequeue, self.ie, self.re, removal, self.rd)
+        removal_invoke = self.id.copy()
+        removal_invoke[remaining] = np.maximum(unknown[: len(remaining)], self.ie[remaining])
+        return ValuesInside(self.enqueue, self.dequeue, self.ie, self.re, removal_invoke, self.rd)
 
     def __len__(self) -> int:
         return len(self.enqueue)
@@ -147,11 +149,19 @@ def _values(item: Object, enqueue_of: Rows, dequeue_of: Rows) -> ValuesInside:
     enqueue = enqueue_of[inside]
     dequeue = dequeue_of[inside]
     came_out = dequeue >= 0
-    ie = item.invoke[enqueue]
-    re = item.ret[enqueue]
-    id_ = np.where(came_out, np.maximum(item.invoke[dequeue], ie), NEVER_COMPLETES) if len(item.rows) else ie
-    rd = np.where(came_out, item.ret[dequeue], NEVER_COMPLETES) if len(item.rows) else ie
-    return ValuesInside(enqueue, dequeue, ie, np.minimum(re, rd), id_, rd)
+
+    # A value cannot come out before it went in, so each of the two operations narrows the other's interval.
+    enqueue_invoke = item.invoke[enqueue]
+    enqueue_ret = item.ret[enqueue]
+    dequeue_invoke = (
+        np.where(came_out, np.maximum(item.invoke[dequeue], enqueue_invoke), NEVER_COMPLETES)
+        if len(item.rows)
+        else enqueue_invoke
+    )
+    dequeue_ret = np.where(came_out, item.ret[dequeue], NEVER_COMPLETES) if len(item.rows) else enqueue_invoke
+    return ValuesInside(
+        enqueue, dequeue, enqueue_invoke, np.minimum(enqueue_ret, dequeue_ret), dequeue_invoke, dequeue_ret
+    )
 
 
 def _missed(
@@ -193,6 +203,8 @@ def _missed(
     if not len(bad):
         return None
 
+    # The proof has the fewest zones that cover the removal. A value that never came out also needs all such values
+    # before it, because they use up the removals of unknown outcome.
     empty = _first(item, empties[bad])
     chosen = covering(start, end, int(item.invoke[empty]), int(item.ret[empty]))
     taken = chosen[remaining_at[chosen] < 0]
@@ -214,6 +226,7 @@ def covering(start: Rows, end: Rows, begin: int, until: int) -> Rows:
     reached = begin
     place = 0
     while reached < until:
+        # Of the zones that have begun by then, take the one that reaches furthest.
         stop = int(np.searchsorted(start[zones], reached, side="right"))
         place = place + int(np.argmax(end[zones[place:stop]]))
         chain.append(place)

@@ -131,6 +131,7 @@ def stable_latencies_ns(history: History) -> list[int]:
     reads = [op for op in history.operations(["read"]) if op.answer]
     stable = known.keys() & _elements(reads[-1]) if reads else set()
     latencies_ns = []
+    # Go backwards, so that each element gets its latency from the last read that lacked it.
     for read in reversed(reads):
         absent = stable - _elements(read)
         latencies_ns += [max(0, read.begin_ns - known[element].end_ns) for element in absent]
@@ -156,13 +157,13 @@ def _first_known(history: History) -> dict[Any, Operation]:
     return known
 
 
-def _require(history: History, name: str, fs: Sequence[str], kind: Any, in_words: str) -> None:
-    """Check that the history has one object, and that some of its operations have values of a type."""
+def _require(history: History, name: str, fs: Sequence[str], value_type: Any, type_name: str) -> None:
+    """Check that the history has one key, and that the operations named `fs` have values of `value_type`."""
     require_known(history, name, (*ADDS, *_READS))
     for op in history.operations():
         event = op.invocation if op.invocation.f in ADDS else op.answer
-        if event and event.f in fs and not isinstance(event.value, kind):
-            raise history.malformed(event, f"{show(event.value)} is not {in_words}")
+        if event and event.f in fs and not isinstance(event.value, value_type):
+            raise history.malformed(event, f"{show(event.value)} is not {type_name}")
         if op.invocation.key != history.columns.keys[0]:
             raise history.malformed(
                 op.invocation, f"this event uses a second key, but only a single {name} can be checked"

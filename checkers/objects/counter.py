@@ -209,6 +209,8 @@ def _beyond(item: Object, counted: _Counted, proof: Sequence[int], *, smallest: 
         f"{item.did(read)}{item.period(read)}, but the additions that had finished before it, with any of "
         f"those that were open during it, make {bound}" + ("" if smallest else f" ({NOT_SMALLEST})")
     )
+
+    # A failed addition may explain the read if it took effect after all, and if it has the right sign.
     failed = failed_calls(item.history, "add", item.key, range(int(end[0])))
     with_amount = (call for call in failed if isinstance(call.invocation.value, int | float))
     fitting = (call for call in with_amount if (call.invocation.value > 0) == (value > high))
@@ -236,17 +238,19 @@ def _smaller(item: Object, counted: _Counted, proof: Sequence[int], budget: Sear
     witness = part_of(MODELS["counter"], ops, np.searchsorted(kept, proof).tolist(), budget)
     needed = kept[witness.at].tolist()
     if len(needed) < len(proof):
-        others = [
+        omitted_adds = [
             add for add in counted.adds.tolist() if add not in needed and item.invoke[add] < item.ret[needed].max()
         ]
-        return item.finding(KIND, _contradiction(item, needed), needed, others if len(others) <= _FEW else [])
+        return item.finding(
+            KIND, _contradiction(item, needed), needed, omitted_adds if len(omitted_adds) <= _FEW else []
+        )
     return _beyond(item, counted, proof, smallest=witness.smallest)
 
 
 def _no_multiple(item: Object, counted: _Counted, step: int) -> Finding | None:
     """Look for a read of a value that no number of equal additions makes."""
-    counts, rest = np.divmod(counted.sums, step)
-    bad = np.flatnonzero((rest != 0) | (counts < 0))
+    counts, remainders = np.divmod(counted.sums, step)
+    bad = np.flatnonzero((remainders != 0) | (counts < 0))
     if not len(bad):
         return None
     read = int(counted.reads[bad[np.argmin(item.ret[counted.reads[bad]])]])
@@ -270,12 +274,13 @@ def _equal_steps(item: Object, counted: _Counted, step: int, budget: Callable[[]
     target = target[kept]
     invoke = item.invoke[kept]
     ret = item.ret[kept]
-    stuck = _stuck(target, invoke, ret)
-    if stuck < 0:
+    unexplained_read = _stuck(target, invoke, ret)
+    if unexplained_read < 0:
         return None
 
+    # Shrink the proof. An addition that is left out gets an unknown outcome, and a read that is left out is dropped.
     spent = budget().spent
-    begun_count = int(np.searchsorted(invoke, ret[stuck]))
+    begun_count = int(np.searchsorted(invoke, ret[unexplained_read]))
     target = target[:begun_count]
     invoke = invoke[:begun_count]
     known_ret = ret[:begun_count]
@@ -290,11 +295,11 @@ def _equal_steps(item: Object, counted: _Counted, step: int, budget: Callable[[]
         """Additions that returned before any read of the proof was invoked are interchangeable: their order is free."""
         at = np.array(proof, np.int64)
         added = target[at] == _ADDITION
-        alike = added & (known_ret[at] < invoke[at[~added]].min(initial=NEVER_COMPLETES))
-        rest = [*at[added & ~alike].tolist(), *at[~added].tolist()]  # additions are left out first
-        return [at[alike].tolist()], rest
+        interchangeable = added & (known_ret[at] < invoke[at[~added]].min(initial=NEVER_COMPLETES))
+        ungrouped = [*at[added & ~interchangeable].tolist(), *at[~added].tolist()]  # additions are left out first
+        return [at[interchangeable].tolist()], ungrouped
 
-    returned = np.flatnonzero(known_ret <= ret[stuck]).tolist()
+    returned = np.flatnonzero(known_ret <= ret[unexplained_read]).tolist()
     proof = kept[smallest(returned, split, proves, spent)].tolist()
     summary = _contradiction(item, proof)
     return item.finding(KIND, f"{summary} ({NOT_SMALLEST})" if spent() else summary, proof)

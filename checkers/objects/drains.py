@@ -52,5 +52,6 @@ def _removals(drain: Operation, takes: str, removals_max: int) -> tuple[int, lis
         return 0, []
     if not isinstance(end.value, list | tuple):
         raise unreadable(end, "a list of values")
+    # The final None is the removal that found the queue empty.
     ends = [replace(end, f=takes, value=value) for value in (*end.value, None)]
     return len(ends), ends

@@ -70,6 +70,7 @@ class FifoQueue(ContainerChecker):
         removed = values.only(values.dequeue >= 0)
         remaining = values.only(values.dequeue < 0)
         remaining = remaining.only(np.argsort(remaining.re))
+        # The nth value that never came out is certainly inside until the nth dequeue of unknown outcome begins.
         zone_end = np.full(len(remaining), NEVER_COMPLETES)
         matched = min(len(remaining), len(unknown))
         zone_end[:matched] = unknown[:matched]
@@ -103,35 +104,39 @@ class UnorderedQueue(ContainerChecker):
         return None
 
 
-def _overtaken(item: Object, out: ValuesInside, unknown: Rows) -> Finding | None:
-    """Look for two values that violate the order (point 1 of FifoQueue)."""
-    by_enqueue = np.argsort(out.re)
-    enqueue_ends = out.re[by_enqueue]
-    latest_dequeue = np.maximum.accumulate(out.id[by_enqueue])
-    before = np.searchsorted(enqueue_ends, out.ie)  # how many values were certainly enqueued before each enqueue began
+def _overtaken(item: Object, removed: ValuesInside, unknown: Rows) -> Finding | None:
+    """Look for a value that came out before one that was certainly enqueued earlier (point 1 of FifoQueue)."""
+    by_enqueue = np.argsort(removed.re)
+    enqueue_ends = removed.re[by_enqueue]
+    latest_dequeue = np.maximum.accumulate(removed.id[by_enqueue])
+    before = np.searchsorted(
+        enqueue_ends, removed.ie
+    )  # how many values were certainly enqueued before each enqueue began
     wrong = before > 0
-    wrong[wrong] = latest_dequeue[before[wrong] - 1] > out.rd[wrong]
+    wrong[wrong] = latest_dequeue[before[wrong] - 1] > removed.rd[wrong]
     if not np.any(wrong):
         return None
 
-    second = int(np.flatnonzero(wrong)[np.argmin(out.rd[wrong])])
-    ahead = by_enqueue[: before[second]]
-    first = int(ahead[np.argmax(out.id[ahead])])
-    enqueues, dequeues = ([int(column[at]) for at in (first, second)] for column in (out.enqueue, out.dequeue))
+    overtaker = int(np.flatnonzero(wrong)[np.argmin(removed.rd[wrong])])
+    ahead = by_enqueue[: before[overtaker]]
+    overtaken = int(ahead[np.argmax(removed.id[ahead])])
+    enqueues, dequeues = (
+        [int(column[at]) for at in (overtaken, overtaker)] for column in (removed.enqueue, removed.dequeue)
+    )
     return findings.overtaken(item, enqueues, dequeues, unknown)
 
 
-def _lost(item: Object, out: ValuesInside, remaining: ValuesInside, zone_end: Rows) -> Finding | None:
+def _lost(item: Object, removed: ValuesInside, remaining: ValuesInside, inside_until: Rows) -> Finding | None:
     """Look for values that no dequeue can have taken before a later one came out (point 3 of FifoQueue)."""
     # A value must be out before the first dequeue returns a value that was enqueued after it.
-    by_begin = np.argsort(out.ie)
-    deadline = np.append(np.minimum.accumulate(out.rd[by_begin][::-1])[::-1], NEVER_COMPLETES)
-    first_behind = np.searchsorted(out.ie[by_begin], remaining.re)
-    overdue = np.flatnonzero((zone_end > deadline[first_behind]) & (deadline[first_behind] < NEVER_COMPLETES))
+    by_begin = np.argsort(removed.ie)
+    deadline = np.append(np.minimum.accumulate(removed.rd[by_begin][::-1])[::-1], NEVER_COMPLETES)
+    first_behind = np.searchsorted(removed.ie[by_begin], remaining.re)
+    overdue = np.flatnonzero((inside_until > deadline[first_behind]) & (deadline[first_behind] < NEVER_COMPLETES))
     if not len(overdue):
         return None
 
     behind = by_begin[first_behind[overdue[0]] :]
-    overtaker = int(behind[np.argmin(out.rd[behind])])
+    overtaker = int(behind[np.argmin(removed.rd[behind])])
     values = remaining.enqueue[: int(overdue[0]) + 1].tolist()
-    return findings.lost(item, values, int(out.enqueue[overtaker]), int(out.dequeue[overtaker]))
+    return findings.lost(item, values, int(removed.enqueue[overtaker]), int(removed.dequeue[overtaker]))

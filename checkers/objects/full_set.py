@@ -57,10 +57,12 @@ class FullSet(ObjectChecker):
 
         if not first_reads:
             raise NotEligible(_UNREAD)
-        last = int(item.of("read", certain=True)[-1])
-        final = item.completion(last).value or ()
-        finding = _lost(item, last, "element vanished", first_reads) or _lost(item, last, "lost element", _adds(item))
-        if not finding and not final:
+        last_read = int(item.of("read", certain=True)[-1])
+        final_elements = item.completion(last_read).value or ()
+        finding = _lost(item, last_read, "element vanished", first_reads) or _lost(
+            item, last_read, "lost element", _adds(item)
+        )
+        if not finding and not final_elements:
             raise NotEligible("the last read is empty, and no add had succeeded before it began")
         return finding
 
@@ -96,15 +98,17 @@ class FinalSet(ObjectChecker):
             NotEligible: there was no read after the adds.
         """
         reads = [(value, int(places[-1])) for value, places in item.reads()]
-        final, last = max(reads, key=lambda read: int(item.ret[read[1]]), default=((), -1))
-        if last < 0 or item.completion(last).value is None:
-            raise NotEligible(_UNREAD if last < 0 else "the last read returned nil")
+        final_elements, last_read = max(reads, key=lambda read: int(item.ret[read[1]]), default=((), -1))
+        if last_read < 0 or item.completion(last_read).value is None:
+            raise NotEligible(_UNREAD if last_read < 0 else "the last read returned nil")
         adds = _adds(item)
-        shown = {*map(name_of, final)}
-        finding = _never_added(item, last, final, item.tried("add")) or _lost(item, last, "lost element", adds)
-        if not finding and (late := [element for (element,), _ in adds if name_of(element) not in shown]):
+        shown = {*map(name_of, final_elements)}
+        finding = _never_added(item, last_read, final_elements, item.tried("add")) or _lost(
+            item, last_read, "lost element", adds
+        )
+        if not finding and (added_too_late := [element for (element,), _ in adds if name_of(element) not in shown]):
             raise NotEligible(
-                f"the last read began before the add of {show(late[0])} completed, "
+                f"the last read began before the add of {show(added_too_late[0])} completed, "
                 "so the element may be missing without being lost"
             )
         return finding
@@ -117,11 +121,13 @@ _Known = Sequence[tuple[Sequence[Any], int]]
 
 
 def _adds(item: Object) -> _Known:
+    """Return ([element], position) for each add that succeeded."""
     adds = item.of("add", certain=True)
     return [([element], at) for element, at in zip(item.values(item.asked[adds]), adds.tolist(), strict=True)]
 
 
 def _never_added(item: Object, at: int, shown: Sequence[Any], added: set[Any]) -> Finding | None:
+    """Return a finding if the read at position `at` shows an element that is not in `added`."""
     if added.issuperset(map(name_of, shown)):
         return None
     element = show(next(element for element in shown if name_of(element) not in added))

@@ -188,6 +188,7 @@ def _disagreement(case: _Case) -> Finding | None:
         large_at = int(large.at[0])
         only_large = large.elements - small.elements
         invoke = case.item.invoke
+        # Each is (position of a read, elements that only this read shows).
         early, late = sorted(((small_at, only_small), (large_at, only_large)), key=lambda read: int(invoke[read[0]]))
         if case.item.ret[early[0]] < invoke[late[0]]:
             return _vanished(case, early[0], late[0], min(early[1]))
@@ -214,12 +215,16 @@ def _missing(case: _Case, element: int, reader: int) -> str:
     shows = [read.at for read in case.reads if element in read.elements]
     if not shows:
         return "lost element"
-    is_later = np.any(case.item.ret[np.concatenate(shows)] > case.item.ret[reader])
-    return "stale read" if is_later else "element vanished"
+    is_shown_later = np.any(case.item.ret[np.concatenate(shows)] > case.item.ret[reader])
+    return "stale read" if is_shown_later else "element vanished"
 
 
 def _misplaced(case: _Case) -> Finding | None:
-    """Look for an operation that returned before one of an earlier block was invoked."""
+    """Look for an operation that returned before one was invoked that must precede it.
+
+    The sets that were read give the order, in blocks: the adds of the smallest set, its reads, the further adds of the
+    next set, and so on.
+    """
     item = case.item
     reads = case.reads
     adds = case.adds
@@ -244,24 +249,24 @@ def _misplaced(case: _Case) -> Finding | None:
         return None
 
     first_bad = int(too_early[np.argmin(item.ret[positions[too_early]])])
-    earlier = int(np.flatnonzero((block < block[first_bad]) & (invokes == last_invoke[block[first_bad]]))[0])
+    predecessor = int(np.flatnonzero((block < block[first_bad]) & (invokes == last_invoke[block[first_bad]]))[0])
     early = int(positions[first_bad])
-    late = int(positions[earlier])
+    late = int(positions[predecessor])
     is_early_a_read = block[first_bad] % 2 == 1
     if is_early_a_read:
-        missing = reads[block[first_bad] // 2].elements - reads[block[earlier] // 2].elements
+        missing = reads[block[first_bad] // 2].elements - reads[block[predecessor] // 2].elements
         return _vanished(case, early, late, min(missing))
 
     end, began = item.moments(case.ended(early), case.began(late))
-    is_late_a_read = block[earlier] % 2 == 1
+    is_late_a_read = block[predecessor] % 2 == 1
     if is_late_a_read:
         summary = f"{item.did(early)}{end}, but {item.process(late)} did not see it in a later read{began}"
         kind = _missing(case, int(added[first_bad]), late)
         return item.finding(kind, summary, [early, late])
 
-    read_at = int(reads[block[earlier] // 2].at[0])
+    read_at = int(reads[block[predecessor] // 2].at[0])
     element = case.elements.show(int(added[first_bad]))
-    other = case.elements.show(int(added[earlier]))
+    other = case.elements.show(int(added[predecessor]))
     summary = f"{item.did(early)}{end} before the first add of {other}{began}, but "
     summary += f"{item.process(read_at)} read {other} without {element}"
     return item.finding(_missing(case, int(added[first_bad]), read_at), summary, [early, read_at], [late])

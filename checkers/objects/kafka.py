@@ -106,12 +106,12 @@ def _take(op: Operation, logs: Mapping[str, _Log], positions: dict[str, int]) ->
     answer = op.answer
     if asked.f not in _FS:
         return
-    if asked.f == "send" and asked.key is not None:
+    if asked.f == "send" and asked.key is not None:  # a send in kingslayer's form
         logs[asked.key].add_send(op, asked.value, answer.value["offset"] if answer else None)
-    elif answer and isinstance(answer.value, dict):
+    elif answer and isinstance(answer.value, dict):  # a poll in kingslayer's form
         for key, pairs in answer.value["msgs"].items():
             logs[key].add_poll(op, answer.value["from"].get(key, 0), pairs)
-    elif answer or asked.f != "poll":
+    elif answer or asked.f != "poll":  # a list of parts, as Jepsen and Maelstrom write it
         for f, *arguments in (answer or asked).value:
             if f.lstrip(":") == "send":
                 key, sent = arguments
@@ -123,7 +123,8 @@ def _take(op: Operation, logs: Mapping[str, _Log], positions: dict[str, int]) ->
                 for key, pairs in as_dict(arguments[0]).items():  # type: ignore[union-attr]
                     logs[key].add_poll(op, positions.get(key), pairs)
                     if pairs:
-                        positions[key] = pairs[-1][0] + 1
+                        last_offset = pairs[-1][0]
+                        positions[key] = last_offset + 1
 
 
 class _Entry(NamedTuple):
@@ -149,6 +150,7 @@ class _Log:
         self._polls: list[tuple[int, list[_Entry]]] = []
 
     def add_send(self, op: Operation, message: Any, offset: int | None) -> None:
+        """Record a send; `offset` is None if the answer gave none. A failed send never replaces an earlier one."""
         if op.outcome != "fail" or freeze(message) not in self._sends:
             self._sends[freeze(message)] = op
         self._times_sent[freeze(message)] += op.outcome != "fail"
@@ -156,6 +158,7 @@ class _Log:
             self.confirmed.append(_Entry(index(offset), message, op, "stored"))
 
     def add_poll(self, op: Operation, start: int | None, pairs: list[Any]) -> None:
+        """Record the pairs (offset, message) that a poll returned. `start` is None if its position is unknown."""
         if pairs:
             self._polls.append((start or 0, [_Entry(index(at), message, op, "polled") for at, message in pairs]))
             self.polled.update(offset for offset, _ in pairs)

@@ -49,12 +49,13 @@ class Mutex(ObjectChecker):
         """Return the first anomaly of a mutex, or None."""
         kind = np.zeros(len(item.rows), np.int8)
         kind[item.of("release")] = 1
-        stuck = _stuck(kind, item.invoke, item.ret)
-        if stuck < 0:
+        unexplained = _stuck(kind, item.invoke, item.ret)
+        if unexplained < 0:
             return None
 
+        # Shrink the proof. An operation that is left out gets an unknown outcome.
         spent = budget().spent
-        end = item.ret[stuck]
+        end = item.ret[unexplained]
         begun_count = int(np.searchsorted(item.invoke, end))
         kind = kind[:begun_count]
         invoke = item.invoke[:begun_count]
@@ -67,11 +68,11 @@ class Mutex(ObjectChecker):
             return _stuck(kind, invoke, ret) >= 0
 
         certain = np.flatnonzero(known_ret <= end)
-        history = _Turns(kind, invoke, known_ret)
+        operations = _Turns(kind, invoke, known_ret)
         latest_first = certain[np.argsort(-known_ret[certain])].tolist()
-        proof = narrow(latest_first, history.kinds, proves, spent)
-        proof = smallest(proof, history.split, proves, spent)
-        return _finding(item, kind, stuck, proof, smallest=not spent())
+        proof = narrow(latest_first, operations.kinds, proves, spent)
+        proof = smallest(proof, operations.split, proves, spent)
+        return _finding(item, kind, unexplained, proof, smallest=not spent())
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,6 +144,7 @@ def _finding(item: Object, kind: Kinds, stuck: int, proof: Sequence[int], *, sma
     elif not others:
         why = "but no acquire can have happened before"
     elif len(proof) > (begun := _begun(item, kind, stuck)) + is_acquire:
+        # The mutex starts free, so there may be one acquire more than releases.
         did, needed = ("acquires", "release") if is_acquire else ("releases", "acquire")
         needed += "" if begun == 1 else "s"
         why = f"but with it {len(proof)} {did} had succeeded, and only {begun} {needed} can have happened"

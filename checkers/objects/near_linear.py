@@ -108,6 +108,7 @@ class Object:
         at = self.of("read", certain=True)
         order = at[np.lexsort((self.ret[at], self.answered[at]))]
         ids, starts = np.unique(self.answered[order], return_index=True)
+        # Without any read, np.split still returns one empty part, so the lengths differ then.
         for value, positions in zip(self.values(ids), np.split(order, starts[1:]), strict=bool(len(ids))):
             if value is not None and not isinstance(value, list | tuple):
                 raise unreadable(self.completion(int(positions[0])), "a list of all elements")
@@ -160,6 +161,7 @@ class Object:
         at = np.array(proof, np.int64)
         named_rows = self.invoke[np.array(named, np.int64)]
 
+        # Name a failed write whose value was seen, and the first of `failed`, if they would explain the anomaly.
         write = failed_write(self.history, int(self.rows[at[0]])) if len(proof) == 1 else None
         for suspects, why in (([write] if write else [], either_is_wrong), (islice(failed, _BLAMED_MAX), perhaps_done)):
             for blamed in suspects:
@@ -173,6 +175,7 @@ class Object:
         return Finding(kind, summary, [self.history.events[row] for row in rows.tolist()], self.key, wrong=wrong)
 
     def _would_explain(self, model: Model, failed: Operation, end: int) -> bool:
+        """Return whether the object is linearizable up to the event row `end` if a failed operation took effect."""
         budget = SearchBudget(time.monotonic, time.monotonic() + _BLAME_TIME_S, _WITNESS_CONFIGURATIONS)
         return would_explain(self.history, model, failed, end, budget)
 

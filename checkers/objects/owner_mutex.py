@@ -123,7 +123,7 @@ def _holds(item: Object) -> _Holds:
 def _tokens(item: Object, holds: _Holds) -> list[int]:
     """Return the token of each hold."""
     tokens = item.values(item.answered[holds.acquire])
-    if not {int}.issuperset(map(type, tokens)):
+    if not {int}.issuperset(map(type, tokens)):  # let `token_of` raise the error
         return [token_of(item.completion(at)) for at in holds.acquire.tolist()]
     return tokens
 
@@ -146,7 +146,8 @@ def _first_anomaly(item: Object, holds: _Holds, tokens: Sequence[int] | None) ->
             return _went_back(item, holds, tokens, not_smaller[-1] if not_smaller else bad_token_at - 1, bad_token_at)
     if overlap_at == len(begin):
         return None
-    return _double_grant(item, holds, tokens, int(np.argmax(holds.end[:overlap_at])), overlap_at)
+    holder_at = int(np.argmax(holds.end[:overlap_at]))
+    return _double_grant(item, holds, tokens, holder_at, overlap_at)
 
 
 def _earlier_releases(item: Object, at: int) -> Rows:
@@ -175,26 +176,32 @@ def _proof(item: Object, holds: _Holds, tokens: Sequence[int] | None, first: int
         other began. They are not needed if the tokens or the times forbid that order anyway.
     """
     first_acquire = int(holds.acquire[first])
-    other = int(holds.acquire[second])
+    second_acquire = int(holds.acquire[second])
     releases = []
     if tokens is None or tokens[first] < tokens[second]:
         releases.append(_earlier_releases(item, first_acquire))
-    if item.invoke[other] < item.ret[first_acquire] and (tokens is None or tokens[second] < tokens[first]):
-        releases.append(_earlier_releases(item, other))
-    return sorted({first_acquire, other, *(int(at) for part in releases for at in part)})
+    if item.invoke[second_acquire] < item.ret[first_acquire] and (tokens is None or tokens[second] < tokens[first]):
+        releases.append(_earlier_releases(item, second_acquire))
+    return sorted({first_acquire, second_acquire, *(int(at) for part in releases for at in part)})
 
 
 def _double_grant(item: Object, holds: _Holds, tokens: Sequence[int] | None, holder: int, second: int) -> Finding:
-    first_acquire, other = (int(holds.acquire[at]) for at in (holder, second))
-    before, end = item.moments(item.completion(first_acquire), item.completion(other))
+    """Return the anomaly that the hold number `second` began during the hold number `holder`."""
+    first_acquire, second_acquire = (int(holds.acquire[at]) for at in (holder, second))
+    before, end = item.moments(item.completion(first_acquire), item.completion(second_acquire))
     owner = item.invocation(first_acquire).process
-    failed = [*failed_calls(item.history, "release", item.key, range(item.ret[first_acquire], item.ret[other]), owner)]
-    summary = f"{item.did(other)}{end}, but {item.did(first_acquire)} earlier{before} and had not "
+    failed = [
+        *failed_calls(
+            item.history, "release", item.key, range(item.ret[first_acquire], item.ret[second_acquire]), owner
+        )
+    ]
+    summary = f"{item.did(second_acquire)}{end}, but {item.did(first_acquire)} earlier{before} and had not "
     summary += "released it" if failed else "asked to release it"
     return item.finding("double grant", summary, _proof(item, holds, tokens, holder, second), failed=failed)
 
 
 def _released_unheld(item: Object, release: int) -> Finding:
+    """Return the anomaly of a release by a process that did not hold the mutex."""
     (end,) = item.moments(item.completion(release))
     earlier = _earlier_releases(item, release)
     why = "had not acquired it" + (" since its last release" if len(earlier) else "")
@@ -212,7 +219,8 @@ def _back(tokens: Sequence[int]) -> int:
 
 
 def _went_back(item: Object, holds: _Holds, tokens: Sequence[int], first: int, second: int) -> Finding:
-    first_acquire, other = (int(holds.acquire[at]) for at in (first, second))
-    before, end = item.moments(item.completion(first_acquire), item.completion(other))
-    summary = f"{item.did(other)}{end}, but {item.did(first_acquire)} earlier{before}, and tokens must grow"
+    """Return the anomaly that the hold number `second` got no greater token than the earlier hold `first`."""
+    first_acquire, second_acquire = (int(holds.acquire[at]) for at in (first, second))
+    before, end = item.moments(item.completion(first_acquire), item.completion(second_acquire))
+    summary = f"{item.did(second_acquire)}{end}, but {item.did(first_acquire)} earlier{before}, and tokens must grow"
     return item.finding("tokens went back", summary, _proof(item, holds, tokens, first, second))

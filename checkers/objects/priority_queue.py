@@ -52,20 +52,24 @@ class PriorityQueue(ContainerChecker):
         Raises:
             NotEligible: dequeues of unknown outcome might explain it.
         """
-        gaps = len(item.history.events)
+        event_count = len(item.history.events)
         ranked = sorted(range(len(values)), key=lambda at: priority(item.invocation(int(values.enqueue[at]))))
         values = values.only(np.array(ranked, np.int64))
-        stuck = _stuck(values, gaps)
-        if stuck < 0 or (len(unknown) and _stuck(values.matched(unknown), gaps) < 0):
+        blocked_value = _stuck(values, event_count)
+        if blocked_value < 0 or (len(unknown) and _stuck(values.matched(unknown), event_count) < 0):
             return None
         if len(unknown) and np.any(values.dequeue < 0):
             raise NotEligible(
                 "some values were never seen in a dequeue, but dequeues of unknown outcome may have removed them"
             )
-        smaller = values.only(np.arange(stuck))
-        inside = smaller.only(covering(smaller.re, smaller.id, int(values.id[stuck]), int(values.rd[stuck])))
+
+        # The proof has the fewest smaller values that together were inside during the whole dequeue.
+        smaller = values.only(np.arange(blocked_value))
+        inside = smaller.only(
+            covering(smaller.re, smaller.id, int(values.id[blocked_value]), int(values.rd[blocked_value]))
+        )
         proof = [*inside.enqueue.tolist(), *inside.dequeue[inside.dequeue >= 0].tolist()]
-        proof += [int(values.enqueue[stuck]), int(values.dequeue[stuck])]
+        proof += [int(values.enqueue[blocked_value]), int(values.dequeue[blocked_value])]
         return findings.disordered(item, self.general, self.takes, proof, budget())
 
 
@@ -76,12 +80,12 @@ def _stuck(values: ValuesInside, gaps: int) -> int:
         values: the values that were certainly inside, the least first.
         gaps: the number of events of the history. A gap lies behind each of them.
     """
-    out = values.id != NEVER_COMPLETES
-    found = containers.climb(
-        np.where(out, values.id, -1),
-        np.where(out, np.minimum(values.rd, gaps), -1),
+    is_removed = values.id != NEVER_COMPLETES
+    code = containers.climb(
+        np.where(is_removed, values.id, -1),
+        np.where(is_removed, np.minimum(values.rd, gaps), -1),
         np.minimum(values.re, gaps),
         np.minimum(values.id, gaps),
         np.arange(gaps + 2),
     )
-    return int(found) - containers.STUCK if found != containers.FITS else -1
+    return int(code) - containers.STUCK if code != containers.FITS else -1

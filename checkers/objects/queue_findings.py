@@ -97,6 +97,7 @@ def lost(queue: Object, enqueues: Sequence[int], enqueue: int, dequeue: int) -> 
         listed += f" and {len(enqueues) - _MAX_LISTED} more"
     initial = any(queue.invocation(at).process == INITIAL for at in enqueues)
     where = "there" if initial else f"enqueued{finished}"
+    # `enqueues` has one value more than the dequeues of unknown outcome can have taken.
     takers = len(enqueues) - 1
     who = "no dequeue" if not takers else f"only {takers} {'dequeue' if takers == 1 else 'dequeues'} of unknown outcome"
     summary = (
@@ -147,6 +148,7 @@ def needed(queue: Object, model: Model, proof: Sequence[int], budget: SearchBudg
     value = np.where(queue.ret != NEVER_COMPLETES, queue.answered, ABSENT)
     enqueues = np.concatenate([queue.of("enqueue"), queue.of("push")])
     value[enqueues] = queue.asked[enqueues]
+    # Keep the operations on the proof's values, and the removals of unknown outcome, which may have taken any value.
     concerned = np.isin(value, value[proof]) & (value != NULL) | (value == ABSENT)
     concerned[proof] = True
     concerned &= queue.invoke < queue.ret[proof].max()

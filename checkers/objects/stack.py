@@ -55,19 +55,19 @@ class Stack(ContainerChecker):
         Raises:
             NotEligible: pops of unknown outcome might explain it.
         """
-        gaps = len(item.history.events)
-        if _fits(values, gaps) or (len(unknown) and _fits(values.matched(unknown), gaps)):
+        event_count = len(item.history.events)
+        if _fits(values, event_count) or (len(unknown) and _fits(values.matched(unknown), event_count)):
             return None
         if len(unknown) and np.any(values.dequeue < 0):
             raise NotEligible("some values were never seen in a pop, but pops of unknown outcome may have removed them")
         shrink_budget = budget()
 
         def proves(part: Sequence[int]) -> bool:
-            return not _fits(values.only(np.array(part, np.int64)), gaps)
+            return not _fits(values.only(np.array(part, np.int64)), event_count)
 
         latest_first = np.argsort(-np.minimum(values.rd, values.re)).tolist()
-        core = values.only(np.array(shrink(latest_first, proves, shrink_budget.spent), np.int64))
-        proof = [*core.enqueue.tolist(), *core.dequeue[core.dequeue >= 0].tolist()]
+        needed_values = values.only(np.array(shrink(latest_first, proves, shrink_budget.spent), np.int64))
+        proof = [*needed_values.enqueue.tolist(), *needed_values.dequeue[needed_values.dequeue >= 0].tolist()]
         return findings.disordered(item, self.general, self.takes, proof, budget())
 
 
@@ -83,15 +83,17 @@ def _fits(values: ValuesInside, gaps: int) -> bool:
     end = np.concatenate([values.re, values.rd[is_popped]])
     owner = np.concatenate([np.arange(len(values)), np.flatnonzero(is_popped)])
     order = np.argsort(start, kind="stable")
+    # The kernel needs zeroed binary trees, whose numbers of leaves are powers of two.
     gap_leaves = 1 << int(gaps + 1).bit_length()
     operation_leaves = 1 << int(max(len(start), 1) - 1).bit_length()
     code = containers.peel(
         start[order],
         np.minimum(end[order], gaps),
         owner[order],
+        # A value is certainly inside from the return of its push to the invocation of its pop.
         np.minimum(values.re, gaps),
         np.minimum(values.id, gaps),
-        1 + is_popped.astype(np.int64),
+        1 + is_popped.astype(np.int64),  # the number of operations of each value
         np.zeros(2 * gap_leaves, np.int64),
         np.zeros(2 * gap_leaves, np.int64),
         np.zeros(2 * operation_leaves, np.int64),

@@ -76,6 +76,7 @@ class TotalQueue(ObjectChecker):
                 f"{value} was never dequeued, but may still be in the queue, "
                 "which no client found empty afterwards; end the history with a drain"
             )
+        # A dequeue of unknown outcome may have taken one value, and such a drain may have taken all.
         if len(lost) <= len(item.of("dequeue", certain=False)) or np.any(item.ret[item.of(DRAIN)] == NEVER_COMPLETES):
             if self._excuses_unknown_dequeues and not np.any(item.ret[item.of(DRAIN)] == NEVER_COMPLETES):
                 return None
@@ -106,7 +107,7 @@ class AtMostOnceQueue(TotalQueue):
     _excuses_unknown_dequeues = True
 
     def decide(self, item: Object, budget: Callable[[], SearchBudget]) -> Finding | None:
-        """See TotalQueue."""
+        """Return a value that came out twice, or else what TotalQueue finds."""
         first: dict[Any, int] = {}
         for value, at in _removed(item):
             if (before := first.get(name_of(value))) is not None:

@@ -79,16 +79,17 @@ def _given_twice(item: Object, at: Rows) -> Finding | None:
     repeated = order[1:][ids[order[1:]] == ids[order[:-1]]]
     if not len(repeated):
         return None
-    second = int(repeated.min())
-    first = int(at[np.flatnonzero(ids == ids[second])[0]])
-    other = int(at[second])
-    times = item.moments(item.completion(first), item.completion(other))
-    summary = f"{item.did(first)}{times[0]}, and {item.process(other)} got it again{times[1]}"
-    return item.finding("id given twice", summary, [first, other])
+    first_repeat = int(repeated.min())
+    first = int(at[np.flatnonzero(ids == ids[first_repeat])[0]])
+    second = int(at[first_repeat])
+    times = item.moments(item.completion(first), item.completion(second))
+    summary = f"{item.did(first)}{times[0]}, and {item.process(second)} got it again{times[1]}"
+    return item.finding("id given twice", summary, [first, second])
 
 
 def _went_back(item: Object, at: Rows) -> Finding | None:
     """Find an id that was returned before a smaller one was requested."""
+    # Sort by id, so that `last_invoke` has the latest request for each id or a smaller one.
     at = at[np.argsort(_ranks(item, at))]
     last_invoke = np.maximum.accumulate(item.invoke[at])
     bad = np.flatnonzero(item.ret[at] < last_invoke)
