@@ -231,12 +231,13 @@ def leaders_at_once(reading: ElectionReading) -> Iterator[Finding]:
 
 
 def unseen_leaders(reading: ElectionReading) -> Iterator[Finding]:
-    """Find the answers of `leader` that name another one, or none, although one client certainly led all the while."""
+    """Find the answers of `leader` that name another leader or none, although one client certainly led throughout."""
     reigns = reading.led
-    begins = [hold.since_ns for hold in reigns]
+    begins_ns = [hold.since_ns for hold in reigns]
     for leader_read in reading.leader_reads:
+        # Find the reign that contains the whole read.
         # Events of the same time may have happened in either order.
-        begun_count = bisect_left(begins, leader_read.begin_ns)
+        begun_count = bisect_left(begins_ns, leader_read.begin_ns)
         if not begun_count or leader_read.end_ns >= reigns[begun_count - 1].until_ns:
             continue
         reign = reigns[begun_count - 1]
@@ -260,7 +261,8 @@ def unseen_leaders(reading: ElectionReading) -> Iterator[Finding]:
 def _may_have_lapsed(hold: LeaseHold, leader_read: Operation) -> bool:
     """Return whether a leadership may have expired before a read ended. A later renewal may still revive it."""
     earlier = [renewal for renewal in hold.renewals if renewal.end_ns <= leader_read.begin_ns]
-    return hold.exists_until_ns(earlier[-1]) <= leader_read.end_ns
+    last_renewal = earlier[-1]
+    return hold.exists_until_ns(last_renewal) <= leader_read.end_ns
 
 
 def _led(hold: LeaseHold, *others_ns: int) -> str:

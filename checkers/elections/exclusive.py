@@ -66,7 +66,8 @@ class ExclusiveLeader:
             HistoryError: an event is not a status.
         """
         answers = statuses(history)
-        if len({op.node for op in history.non_client_events if op.f == STATUS}) == 1:
+        node_count = len({op.node for op in history.non_client_events if op.f == STATUS})
+        if node_count == 1:
             return verdict_of(self.name, (), checks=[checks.not_applicable(self.name, "the cluster has one node")])
 
         all_reigns = list(_reigns(answers, lambda earlier, later: later.end_ns - earlier.end_ns <= GAP_NS))
@@ -75,10 +76,10 @@ class ExclusiveLeader:
         if not symptoms:
             symptoms = [*self._undecided_overlaps(history, answers)]
 
-        # If leaders change all the time, no reign is long. But a replaced leader could still have gone on leading.
         # Count the answers that could have shown a second leader: a pass without any would mean nothing.
         compared = _count_during_other_reigns(answers, long_reigns)
         if not compared:
+            # If leaders change all the time, no reign is long. But a replaced leader could still have gone on leading.
             compared = _count_during_other_reigns(self._of_replaced_leaders(answers), all_reigns)
         return judged(self.name, history, symptoms, {"answers_while_another_node_led": compared})
 

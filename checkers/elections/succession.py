@@ -77,13 +77,13 @@ class Succession:
 
             end_ns = fault.heal_ns or 0
             of_survivors = (status for status in answers if status.node in survivors)
-            during = [
+            during_fault = [
                 status for status in of_survivors if fault.inject_ns <= status.end_ns and status.begin_ns <= end_ns
             ]
-            if any(status.role == "leader" for status in during):
+            if any(status.role == "leader" for status in during_fault):
                 successors += 1
-            elif self._has_majority(survivors, [*last_before.values(), *during]):
-                symptoms += self._symptoms(history, fault, leaders[0], survivors, during)
+            elif self._has_majority(survivors, [*last_before.values(), *during_fault]):
+                symptoms += self._symptoms(history, fault, leaders[0], survivors, during_fault)
 
         # Once any failover has worked, one that was merely slow is no reason for doubt.
         symptoms = [symptom for symptom in symptoms if symptom.finding or not successors]
@@ -92,24 +92,25 @@ class Succession:
             return judged(self.name, history, symptoms, {"successors": successors})
         why = "no fault took the leader away from a majority for long enough"
         # With fewer than three nodes, no majority is left without the leader.
-        absent = checks.gap if len(self.nodes) > 2 else checks.not_applicable
-        return verdict_of(self.name, (), checks=[absent(self.name, why)])
+        untested_check = checks.gap if len(self.nodes) > 2 else checks.not_applicable
+        return verdict_of(self.name, (), checks=[untested_check(self.name, why)])
 
-    def _has_majority(self, others: Sequence[str], answers: Sequence[Status]) -> bool:
+    def _has_majority(self, survivors: Sequence[str], answers: Sequence[Status]) -> bool:
         """Return whether these nodes are most of the voters.
 
-        Learners do not vote. One that the fault has hit still counts in the total, which errs against an accusation.
+        Learners do not vote. A learner that the fault has hit still counts in the total, which errs against an
+        accusation.
         """
         learners = {status.node for status in answers if status.role == "learner"}
-        return 2 * len({*others} - learners) > len({*self.nodes} - learners.intersection(others))
+        return 2 * len({*survivors} - learners) > len({*self.nodes} - learners.intersection(survivors))
 
     def _symptoms(
         self,
         history: History,
         fault: FaultWindow,
         leader: Status,
-        others: Sequence[str],
-        during: Sequence[Status],
+        survivors: Sequence[str],
+        statuses_during_fault: Sequence[Status],
     ) -> list[Symptom]:
         """Describe a fault in which nobody took over; nothing if it was too short for that."""
         end_ns = fault.heal_ns or 0
@@ -120,14 +121,16 @@ class Succession:
             return []
 
         begin, end = seconds(begin_ns, end_ns)
-        seen = f"the leader {leader.node} was down, but none of {', '.join(others)} led from {begin} to {end}"
+        seen = f"the leader {leader.node} was down, but none of {', '.join(survivors)} led from {begin} to {end}"
         if lasted_s < outage_bound_s(self.failover_s):
             return [Symptom(seen, doubt="a failover may take longer (raise `failover_s` and --interval)")]
 
-        finding = Finding("no successor", seen, events_of(leader, *during[-1:]))
-        for node in others:
+        finding = Finding("no successor", seen, events_of(leader, *statuses_during_fault[-1:]))
+        for node in survivors:
             answered_ns = (
-                status.end_ns for status in during if status.node == node and begin_ns < status.end_ns < end_ns
+                status.end_ns
+                for status in statuses_during_fault
+                if status.node == node and begin_ns < status.end_ns < end_ns
             )
             if any(later - earlier > SILENCE_NS for earlier, later in pairwise([begin_ns, *answered_ns, end_ns])):
                 return [Symptom(seen, finding, f"{node} did not answer all the time")]
@@ -137,7 +140,10 @@ class Succession:
 
 
 def _short_lived(history: History, answers: Sequence[Status]) -> list[Symptom]:
-    """Describe successors that exit as soon as they lead. `stops_by_design` allows an exit, but not a series."""
+    """Return a symptom if two successors exited unprovoked soon after they took over, and no successor lasted.
+
+    `stops_by_design` allows an exit, but not a series.
+    """
     first_fault_ns = min((fault.inject_ns for fault in history.faults), default=0)
     ends = [(op, history.value(op, EndedEvent)) for op in history.non_client_events if (op.f, op.type) == (ENDED, "ok")]
 
@@ -149,7 +155,8 @@ def _short_lived(history: History, answers: Sequence[Status]) -> list[Symptom]:
     for (node, _), leader_statuses in groupby((status for status in answers if status.role == "leader"), process_of):
         reign = [*leader_statuses]
         begin_ns = reign[0].begin_ns
-        if not first_fault_ns or begin_ns < first_fault_ns:
+        is_before_faults = not first_fault_ns or begin_ns < first_fault_ns
+        if is_before_faults:
             continue
         established_ns = begin_ns + LASTING_S * SECOND_NS
         early_exits = [(op, end) for op, end in ends if op.node == node and begin_ns < end.time_ns < established_ns]

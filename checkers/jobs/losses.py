@@ -56,7 +56,8 @@ class AtLeastOnce:
         if not missing:
             interrupted = sum(run.operation.outcome == "fail" for job_runs in runs.values() for run in job_runs)
             proved = f"Each of {len(acknowledged):,} jobs ran to its end; {interrupted:,} runs were cut short."
-            return judged(self.name, (), {job: runs[job] for job in (op.invocation.key for op in acknowledged)}, proved)
+            acknowledged_runs = {job: runs[job] for job in (op.invocation.key for op in acknowledged)}
+            return judged(self.name, (), acknowledged_runs, proved)
 
         # The workers are idle once each has begun a job after the last fault, and no job makes progress any more.
         ready_ns = _ready_ns(history, runs, self.workers)
@@ -83,13 +84,13 @@ def _end(runs: Sequence[JobRun]) -> Operation | None:
 
 def _busy_until_ns(submission: Operation, runs: Sequence[JobRun]) -> int:
     """Return until when a job made progress. A queue that repeats a job for ever must not prolong the wait."""
-    if end := _end(runs):
-        return end.end_ns
+    if finished := _end(runs):
+        return finished.end_ns
     return max([submission.events[-1].time, *(run.operation.end_ns for run in runs)])
 
 
 def _ready_ns(history: History, runs: Runs, workers: Sequence[str]) -> dict[str, int]:
-    """Return when each worker began its first job after all faults and its own last end; NEVER_COMPLETES for never."""
+    """Return when each worker began its first job after all faults and after its last exit; else NEVER_COMPLETES."""
     healed_ns = max((NEVER_COMPLETES if fault.end_ns is None else fault.end_ns for fault in history.faults), default=0)
     since = dict.fromkeys(workers, healed_ns)
     since |= {op.node: max(op.time, healed_ns) for op in history.non_client_events if op.f == ENDED and op.node}

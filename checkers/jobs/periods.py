@@ -69,7 +69,8 @@ class OncePerPeriod:
             findings = self._repeats(dated)
             proved = f"None of {len(dated):,} periods fired twice."
         else:
-            findings = self._surplus(firings, next(iter(history.operations([SUBMIT])), None))
+            submission = next(iter(history.operations([SUBMIT])), None)
+            findings = self._surplus(firings, submission)
             proved = f"The job fired {len(firings):,} times, and never over {SPARE} times more than there were periods."
         first = min(findings, key=lambda finding: finding.seen_ns, default=None)
         return _judged(self.name, first, firings, proved)
@@ -144,12 +145,14 @@ class EveryPeriod:
         """Yield the findings of one fault-free interval: skipped due times, and then too few firings."""
         wait_ns = self.wait_s * 1e9
         inside = [firing for firing in firings if begin_ns < firing.at_ns <= end_ns]
+        # Unless the interval begins with the first firing, a scheduler may need `wait_s` to take over.
         settled_ns = begin_ns if begin_ns == firings[0].at_ns else begin_ns + wait_ns
         for (due_s, earlier), (next_due_s, later) in pairwise(_by_due(firings)):
             is_calm = (
                 settled_ns <= min(earlier.at_ns, later.at_ns) and max(earlier.at_ns, later.at_ns) <= end_ns - wait_ns
             )
-            if is_calm and next_due_s - due_s > 1.5 * self.period_s:
+            skips_a_period = next_due_s - due_s > 1.5 * self.period_s
+            if is_calm and skips_a_period:
                 why = f"the job that was due at {due_s + self.period_s:.3f} never began, although there was no fault"
                 summary = f"the jobs that were due at {due_s:.3f} and {next_due_s:.3f} ran, but {why}"
                 events = events_of(earlier.operation, later.operation)
@@ -159,6 +162,7 @@ class EveryPeriod:
         times = [begin_ns, *(firing.at_ns for firing in inside), end_ns]
         start = 0  # the position in `times` since which the job has fallen furthest behind
         for end in range(1, len(times)):
+            # Each whole period between the two times must have fired, except for one and those within `wait_s`.
             if (fired := end - start - 1) < (times[end] - times[start] - wait_ns) // period_ns - 1:
                 yield self._behind(firings, times[start], times[end], fired)
                 return
@@ -200,7 +204,7 @@ def _by_due(firings: Sequence[Firing]) -> list[tuple[float, Firing]]:
 
 
 def _calm(history: History, firings: Sequence[Firing]) -> Iterator[tuple[int, int]]:
-    """Yield the times after the first firing in which nothing was wrong, and all firings were recorded."""
+    """Yield the intervals without a fault, a stall or a worker's exit, from the first firing to the end of watching."""
     if not firings:
         return
     events = history.non_client_events

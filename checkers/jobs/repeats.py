@@ -85,12 +85,14 @@ class NeverAtTheSameTime:
 
 def judged(checker: str, found: Sequence[Finding], runs: Mapping[str, Sequence[JobRun]], proved: str) -> Verdict:
     """Return the verdict of some findings. Without any, it is unknown if too few jobs ran to their end."""
-    ended = sum(any(run.operation.answer for run in job_runs) for job_runs in runs.values())
-    if not found and ended < JOBS_MIN:
-        reason = f"only {ended} jobs ran to their end, and a verdict needs {JOBS_MIN}"
+    finished = sum(any(run.operation.answer for run in job_runs) for job_runs in runs.values())
+    if not found and finished < JOBS_MIN:
+        reason = f"only {finished} jobs ran to their end, and a verdict needs {JOBS_MIN}"
         return Verdict(status="unknown", reasons=(reason,), cause=Cause.TOO_FEW_OPERATIONS)
-    cut = sum(run.operation.outcome == "fail" for job_runs in runs.values() for run in job_runs)
-    return verdict_of(checker, found, proved=proved, situations={"finished_jobs": ended, "interrupted_jobs": cut})
+    interrupted = sum(run.operation.outcome == "fail" for job_runs in runs.values() for run in job_runs)
+    return verdict_of(
+        checker, found, proved=proved, situations={"finished_jobs": finished, "interrupted_jobs": interrupted}
+    )
 
 
 class _Running(NamedTuple):
@@ -103,11 +105,12 @@ class _Running(NamedTuple):
 
 def _overlaps(job: str, runs: Sequence[JobRun]) -> Iterator[Finding]:
     """Yield a finding for each run that began while an earlier one certainly ran."""
+    # `until_ns` is exclusive, so add 1 ns to include the last moment at which the job was alive.
     certain = (_Running(run.operation.begin_ns, run.alive_ns + 1, run) for run in runs if run.alive_ns is not None)
     for (since_ns, until_ns, first), (begin_ns, _, second) in conflicts(certain):
-        first_at, other, until = seconds(since_ns, begin_ns, until_ns - 1)
+        first_at, second_at, until = seconds(since_ns, begin_ns, until_ns - 1)
         summary = f"{first.worker} ran the job {job} from {first_at} until {until} at least"
-        summary += f", and {second.worker} began it at {other}"
+        summary += f", and {second.worker} began it at {second_at}"
         held = Held(first.operation.invocation.index, "ran the job", since_ns, until_ns - 1)
         why = f"But when it began, {first.worker} was still running this job."
         events = events_of(first.operation, second.operation)

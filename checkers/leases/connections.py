@@ -31,4 +31,5 @@ class ClientConnections:
     def open_until_ns(self, operation: Operation) -> int:
         """Return until when the connection that carried an operation certainly stayed open."""
         closes = self._closes[operation.who]
-        return min(closes[bisect_left(closes, operation.begin_ns)], self._quiet.until_ns(operation.begin_ns))
+        next_close_ns = closes[bisect_left(closes, operation.begin_ns)]
+        return min(next_close_ns, self._quiet.until_ns(operation.begin_ns))

@@ -176,7 +176,7 @@ class _Reader:
         """
         f = operation.invocation.f
         if answer and _asks_for_more(hold, operation) and not self._history.value(answer, _Held).held:
-            return  # the service may have refused only the longer time
+            return  # this "not held" may only refuse the longer time to live, so it proves no end
         hold.calls.append(operation)
         if f in ("release", RESIGN):
             hold.releases.append(operation)

@@ -202,5 +202,6 @@ def _add_reads(lease: _Lease) -> None:
                 lease.hold.gone.append(read)
             continue
         lease.hold.seen.append(read)
-        if lease.values.get(freeze(value), NEVER_COMPLETES) > read.end_ns:
+        first_attach_ns = lease.values.get(freeze(value), NEVER_COMPLETES)
+        if first_attach_ns > read.end_ns:
             lease.invented.append(read)

@@ -235,15 +235,15 @@ class QuietPeriods:
     def since_ns(self, time_ns: int) -> int:
         """Return when the quiet period around a time began; if the time is in none, when the next one begins."""
         # This is the end of the last disturbance that had begun by then, or the start of the run.
-        before = bisect_right(self._begins, time_ns)
-        return self._ends[before - 1] if before else 0
+        begun_count = bisect_right(self._begins, time_ns)
+        return self._ends[begun_count - 1] if begun_count else 0
 
     def until_ns(self, time_ns: int) -> int:
         """Return when the quiet period around a time ends; the time itself if it is in none."""
         if self.since_ns(time_ns) > time_ns:
             return time_ns
-        after = bisect_right(self._begins, time_ns)
-        return self._begins[after] if after < len(self._begins) else NEVER_COMPLETES
+        next_disturbance = bisect_right(self._begins, time_ns)
+        return self._begins[next_disturbance] if next_disturbance < len(self._begins) else NEVER_COMPLETES
 
 
 def _recovered_ns(history: History, fault: FaultWindow) -> int:
@@ -257,11 +257,12 @@ def _recovered_ns(history: History, fault: FaultWindow) -> int:
     events = history.events
     for index in range(bisect_left(events, fault.end_ns, key=attrgetter("time")), len(events)):
         event = events[index]
-        if type(event.process) is not int or event.type == "invoke" or event.f in _OF_CLIENT_ALONE:
+        says_nothing_of_server = type(event.process) is not int or event.type == "invoke" or event.f in _OF_CLIENT_ALONE
+        if says_nothing_of_server:
             continue
         if event.type == "ok":
             break
-        if event.observed is UNSET:
+        if event.observed is UNSET:  # a failure that reports what it observed is an answer
             recovered_ns = event.time
     return recovered_ns
 
@@ -350,9 +351,9 @@ def _ended_early(hold: LeaseHold) -> _EarlyEnd | None:
     for gone in sorted(hold.gone, key=END):
         if any(release.begin_ns <= gone.end_ns and release is not gone for release in hold.releases):
             return None
-        last = bisect_left(renewals, gone.end_ns, key=BEGIN) - 1
-        if last >= 0 and gone.end_ns < hold.exists_until_ns(renewals[last]):
-            return _EarlyEnd(renewals[last], gone)
+        last_renewal = bisect_left(renewals, gone.end_ns, key=BEGIN) - 1
+        if last_renewal >= 0 and gone.end_ns < hold.exists_until_ns(renewals[last_renewal]):
+            return _EarlyEnd(renewals[last_renewal], gone)
     return None
 
 
@@ -404,7 +405,8 @@ def _revived(hold: LeaseHold) -> Finding | None:
 def longest_life_ns(ttl_ns: int, late_ns: int) -> int:
     """Return how long after its last renewal a hold must have expired, even by a slow clock.
 
-    `late_ns` is made for the run's usual time to live. Some servers, such as Consul, double a longer one, too.
+    `late_ns` is made for the run's usual time to live. A longer time to live may be exceeded by its own length and one
+    second, because some servers, such as Consul, double it.
     """
     doubled_ns = ttl_ns + SECOND_NS if ttl_ns > USUAL_TTL_NS else 0
     return int(ttl_ns * (1 + CLOCKS_AGREE)) + max(late_ns, doubled_ns)
@@ -418,14 +420,15 @@ def _late(hold: LeaseHold, quiet: QuietPeriods, late_ns: int) -> Finding | None:
     for seen in sorted((*hold.seen, *hold.renewed), key=BEGIN):
         if unknown_renewal_ns < seen.begin_ns:  # a renewal of unknown outcome may take effect at any later time
             return None
-        last = bisect_left(renewals, seen.begin_ns, key=BEGIN) - 1  # a later renewal cannot revive the lease
-        life_ns = longest_life_ns(hold.ttl_ns_of(renewals[last]), late_ns)
-        if last >= 0 and seen.begin_ns > max(returned_by_ns[last], quiet.since_ns(seen.begin_ns)) + life_ns:
-            asked, renewed = seconds(seen.begin_ns, returned_by_ns[last])
-            renewal = "grant" if last == 0 else "last renewal"
+        # Only renewals before the question count, because a later one cannot revive the lease.
+        latest = bisect_left(renewals, seen.begin_ns, key=BEGIN) - 1
+        life_ns = longest_life_ns(hold.ttl_ns_of(renewals[latest]), late_ns)
+        if latest >= 0 and seen.begin_ns > max(returned_by_ns[latest], quiet.since_ns(seen.begin_ns)) + life_ns:
+            asked, renewed = seconds(seen.begin_ns, returned_by_ns[latest])
+            noun = "grant" if latest == 0 else "last renewal"
             summary = (
-                f"a request at {asked} still found {hold.name}, but its {renewal}, for {hold.ttl_of(renewals[last])}, "
+                f"a request at {asked} still found {hold.name}, but its {noun}, for {hold.ttl_of(renewals[latest])}, "
                 f"had returned by {renewed}, and no fault and no new leader had delayed its end"
             )
-            return Finding("late expiry", summary, events_of(renewals[last], seen), hold.key)
+            return Finding("late expiry", summary, events_of(renewals[latest], seen), hold.key)
     return None

@@ -127,24 +127,24 @@ def early_grants(held: Sequence[LeaseHold]) -> Iterator[Finding]:
     """
     # Of the grants that have returned, the one that lasts longest.
     longest: tuple[LeaseHold, CertainUntil] | None = None
-    returned = 0  # this many of `held` had returned before the next grant was asked for
+    returned_count = 0  # this many of `held` had returned before the next grant was asked for
     for hold in sorted(held, key=lambda hold: hold.grant.begin_ns):
-        granted = hold.grant
-        while held[returned].grant.end_ns < granted.begin_ns:
-            certain = held[returned].certain()
+        grant = hold.grant
+        while held[returned_count].grant.end_ns < grant.begin_ns:
+            certain = held[returned_count].certain()
             if longest is None or certain.until_ns > longest[1].until_ns:
-                longest = (held[returned], certain)
-            returned += 1
+                longest = (held[returned_count], certain)
+            returned_count += 1
         if longest is None:
             continue
 
         other, certain = longest
-        was_certainly_held = hold.certain().until_ns > granted.end_ns  # then an overlap is a double grant
-        if was_certainly_held or granted.end_ns >= certain.until_ns:
+        was_certainly_held = hold.certain().until_ns > grant.end_ns  # then an overlap is a double grant
+        if was_certainly_held or grant.end_ns >= certain.until_ns:
             continue
-        asked, got, begin, end = seconds(granted.begin_ns, granted.end_ns, other.grant.end_ns, certain.until_ns)
+        asked, got, begin, end = seconds(grant.begin_ns, grant.end_ns, other.grant.end_ns, certain.until_ns)
         summary = (
             f"{hold.who} asked for lock {show(hold.key)} at {asked} and had got it by {got}, but {other.who} "
             f"certainly held it from {begin} {certain.until(end)}"
         )
-        yield Finding("early grant", summary, events_of(other, granted), hold.key, wrong=granted, holds=(other.held,))
+        yield Finding("early grant", summary, events_of(other, grant), hold.key, wrong=grant, holds=(other.held,))

@@ -76,8 +76,9 @@ class OneBeliever:
                 active.append(new)
 
     def _finding(self, old: _Reign, new: _Reign) -> Finding:
-        both_ns = min(old.last.begin_ns, new.last.begin_ns) - new.first.end_ns
-        since, begin, length = seconds(old.first.end_ns, new.first.end_ns, both_ns)
+        """Return the anomaly of two workers that both believed for too long that they led."""
+        overlap_ns = min(old.last.begin_ns, new.last.begin_ns) - new.first.end_ns
+        since, begin, length = seconds(old.first.end_ns, new.first.end_ns, overlap_ns)
         why = f"neither was told to stop within the deadline of {self.deadline_s:g} s"
         summary = (
             f"{name_of(old.first)} led from {since}, and {name_of(new.first)} from {begin}. Both went on for "
@@ -92,9 +93,9 @@ class OneBeliever:
 def _reigns(history: History) -> list[_Reign]:
     """Group each worker's successful `lead` calls. Any other call, a new term or a long gap ends a reign."""
     reigns: list[_Reign] = []
-    present: dict[str, _Reign] = {}
+    reign_by_worker: dict[str, _Reign] = {}
     for operation in history.operations():
-        reign = present.pop(operation.who, None)
+        reign = reign_by_worker.pop(operation.who, None)
         answer = operation.answer
         if operation.invocation.f != "lead" or not answer:
             continue
@@ -103,5 +104,5 @@ def _reigns(history: History) -> list[_Reign]:
             reign = _Reign(operation, operation)
             reigns.append(reign)
         reign.last = operation
-        present[operation.who] = reign
+        reign_by_worker[operation.who] = reign
     return reigns

@@ -64,9 +64,9 @@ class Delivery:
         lives = Lives(history)
         missing = _missing(history, lives, expires=self.expires)
         in_doubt = [claim for claim in history.operations(["claim"]) if lives.is_in_doubt(claim)]
-        deliveries = _deliveries(history)
+        deliveries_min = _deliveries(history)
         groups = _since_each_restart(history, missing, in_doubt, lives)
-        unexplained = next((group for group in groups if not self._explains(*group, lives, deliveries)), None)
+        unexplained = next((group for group in groups if not self._explains(*group, lives, deliveries_min)), None)
         if unexplained is None:
             reason = f"claims of unknown outcome may have taken the tasks that are missing ({len(missing)})"
             situations = {"submitted_tasks": sum(op.answer is not None for op in history.operations(["submit"]))}
@@ -83,14 +83,19 @@ class Delivery:
             reason = f"the run ended while {len(missing)} tasks were waiting"
             return Verdict(status="unknown", reasons=(reason, *_outage(history)))
 
-        cause = missing[0]
+        first_missing = missing[0]
         what = {"submit": "was submitted", "die": "lost its worker"}.get(
-            cause.invocation.f, "went to a worker that was killed"
+            first_missing.invocation.f, "went to a worker that was killed"
         )
-        story = f"{what} at {seconds(cause.end_ns)[0]}"
-        suspects = [claim for claim in in_doubt if claim.completion and claim.completion.time > cause.begin_ns][:1]
+        story = f"{what} at {seconds(first_missing.end_ns)[0]}"
+        later_claims = [
+            claim for claim in in_doubt if claim.completion and claim.completion.time > first_missing.begin_ns
+        ]
+        suspects = later_claims[:1]
         remark = "".join(f"; {told(claim)}" for claim in suspects)
-        finding = lost_task(cause.invocation.key, story, [cause, *suspects], refusals, len(missing), remark)
+        finding = lost_task(
+            first_missing.invocation.key, story, [first_missing, *suspects], refusals, len(missing), remark
+        )
         return verdict_of(self.name, [finding])
 
     def _gone_ns(self, claims: Sequence[Operation], lives: Lives) -> list[int]:
@@ -98,13 +103,13 @@ class Delivery:
         return [life.gone_ns for claim in claims if self.expires and (life := lives.of(claim))]
 
     def _explains(
-        self, missing: Sequence[Operation], unknown: Sequence[Operation], lives: Lives, deliveries: int
+        self, missing: Sequence[Operation], unknown_claims: Sequence[Operation], lives: Lives, deliveries: int
     ) -> bool:
         """Return whether some claims of unknown outcome may have taken all these tasks."""
-        expiring = len(self._gone_ns(unknown, lives))
-        # A task that is missing since a claim or its worker's death has used one delivery.
+        expiring_claims = len(self._gone_ns(unknown_claims, lives))
+        # A missing task is given as its last operation. Unless that is its submit, the task has used one delivery.
         deliveries_left = (deliveries - (op.invocation.f != "submit") for op in missing)
-        return can_explain(deliveries_left, expiring=expiring, lasting=len(unknown) - expiring)
+        return can_explain(deliveries_left, expiring=expiring_claims, lasting=len(unknown_claims) - expiring_claims)
 
 
 def _since_each_restart(
@@ -119,9 +124,12 @@ def _since_each_restart(
         active_faults = sum(
             fault.inject_ns <= restart_ns <= (fault.end_ns or NEVER_COMPLETES) for fault in history.faults
         )
-        if active_faults == 1:
+        if active_faults == 1:  # only this kill
             submitted_later = [op for op in missing if op.invocation.f == "submit" and op.begin_ns > restart_ns]
-            yield submitted_later, [op for op in unknown if not (life := lives.of(op)) or life.gone_ns >= restart_ns]
+            claims_that_outlived_restart = [
+                op for op in unknown if not (life := lives.of(op)) or life.gone_ns >= restart_ns
+            ]
+            yield submitted_later, claims_that_outlived_restart
 
 
 @dataclass(frozen=True, slots=True)
@@ -161,43 +169,45 @@ class NextHolder:
         """Report a lock that should be free after its last grant, but that nobody got for `wait_s`."""
         operations = [*history.operations()]
         holds = holds_of(history, None).get(None, ())
-        last = max(holds, key=lambda hold: hold.grant.end_ns, default=None)
+        last_hold = max(holds, key=lambda hold: hold.grant.end_ns, default=None)
         end_ns = max((operation.completion.time for operation in operations if operation.completion), default=0)
-        if last is None or end_ns - last.grant.end_ns < self.wait_s * 1e9:
+        if last_hold is None or end_ns - last_hold.grant.end_ns < self.wait_s * 1e9:
             return verdict_of(self.name, (), situations={"successions": max(0, len(holds) - 1)})
 
         # Collect the calls that may have left the lock taken.
-        grant = last.grant
-        ending = last.ending
+        grant = last_hold.grant
+        ending = last_hold.ending
         lives = Lives(history)
-        retry = _answered_retry(history, last)
-        unreleased = {
-            hold.grant.row for hold in (holds if self.is_shared else [last]) if not is_given_back(history, hold)
+        retry = _answered_retry(history, last_hold)
+        unreleased_rows = {
+            hold.grant.row for hold in (holds if self.is_shared else [last_hold]) if not is_given_back(history, hold)
         }
-        unsettled = unsettled_calls(history, holds, unreleased)
-        if ending and any(_may_fail(fault, last, () if self.is_shared else holds) for fault in history.faults):
+        unsettled = unsettled_calls(history, holds, unreleased_rows)
+        if ending and any(_may_fail(fault, last_hold, () if self.is_shared else holds) for fault in history.faults):
             unsettled.append(ending)
-        waits = _waits(history, unsettled, lives) if self.expires or self.lasts_for_ever else {}
-        unsettled = [call for call in unsettled if call.row not in waits]
+        timed_out_waits = _waits(history, unsettled, lives) if self.expires or self.lasts_for_ever else {}
+        unsettled = [call for call in unsettled if call.row not in timed_out_waits]
 
         # Only the requests after the workers of those calls were gone count as evidence.
         gone_ns = max((self.gone_ns(call, lives) for call in unsettled), default=0)
         refusals = _last_refusals(history, gone_ns)
         how = "were refused"
-        if waits:
-            refusals = _futile_waits(history, [*waits.values()], gone_ns, self.wait_s)
+        if timed_out_waits:
+            refusals = _futile_waits(history, [*timed_out_waits.values()], gone_ns, self.wait_s)
             how = "waited in vain"
 
         granted, end = seconds(grant.end_ns, end_ns)
         summary = f"{name_of(grant)} got {GRANTS[grant.invocation.f][1]} at {granted}, and nobody else did until {end}"
         cause = next((call for call in unsettled if call.completion and call.completion.time > grant.end_ns), None)
         remark = f"; {told(cause)}" if cause else ""
-        must_be_free = not unreleased or self.expires
-        if not (must_be_free and (refusals if waits else asked_for(self.wait_s, refusals))):
+
+        # `_futile_waits` returns nothing unless the waits cover `wait_s`. Plain refusals are measured here.
+        must_be_free = not unreleased_rows or self.expires
+        if not (must_be_free and (refusals if timed_out_waits else asked_for(self.wait_s, refusals))):
             reason = f"{summary}{remark}; the calls since then do not prove that it is stuck"
             return Verdict(status="unknown", reasons=(reason, *_outage(history)))
 
-        why = "was given back" if not (unreleased or (cause and self.expires)) else "should have expired"
+        why = "was given back" if not (unreleased_rows or (cause and self.expires)) else "should have expired"
         summary += f": {len(refusals):,} calls {how}, although it {why}"
         summary += f"; {told(ending)}, and it was tried again" if retry and ending else ""
         evidence = events_of(*filter(None, (grant, ending, retry, cause, refusals[0], refusals[-1])))
@@ -211,11 +221,14 @@ class NextHolder:
         return life.gone_ns if must_end and (life := lives.of(call)) else NEVER_COMPLETES
 
 
-def _waits(history: History, doubts: Sequence[Operation], lives: Lives) -> dict[int, Operation]:
-    """Return by row the requests that timed out, if no fault but a cancellation can have made them hang."""
+def _waits(history: History, unsettled: Sequence[Operation], lives: Lives) -> dict[int, Operation]:
+    """Return by row the acquires that timed out, and whose workers are gone.
+
+    Empty unless cancellations are the only faults that can have made them hang, and the run ends without refusals.
+    """
     if {fault.kind for fault in history.faults} != {CANCEL} or _last_refusals(history):
         return {}
-    timed_out = (doubt for doubt in doubts if doubt.invocation.f == "acquire" and doubt.events[-1].error == TIMED_OUT)
+    timed_out = (call for call in unsettled if call.invocation.f == "acquire" and call.events[-1].error == TIMED_OUT)
     return {op.row: op for op in timed_out if lives.of(op)}
 
 
@@ -249,6 +262,8 @@ def _may_fail(fault: FaultWindow, hold: Hold, rivals: Sequence[Hold]) -> bool:
         return False
     if fault.kind != PAUSE:
         return fault.kind not in (CANCEL, KILL)  # a library may notice a broken connection much later
+
+    # A pause during the hold counts, unless it stopped the holder, and a rival got the lock during that pause.
     is_taken_over = hold.grant.invocation.node in fault.params.get("nodes", ()) and any(
         (fault.active_ns or end_ns) < other.grant.begin_ns and other.grant.end_ns < end_ns
         for other in rivals
@@ -258,6 +273,7 @@ def _may_fail(fault: FaultWindow, hold: Hold, rivals: Sequence[Hold]) -> bool:
 
 
 def _releases(hold: Hold) -> list[Operation]:
+    """Return the release that ended a hold, and its retries."""
     return [release for release in (hold.ending, *hold.retries) if release and release.invocation.f == "release"]
 
 
@@ -288,7 +304,7 @@ def _answered_retry(history: History, hold: Hold) -> Operation | None:
 
 
 def told(call: Operation) -> str:
-    """Return what became of a call that did not succeed."""
+    """Return a clause for messages that names a call that did not succeed, with its worker, its time and its error."""
     error = call.completion and call.completion.error
     return f'the {call.invocation.f} of {name_of(call)} at {seconds(call.begin_ns)[0]} ended with "{error}"'
 
@@ -328,6 +344,7 @@ def _deliveries(history: History) -> int:
         for op in history.operations(["die"])
         if op.begin_ns < claims[op.invocation.key][-1].grant.end_ns
     )
+    # Every queue is assumed to deliver a task at least twice.
     return 1 + max(redeliveries.values(), default=1)
 
 
@@ -335,9 +352,12 @@ def _missing(history: History, lives: Lives, *, expires: bool) -> list[Operation
     """Return for each task that still waits its submission, its worker's death, or the claim of a killed worker."""
     claims = holds_of(history, None)
     never_claimed = [op for op in history.operations(["submit"]) if op.answer and op.invocation.key not in claims]
-    deaths = [op for op in history.operations(["die"]) if op.answer and len(claims[op.invocation.key]) == 1]
+    deaths_of_only_claimant = [
+        op for op in history.operations(["die"]) if op.answer and len(claims[op.invocation.key]) == 1
+    ]
     sole_claims = (holds[0] for holds in claims.values() if expires and len(holds) == 1)
-    return never_claimed + deaths + [hold.grant for hold in sole_claims if hold.ending is None and lives.of(hold.grant)]
+    claims_of_killed_workers = [hold.grant for hold in sole_claims if hold.ending is None and lives.of(hold.grant)]
+    return never_claimed + deaths_of_only_claimant + claims_of_killed_workers
 
 
 forwarding.restore(__name__)

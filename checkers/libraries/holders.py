@@ -73,11 +73,11 @@ class OneHolder:
             if pair := next(conflicts(holds), None):
                 findings.append(_finding(history, task, holds, *pair))
 
-        holders = [
+        certain_holders = [
             hold.grant.who for holds in holds_by_key.values() for hold in holds if hold.grant.end_ns < hold.until_ns
         ]
-        if not findings and (len(holders) < HOLDS_MIN or len(set(holders)) < 2):
-            reason = f"only {len(holders)} grants to {len(set(holders))} workers could be checked"
+        if not findings and (len(certain_holders) < HOLDS_MIN or len(set(certain_holders)) < 2):
+            reason = f"only {len(certain_holders)} grants to {len(set(certain_holders))} workers could be checked"
             reason += f", and a verdict needs {HOLDS_MIN} grants to 2 workers"
             return Verdict(
                 status="unknown",
@@ -85,8 +85,11 @@ class OneHolder:
                 cause=Cause.TOO_FEW_OPERATIONS,
             )
 
-        proved = f"In {len(holders):,} grants, no worker got what another one still had."
-        situations = {"contended_requests": contended_requests(history, holds_by_key.values()), "grants": len(holders)}
+        proved = f"In {len(certain_holders):,} grants, no worker got what another one still had."
+        situations = {
+            "contended_requests": contended_requests(history, holds_by_key.values()),
+            "grants": len(certain_holders),
+        }
         return judged(self.name, history, symptoms, situations, found=findings, proved=proved)
 
 
@@ -144,19 +147,22 @@ def why_held(kind: str, holder: str, first: Hold, second: Hold) -> tuple[str, st
 def _finding(history: History, task: str | None, holds: Sequence[Hold], first: Hold, second: Hold) -> Finding:
     """Return the anomaly of two conflicting holds, with a possible cause: a late call, a retry or a new worker."""
     kind, what = GRANTS[first.grant.invocation.f]
-    first_at, other = seconds(first.grant.end_ns, second.grant.end_ns)
+    first_at, second_at = seconds(first.grant.end_ns, second.grant.end_ns)
     holder = name_of(first.grant)
     kind, why = why_held(kind, holder, first, second)
-    summary = f"{holder} got {what.format(task)} at {first_at}, and {name_of(second.grant)} got it at {other}: {why}"
+    summary = (
+        f"{holder} got {what.format(task)} at {first_at}, and {name_of(second.grant)} got it at {second_at}: {why}"
+    )
     evidence = [first.grant, first.ending, second.grant, second.completion]
 
+    # Look for a former holder's late call that may have taken effect between the two grants.
     ended_late = [hold for hold in holds if hold.late and hold.late.end_ns >= first.grant.begin_ns]
-    cause = next(
+    late_hold = next(
         (hold for hold in reversed(ended_late) if hold.late and hold.late.begin_ns <= second.grant.end_ns), None
     )
-    if cause and cause.late:
-        summary += f". Meanwhile {name_of(cause.late)}, whose time was over, called {cause.late.invocation.f}"
-        evidence += [cause.grant, cause.late]
+    if late_hold and late_hold.late:
+        summary += f". Meanwhile {name_of(late_hold.late)}, whose time was over, called {late_hold.late.invocation.f}"
+        evidence += [late_hold.grant, late_hold.late]
     elif retry := next((retry for hold in holds for retry in hold.retries if _is_between(retry, first, second)), None):
         summary += f". Meanwhile {name_of(retry)} tried its release again"
         evidence.append(retry)
@@ -171,9 +177,9 @@ def _is_between(call: Operation, first: Hold, second: Hold) -> bool:
 
 
 def _newcomer(history: History, begin_ns: int, end_ns: int) -> Operation | None:
-    """Return the first operation of a slot that started in this time, long after the others."""
-    firsts: dict[str | None, Operation] = {}
+    """Return the first operation of a worker that started between two times, more than LATE_NS after the first one."""
+    first_op_by_slot: dict[str | None, Operation] = {}
     for operation in history.operations():
-        firsts.setdefault(operation.invocation.node, operation)
-    begin_ns = max(begin_ns, min(first.begin_ns for first in firsts.values()) + LATE_NS)
-    return next((first for slot, first in firsts.items() if slot and begin_ns < first.begin_ns <= end_ns), None)
+        first_op_by_slot.setdefault(operation.invocation.node, operation)
+    begin_ns = max(begin_ns, min(op.begin_ns for op in first_op_by_slot.values()) + LATE_NS)
+    return next((op for slot, op in first_op_by_slot.items() if slot and begin_ns < op.begin_ns <= end_ns), None)

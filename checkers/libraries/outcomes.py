@@ -89,9 +89,13 @@ def _mostly_unknown(history: History, troubled: Sequence[Operation]) -> Iterator
 
 def _idle_links(history: History) -> Iterator[str]:
     """Yield a remark if the run had connection faults, and none of them hit a connection."""
-    healed = (
+    heal_evidence = (
         op.value.get("evidence") for op in history.non_client_events if op.f == HEAL and isinstance(op.value, dict)
     )
-    hits = [evidence["connections"] for evidence in healed if isinstance(evidence, dict) and "connections" in evidence]
-    if hits and not any(hits):
-        yield f"none of the {len(hits)} faults of connections hit a connection of a worker"
+    connections_hit = [
+        evidence["connections"]
+        for evidence in heal_evidence
+        if isinstance(evidence, dict) and "connections" in evidence
+    ]
+    if connections_hit and not any(connections_hit):
+        yield f"none of the {len(connections_hit)} faults of connections hit a connection of a worker"

@@ -59,11 +59,13 @@ class AllPermits:
             )
 
         never_full = f"after {seconds(since_ns)[0]}, the workers never held all {self.permits} permits at once"
-        doubts = self._doubts(history, holds)
-        since_ns = max([since_ns, *(end_ns for _, end_ns in doubts if end_ns < NEVER_COMPLETES)])
+        possible_leaks = self._doubts(history, holds)
+        since_ns = max([since_ns, *(end_ns for _, end_ns in possible_leaks if end_ns < NEVER_COMPLETES)])
         periods = [*self._stuck_periods(history, holds, max(since_ns, served_ns(history)))]
         refusals = [op for _, refused in periods for op in refused]
         if not asked_for(wait_s, refusals):
+            # Without enough refusals, nothing is proved. The verdict is unknown if the semaphore was once full, and has
+            # not been for `wait_s`.
             has_shrunk = full_groups and last_ns - min(hold.until_ns for hold in full_groups[-1]) >= wait_s * 1e9
             make_check = checks.not_checked if has_shrunk else checks.gap
             unproved = make_check(self.name, f"{never_full}: a permit may be lost")
@@ -72,12 +74,14 @@ class AllPermits:
         # The witness is the last of the periods with the most holders.
         holders, refused = max(reversed(periods), key=lambda period: len(period[0]))
         summary = f"{never_full}: {len(refusals):,} calls were refused while at most {len(holders)} were held"
-        if leak := next((call for call, end_ns in doubts if end_ns == NEVER_COMPLETES), None):
+        if leak := next((call for call, end_ns in possible_leaks if end_ns == NEVER_COMPLETES), None):
             reason = f"{summary}; the {leak.invocation.f} at {seconds(leak.begin_ns)[0]} may have left one taken"
             return Verdict(status="unknown", reasons=(f"{reason}, and nothing is known to expire",))
 
         last_full_ns = filling_grants[-1].begin_ns if filling_grants else 0
-        suspects = [call for call, _ in doubts if call.outcome == "info" and call.events[-1].time > last_full_ns][:1]
+        suspects = [
+            call for call, _ in possible_leaks if call.outcome == "info" and call.events[-1].time > last_full_ns
+        ][:1]
         summary += "".join(f"; {told(call)}" for call in suspects)
         evidence = events_of(
             *filling_grants[-1:], *suspects, refusals[0], *(hold.grant for hold in holders), refused[-1]
@@ -88,16 +92,16 @@ class AllPermits:
     def _doubts(self, history: History, holds: Sequence[Hold]) -> list[tuple[Operation, int]]:
         """Return the calls that may have left a permit taken, each with the time from which it must come back."""
         lives = Lives(history)
-        rules = self.succession
+        succession = self.succession
         unreleased = [hold for hold in holds if not is_given_back(history, hold)]
         unknown = unsettled_calls(history, holds, {hold.grant.row for hold in unreleased})
-        doubts = [(call, rules.gone_ns(call, lives)) for call in unknown]
+        leaks = [(call, succession.gone_ns(call, lives)) for call in unknown]
         for hold in unreleased:
-            if hold.ending is None and lives.of(hold.grant):
-                doubts.append((hold.grant, rules.gone_ns(hold.grant, lives)))
+            if hold.ending is None and lives.of(hold.grant):  # the worker is gone, and never released its permit
+                leaks.append((hold.grant, succession.gone_ns(hold.grant, lives)))
             elif hold.ending:
-                doubts.append((hold.ending, hold.ending.events[-1].time if rules.expires else NEVER_COMPLETES))
-        return doubts
+                leaks.append((hold.ending, hold.ending.events[-1].time if succession.expires else NEVER_COMPLETES))
+        return leaks
 
     def _stuck_periods(
         self, history: History, holds: Sequence[Hold], since_ns: int
@@ -108,7 +112,8 @@ class AllPermits:
         for refused in _lone_refusals([*history.operations()], since_ns):
             holders = [hold for hold in holds if hold.grant.end_ns < refused[0].begin_ns < hold.until_ns]
             holding_or_refused = {op.invocation.node for op in (*refused, *(hold.grant for hold in holders))}
-            if len(holders) < self.permits and holding_or_refused >= slots:
+            covers_all_workers = holding_or_refused >= slots
+            if len(holders) < self.permits and covers_all_workers:
                 yield holders, refused
 
 

@@ -42,20 +42,20 @@ class Reach:
 
     def check(self, history: History) -> Verdict:
         """Return the remarks as reasons."""
-        taken_over, outlasted = _takeovers(history) if self.expires else ([], [])
-        reasons = (*(self._missed(taken_over, outlasted) if self.expires else ()), *unhit(history))
-        without_gaps = (
+        taken_over, takeover_by_pause = _takeovers(history) if self.expires else ([], [])
+        reasons = (*(self._missed(taken_over, takeover_by_pause) if self.expires else ()), *unhit(history))
+        check_if_no_gaps = (
             passed(self.name, takeovers=len(taken_over)) if taken_over else not_applicable(self.name, "nothing expires")
         )
         gaps = (*(gap(self.name, why) for why in reasons),)
-        return Verdict(status="valid", reasons=reasons, checks=gaps or (without_gaps,))
+        return Verdict(status="valid", reasons=reasons, checks=gaps or (check_if_no_gaps,))
 
-    def _missed(self, taken_over: Sequence[Hold], outlasted: Sequence[bool]) -> Iterator[str]:
+    def _missed(self, taken_over: Sequence[Hold], takeover_by_pause: Sequence[bool]) -> Iterator[str]:
         """Yield a remark on each kind of takeover that the run did not reach."""
         if not taken_over:
             yield "nothing expired: no worker took over from a dead, slow or paused one. Give a longer time_limit"
             return
-        if outlasted and not any(outlasted):
+        if takeover_by_pause and not any(takeover_by_pause):
             yield "no pause outlasted a lease: no worker took over from a paused one"
         if self.gives_late and not any(hold.ending and hold.ending.invocation.f != "die" for hold in taken_over):
             yield "checks_owner was not tested: no worker released its lock or task after another had taken it over"
@@ -65,22 +65,26 @@ def _takeovers(history: History) -> tuple[list[Hold], list[bool]]:
     """Return the holds that another worker took over, and for each pause of a holder whether it saw a takeover."""
     pauses = [fault for fault in history.faults if fault.has(Effect.PAUSES)]
     taken_over: list[Hold] = []
-    outlasted: list[bool] = []
+    takeover_by_pause: list[bool] = []
     for holds in holds_of(history, None).values():
         grants_ns = sorted(hold.grant.end_ns for hold in holds)
         for hold in holds:
             begin_ns = hold.grant.end_ns
             end_ns = _end_ns(hold)
             for pause in (pause for pause in pauses if _hits(pause, hold)):
+                # A pause may have delayed the grant's answer, so a takeover counts from the start of the pause.
                 begin_ns = min(begin_ns, pause.active_ns or begin_ns)
-                outlasted.append(_others(grants_ns, hold, pause.inject_ns, pause.end_ns or NEVER_COMPLETES))
+                takeover_by_pause.append(_others(grants_ns, hold, pause.inject_ns, pause.end_ns or NEVER_COMPLETES))
             if _others(grants_ns, hold, begin_ns, end_ns):
                 taken_over.append(hold)
-    return taken_over, outlasted
+    return taken_over, takeover_by_pause
 
 
 def _end_ns(hold: Hold) -> int:
-    """Return until when a worker believed that it had the hold. A refused call may have come too late."""
+    """Return until when a worker believed that it had the hold.
+
+    A release that did not succeed may have come after a takeover, so it counts until its end.
+    """
     if (ending := hold.ending) is None or ending.invocation.f == "die":
         return NEVER_COMPLETES
     return ending.begin_ns if ending.answer else ending.events[-1].time
@@ -95,8 +99,9 @@ def _hits(pause: FaultWindow, hold: Hold) -> bool:
 
 def _others(grant_times_ns: Sequence[int], hold: Hold, begin_ns: int, end_ns: int) -> bool:
     """Return whether another grant of the same thing came between two times."""
-    own_grants = begin_ns < hold.grant.end_ns < end_ns
-    return bisect_left(grant_times_ns, end_ns) - bisect_right(grant_times_ns, begin_ns) > own_grants
+    own_grant_count = begin_ns < hold.grant.end_ns < end_ns
+    grant_count = bisect_left(grant_times_ns, end_ns) - bisect_right(grant_times_ns, begin_ns)
+    return grant_count > own_grant_count
 
 
 def unhit(history: History) -> list[str]:

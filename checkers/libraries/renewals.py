@@ -56,12 +56,12 @@ class Renewal:
         troubles = self._troubles(history)
         long_ns = LONG_TIMEOUTS * self.timeout_s * 1e9
         lapses: dict[int, Finding] = {}
-        kept = 0
+        long_holds = 0
         for task, holds in holds_of(history, self.timeout_s).items():
-            kept += sum(_is_kept(hold, holds, long_ns) for hold in holds)
+            long_holds += sum(_is_kept(hold, holds, long_ns) for hold in holds)
 
             # A lease that renews itself does not expire before the next fault or stall.
-            first_expiry_ns = {hold.grant.row: hold.expiry_ns for hold in holds}
+            unrenewed_expiry_ns = {hold.grant.row: hold.expiry_ns for hold in holds}
             for hold in holds:
                 trouble_begins_ns = (begin_ns for begin_ns, end_ns in troubles if end_ns >= hold.grant.begin_ns)
                 hold.expiry_ns = max(hold.expiry_ns, min(trouble_begins_ns, default=NEVER_COMPLETES))
@@ -70,20 +70,20 @@ class Renewal:
                 HoldDisturbance(holds).symptoms(name_of)
 
             for first, second in conflicts(holds):
-                if second.grant.end_ns >= first_expiry_ns[first.grant.row] and not first.completion_before(second):
+                if second.grant.end_ns >= unrenewed_expiry_ns[first.grant.row] and not first.completion_before(second):
                     lapses.setdefault(first.grant.row, self._finding(task, first, second))
 
         findings = sorted(lapses.values(), key=lambda finding: finding.seen_ns)
-        if len(findings) >= LAPSES_MIN and len(findings) > kept:
+        if len(findings) >= LAPSES_MIN and len(findings) > long_holds:
             return verdict_of(self.name, findings[:1])
 
         doubt = "a busy machine can starve a single renewal"
         symptoms = [Symptom(finding.summary, doubt=doubt, cause=Cause.TOO_SLOW) for finding in findings]
-        proved = f"{kept} holds were kept for {LONG_TIMEOUTS} timeouts."
-        if not (kept or findings):
+        proved = f"{long_holds} holds were kept for {LONG_TIMEOUTS} timeouts."
+        if not (long_holds or findings):
             reason = f"no hold was kept for {LONG_TIMEOUTS} timeouts, so renewals are not proved"
             return Verdict(status="unknown", reasons=(reason,), cause=Cause.TOO_FEW_OPERATIONS)
-        return judged(self.name, history, symptoms, {"long_holds": kept}, proved=proved)
+        return judged(self.name, history, symptoms, {"long_holds": long_holds}, proved=proved)
 
     def _troubles(self, history: History) -> list[tuple[int, int]]:
         """Return the times in which a renewal may fail."""
@@ -92,11 +92,13 @@ class Renewal:
         return faults + [(stall.begin_ns, stall.end_ns) for stall in stalls(history)]
 
     def _finding(self, task: str | None, first: Hold, second: Hold) -> Finding:
-        first_at, other = seconds(first.grant.end_ns, second.grant.end_ns)
+        """Return the anomaly of a hold that another worker took over, although its lease had to be renewed."""
+        first_at, second_at = seconds(first.grant.end_ns, second.grant.end_ns)
         holder = name_of(first.grant)
         why = f"{holder} still had it, and there was no fault, so its lease of {self.timeout_s:g} s had to be renewed"
-        what = GRANTS[first.grant.invocation.f][1].format(task)
-        summary = f"{holder} got {what} at {first_at}, and {name_of(second.grant)} got it at {other}: {why}"
+        noun_template = GRANTS[first.grant.invocation.f][1]
+        what = noun_template.format(task)
+        summary = f"{holder} got {what} at {first_at}, and {name_of(second.grant)} got it at {second_at}: {why}"
         events = events_of(*filter(None, (first.grant, first.ending, second.grant)))
         return Finding("not renewed", summary, events, task, wrong=second.grant, why=f"But {why}.")
 

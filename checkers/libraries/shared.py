@@ -52,7 +52,8 @@ class AtMostHolders:
         for others, last in crowds(holds):
             if len(others) >= self.permits:
                 return verdict_of(self.name, [self._finding(others[-self.permits :], last)])
-            times_full += len(others) + 1 == self.permits
+            took_last_permit = len(others) + 1 == self.permits
+            times_full += took_last_permit
         certain = _certain(holds)
         proved = f"In {len(certain):,} grants, no more than {self.permits} workers held the semaphore at once."
         return _passed(self.name, holds, {"grants": certain}, proved, remarks, grants_of_the_last_permit=times_full)
@@ -105,14 +106,14 @@ class ReadersOrWriter:
         )
 
     def _finding(self, first: Hold, second: Hold) -> Finding:
-        first_at, other = seconds(first.grant.end_ns, second.grant.end_ns)
-        held, asked = ("reading" if _reads(hold) else "writing" for hold in (first, second))
+        first_at, second_at = seconds(first.grant.end_ns, second.grant.end_ns)
+        first_mode, second_mode = ("reading" if _reads(hold) else "writing" for hold in (first, second))
         why = f"{name_of(first.grant)} had not given it back"
         why += "" if self.timeout_s is None else ", and it had not expired"
         summary = (
-            f"{name_of(first.grant)} got the lock for {held} at {first_at}, and "
-            f"{name_of(second.grant)} got it for {asked} "
-            f"at {other}: {why}"
+            f"{name_of(first.grant)} got the lock for {first_mode} at {first_at}, and "
+            f"{name_of(second.grant)} got it for {second_mode} "
+            f"at {second_at}: {why}"
         )
         events = events_of(*filter(None, (first.grant, first.ending, second.grant)))
         return Finding("writer not alone", summary, events, wrong=second.grant, why=f"But {why}.")
@@ -120,20 +121,25 @@ class ReadersOrWriter:
 
 def crowds(holds: Sequence[Hold]) -> Iterator[tuple[Sequence[Hold], Hold]]:
     """Yield (others, hold) for each hold that began while other holds were still active."""
+    # A conflict is a pair (earlier hold, later hold). Group the pairs by the later hold.
     for _, pairs in groupby(conflicts(holds), key=lambda pair: pair[1].grant.row):
         others, (last, *_) = zip(*pairs, strict=True)
         yield others, last
 
 
 def _reads(hold: Hold) -> bool:
+    """Return whether a hold of a read-write lock is a reader's."""
     return bool(hold.grant.invocation.value == READ)
 
 
 def _holds(history: History, timeout_s: float | None, checks_owner: bool) -> tuple[list[Hold], list[str]]:
-    """Return the holds, and a remark if a late release has ended the check."""
+    """Return the holds and the remarks on them.
+
+    Without `checks_owner`, no hold is certain after the first late release, and a remark says so.
+    """
     holds = holds_of(history, timeout_s).get(None, [])
-    calls = (hold.late for hold in holds if hold.late and hold.late.outcome != "fail")
-    late = min(calls, key=lambda call: call.begin_ns, default=None)
+    late_releases = (hold.late for hold in holds if hold.late and hold.late.outcome != "fail")
+    late = min(late_releases, key=lambda call: call.begin_ns, default=None)
     if checks_owner or late is None:
         return holds, []
     for hold in holds:

@@ -25,11 +25,12 @@ REFUSED: Final = "refused"
 
 def served_ns(history: History) -> int:
     """Return since when the server's cluster was seen to serve, until the end of the run; 0 if it had no outage."""
-    last = next((op for op in reversed(history.non_client_events) if op.f == SERVES), None)
-    if last is None:
+    last_report = next((op for op in reversed(history.non_client_events) if op.f == SERVES), None)
+    if last_report is None:
         return 0
-    if last.value:
-        return last.time
+    is_serving = last_report.value
+    if is_serving:
+        return last_report.time
     return NEVER_COMPLETES
 
 

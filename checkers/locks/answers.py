@@ -85,20 +85,21 @@ class HoldAnswers:
         limit_reached_ns = _first_full_ns(requests_by_key.values(), granted_ttls_s, freedoms)
 
         def may_exceed_limit(request: Operation) -> bool:
+            """Return whether a limit on the number of holds, or on the time to live, may explain a refusal."""
             return _is_refusal(request) and (
                 request.end_ns >= limit_reached_ns or asked_ttl_s(request) not in granted_ttls_s
             )
 
         findings = []
         doubts: list[Check] = []
-        answers = 0
+        answer_count = 0
         for holds in by_key(hold for hold in all_holds if is_of_cycle(hold.key) and hold.key not in accused_keys):
             if is_of_crowd(holds[0].key):  # a service may take its time with hundreds of expiries
                 continue
             requests = [request for request in requests_by_key[holds[0].key] if not may_exceed_limit(request)]
             steps = [*_steps_of_holders(holds), *_steps_of_others(requests, holds)]
             steps = freedoms.applied_to(steps, TAKE)
-            answers += sum(step.answer != UNKNOWN for step in steps)
+            answer_count += sum(step.answer != UNKNOWN for step in steps)
             initial = KeyState(changed_ns=holds[0].since_ns)
             if wrong := first_unexplained(self.specification.step, initial, steps):
                 findings.append(_finding(holds[0], steps, wrong, history.faults))
@@ -109,10 +110,10 @@ class HoldAnswers:
 
         if findings or doubts:
             return verdict_of(self.name, findings, one_for_each=["kind"], checks=doubts[:1])
-        usual = (hold for hold in all_holds if not is_of_cycle(hold.key) and not is_kept(hold.key))
-        usual_ttl_ns = max((hold.ttl_ns for hold in usual), default=UNLIMITED_NS)
-        long_keys = [hold.key for hold in all_holds if hold.ttl_ns > usual_ttl_ns]
-        return explained(self.name, answers, hints_at_limit(history, accused_keys, long_keys))
+        usual_holds = (hold for hold in all_holds if not is_of_cycle(hold.key) and not is_kept(hold.key))
+        usual_ttl_ns = max((hold.ttl_ns for hold in usual_holds), default=UNLIMITED_NS)
+        keys_with_long_ttl = [hold.key for hold in all_holds if hold.ttl_ns > usual_ttl_ns]
+        return explained(self.name, answer_count, hints_at_limit(history, accused_keys, keys_with_long_ttl))
 
 
 def _first_full_ns(
@@ -122,9 +123,11 @@ def _first_full_ns(
 
     A time to live that it has never granted is another reason for such a refusal.
     """
-    refusals = [first for first, *later in requests_by_key if not later and _is_refusal(first)]
-    healthy = [request for request in refusals if request.begin_ns >= freedoms.quiet.since_ns(request.end_ns)]
-    times_ns = (request.begin_ns for request in healthy if asked_ttl_s(request) in granted_ttls_s)
+    refusals_of_unused_keys = [first for first, *later in requests_by_key if not later and _is_refusal(first)]
+    outside_faults = [
+        request for request in refusals_of_unused_keys if request.begin_ns >= freedoms.quiet.since_ns(request.end_ns)
+    ]
+    times_ns = (request.begin_ns for request in outside_faults if asked_ttl_s(request) in granted_ttls_s)
     return min(times_ns, default=NEVER_COMPLETES)
 
 
@@ -175,24 +178,24 @@ def _observed(operation: Operation, holds: Sequence[LeaseHold]) -> Iterator[Answ
 
 
 def _finding(
-    first: LeaseHold, steps: Sequence[AnsweredRequest], wrong: AnsweredRequest, faults: Sequence[FaultWindow]
+    first_hold: LeaseHold, steps: Sequence[AnsweredRequest], wrong: AnsweredRequest, faults: Sequence[FaultWindow]
 ) -> Finding:
     """Return the anomaly for an answer that no order explains. The request and its answer decide the kind."""
     story, evidence = story_of(steps, wrong, faults)
-    summary = f"on {first.noun} {show(first.key)}, {story}"
+    summary = f"on {first_hold.noun} {show(first_hold.key)}, {story}"
     promise = None
     if wrong.request != TAKE:
         kind = "revived" if wrong.answer == YES else "lost early"
     elif wrong.answer == YES:
-        kind = "two leaders at once" if first.candidate else "double grant"
+        kind = "two leaders at once" if first_hold.candidate else "double grant"
     else:
         summary += ". It had to be free by then; if the service delays the next grant, say how long as lock_delay_s"
         kind = "not freed" if _is_released(steps, wrong) else "late expiry"
         # For locks, this kind usually means that an expired lock was extended, so the broken promise is named here.
         # Only a leadership has a `candidate`.
-        if kind == "late expiry" and not first.candidate:
+        if kind == "late expiry" and not first_hold.candidate:
             promise = LOCK_EXPIRY
-    return Finding(kind, summary, events_of(*evidence), first.key, wrong=wrong.operation, promise=promise)
+    return Finding(kind, summary, events_of(*evidence), first_hold.key, wrong=wrong.operation, promise=promise)
 
 
 def _is_released(steps: Sequence[AnsweredRequest], refusal: AnsweredRequest) -> bool:

@@ -129,12 +129,12 @@ def _same_tokens(held: Sequence[LeaseHold]) -> Iterator[Finding]:
 def _smaller_tokens(held: Sequence[LeaseHold]) -> Iterator[Finding]:
     """Find the grants that got a smaller token than one that had returned before they were asked for."""
     with_token = [hold for hold in held if hold.token is not None]
-    returns = [hold.grant.end_ns for hold in with_token]
+    returned_ns = [hold.grant.end_ns for hold in with_token]
     greatest: list[LeaseHold] = []  # greatest[i] has the greatest token of with_token[: i + 1]
     for hold in with_token:
         greatest.append(max([*greatest[-1:], hold], key=_token))
     for hold in with_token:
-        returned_before = bisect_left(returns, hold.grant.begin_ns)
+        returned_before = bisect_left(returned_ns, hold.grant.begin_ns)
         if not returned_before:
             continue
         other = greatest[returned_before - 1]
@@ -156,7 +156,7 @@ def stale_writes(held: Sequence[LeaseHold]) -> Iterator[Finding]:
     """Find the writes that the fenced resource accepted after one with a greater token."""
     newest: GuardedAccess | None = None
     for access in accesses(held):
-        if not access.write.fenced or access.hold.token is None:
+        if not access.write.fenced or access.hold.token is None:  # refused, or sent without a token
             continue
         if newest is not None and _token(newest.hold) > access.hold.token:
             summary = (

@@ -157,6 +157,9 @@ def _never_worked_after_restart(history: History, holds: Sequence[Hold]) -> Iter
         errors = [call for call in calls if failure_of(call.events[-1]) is Failure.ERROR]
         if len(errors) < TRIES_MIN or any(call.answer for call in calls):
             continue
+
+        # Look for two successive requests of one client around a restart, of which the second was answered. `write` and
+        # `freeze` do not count: they never reach the server.
         by_client = sorted(history.operations(), key=attrgetter("who"))
         successive = (pair for pair in pairwise(by_client) if pair[0].who == pair[1].who and pair[1].answer)
         if any(

@@ -113,7 +113,7 @@ class Hold:
 
 
 def conflicts(holds: Iterable[C]) -> Iterator[tuple[C, C]]:
-    """Yield the pairs of holds of which neither can have come first."""
+    """Yield the pairs of holds that certainly overlap, so that neither can have ended before the other began."""
     active: list[C] = []
     for second in sorted(holds, key=lambda hold: hold.since_ns):
         active = [first for first in active if second.since_ns < first.until_ns]

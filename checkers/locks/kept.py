@@ -43,8 +43,9 @@ def with_lost_state(history: History, findings: Iterable[Finding]) -> list[Findi
         return findings
 
     reads = history.operations((*roles.HOLD_CHECKS, LEADER))
-    last_seen = {read.answer.key: read.answer.value for read in reads if read.answer and is_kept(read.answer.key)}
-    gone = [finding for finding in early_ends if last_seen.get(finding.key) is None and finding.kind != "denied"]
+    last_read_value = {read.answer.key: read.answer.value for read in reads if read.answer and is_kept(read.answer.key)}
+    # "denied" means that the hold was found again, so it was not lost.
+    gone = [finding for finding in early_ends if last_read_value.get(finding.key) is None and finding.kind != "denied"]
     losses = [finding._replace(kind="lost state", promise=None) for finding in first_of_each(gone, "key")]
     lost_keys = [loss.key for loss in losses]
     return [finding for finding in findings if finding.key not in lost_keys and finding not in early_ends] + losses
@@ -70,10 +71,11 @@ class KeptHolds:
         outcomes = [*self._outcomes(history, kept)]
         verdict = verdict_on_restarts(history, (), outcomes, kept[0].noun if kept else "hold")
 
-        usual_ns = max((hold.ttl_ns for hold in holds if not is_kept(hold.key)), default=0)
-        has_long_holds = any(hold.ttl_ns > usual_ns for hold in kept)
-        last_seen = {outcome.stored_ns: outcome.seen for outcome in outcomes}
-        if has_long_holds and "missing" in last_seen.values():
+        # A server that silently caps a long time to live also makes a kept hold go missing, so add that hint.
+        usual_ttl_ns = max((hold.ttl_ns for hold in holds if not is_kept(hold.key)), default=0)
+        has_long_holds = any(hold.ttl_ns > usual_ttl_ns for hold in kept)
+        last_result_by_hold = {outcome.stored_ns: outcome.seen for outcome in outcomes}
+        if has_long_holds and "missing" in last_result_by_hold.values():
             return replace(verdict, reasons=(*verdict.reasons, _HINT))
         return verdict
 

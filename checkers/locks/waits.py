@@ -41,6 +41,7 @@ class Waits:
             return None
 
         waiter = unknown[0]
+        # The key was really free only if another request got it right after the waiter had given up.
         next_grant = next((later.grant for later in holds if later.grant.begin_ns >= _ended_ns(waiter)), None)
         if next_grant is None or next_grant.end_ns - _ended_ns(waiter) > SLOW_NS:
             return None
@@ -58,7 +59,7 @@ class Waits:
 
     def in_vain(self, holds: Sequence[LeaseHold], requests: Sequence[Operation]) -> Iterator[str]:
         """Yield a doubt if a key was overdue, and requests for it still timed out or failed."""
-        overdue = 0
+        overdue_requests = 0
         first_unknown = next((request for request in requests if request.outcome == "info"), None)
         for request in requests:
             if request.answer or request.invocation.f == "leader":
@@ -68,11 +69,11 @@ class Waits:
             waited_ns = _ended_ns(request) - max(_ended_ns(renewal), self._freedoms.grants_since_ns(request))
             is_overdue = waited_ns > self._specification.granted_after_ns(hold.ttl_ns_of(renewal))
             if is_overdue or (request is first_unknown and self._has_waited_while_free(holds, request)):
-                overdue += 1
+                overdue_requests += 1
 
             # A quick failure may have lost a race. A request of unknown outcome may have waited for its whole timeout.
             tolerated = 0 if request.outcome == "info" else REFUSALS_MAX
-            if overdue > tolerated:
+            if overdue_requests > tolerated:
                 since = "it was given back" if hold.released else f"its last renewal for {hold.ttl_of(renewal)}"
                 yield (
                     f"nobody got {hold.noun} {show(hold.key)} for {waited_ns / 1e9:.0f} s after {since}. That is no "
@@ -130,6 +131,7 @@ def _ended_ns(request: Operation) -> int:
 
 
 def _last_renewal(hold: LeaseHold) -> Operation:
+    """Return the grant or renewal that was sent last, including renewals of unknown outcome."""
     return max((*hold.renewals, *hold.maybe_renewed), key=BEGIN)
 
 

@@ -40,22 +40,23 @@ class Cover:
 
     def add(self, holds: Sequence[LoggedHold]) -> bool:
         """Add the holds of one key. Return whether one of them begins before an earlier one is certainly over."""
-        latest_ns = -NEVER_COMPLETES
+        latest_end_ns = -NEVER_COMPLETES
         outlived_before = len(self._outlived_ns)
         may_conflict = False
         for hold in holds:
             since_ns = hold.grant.end_ns
             until_ns = hold.until_ns
             ending = hold.ending
-            may_conflict |= since_ns < latest_ns
-            if until_ns > latest_ns:
-                latest_ns = until_ns
+            may_conflict |= since_ns < latest_end_ns
+            if until_ns > latest_end_ns:
+                latest_end_ns = until_ns
 
             self.certain += since_ns < until_ns
             self._since.append(hold.grant.invocation.time)
             self._until.append(min(until_ns, ending.invocation.time) if ending else until_ns)
             if not ending:
-                self._unended += hold.expiry_ns < NEVER_COMPLETES
+                can_expire = hold.expiry_ns < NEVER_COMPLETES
+                self._unended += can_expire
             elif ending.invocation.time > hold.expiry_ns:
                 self._outlived_ns.append(ending.invocation.time - hold.expiry_ns)
 
@@ -77,7 +78,8 @@ class Cover:
         until = np.minimum(np.array(self._until)[order], last_ns)
         # Start each hold after all earlier ones have ended, so that overlaps count once.
         begins = np.maximum(since, np.append(first_ns, np.maximum.accumulate(until)[:-1]))
-        covered, whole = history.clock.texts(int(np.maximum(until - begins, 0).sum()), last_ns - first_ns)
+        covered_ns = int(np.maximum(until - begins, 0).sum())
+        covered, whole = history.clock.texts(covered_ns, last_ns - first_ns)
         return f" They cover {covered} of the {whole} that the history spans."
 
     def notes(self, history: History) -> list[str]:

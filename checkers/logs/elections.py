@@ -44,30 +44,38 @@ class RecordedElections:
 
     def check(self, history: History) -> Verdict:
         """Decide every election. The verdict is unknown if the history shows no leader."""
-        sightings = of_clients(history)
+        client_sightings = of_clients(history)
         clients = {operation.who for operation in history.operations()}
-        campaigns: dict[Any, list[Sighting]] = defaultdict(list)
-        for sighting in (sighting for sighting in sightings if sighting.how == CAMPAIGN):
-            campaigns[freeze(sighting.election)].append(sighting)
+        wins_by_election: dict[Any, list[Sighting]] = defaultdict(list)
+        for sighting in (sighting for sighting in client_sightings if sighting.how == CAMPAIGN):
+            wins_by_election[freeze(sighting.election)].append(sighting)
 
-        verdicts = [self._of_nodes(history)] if of_nodes(statuses(history)) else []
-        if sightings or verdicts:
+        node_sightings = of_nodes(statuses(history))
+        verdicts = [self._of_nodes(history)] if node_sightings else []
+        # So far, `verdicts` has an entry only if the nodes' statuses name a leader.
+        if client_sightings or verdicts:
             findings = [
-                *two_in_one_term(sightings),
-                *(finding for won in campaigns.values() for finding in older_terms(won)),
+                *two_in_one_term(client_sightings),
+                *(finding for won in wins_by_election.values() for finding in older_terms(won)),
             ]
             proved = "Each term had at most one leader."
-            situations = {"named_leaders": len(sightings)}
+            situations = {"named_leaders": len(client_sightings)}
             verdicts.append(verdict_of(self.name, findings, engine=self.name, proved=proved, situations=situations))
 
         # Two leaders at once are an anomaly only with leases, or without terms.
         answers = [campaign.answer.value or {} for campaign in history.operations([CAMPAIGN]) if campaign.answer]
-        if not verdicts or any(self.ttl_s or "ttl_s" in answer or "term" not in answer for answer in answers):
+        are_terms_unchecked = not verdicts
+        if are_terms_unchecked or any(self.ttl_s or "ttl_s" in answer or "term" not in answer for answer in answers):
             exclusion = OneHolderPerKey(CAMPAIGN, self.ttl_s, reentrant=self.reentrant).check(history)
+            # If the terms were checked, too few certain holds do not make the verdict unknown.
             verdicts += [] if verdicts and exclusion.cause is Cause.TOO_FEW_OPERATIONS else [exclusion]
 
-        # The campaigns of a single client cannot show a second leader.
-        if len(clients) == 1 and all(sighting.how == CAMPAIGN for sighting in sightings) and not statuses(history):
+        # The campaigns of a single client cannot show a second leader, so `alone` turns a pass into unknown.
+        if (
+            len(clients) == 1
+            and all(sighting.how == CAMPAIGN for sighting in client_sightings)
+            and not statuses(history)
+        ):
             verdicts += [] if any(verdict.status != "valid" for verdict in verdicts) else [alone(min(clients))]
         return merge(verdicts)
 

@@ -118,8 +118,8 @@ class OneHolderPerKey:
         for operation in history.operations((self.grant, "renew", "submit", *ENDS, *ROLES)):
             by_key[keys[operation.row]].append(operation)
 
-        askers = {*columns.only([self.grant]).process.tolist()}
-        reader = HoldReader(history, self.grant, self.ttl_s, askers, reentrant=self.reentrant)
+        requesting_clients = {*columns.only([self.grant]).process.tolist()}
+        reader = HoldReader(history, self.grant, self.ttl_s, requesting_clients, reentrant=self.reentrant)
         seen = _Seen()
         for operations in by_key.values():
             self._check_key(history, operations, reader, seen)
@@ -127,25 +127,29 @@ class OneHolderPerKey:
             seen.doubts.append(self._regranted(history, *reader.regrants[0]))
 
         notes = self._notes(history, reader, seen)
-        certain = seen.cover.certain
+        certain_holds = seen.cover.certain
         if seen.doubts and not seen.found:
             return Verdict(status="unknown", reasons=(seen.doubts[0], *notes))
-        if not (seen.found or certain):
+        if not (seen.found or certain_holds):
             reason = f"no {self.grant} succeeded with a hold that is longer than the uncertainty of its times"
             return Verdict(status="unknown", reasons=(reason, *notes), cause=Cause.TOO_FEW_OPERATIONS)
-        if not seen.found and columns.process.min() == columns.process.max():
-            unknown = alone(f"process {columns.process[0]}")
-            notes = [*unknown.reasons, *notes]
+        if not seen.found and columns.process.min() == columns.process.max():  # the history has only one client
+            one_client_verdict = alone(f"process {columns.process[0]}")
+            notes = [*one_client_verdict.reasons, *notes]
             if self.grant != "claim":  # one worker can still run a task twice
-                return msgspec.structs.replace(unknown, reasons=(*notes,))
+                return msgspec.structs.replace(one_client_verdict, reasons=(*notes,))
         elif not seen.found and self.grant != "claim" and all(map(_is_of_one_client, by_key.values())):
             notes.append(_UNSHARED)
 
-        proved = f"No client got what another one still had (holds checked: {certain:,}).{seen.cover.share(history)}"
+        proved = (
+            f"No client got what another one still had (holds checked: {certain_holds:,}).{seen.cover.share(history)}"
+        )
         if self.at_most_once:
             proved += " No task was claimed twice."
-        found = first_of_each(seen.found, "key", "kind")
-        return verdict_of(self.name, found, engine=ENGINE, proved=proved, reasons=notes, situations={"holds": certain})
+        findings = first_of_each(seen.found, "key", "kind")
+        return verdict_of(
+            self.name, findings, engine=ENGINE, proved=proved, reasons=notes, situations={"holds": certain_holds}
+        )
 
     def _check_key(self, history: History, operations: list[Operation], reader: HoldReader, seen: _Seen) -> None:
         """Check the operations on one key, and add the anomalies, doubts and counts to `seen`."""
@@ -162,12 +166,14 @@ class OneHolderPerKey:
         if self.grant == "acquire" and any(grant.completion and grant.completion.value for grant in grants):
             seen.found += _broken_fencing(history, grants)
         if self.at_most_once:
+            # A second claim is wrong at any time, so every hold counts as checked, however short it is.
             seen.cover.certain = certain_before + len(holds)
             if again := next((grant for grant in grants[1:] if not _are_copies(grants[0], grant)), None):
                 seen.found.append(_twice(history, "got", grants[0], again, "a task is handed out at most once"))
                 return
 
-        if self.at_least_once and may_conflict:  # so a completion ends a claim like any other end
+        if self.at_least_once and may_conflict:
+            # A completed task may be handed out again, so a completion ends a claim like any other end.
             holds = [hold.without_completion() for hold in holds]
         if may_conflict and (pair := _certain_conflict(holds)):
             seen.found.append(self._finding(history, *pair))
@@ -194,16 +200,23 @@ class OneHolderPerKey:
         first = completions[0]
         second = next((op for op in completions if op.who != first.who), completions[-1])
         finding = _twice(history, "completed", first, second, "a task is completed only once")
-        are_helpers = first.who != second.who and {first.who, second.who}.isdisjoint(claim.who for claim in claims)
-        its_claims = [claim for claim in claims if claim.who == first.who == second.who] or claims
+
+        # Two completions may be records of one run. They prove two runs only if two clients without a claim logged
+        # them, or after two claims that did not fail.
+        are_two_non_claimers = first.who != second.who and {first.who, second.who}.isdisjoint(
+            claim.who for claim in claims
+        )
+        completer_claims = [claim for claim in claims if claim.who == first.who == second.who] or claims
         failures = sum(operation.invocation.f == "fail" and operation.outcome != "fail" for operation in operations)
         has_two_claims = (
-            len(claims) - failures > 1 and len(its_claims) > 1 and not _are_copies(its_claims[0], its_claims[-1])
+            len(claims) - failures > 1
+            and len(completer_claims) > 1
+            and not _are_copies(completer_claims[0], completer_claims[-1])
         )
 
         if self.at_least_once:
             seen.allowed.append(finding)
-        elif (has_two_claims or are_helpers) and not _are_copies(first, second):
+        elif (has_two_claims or are_two_non_claimers) and not _are_copies(first, second):
             seen.found.append(finding)
         else:
             seen.doubts.append(f"{finding.summary}. If both records are of one run, leave one out; {_REDELIVERY}")
@@ -235,11 +248,12 @@ class OneHolderPerKey:
 
     def _regranted(self, history: History, hold: LoggedHold, again: Operation) -> str:
         """Return the doubt about a client that was granted what it already held."""
-        what = _GRANTS[self.grant][1].format(again.invocation.key)
-        first_at, other = moments(history, hold.grant.events[-1], again.events[-1])
+        noun_template = _GRANTS[self.grant][1]
+        what = noun_template.format(again.invocation.key)
+        first_at, again_at = moments(history, hold.grant.events[-1], again.events[-1])
         ttl_hint = f". {_NO_TTL}" if hold.ttl_s is None else ""
         return (
-            f"{again.who} got {what}{first_at}, and again{other} before it had given it back. If two clients share "
+            f"{again.who} got {what}{first_at}, and again{again_at} before it had given it back. If two clients share "
             f"that name, {_NAMES}; if a client may get what it holds, add --reentrant"
         ) + ttl_hint
 
@@ -255,13 +269,14 @@ class OneHolderPerKey:
         if (overlaps := seen.cover.overlaps) and not seen.found:
             first, second = overlaps[0]
             got, ended = moments(history, second.grant.events[-1], (first.ending or first.grant).invocation)
-            what = _GRANTS[self.grant][1].format(first.grant.invocation.key)
+            noun_template = _GRANTS[self.grant][1]
+            what = noun_template.format(first.grant.invocation.key)
             notes.append(
                 f"an overlap is visible, but not proved: {second.grant.who} got {what}{got}, and {first.grant.who} "
                 f"gave it back only later{ended}, after its time to live (keys with an overlap: {len(overlaps):,})"
             )
         counts = {
-            _REGRANTS: len(reader.regrants) * self.reentrant,
+            _REGRANTS: len(reader.regrants) * self.reentrant,  # otherwise they are a doubt, not a note
             _FOREIGN_ENDS: reader.foreign_ends,
             _RESUBMITTED: seen.resubmitted,
         }
@@ -273,14 +288,16 @@ class OneHolderPerKey:
         return notes
 
     def _finding(self, history: History, first: Hold, second: Hold) -> Finding:
+        """Return the anomaly of two conflicting holds of one key."""
         assert isinstance(first, LoggedHold)
         kind, what = _GRANTS[self.grant]
         key = first.grant.invocation.key
         kind, why = why_held(kind, first.grant.who, first, second)
-        first_at, other = moments(history, first.grant.events[-1], second.grant.events[-1])
-        got, got_too = ("held" if hold.grant.invocation.f == "renew" else "got" for hold in (first, second))
+        first_at, second_at = moments(history, first.grant.events[-1], second.grant.events[-1])
+        first_verb, second_verb = ("held" if hold.grant.invocation.f == "renew" else "got" for hold in (first, second))
         summary = (
-            f"{first.grant.who} {got} {what.format(key)}{first_at}, and {second.grant.who} {got_too} it{other}: {why}"
+            f"{first.grant.who} {first_verb} {what.format(key)}{first_at}, and "
+            f"{second.grant.who} {second_verb} it{second_at}: {why}"
         )
         evidence = filter(None, (first.grant, first.renewal, first.ending, second.grant, second.completion))
         return Finding(kind, summary, events_of(*evidence), key, wrong=second.grant, why=f"But {why}.")
@@ -300,6 +317,7 @@ def _certain_conflict(holds: Sequence[LoggedHold]) -> tuple[Hold, Hold] | None:
     pair = next(conflicts([hold.confirmed().undoubted() for hold in holds]), None)
     if pair or not any(hold.completion for hold in holds):
         return pair
+    # A claim that was asked for after a completion is wrong, whatever the time to live is.
     pairs = conflicts([hold.confirmed(with_completion=True).undoubted() for hold in holds])
     return next(((first, second) for first, second in pairs if first.completion_before(second)), None)
 
@@ -307,17 +325,17 @@ def _certain_conflict(holds: Sequence[LoggedHold]) -> tuple[Hold, Hold] | None:
 def _broken_fencing(history: History, grants: Sequence[Operation]) -> list[Finding]:
     """Return the grants whose token did not grow. A client may get its last token again."""
     last_token: dict[Client, int] = {}
-    fenced: list[tuple[int, Operation]] = []
+    new_tokens: list[tuple[int, Operation]] = []
     for grant in sorted(grants, key=lambda op: op.end_ns):
         who = grant.invocation.process
         token = details_of(history, grant).token
         if token is not None and token != last_token.get(who):
             last_token[who] = token
-            fenced.append((token, grant))
-    if all(token < next_token for (token, _), (next_token, _) in pairwise(fenced)):
+            new_tokens.append((token, grant))
+    if all(token < next_token for (token, _), (next_token, _) in pairwise(new_tokens)):
         return []
     key = grants[0].invocation.key
-    return wrong_tokens([LeaseHold(grant, key=key, token=token) for token, grant in fenced])
+    return wrong_tokens([LeaseHold(grant, key=key, token=token) for token, grant in new_tokens])
 
 
 def _is_resubmitted(operations: Sequence[Operation], claims: Sequence[Operation]) -> bool:

@@ -117,7 +117,10 @@ class HoldReader:
             who = operation.invocation.process
             outcome = operation.outcome
             if f in ENDS:
-                if who not in self._askers and who not in may_hold and outcome == "ok" and self._grant == "claim":
+                may_end_for_claimer = (
+                    who not in self._askers and who not in may_hold and outcome == "ok" and self._grant == "claim"
+                )
+                if may_end_for_claimer:
                     who = _only_claimer(holds, may_hold, who)
                 if hold := held.pop(who, None):
                     hold.ending = operation
@@ -150,7 +153,10 @@ class HoldReader:
         return holds
 
     def _steps_down(self, who: Client) -> bool:
-        """Return whether a client's end can only be about itself. A standby logs one when it starts."""
+        """Return whether a client is a candidate, whose resignation can end only its own leadership.
+
+        A standby logs a resignation when it starts.
+        """
         return self._grant == "campaign" and who in self._askers
 
     def _granted(self, operation: Operation, hold: LoggedHold | None, *, is_answered: bool) -> LoggedHold | None:
@@ -164,7 +170,7 @@ class HoldReader:
         expiry_ns = begin_ns + int(length_ns) if length_ns < 2**62 else NEVER_COMPLETES
 
         if not is_answered:
-            if hold:  # it may have shortened the lease
+            if hold:  # a request of unknown outcome may have shortened the lease
                 hold.expiry_ns = min(hold.expiry_ns, expiry_ns)
             return None
 
@@ -175,6 +181,7 @@ class HoldReader:
                 hold.renewal = operation
                 hold.ttl_s = ttl_s
                 return None
+            # The client was granted what it still holds, so the new hold replaces the old one.
             self.regrants.append((hold, operation))
             hold.expiry_ns = begin_ns
         return LoggedHold(operation, expiry_ns, ttl_s=ttl_s)
@@ -187,7 +194,8 @@ class HoldReader:
         Args:
             held: the present hold of each client. The caller keeps it up to date while it iterates.
         """
-        if len({operation.invocation.time for operation in operations}) == len(operations):
+        has_no_ties = len({operation.invocation.time for operation in operations}) == len(operations)
+        if has_no_ties:
             return operations
         moments = groupby(operations, lambda operation: operation.invocation.time)
         return (operation for time_ns, moment in moments for operation in self._in_turn(moment, time_ns, held))
@@ -226,24 +234,24 @@ def _only_claimer(holds: Sequence[LoggedHold], may_hold: set[Client], helper: Cl
     return unended[0].grant.invocation.process if len(unended) == 1 else helper
 
 
-def _disturb(holds: Sequence[LoggedHold], foreign: Sequence[Operation]) -> None:
+def _disturb(holds: Sequence[LoggedHold], foreign_ends: Sequence[Operation]) -> None:
     """Record in each hold the earliest time at which a call of a client without a hold may have ended it."""
-    doubted_ns = next((op.begin_ns for op in foreign if not op.answer), NEVER_COMPLETES)
-    at = 0
-    foreign = [op for op in foreign if op.answer]
+    first_unanswered_ns = next((op.begin_ns for op in foreign_ends if not op.answer), NEVER_COMPLETES)
+    next_end = 0
+    foreign_ends = [op for op in foreign_ends if op.answer]
     for hold in holds:
-        hold.doubted_ns = min(hold.doubted_ns, doubted_ns)
-        while at < len(foreign) and foreign[at].end_ns < hold.grant.begin_ns:
-            at += 1
-        if at == len(foreign):
+        hold.doubted_ns = min(hold.doubted_ns, first_unanswered_ns)
+        while next_end < len(foreign_ends) and foreign_ends[next_end].end_ns < hold.grant.begin_ns:
+            next_end += 1
+        if next_end == len(foreign_ends):
             continue
 
         # A holder that goes on as if nothing had happened suggests a stray call, and not a helper or an operator.
         own_calls = filter(None, (hold.renewal, hold.ending))
-        if any(call.outcome != "fail" and foreign[at].begin_ns < call.begin_ns for call in own_calls):
-            hold.doubted_ns = min(hold.doubted_ns, foreign[at].begin_ns)
+        if any(call.outcome != "fail" and foreign_ends[next_end].begin_ns < call.begin_ns for call in own_calls):
+            hold.doubted_ns = min(hold.doubted_ns, foreign_ends[next_end].begin_ns)
         else:
-            hold.disturbed_ns = foreign[at].begin_ns
+            hold.disturbed_ns = foreign_ends[next_end].begin_ns
 
 
 def _doubt(holds: Sequence[LoggedHold], ends: Sequence[Operation]) -> None:
