@@ -101,7 +101,7 @@ class CircumstanceReader:
         names = [trigger_of(anomaly.key)]
         for hold, call, state, is_timely in self._late_calls.get(freeze(anomaly.key), ()):
             # The victim's own call only shows that it has lost its hold. That call may well harm the next holder.
-            is_victim = is_timely and any(own.invocation.index in anomaly.witness for own in (hold.grant, *hold.calls))
+            is_victim = is_timely and any(op.invocation.index in anomaly.witness for op in (hold.grant, *hold.calls))
             if not is_victim and _belongs_to_proof(call, anomaly.key, first_ns, last_ns):
                 names.append(str(Cycle(state, call.invocation.f)))
         return _distinct(filter(None, names))
@@ -135,7 +135,7 @@ def _stands_for(reported: Anomaly, other: Anomaly) -> bool:
     assert reported.circumstances
     assert other.circumstances
     pairs = zip(astuple(reported.circumstances), astuple(other.circumstances), strict=True)
-    return all(set(mine) <= set(theirs) for mine, theirs in pairs)
+    return all(set(reported_names) <= set(other_names) for reported_names, other_names in pairs)
 
 
 def _distinct(names: Iterable[str]) -> tuple[str, ...]:

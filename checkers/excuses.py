@@ -181,18 +181,18 @@ class Symptom(NamedTuple):
 
 def excuse_for(history: History, symptom: Symptom) -> tuple[Excuse, FaultWindow | None] | None:
     """Return the first row of the table that excuses a symptom, with its fault if it needs one."""
-    for row in EXCUSES:
-        if not any(kind in row.kinds for kind in symptom.kinds):
+    for excuse in EXCUSES:
+        if not any(kind in excuse.kinds for kind in symptom.kinds):
             continue
-        if not row.effects:
-            return row, None
+        if not excuse.effects:
+            return excuse, None
         for fault in history.faults:
-            is_hit = any(map(fault.has, row.effects)) and any(map(fault.may_hit, symptom.nodes))
-            if not (is_hit and _is_within(row.window, fault, symptom)):
+            is_hit = any(map(fault.has, excuse.effects)) and any(map(fault.may_hit, symptom.nodes))
+            if not (is_hit and _is_within(excuse.window, fault, symptom)):
                 continue
-            if row.ends_with_recovery and _has_recovered(history, fault, symptom):
+            if excuse.ends_with_recovery and _has_recovered(history, fault, symptom):
                 continue
-            return row, fault
+            return excuse, fault
     return None
 
 

@@ -30,14 +30,14 @@ def failed_write(history: History, row: int) -> Operation | None:
     earlier_on_key = (columns.key == columns.key[row]) & (columns.invoke < reader.ret)
     earlier_on_key[row] = False
     written = np.where(columns.new == ABSENT, columns.value, columns.new)  # a cas writes the second of two values
-    failed = earlier_on_key & (columns.outcome == FAIL) & (written != NULL) & (columns.observed == ABSENT)
+    failed_writes = earlier_on_key & (columns.outcome == FAIL) & (written != NULL) & (columns.observed == ABSENT)
     maybe_applied = earlier_on_key & (columns.outcome != FAIL)
     explained_values = {*columns.value[maybe_applied].tolist(), *written[maybe_applied].tolist()}
 
-    latest_first = written[failed][::-1].tolist()
+    latest_first = written[failed_writes][::-1].tolist()
     for value in dict.fromkeys(latest_first):
         if value not in explained_values and is_shown(columns.values[value]):
-            return history.operation(int(np.flatnonzero(failed & (written == value))[-1]))
+            return history.operation(int(np.flatnonzero(failed_writes & (written == value))[-1]))
     return None
 
 
@@ -70,6 +70,7 @@ def _value_matcher(reader: Operation) -> Callable[[Any], bool]:
         observed = reader.completion.observed if reader.completion else UNSET
         answer = reader.invocation.value[0] if observed is UNSET else observed
     parts = {freeze(answer), *map(freeze, answer if isinstance(answer, list | tuple) else ())}
+    # In the model kv, a `get` returns a string of which each appended value is a part.
     text = answer if reader.invocation.f == "get" and isinstance(answer, str) else ""
 
     def is_shown(value: Any) -> bool:

@@ -110,19 +110,19 @@ def verdict_of(
     left_out = len(distinct) - len(reported)
     more = [f"{left_out} more {'anomaly was' if left_out == 1 else 'anomalies were'} found"] if left_out else []
 
-    missing = [] if distinct else [check for check in checks if check.is_missing]
+    missing_checks = [] if distinct else [check for check in checks if check.is_missing]
     status: Literal["valid", "invalid", "unknown"] = "valid"
     if distinct:
         status = "invalid"
-    elif missing:
+    elif missing_checks:
         status = "unknown"
     return Verdict(
         status=status,
         anomalies=tuple(_anomaly(checker, finding) for finding in reported),
         engine=engine,
-        proved=(proved,) if proved and not (distinct or missing) else (),
-        reasons=(*(check.why for check in missing[:1]), *reasons, *more),
-        cause=gravest(check.cause for check in missing),
+        proved=(proved,) if proved and not (distinct or missing_checks) else (),
+        reasons=(*(check.why for check in missing_checks[:1]), *reasons, *more),
+        cause=gravest(check.cause for check in missing_checks),
         checks=tuple(
             check for check in checks if not distinct or check.is_missing or check.result is CheckResult.EXCUSED
         ),
@@ -147,7 +147,7 @@ def _to_report(findings: Sequence[Finding]) -> list[Finding]:
 def _anomaly(checker: str, finding: Finding) -> Anomaly:
     """Return a finding in the form that is stored: events become their indexes, and empty fields are left out."""
     witness = tuple(sorted({event.index for event in finding.events}))
-    wrong = finding.wrong if finding.wrong is None or isinstance(finding.wrong, Op) else finding.wrong.events[0]
+    wrong_event = finding.wrong if finding.wrong is None or isinstance(finding.wrong, Op) else finding.wrong.events[0]
     return Anomaly(
         checker=checker,
         kind=finding.kind,
@@ -155,7 +155,7 @@ def _anomaly(checker: str, finding: Finding) -> Anomaly:
         witness=witness,
         key=finding.key,
         cycle=finding.cycle or UNSET,
-        blame=Blame(wrong.index, why=finding.why) if wrong else UNSET,
+        blame=Blame(wrong_event.index, why=finding.why) if wrong_event else UNSET,
         holds=finding.holds or UNSET,
         logged=finding.logged or UNSET,
         place=finding.place or UNSET,

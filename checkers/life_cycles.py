@@ -71,17 +71,17 @@ def cycles_of(fs: Sequence[str], *, expires: bool, has_successors: bool, is_name
         has_successors: whether another client can get what has expired.
         is_named: whether a request names its grant, so that it may be sent after the grant has ended.
     """
-    is_taken = expires and has_successors
+    can_be_taken_over = expires and has_successors
     reachable = {
-        State.TAKEN: is_taken,
+        State.TAKEN: can_be_taken_over,
         State.HELD: True,
         State.FINISHED: is_named,
         State.EXPIRING: expires,
         State.EXPIRED: expires,
-        State.RETAKEN: is_taken and is_named,
+        State.RETAKEN: can_be_taken_over and is_named,
     }
     cycles = [Cycle(state, f) for state, can_reach in reachable.items() if can_reach for f in fs]
-    return [Cycle(State.TAKEN, NOTHING), *cycles] if is_taken else cycles
+    return [Cycle(State.TAKEN, NOTHING), *cycles] if can_be_taken_over else cycles
 
 
 @dataclass(frozen=True)
@@ -144,8 +144,8 @@ def played(history: History, holds: Sequence[Hold], late_ns: float = math.inf) -
     }
     for state, call in calls_by_state(holds, late_ns):
         keys = (freeze(call.invocation.key), None)  # a claim names no task, and may get any
-        is_probed = any(last_answers.get(key, -1) >= call.row for key in keys)
-        if call.answer or (state not in RIGHTFUL and is_probed):
+        has_later_answer = any(last_answers.get(key, -1) >= call.row for key in keys)
+        if call.answer or (state not in RIGHTFUL and has_later_answer):
             yield Cycle(state, call.invocation.f)
             if state is State.LONG_EXPIRED:
                 yield Cycle(State.EXPIRED, call.invocation.f)
@@ -154,7 +154,7 @@ def played(history: History, holds: Sequence[Hold], late_ns: float = math.inf) -
 def calls_by_state(holds: Iterable[Hold], late_ns: float = math.inf) -> Iterator[tuple[State, Operation]]:
     """Yield each call that was sent about a hold, with the state in which it found the hold."""
     for of_key in by_key(holds):
-        # On a virtual clock, a call and the next grant may have the same time.
+        # On a virtual clock, a call and the next grant may have the same time, so the row breaks the tie.
         granted = [(hold.since_ns, hold.grant.row) for hold in of_key]
         for position, hold in enumerate(of_key):
             for call in filter(was_sent, hold.calls):
@@ -182,7 +182,8 @@ def late_calls(holds: Iterable[Hold]) -> Iterator[LateCall]:
             for call in filter(was_sent, hold.calls):
                 end_ns = call.events[-1].time
                 is_taken = successor is not None and successor.since_ns <= call.begin_ns
-                if any(end.row < call.row for end in hold.released):
+                was_released = any(end.row < call.row for end in hold.released)
+                if was_released:
                     yield LateCall(hold, call, State.FINISHED)
                 elif end_ns - _last_renewal(hold, call).begin_ns > hold.ttl_ns:
                     if not is_taken:
@@ -204,11 +205,11 @@ def by_key(holds: Iterable[H]) -> Iterable[list[H]]:
 def _late_returns(holds: Iterable[Hold]) -> list[str]:
     """Return a note if no abandoned hold came back within twice its TTL: the server may ignore the TTL."""
     pairs = (pair for of_key in by_key(holds) for pair in pairwise(of_key))
-    returns = [
+    took_and_ttl_ns = [
         (new.grant.end_ns - old.grant.begin_ns, old.ttl_ns) for old, new in pairs if not (old.released or old.renewed)
     ]
     # Take the hold that came back soonest, relative to its time to live.
-    took_ns, ttl_ns = min(returns, key=lambda times_ns: times_ns[0] / times_ns[1], default=(0, 0))
+    took_ns, ttl_ns = min(took_and_ttl_ns, key=lambda times_ns: times_ns[0] / times_ns[1], default=(0, 0))
     note = (
         f"an abandoned hold came back only after {took_ns / 1e9:.1f} s, although its time to live was "
         f"{ttl_ns / 1e9:g} s; kingslayer takes that for a lock delay or a slow reaper"

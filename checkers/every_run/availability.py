@@ -247,7 +247,8 @@ def _is_proved(
 
     # Nodes that keep applying entries are slow, but not down.
     revisions = {(status.node, status.events[-1].value.get("revision")) for status in during}
-    if len(revisions) >= len(majority) + TRIES_MIN:
+    keeps_applying = len(revisions) >= len(majority) + TRIES_MIN
+    if keeps_applying:
         return False
     if any(stall.begin_ns < end_ns and begin_ns < stall.end_ns for stall in stalls(history)):
         return False

@@ -65,21 +65,21 @@ class Divergence:
             HistoryError: an event is not a digest.
         """
         symptoms = [symptom for digests in _by_state(history) for symptom in _symptoms(digests)]
-        others, left_out = self._coverage(history)
+        coverage_checks, uncompared_nodes = self._coverage(history)
         # Once replicas differ, it no longer matters that others were not compared.
-        return judged(self.name, history, symptoms or left_out, others=others)
+        return judged(self.name, history, symptoms or uncompared_nodes, others=coverage_checks)
 
     def _coverage(self, history: History) -> tuple[list[checks.Check], list[Symptom]]:
         """Return the checks that say which replicas were compared, and a symptom for each one that should have been."""
-        events = [op for op in history.non_client_events if op.f == DIGEST and op.key is None]
-        last_answers = {op.node or "": op for op in events if op.type != "invoke"}
+        final_digests = [op for op in history.non_client_events if op.f == DIGEST and op.key is None]
+        last_answers = {op.node or "": op for op in final_digests if op.type != "invoke"}
         nodes = sorted({*self._nodes, *last_answers})
         if len(nodes) < 2:
             return [checks.not_applicable(self.name, "there are no replicas that report digests")], []
 
         # A node counts as compared if another one gave the same digest of the same state.
         nodes_by_answer = defaultdict(set)
-        for op in (op for op in events if op.type == "ok"):
+        for op in (op for op in final_digests if op.type == "ok"):
             nodes_by_answer[freeze(op.value)].add(op.node)
         compared = {node for agreeing in nodes_by_answer.values() if len(agreeing) > 1 for node in agreeing}
         # One event counts, by node, the digests that agreed with another node's during the run.
@@ -95,23 +95,23 @@ class Divergence:
                 return [checks.not_checked(self.name, why)], []
 
         left_out = {node: f"{node} {_why_left_out(last_answers.get(node))}" for node in nodes if node not in compared}
-        listed = "; ".join(left_out.values())
+        why_left_out = "; ".join(left_out.values())
         if not compared:
             # Before 0.4.0, a run did not say whether its system has digests of all states.
             is_required = not self._is_sparse and (self._nodes or all(op.type == "ok" for op in last_answers.values()))
-            why = f"no two replicas reported a digest of the same state, so none were compared: {listed}"
+            why = f"no two replicas reported a digest of the same state, so none were compared: {why_left_out}"
             check = checks.not_checked(self.name, why) if is_required else checks.gap(self.name, why)
             return [check], []
 
         extra_counts = {"digests_during_the_run": sum(agreements.values())} if agreements else {}
         passed = checks.passed(self.name, replicas=len(compared), **extra_counts)
-        answering = {op.node for op in events if op.type == "ok"}  # if one of these lags, `catch-up` judges that
+        answering = {op.node for op in final_digests if op.type == "ok"}  # if one of these lags, `catch-up` judges that
         silent_nodes = sorted(left_out.keys() - answering)
         must_answer = self._nodes and not self._is_sparse
         if must_answer and silent_nodes:
             return [passed], [_uncompared(history, node, left_out[node]) for node in silent_nodes]
-        if listed:
-            return [passed, checks.gap(self.name, f"not all replicas were compared: {listed}")], []
+        if why_left_out:
+            return [passed, checks.gap(self.name, f"not all replicas were compared: {why_left_out}")], []
         return [passed], []
 
 
@@ -147,13 +147,16 @@ def _uncompared(history: History, node: str, why: str) -> Symptom:
 def _earliness(op: Op) -> tuple[int, int]:
     """Sort logged digests by their index, and before those that were asked for.
 
-    One difference is reported for all, and the lowest index is the closest to its cause.
+    Only the first difference is reported, and the lowest index is the closest to its cause.
     """
     return (0, op.value["at"]) if op.key == LOGGED and type(op.value["at"]) is int else (1, op.time)
 
 
 def _symptoms(digests: list[Op]) -> Iterator[Symptom]:
-    """Yield a symptom for each pair of different digests of one state. An excuse for one node leaves the others."""
+    """Yield a symptom for each pair of different digests of one state.
+
+    If a fault excuses one node, the pairs of the other nodes still count.
+    """
     for first, other in combinations(digests, 2):
         if first.value["digest"] != other.value["digest"]:
             finding = _differ(digests)

@@ -95,7 +95,7 @@ class Durability:
             if reading.state != "stored" and str(op.key) in stored
         ]
 
-        # A canary with a time to live counts as lost only if its control has lasted longer.
+        # A canary with a time to live counts as lost only if a control canary lasted longer without any fault.
         confirmed = {reading.control_of for _, reading in events if reading.state == "found"}
         lost = [
             _lost(store, read, reading)
@@ -117,7 +117,8 @@ class Durability:
             )
             for store, read, reading in read_backs
         ]
-        return verdict_on_restarts(history, lost, outcomes, events[0][1].what if events else "key")
+        canary_noun = events[0][1].what if events else "key"
+        return verdict_on_restarts(history, lost, outcomes, canary_noun)
 
 
 def verdict_on_restarts(history: History, lost: Sequence[Finding], outcomes: Sequence[StateSeen], noun: str) -> Verdict:

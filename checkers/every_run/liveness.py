@@ -100,13 +100,13 @@ class Liveness:
         self.bound_s = bound_s
 
     def check(self, history: History) -> Verdict:
-        """Look at the run's last phase."""
+        """Find the operations that never succeeded on a key in the run's last phase."""
         phase_events = [op for op in history.non_client_events if op.process == RUN and op.f == FINAL]
         if [op.type for op in phase_events] != ["invoke", "ok"] or not isinstance(phase_events[0].value, dict):
             # A run that lacks its last phase is unknown. An imported history never had one.
             is_run = any(op.process == RUN for op in history.non_client_events)
-            absent = checks.not_checked if is_run else checks.not_applicable
-            return verdict_of(self.name, (), checks=[absent(self.name, "the final operations were not done")])
+            untested_check = checks.not_checked if is_run else checks.not_applicable
+            return verdict_of(self.name, (), checks=[untested_check(self.name, "the final operations were not done")])
 
         begin, end = phase_events
         self._bound_ns = int((self.bound_s + history.value(begin, _Phase).delay_s) * SECOND_NS)
@@ -195,10 +195,12 @@ class Liveness:
         """Return whether enough nodes failed these tries to blame the cluster."""
         first = tried[0]
         asked = {op.invocation.node for op in tried}
-        if len(asked) == 1 and not _has_own_timeout(begin):  # in old runs, clients never left their node
+        # In runs before 0.4.0, a client may have stayed on one node. The operation must have worked there.
+        if len(asked) == 1 and not _has_own_timeout(begin):
             return asked <= nodes_with_success
         asked_after_bound = {op.invocation.node for op in tried if op.begin_ns - first.begin_ns >= self._bound_ns}
-        return len(asked_after_bound) >= int(begin.value.get("nodes", 1))
+        node_count = int(begin.value.get("nodes", 1))
+        return len(asked_after_bound) >= node_count
 
 
 def _what_was_tried(op: Op) -> str:
@@ -272,11 +274,11 @@ def _why_unhealthy(history: History, begin: Op) -> str:
         return "not every fault was seen to be gone"
 
     # One unfinished change of members may keep its own node from serving, and no other.
-    late_nodes = begin.value.get("late")
+    nodes_not_serving = begin.value.get("late")
     is_majority_up = (
-        isinstance(late_nodes, list)
-        and len(late_nodes) <= len(unverified)
-        and all(map(unverified[0].may_hit, late_nodes) if unverified else ())
+        isinstance(nodes_not_serving, list)
+        and len(nodes_not_serving) <= len(unverified)
+        and all(map(unverified[0].may_hit, nodes_not_serving) if unverified else ())
     )
     return "" if is_majority_up else "not every node served"
 

@@ -55,7 +55,7 @@ class _Line(msgspec.Struct):
     def kinds(self) -> tuple[SymptomKind, ...]:
         """What this line is in the table of excuses. A data race is not a panic: no fault causes one."""
         is_own = self.is_own
-        if is_own is None:
+        if is_own is None:  # a run from before 0.5.0
             is_own = self.unless == (Effect.FAILS_CALLS,)
 
         kinds = []

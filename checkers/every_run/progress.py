@@ -76,13 +76,14 @@ class RunProgressed:
         """Return the check that some change was acknowledged before the faults, so that they had something to lose."""
         if not history.faults:
             return checks.not_applicable(self.name, "the run has no fault")
+        # In old runs the faults did not wait for data, so data before the last fault is enough.
         fault = history.faults[0 if self._has_baseline else -1]
         injection_index = next(op.index for op in history.non_client_events if (op.f, op.key) == (INJECT, fault.fault))
         # The columns have one entry for each operation: its name as a code, and the index of its completion.
         columns = history.columns
-        codes = [code for code, f in enumerate(columns.fs) if f in self._stores or not self._stores]
+        storing_codes = [code for code, f in enumerate(columns.fs) if f in self._stores or not self._stores]
         count = np.count_nonzero(
-            (columns.outcome == OK) & (columns.complete < injection_index) & np.isin(columns.f, codes)
+            (columns.outcome == OK) & (columns.complete < injection_index) & np.isin(columns.f, storing_codes)
         )
         if not count:
             why = (

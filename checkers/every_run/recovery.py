@@ -98,17 +98,25 @@ class Recovery:
         symptoms = [_symptom(history, served.get(node), op, len(silent)) for node, op in silent.items()]
 
         healed_ns = max((fault.end_ns or fault.inject_ns for fault in history.faults), default=0)
-        asked = {
+        asked_after_heal = {
             op.node
             for op in history.non_client_events
             if op.f == READY and op.type != "invoke" and op.time >= healed_ns
         }
-        others = []
-        if unasked := [node for node in self._nodes if node not in asked and node not in silent]:
-            others = [checks.not_checked(self.name, f"the run did not see whether {', '.join(unasked)} recovered")]
-        elif not (asked or silent):
-            others = [checks.not_applicable(self.name, "no node was asked whether it serves")]
-        return judged(self.name, history, symptoms, {"nodes": len(asked - {*silent})} if asked else None, others=others)
+        coverage_checks = []
+        if unasked := [node for node in self._nodes if node not in asked_after_heal and node not in silent]:
+            coverage_checks = [
+                checks.not_checked(self.name, f"the run did not see whether {', '.join(unasked)} recovered")
+            ]
+        elif not (asked_after_heal or silent):
+            coverage_checks = [checks.not_applicable(self.name, "no node was asked whether it serves")]
+        return judged(
+            self.name,
+            history,
+            symptoms,
+            {"nodes": len(asked_after_heal - {*silent})} if asked_after_heal else None,
+            others=coverage_checks,
+        )
 
 
 def _readiness(history: History) -> tuple[dict[str, Op], dict[str, Op]]:
@@ -126,13 +134,13 @@ def _readiness(history: History) -> tuple[dict[str, Op], dict[str, Op]]:
     return served, silent
 
 
-def _symptom(history: History, served: Op | None, op: Op, silent_nodes: int) -> Symptom:
+def _symptom(history: History, served: Op | None, op: Op, silent_count: int) -> Symptom:
     """Return the failed `ready` event `op` as a symptom. `served` is its successful one before the faults, if any."""
     silence = history.value(op, Silence)
     node = op.node or ""
     seen = f"{node} did not serve after the last fault was healed: {silence.why}"
     cause = Cause.ENVIRONMENT_FAILED if silence.excuse else Cause.UNDECIDED
-    doubt = _doubt(history, node, silence, silent_nodes)
+    doubt = _doubt(history, node, silence, silent_count)
     if not (doubt or served or silence.answered):
         doubt = "it had not served before the first fault either"
     kinds = (SymptomKind.NO_ANSWERS,) if silence.answered else ()
@@ -163,7 +171,8 @@ def _doubt(history: History, node: str, silence: Silence, silent_count: int) -> 
         return "not every fault was seen to be gone"
 
     longest_ns = max(((fault.end_ns or 0) - fault.inject_ns for fault in faults), default=0)
-    return f"it had only {silence.waited_s:.0f} s" if silence.waited_s < BOUND_S + longest_ns / SECOND_NS else ""
+    bound_s = BOUND_S + longest_ns / SECOND_NS
+    return f"it had only {silence.waited_s:.0f} s" if silence.waited_s < bound_s else ""
 
 
 def _has_answered(history: History, failed_ready: Op) -> bool:

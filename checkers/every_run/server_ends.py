@@ -92,10 +92,10 @@ class ServerEnds:
             (op, history.value(op, EndedEvent)) for op in history.non_client_events if (op.f, op.type) == (ENDED, "ok")
         )
         symptoms = [_symptom(history, op, end) for op, end in ends if _is_symptom(history, op, end)]
-        servers = len({op.node for op in history.non_client_events if op.node})
-        absent = [] if servers else [checks.not_applicable(self.name, "no servers")]
-        watched = {"servers": servers} if servers else None
-        return judged(self.name, history, symptoms, watched, found=_loops(history), others=absent)
+        server_count = len({op.node for op in history.non_client_events if op.node})
+        coverage_checks = [] if server_count else [checks.not_applicable(self.name, "no servers")]
+        situations = {"servers": server_count} if server_count else None
+        return judged(self.name, history, symptoms, situations, found=_loops(history), others=coverage_checks)
 
 
 def is_busy_port(shortage: str) -> bool:

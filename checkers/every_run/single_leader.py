@@ -55,24 +55,30 @@ class SingleLeader:
             HistoryError: an event is not a status.
         """
         answers = statuses(history)
-        evidence = [status for status in answers if (status.atomic or self._are_atomic) and status.term is not None]
-        has_unused_terms = not evidence and any(status.term is not None for status in answers)
+        atomic_statuses = [
+            status for status in answers if (status.atomic or self._are_atomic) and status.term is not None
+        ]
+        has_unused_terms = not atomic_statuses and any(status.term is not None for status in answers)
         reason = "The nodes' terms were not compared, because the system does not say that its statuses are atomic."
-        logged = of_logs(history)  # apart from the statuses, which may count terms in another way
-        double_leaders = [*two_in_one_term(of_nodes(evidence))]
+
+        # Logs are never compared with statuses, which may count terms in another way.
+        logged_leaders = of_logs(history)
+        double_leaders = [*two_in_one_term(of_nodes(atomic_statuses))]
         if not double_leaders:
-            double_leaders = [*two_in_one_term(logged)]
+            double_leaders = [*two_in_one_term(logged_leaders)]
 
         # With a count of 0, `passed` makes the verdict unknown: statuses were expected, and none came.
-        if evidence or (self._is_expected and not answers):
-            check = checks.passed(self.name, statuses=len(evidence))
-        elif logged:
-            check = checks.passed(self.name, logged_leaders=len(logged))
+        if atomic_statuses or (self._is_expected and not answers):
+            check = checks.passed(self.name, statuses=len(atomic_statuses))
+        elif logged_leaders:
+            check = checks.passed(self.name, logged_leaders=len(logged_leaders))
             has_unused_terms = False
         else:
             check = checks.not_applicable(self.name, "the nodes report no atomic status with a term")
         notes = (reason,) if has_unused_terms else ()
-        return judged(self.name, history, _went_back(evidence), found=double_leaders, others=[check], reasons=notes)
+        return judged(
+            self.name, history, _went_back(atomic_statuses), found=double_leaders, others=[check], reasons=notes
+        )
 
 
 def _went_back(answers: Sequence[Status]) -> Iterator[Symptom]:

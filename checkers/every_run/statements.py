@@ -55,6 +55,8 @@ class StatementCoverage:
         faults = [history.value(op, _Injected) for op in injections if op.key in fault_numbers]
         seen = {name for fault in faults for name in fault.seen}
         seen_after_start = {name for fault in faults if fault.action != "start" for name in fault.seen}
+
+        # Find, for each action, the statements that it could have hit and did not.
         eligible: dict[str, set[str]] = defaultdict(set)
         hit: dict[str, set[str]] = defaultdict(set)
         for fault in faults:
@@ -64,7 +66,8 @@ class StatementCoverage:
 
         results = []
         if seen:
-            counts = {SEEN: len(seen), HIT: len(seen.difference(*missed.values()))}
+            never_missed = seen.difference(*missed.values())
+            counts = {SEEN: len(seen), HIT: len(never_missed)}
             counts |= {HIT_BY + action: len(names) for action, names in hit.items()}
             results.append(checks.passed(self.name, **counts))
         for action, missed_names in missed.items():

@@ -118,7 +118,8 @@ def _reads_only_other_keys(history: History) -> bool:
                 return False
             elif columns.outcome[row] == OK:
                 last_read[key] = max(last_read.get(key, -1), columns.complete[row])
-            if first_write.get(key, math.inf) < last_read.get(key, -1):
+            may_have_seen_write = first_write.get(key, math.inf) < last_read.get(key, -1)
+            if may_have_seen_write:
                 return False
     return True
 
@@ -178,6 +179,7 @@ class Stats:
         table = op_table(history)
         ok = sum(counts.ok for counts in table.values())
         invoked = sum(counts.invoke for counts in table.values())
+        # An operation that fails with EXPIRED was left out by its client, so it need not ever succeed.
         reasons = [
             f"none of {counts.invoke:,} {f} operations succeeded "
             f"({counts.fail:,} failed, {counts.info:,} of unknown outcome){_common_error(history, [f])}"

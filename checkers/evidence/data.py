@@ -35,8 +35,8 @@ def of_reads(run: JudgedRun, promise: Promise) -> Pieces:
     keeps_all = "add" in columns.fs or "append" in columns.fs
     last_change = np.searchsorted(change_ends, key_offset[reads] + columns.complete[reads]) - 1
     tested_change = first_change[follows_a_change] if keeps_all else last_change
-    made = change_ends[tested_change] - key_offset[reads]
-    return Pieces(promise, made, columns.invoke[reads], columns.complete[reads], is_read_back=keeps_all)
+    change_completions = change_ends[tested_change] - key_offset[reads]
+    return Pieces(promise, change_completions, columns.invoke[reads], columns.complete[reads], is_read_back=keeps_all)
 
 
 def of_queue(run: JudgedRun, _promise: Promise) -> Iterator[EvidencePiece]:
@@ -75,6 +75,7 @@ def of_canaries(history: History) -> Pieces:
     stored = {op.key: place(history, op) for op in events if op.value["state"] == "stored"}
     found = [op for op in events if op.value["state"] == "found" and op.key in stored]
 
-    made = np.array([stored[op.key] for op in found], np.int64)
-    read = np.array([place(history, op) for op in found], np.int64)
-    return Pieces(None, made, read, read, is_read_back=True)
+    stored_at = np.array([stored[op.key] for op in found], np.int64)
+    read_at = np.array([place(history, op) for op in found], np.int64)
+    # A canary's read is one event, which stands for both the request and the answer.
+    return Pieces(None, stored_at, read_at, read_at, is_read_back=True)

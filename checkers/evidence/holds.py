@@ -86,11 +86,11 @@ class HoldsOfRun:
     def _add_denials(self, hold: LeaseHold, successor: LeaseHold | None) -> None:
         """Record the renewals and checks of a hold that were rejected, or were told that the hold had ended."""
         ends = [*hold.released, successor.grant] if successor else hold.released
-        gone = {call.row for call in hold.gone}
+        denied_rows = {call.row for call in hold.gone}
         for call in hold.calls:
             if call.invocation.f not in QUESTIONS:
                 continue
-            if call.row in gone or is_rejected(call, self.history):
+            if call.row in denied_rows or is_rejected(call, self.history):
                 self.denials.append(_Denial(hold, call, last_before(call, ends)))
 
     def _add_visits(self, hold: LeaseHold) -> None:
@@ -149,8 +149,8 @@ def denials_after_end(reading: HoldsOfRun, promise: Promise) -> Iterator[Evidenc
 
 def denials_after_expiry(reading: HoldsOfRun, promise: Promise) -> Iterator[EvidencePiece]:
     """Yield the answers that a hold had ended, when it had to have expired."""
-    for hold, call, end in reading.denials:
-        if end:
+    for hold, call, release_or_next_grant in reading.denials:
+        if release_or_next_grant:
             continue
         renewal = last_before(call, hold.renewals)
         if renewal and _is_overdue(reading, hold, renewal, call):
@@ -193,6 +193,7 @@ def rivals_kept_out(reading: HoldsOfRun, promise: Promise | None) -> Iterator[Ev
 
         failure = failure_of(end)
         if ended_during_hold:
+            # If the service reports what it saw when it refuses, a bare refusal counts only for a waiting request.
             is_refused = failure is Failure.REFUSED and (can_wait or not reading.marks_refusals)
             is_withheld = is_refused or (can_wait and failure is Failure.TIMEOUT)
         else:
@@ -260,7 +261,8 @@ class _ServingNodes:
     def has_served(self, request: Operation, by_ns: int) -> bool:
         """Return whether the node of a request had answered another one by some time, under the same faults."""
         period = self._period(request)
-        return period == 0 or self._first_answers_ns.get((request.invocation.node, period), by_ns) < by_ns
+        is_before_faults = period == 0
+        return is_before_faults or self._first_answers_ns.get((request.invocation.node, period), by_ns) < by_ns
 
     def _period(self, request: Operation) -> int:
         """Return the number of the period between fault events in which a request began; 0 is before all faults."""
@@ -268,5 +270,5 @@ class _ServingNodes:
 
 
 def _has_seen_state(request: Operation) -> bool:
-    """Return whether the service itself has looked at a key, and refused it."""
+    """Return whether a request was refused with a report of what the service observed on its key."""
     return request.outcome == "fail" and request.events[-1].observed is not UNSET

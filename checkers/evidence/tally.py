@@ -120,17 +120,21 @@ def _count(pieces: Pieces, selections: Iterable[_Selection]) -> Count | None:
     if example is None:
         return None
 
-    first = example.mask.argmax()
+    example_row = example.mask.argmax()
     return Count(
-        int(counted.sum()), frozenset(faults), int(pieces.made[first]), int(pieces.asked[first]), example.fault
+        int(counted.sum()),
+        frozenset(faults),
+        int(pieces.made[example_row]),
+        int(pieces.asked[example_row]),
+        example.fault,
     )
 
 
 def _first_fault(history: History) -> int:
     """Return the event at which the first fault began, verified or not."""
-    numbers = [fault.fault for fault in history.faults if fault.kind != "idle"]
+    fault_numbers = [fault.fault for fault in history.faults if fault.kind != "idle"]
     injections = (op for op in history.non_client_events if op.process == NEMESIS and op.f == INJECT)
-    return next((place(history, op) for op in injections if op.key in numbers), NEVER_COMPLETES)
+    return next((place(history, op) for op in injections if op.key in fault_numbers), NEVER_COMPLETES)
 
 
 def _strikes(history: History) -> dict[str, list[_Strike]]:

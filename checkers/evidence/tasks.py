@@ -82,7 +82,8 @@ class _Absences:
         """
         since_ns = max(since_ns, state.end_ns)
         ended_count = bisect_left(self._empty, until_ns, key=attrgetter("end"))
-        empty_claims = [*self._empty[max(0, ended_count - 1) : ended_count], *self._refused[log.id]]
+        last_empty_claim = self._empty[max(0, ended_count - 1) : ended_count]
+        empty_claims = [*last_empty_claim, *self._refused[log.id]]
         proofs = [op for op in empty_claims if since_ns <= op.begin and op.end < until_ns and _could_get(op, log)]
         if proofs:
             yield EvidencePiece(promise, state, max(proofs, key=attrgetter("end")).operation)
@@ -96,7 +97,7 @@ class _Absences:
 
 
 def _could_get(claim: TaskOp, log: TaskLog) -> bool:
-    """Return whether the worker of a claim may have a task."""
+    """Return whether the worker of a claim has the capabilities for a task, and is not excluded from it."""
     assert claim.request is not None
     if log.task is None:
         return False
@@ -141,7 +142,8 @@ def claims_of_reused_ids(reading: TasksOfRun, promise: Promise) -> Iterator[Evid
 
 
 def _status_piece(promise: Promise, change: Operation, op: TaskOp, *, is_read_back: bool = False) -> EvidencePiece:
-    # A queue may delete a finished task, and a lost one looks the same.
+    """Return a status as evidence about an earlier change of its task."""
+    # "No such task" says nothing about earlier faults: a deleted, finished task looks like a lost one.
     if op.status is None:
         return EvidencePiece(promise, change, op.operation, ONLY_NOW)
     return EvidencePiece(promise, change, op.operation, is_read_back=is_read_back)
@@ -297,9 +299,10 @@ def claims_after_timeout(reading: TasksOfRun, promise: Promise) -> Iterator[Evid
 
 
 def _is_retry(failed: ClaimHold, successor: ClaimHold, redelivery_s: float | None) -> bool:
-    """Return whether a failed task came back before its timeout, if the back-off allows that.
+    """Return whether the next claim of a failed task is evidence of a retry.
 
-    After the timeout, the task would have come back even if `fail` did nothing.
+    After the timeout, the task would have come back even if `fail` did nothing. So the claim must come before the
+    timeout, unless the back-off is too long for that.
     """
     if redelivery_s is None:  # then the tasks that did not come back were not judged
         return False
@@ -333,17 +336,17 @@ def stays_dead(reading: TasksOfRun, promise: Promise) -> Iterator[EvidencePiece]
 
 
 def _stays_finished(
-    promise: Promise, log: TaskLog, end: Operation, last: ClaimHold, absences: _Absences
+    promise: Promise, log: TaskLog, end: Operation, last_hold: ClaimHold, absences: _Absences
 ) -> Iterator[EvidencePiece]:
     """Yield the last status that calls a task finished, or else a claim that did not get it."""
-    finished = [op for op in log.statuses if op.status and op.status.state in ("completed", "failed")]
-    if finished and end.ret < finished[-1].operation.invoke:
-        yield EvidencePiece(promise, end, finished[-1].operation)
+    finished_statuses = [op for op in log.statuses if op.status and op.status.state in ("completed", "failed")]
+    if finished_statuses and end.ret < finished_statuses[-1].operation.invoke:
+        yield EvidencePiece(promise, end, finished_statuses[-1].operation)
         return
 
     for piece in absences.evidence(promise, log, end):
         # A server that has forgotten the end keeps the task claimed until its timeout.
-        may_be_claimed = piece.answer.begin_ns < last.promised_ns
+        may_be_claimed = piece.answer.begin_ns < last_hold.promised_ns
         yield piece._replace(binds_until_ns=ONLY_NOW) if may_be_claimed else piece
 
 
@@ -381,7 +384,10 @@ def overtaking_claims(reading: TasksOfRun, promise: Promise) -> Iterator[Evidenc
             continue
         priority = log.task.priority
         grant = log.grants[0]
-        has_overtaken = any(other < priority and grant.end <= until_ns for other, until_ns in waited_until_ns.items())
-        if has_overtaken and grant.operation.invocation.key is None:
+        has_overtaken = any(
+            other_priority < priority and grant.end <= until_ns for other_priority, until_ns in waited_until_ns.items()
+        )
+        is_open_claim = grant.operation.invocation.key is None
+        if has_overtaken and is_open_claim:
             yield EvidencePiece(promise, log.submits[0].operation, grant.operation)
         waited_until_ns[priority] = max(grant.begin, waited_until_ns.get(priority, 0))

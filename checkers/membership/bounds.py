@@ -138,31 +138,31 @@ class ViewBounds:
         return None
 
     def _bound_views(self, member: MemberBounds) -> None:
-        """A list that shows a member was true after it joined and before it left."""
+        """Narrow the bounds of the lists that show a member: they were true after it joined and before it left."""
         shows = self._contents[member.id][self._shown]
         self._after(shows, member.joined.low, Reason("shown", member.id, member.joined.low_rows))
         self._before(shows, member.left.high, Reason("shown", member.id, member.left.high_rows))
 
     def _bound_member(self, member: MemberBounds) -> None:
-        """A member joined before each list that shows it was true, and left after it."""
+        """Narrow the bounds of a member: it joined before each list that shows it was true, and left afterwards."""
         shows = self._contents[member.id][self._shown]
         if shows.any():
             self._happened_before(member.joined, shows)
             self._happened_after(member.left, shows)
 
     def _bound_by_absence(self, member: MemberBounds) -> None:
-        """A list that does not show a member was true before it joined, or after it left."""
+        """Narrow the bounds by the lists that lack a member: each was true before it joined, or after it left."""
         lacks = ~self._contents[member.id][self._shown]
-        gone = lacks & (self._low >= member.joined.high)
-        if gone.any():
+        after_leave = lacks & (self._low >= member.joined.high)
+        if after_leave.any():
             reason = Reason("not shown", member.id, member.joined.high_rows | member.left.low_rows)
-            self._after(gone, member.left.low, reason, with_low=True)
-            self._happened_before(member.left, gone, member.joined.high_rows, with_low=True)
-        early = lacks & (self._high <= member.left.low)
-        if early.any():
+            self._after(after_leave, member.left.low, reason, with_low=True)
+            self._happened_before(member.left, after_leave, member.joined.high_rows, with_low=True)
+        before_join = lacks & (self._high <= member.left.low)
+        if before_join.any():
             reason = Reason("not shown", member.id, member.left.low_rows | member.joined.high_rows)
-            self._before(early, member.joined.high, reason, with_high=True)
-            self._happened_after(member.joined, early, member.left.low_rows, with_high=True)
+            self._before(before_join, member.joined.high, reason, with_high=True)
+            self._happened_after(member.joined, before_join, member.left.low_rows, with_high=True)
 
     def _left_before(self, member: MemberBounds, views: Places, invoke: Places, ret: Places) -> None:
         """If a node showed a member and later does not, the member has left, and no later list of the node shows it.
@@ -189,10 +189,11 @@ class ViewBounds:
         if shown_again.any():
             which[:] = False
             which[views[shown_again]] = True
+            # The lower bound FOREVER leaves these lists no moment, so they become a contradiction.
             self._after(which, FOREVER, Reason("same node", member.id, rows | {int(self._rows[views[first_gone]])}))
 
     def _never_back(self, views: Places, invoke: Places, ret: Places) -> None:
-        """A node's own list was true no earlier than any list that the node had shown before."""
+        """Raise the lower bounds of a node's own lists: none is older than a list that the node had shown before."""
         # The source of a list has the highest lower bound among the lists that returned before its invocation.
         order = np.argsort(ret)
         low = self._low[views][order]
@@ -239,9 +240,9 @@ class ViewBounds:
         """Lower the upper bound of a join or a leave to the earliest upper bound of the chosen lists."""
         at = int(np.argmin(np.where(which, self._high, np.iinfo(np.int64).max)))
         if self._high[at] < bounds.high:
-            also = self._reason(self._low_reason, at).rows if with_low else frozenset()
+            low_rows = self._reason(self._low_reason, at).rows if with_low else frozenset()
             bounds.high = int(self._high[at])
-            bounds.high_rows = self._reason(self._high_reason, at).rows | rows | also
+            bounds.high_rows = self._reason(self._high_reason, at).rows | rows | low_rows
             self._narrowed = True
 
     def _happened_after(
@@ -250,9 +251,9 @@ class ViewBounds:
         """Raise the lower bound of a join or a leave to the latest lower bound of the chosen lists."""
         at = int(np.argmax(np.where(which, self._low, np.iinfo(np.int64).min)))
         if self._low[at] > bounds.low:
-            also = self._reason(self._high_reason, at).rows if with_high else frozenset()
+            high_rows = self._reason(self._high_reason, at).rows if with_high else frozenset()
             bounds.low = int(self._low[at])
-            bounds.low_rows = self._reason(self._low_reason, at).rows | rows | also
+            bounds.low_rows = self._reason(self._low_reason, at).rows | rows | high_rows
             self._narrowed = True
 
     def _reason(self, numbers: Places, at: int) -> Reason:
@@ -261,19 +262,21 @@ class ViewBounds:
         return reason._replace(rows=reason.rows | {int(self._rows[at])})
 
     def _add(self, reason: Reason) -> int:
+        """Store a reason, and return its number."""
         self._reasons.append(reason)
         return len(self._reasons) - 1
 
     def _contradiction(self) -> Contradiction | None:
         """Return the first list whose bounds leave no moment."""
-        never = np.flatnonzero(self._low >= self._high)
-        if not len(never):
+        impossible = np.flatnonzero(self._low >= self._high)
+        if not len(impossible):
             return None
-        at = int(never[np.argmin(self._rows[never])])
+        at = int(impossible[np.argmin(self._rows[impossible])])
         low = self._reason(self._low_reason, at)
         high = self._reason(self._high_reason, at)
         itself = ITSELF._replace(rows=frozenset((int(self._rows[at]),)))
-        if self._first_bounds[0][at] >= self._high[at]:  # one reason is enough
+        # If the list's initial low or high bound already conflicts with the other bound, one reason is enough.
+        if self._first_bounds[0][at] >= self._high[at]:
             low = itself
         elif self._low[at] >= self._first_bounds[1][at]:
             high = itself

@@ -97,9 +97,9 @@ def _twice(members: MemberHistory) -> Iterator[Finding]:
 def _removed_before_added(members: MemberHistory) -> Iterator[Finding]:
     """Find the leaves that removed a member before anybody had asked to add it."""
     history = members.history
-    joins = {join.id: join for join in reversed(members.joins)}
+    first_join_by_id = {join.id: join for join in reversed(members.joins)}
     for leave in members.leaves:
-        join = joins.get(leave.id) if leave.id is not None else None
+        join = first_join_by_id.get(leave.id) if leave.id is not None else None
         if join is not None and leave.ret < join.invoke:
             summary = (
                 f"{call_of(history, leave.row)} removed a member that {call_of(history, join.row)} added only later"
@@ -110,13 +110,16 @@ def _removed_before_added(members: MemberHistory) -> Iterator[Finding]:
 
 
 def _running(members: MemberHistory) -> Iterator[Finding]:
-    """Find, for each member that a client added, the first answer that it runs."""
+    """Find the first answer that calls a member healthy or the leader, for each member that a client added.
+
+    Such a member has no server.
+    """
     history = members.history
-    joins = by_name(members.joins)
-    added = {join.id: join for join in members.joins if join.id is not None}
+    joins_by_name = by_name(members.joins)
+    join_by_id = {join.id: join for join in members.joins if join.id is not None}
     reported: set[str] = set()
     for answer in members.running:
-        join = added.get(answer.id) if answer.id is not None else joins.get(answer.name, [None])[0]
+        join = join_by_id.get(answer.id) if answer.id is not None else joins_by_name.get(answer.name, [None])[0]
         if join is not None and answer.name not in reported:
             reported.add(answer.name)
             summary = (

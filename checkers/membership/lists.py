@@ -26,6 +26,7 @@ def impossible_lists(members: MemberHistory) -> Iterator[Finding]:
     if not members.views:
         return
     alive_until = _alive_until(members)
+    # Bounds apply to linearizable lists, which have no node, and to a node's own lists until it may have restarted.
     bounded = [view for view in members.views if view.node is None or view.ret < alive_until[view.node]]
     lists = _Lists(members, bounded)
     first_bounds = _FirstBounds(members, lists)
@@ -119,15 +120,15 @@ class _FirstBounds:
     def _joined(self, number: int, names: set[str], by_fault: bool) -> Bounds:
         """Return the bounds on when a member joined. By default, it was a member before the first event."""
         joins = [join for name in names for join in self._joins.get(name, ())]
-        certain = next((join for join in joins if join.id == number), None)
-        if certain is not None:
-            rows = frozenset((certain.row,))
-            return Bounds(certain.invoke, certain.ret, rows, rows)
+        acknowledged = next((join for join in joins if join.id == number), None)
+        if acknowledged is not None:
+            rows = frozenset((acknowledged.row,))
+            return Bounds(acknowledged.invoke, acknowledged.ret, rows, rows)
         if by_fault:
             return Bounds(_BEFORE - 1, FOREVER)
-        doubtful = [join for join in joins if join.id is None]
-        if doubtful:
-            first = min(doubtful, key=lambda join: join.invoke)
+        unknown_joins = [join for join in joins if join.id is None]
+        if unknown_joins:
+            first = min(unknown_joins, key=lambda join: join.invoke)
             return Bounds(first.invoke, FOREVER, frozenset((first.row,)))
         leaves = (leave.invoke for name in names for leave in self._leaves.get(name, ()))
         lacking = self._lists.lacking(number, min(leaves, default=FOREVER))
@@ -138,12 +139,12 @@ class _FirstBounds:
     def _left(self, number: int, names: set[str], by_fault: bool) -> Bounds:
         """Return the bounds on when a member left, which may be never."""
         leaves = [leave for name in names for leave in self._leaves.get(name, ())]
-        certain = next((leave for leave in leaves if leave.id == number), None)
-        if certain is not None:
-            rows = frozenset((certain.row,))
-            return Bounds(certain.invoke, certain.ret, rows, rows)
-        first = min((leave.invoke for leave in leaves if leave.id is None), default=FOREVER)
-        return Bounds(min(first, self._since) if by_fault else first, FOREVER + 1)
+        acknowledged = next((leave for leave in leaves if leave.id == number), None)
+        if acknowledged is not None:
+            rows = frozenset((acknowledged.row,))
+            return Bounds(acknowledged.invoke, acknowledged.ret, rows, rows)
+        first_unknown_leave = min((leave.invoke for leave in leaves if leave.id is None), default=FOREVER)
+        return Bounds(min(first_unknown_leave, self._since) if by_fault else first_unknown_leave, FOREVER + 1)
 
     def _may_be_changed(self, names: set[str]) -> bool:
         """Return whether a fault may have added or removed a member.
@@ -184,6 +185,8 @@ def _finding(members: MemberHistory, view: View, contradiction: Contradiction) -
 
 def _kind(conflict: Contradiction, name: str) -> tuple[str, str]:
     """Return the kind of a contradiction, and why the list cannot be true."""
+    # The two kinds say why the list cannot have been true earlier, and why not later. "itself" is the list's own
+    # invocation or completion.
     kinds = (conflict.low.kind, conflict.high.kind)
     if "same node" in kinds:
         return "view went back", "this node had returned a newer list before"

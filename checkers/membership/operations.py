@@ -136,6 +136,7 @@ def _nodes(history: History) -> dict[int, str | None]:
 
 
 def _change(members: MemberHistory, row: int) -> MembershipChange:
+    """Read the join or the leave in a row of History.columns."""
     columns = members.history.columns
     name = columns.keys[columns.key[row]]
     invoke = int(columns.invoke[row])
@@ -169,10 +170,12 @@ def _view(
 
 
 def _members(members: MemberHistory, row: int, node: str | None) -> None:
+    """Record the answer of `members`. It is linearizable, so its list belongs to no node."""
     _view(members, row, _pairs, None)
 
 
 def _health(members: MemberHistory, row: int, node: str | None) -> None:
+    """Record the answer of `health`: a node's own list, and the members that it calls healthy."""
     if node is None:
         raise ValueError("the health report does not say which node it came from")
     result = _view(members, row, _described, node)
@@ -187,6 +190,7 @@ def _health(members: MemberHistory, row: int, node: str | None) -> None:
 
 
 def _leader(members: MemberHistory, row: int, node: str | None) -> None:
+    """Record the member that an answer of `leader` names, unless the answer is null."""
     columns = members.history.columns
     if columns.outcome[row] != INFO and columns.result[row] > 0:
         name = columns.values[columns.result[row]]
@@ -196,10 +200,12 @@ def _leader(members: MemberHistory, row: int, node: str | None) -> None:
 
 
 def _pairs(value: Any) -> Iterator[tuple[Any, Any]]:
+    """Yield (id, name) for each member in an answer of `members`."""
     yield from ((member, name) for member, name in value)
 
 
 def _described(value: Any) -> Iterator[tuple[Any, Any]]:
+    """Yield (id, name) for each member in an answer of `health`."""
     for member in value:
         yield member["id"], member["name"]
 

@@ -81,6 +81,7 @@ class OwnPromise:
         return checks.not_checked(self.name, why) if self._needs_evidence else checks.gap(self.name, why)
 
     def _results(self, history: History) -> Iterable[Finding | EvidencePiece | checks.Check]:
+        """Apply the user's rule: a function to the whole history, or a step function or a model to each key."""
         operations = read_requests(history, self._primitive)
         if isinstance(self._rule, HistoryRule):
             with guarded(f"the promise {self.name}", len(operations)):
@@ -92,20 +93,25 @@ class OwnPromise:
         """Return one result for each answer, however often the function names it."""
         promise = self._promise
         results: dict[Request, Finding | EvidencePiece] = {}
-        for said in rule.function(Requests(operations, self._roles)) or ():
-            match said:
+        for judgement in rule.function(Requests(operations, self._roles)) or ():
+            match judgement:
                 case Kept(earlier=Request() as earlier, answer=Request() as answer):
                     if "unknown" not in (earlier.outcome, answer.outcome):
                         results.setdefault(answer, EvidencePiece(promise, operations[earlier], operations[answer]))
-                case Broken(sentence=str()) if all(isinstance(request, Request) for request in said.requests):
-                    wrong = said.requests[-1]
-                    events = events_of(*(operations[request] for request in said.requests))
+                case Broken(sentence=str()) if all(isinstance(request, Request) for request in judgement.requests):
+                    wrong = judgement.requests[-1]
+                    events = events_of(*(operations[request] for request in judgement.requests))
                     results[wrong] = Finding(
-                        promise.broken_by[0], said.sentence, events, wrong.key, wrong=operations[wrong], promise=promise
+                        promise.broken_by[0],
+                        judgement.sentence,
+                        events,
+                        wrong.key,
+                        wrong=operations[wrong],
+                        promise=promise,
                     )
                 case _:
                     hint = "yield Kept(earlier_request, request) or Broken(sentence, request, …)"
-                    raise ContractError(f"{defined_at(rule.function)} yielded a wrong {type(said).__name__}", hint)
+                    raise ContractError(f"{defined_at(rule.function)} yielded a wrong {type(judgement).__name__}", hint)
         return [*results.values()]
 
 
