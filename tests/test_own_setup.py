@@ -10,9 +10,11 @@ import urllib.error
 import urllib.request
 from pathlib import Path
 
+import execnet
 import pytest
 
-from tests.chance import Unlucky
+from kingslayer import Cause
+from tests.chance import Unlucky, bad_luck
 from tests.real.inner_pytest import passed, run_pytest
 
 WITH_A_RUN = """
@@ -121,6 +123,12 @@ def test_an_inner_session_is_unlucky_only_without_a_failure(tmp_path: Path, chos
     with pytest.raises(AssertionError) as raised:
         passed(tmp_path, tmp_path, "-o", "markers=soak", "-k", chosen)
     assert raised.type is error
+
+
+def test_xdist_can_send_the_reason_of_a_miss() -> None:
+    with pytest.raises(Unlucky) as raised:
+        raise Unlucky("too few", Cause.TOO_FEW_OPERATIONS)
+    assert execnet.loads(execnet.dumps(bad_luck(raised))) == "too-few-operations"
 
 
 @pytest.mark.crashes_a_checker
