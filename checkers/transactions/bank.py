@@ -114,35 +114,43 @@ class Bank:
     def _findings(self, reads: Sequence[_Read]) -> Iterator[Finding]:
         """Yield the anomalies of one bank. Each read is compared with the most common accounts and total."""
         ((most_common, _),) = Counter((frozenset(read.balances), read.total) for read in reads).most_common(1)
-        usual = next(read for read in reads if (frozenset(read.balances), read.total) == most_common)
+        usual_read = next(read for read in reads if (frozenset(read.balances), read.total) == most_common)
         for read in reads:
             this_read = [read.operation]
-            both = [usual.operation, read.operation]
+            both = [usual_read.operation, read.operation]
             who = read.operation.who
-            wrong: list[tuple[str, str, list[Operation]]] = []
+            anomalies: list[tuple[str, str, list[Operation]]] = []
             if nil_accounts := [account for account, balance in read.balances.items() if balance is None]:
-                wrong.append(
+                anomalies.append(
                     ("wrong accounts", f"{who} saw nil as the balance of account {nil_accounts[0]}", this_read)
                 )
-            elif differing := sorted(read.balances.keys() ^ usual.balances.keys()):
+            elif differing := sorted(read.balances.keys() ^ usual_read.balances.keys()):
                 saw, did = ("saw", "did not") if differing[0] in read.balances else ("did not see", "did")
-                wrong.append(
-                    ("wrong accounts", f"{who} {saw} account {differing[0]}, but {usual.operation.who} {did}", both)
+                anomalies.append(
+                    (
+                        "wrong accounts",
+                        f"{who} {saw} account {differing[0]}, but {usual_read.operation.who} {did}",
+                        both,
+                    )
                 )
 
-            total = f"{who} saw {_shown(read.total)} in all accounts together, but"
+            saw_total = f"{who} saw {_shown(read.total)} in all accounts together, but"
             if self._total is not None:
                 if _differ(read.total, self._total, read.slack):
-                    wrong.append(("wrong total", f"{total} the total amount is {_shown(self._total)}", this_read))
-            elif _differ(read.total, usual.total, read.slack + usual.slack):
-                wrong.append(("wrong total", f"{total} {usual.operation.who} saw {_shown(usual.total)}", both))
+                    anomalies.append(
+                        ("wrong total", f"{saw_total} the total amount is {_shown(self._total)}", this_read)
+                    )
+            elif _differ(read.total, usual_read.total, read.slack + usual_read.slack):
+                anomalies.append(
+                    ("wrong total", f"{saw_total} {usual_read.operation.who} saw {_shown(usual_read.total)}", both)
+                )
 
             debts = [(name, balance) for name, balance in read.balances.items() if balance and balance + read.slack < 0]
             if debts and not self._allows_negative:
                 summary = f"{who} saw {_shown(debts[0][1])} in account {debts[0][0]}. If the bank allows that, add "
-                wrong.append(("negative balance", f"{summary}--allow-negative-balances", this_read))
+                anomalies.append(("negative balance", f"{summary}--allow-negative-balances", this_read))
 
-            for name, summary, operations in wrong:
+            for name, summary, operations in anomalies:
                 yield Finding(name, summary, events_of(*operations), wrong=read.operation)
 
 
@@ -164,6 +172,7 @@ def _read(history: History, operation: Operation) -> _Read:
     balances = {account: None if balance is None else _amount(balance) for account, balance in raw_balances.items()}
     float_magnitude = sum(abs(Fraction(balance)) for balance in raw_balances.values() if type(balance) is float)
     total = sum(balance or 0 for balance in balances.values())
+    # Only floats may have been rounded. Without any, the slack stays the integer 0.
     slack = float_magnitude and float_magnitude * _ROUNDING
     return _Read(operation, balances, total, slack)
 

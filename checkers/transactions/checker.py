@@ -123,12 +123,13 @@ class ListAppend:
     def _needed(self) -> list[str]:
         """Return the requested levels that no other requested level implies.
 
-        A level that is checked only in part is dropped only if its `stronger` level is implied.
+        Some levels are checked only in part, and are proved through the level `stronger(name)`. Such a level is left
+        out only if another level implies that stronger level.
         """
         names = [*self._levels]
         for name in [*names][::-1]:
-            decided = DECIDED.get(stronger(name), self._levels[name])
-            if any(other != name and self._levels[other].implies(decided) for other in names):
+            level_to_prove = DECIDED.get(stronger(name), self._levels[name])
+            if any(other != name and self._levels[other].implies(level_to_prove) for other in names):
                 names.remove(name)
         return names
 
@@ -190,12 +191,13 @@ class RwRegister(ListAppend):
 
 
 def _unique(items: Sequence[Any]) -> tuple[Any, ...]:
+    """Return the items without duplicates, in their order."""
     return tuple(item for at, item in enumerate(items) if item not in items[:at])
 
 
 def _findings(transactions: TransactionTable, level: Level, decision: LevelDecision, effort: Effort) -> list[Finding]:
     """Return the anomalies of an invalid decision: from the inferred order of writes, or from keys and known cycles."""
-    if decision.near is not None:
+    if decision.near is not None:  # the decision rests on an inferred order of writes
         return [explained(transactions, level, decision.near, effort.deadline_s)]
     kinds = {finding.kind for finding in decision.findings}
     return [*decision.findings, *(cycle for cycle in known_cycles(decision.facts, level) if cycle.kind not in kinds)]
@@ -227,6 +229,7 @@ def _refuse_initial_by_key(transactions: TransactionTable) -> None:
     """Refuse an --initial that maps keys to values. Every key would start with that whole map, and be read wrongly."""
     initial = transactions.initial
     parts = transactions.parts
+    # A map that also occurs as a value in the history is a real initial value.
     if not isinstance(initial, dict) or freeze(initial) in map(freeze, parts.values):
         return
     if {name.lstrip(":") for name in initial} & {str(key).lstrip(":") for key in parts.keys}:

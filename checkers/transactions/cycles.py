@@ -53,8 +53,10 @@ def known_cycles(facts: Facts, level: Level) -> list[Finding]:
 def kind_of(stage: ForbiddenCycle, cycles: Sequence[Sequence[CycleEdge]], order: Edge) -> str:
     """Return Elle's name for the anomaly that the cycles prove, such as "read skew (G-single-realtime)"."""
     kind = stage.name
+    # G-single has exactly one anti-dependency.
     if stage.apart and any(sum(step.kind is Edge.RW for step in steps) > 1 for steps in cycles):
         kind = "read skew (G-nonadjacent)"
+    # The suffix goes before the closing parenthesis of the name.
     suffix = {Edge.PROCESS: "-process)", Edge.REALTIME: "-realtime)"}.get(order, ")")
     return kind.replace(")", suffix)
 

@@ -45,8 +45,10 @@ def facts_of(transactions: TransactionTable, level: Level) -> Facts:
 def decide(transactions: TransactionTable, level: Level, effort: Effort) -> LevelDecision:
     """Decide a level: check each key, look for cycles of known dependencies, then search for an order of the writes."""
     facts = facts_of(transactions, level)
+    # Keep the anomalies that this level forbids, and those that do not depend on the level.
     findings = [finding for finding in facts.findings if finding.kind in level.others or finding.kind not in OF_LEVELS]
     findings = [finding for finding in findings if transactions.is_complete or finding.kind != NEVER_WRITTEN]
+    # `dag` is None if the known dependencies have a forbidden cycle.
     if findings or (dag := facts.graph.dag(level.cycles[-1], level.order, facts.end)) is None:
         return LevelDecision("invalid", facts, findings)
 
@@ -70,8 +72,8 @@ def _searched(order: WriteOrder, transactions: TransactionTable, level: Level, e
     quick = effort._replace(steps=min(effort.steps, QUICK_STEPS * len(transactions.rows)))
     if (status := order.search(quick)) != "unknown" or quick == effort:
         return status
-    in_sessions = level._replace(order=level.order or Edge.PROCESS)
-    for stronger in (in_sessions, level._replace(cycles=DECIDED["serializable"].cycles)):
+    with_process_order = level._replace(order=level.order or Edge.PROCESS)
+    for stronger in (with_process_order, level._replace(cycles=DECIDED["serializable"].cycles)):
         if stronger != level and decide(transactions, stronger, quick).status == "valid":
             return "valid"
     return order.search(effort) if order.prune(effort) else "invalid"

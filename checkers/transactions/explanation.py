@@ -55,8 +55,11 @@ def ruled_out(transactions: TransactionTable, level: Level, deadline_s: float) -
     """Return the weakest levels that the transactions break, among those that `level` implies."""
     broken: list[str] = []
     for name, decided_level in DECIDED.items():
-        is_open = level.implies(decided_level) and not any(decided_level.implies(DECIDED[weaker]) for weaker in broken)
-        if is_open and (
+        may_be_weakest = level.implies(decided_level) and not any(
+            decided_level.implies(DECIDED[weaker]) for weaker in broken
+        )
+        # `level` itself is known to be broken.
+        if may_be_weakest and (
             decided_level == level
             or decide(transactions, decided_level, Effort(TRY_STEPS, deadline_s)).status == "invalid"
         ):
@@ -74,6 +77,7 @@ def explained(transactions: TransactionTable, level: Level, near: Numbers, deadl
         deadline_s: after this time, by time.monotonic, the witness stays as large as it is.
     """
     witness = _shrunk(transactions, level, near, Effort(TRY_STEPS, deadline_s))
+    # Explain the anomaly at the weakest level that the witness breaks.
     level = next((DECIDED[name] for name in ruled_out(witness, level, deadline_s)), level)
     facts = facts_of(witness, level)
     count = len(witness.rows)
@@ -94,6 +98,7 @@ def explained(transactions: TransactionTable, level: Level, near: Numbers, deadl
 
     events = events_of(*map(facts.operation, names))
     kind = _KINDS.get(level.sight) or kind_of(stage, cycles, level.order)
+    # Blame a reader that missed a write, preferably in the last cycle of the proof.
     wrong = next(
         (facts.operation(step.source) for steps in cycles[::-1] for step in steps if step.kind is Edge.RW), None
     )
@@ -102,6 +107,7 @@ def explained(transactions: TransactionTable, level: Level, near: Numbers, deadl
 
 def _shrunk(transactions: TransactionTable, level: Level, near: Numbers, effort: Effort) -> TransactionTable:
     """Return a small subset of the transactions that still breaks the level."""
+    # Sort the transactions by their distance to the closest transaction in `near`.
     numbers = np.arange(len(transactions.rows))
     near = np.unique(near)
     next_near = np.minimum(np.searchsorted(near, numbers), len(near) - 1)
@@ -131,31 +137,36 @@ def _shrunk(transactions: TransactionTable, level: Level, near: Numbers, effort:
     return transactions
 
 
-def _shortest_proof(facts: Facts, stage: ForbiddenCycle, order: Edge) -> _Proof | None:
+def _shortest_proof(facts: Facts, stage: ForbiddenCycle, order_edges: Edge) -> _Proof | None:
     """Return a proof without a needless step; None if it takes more than one assumption at a time."""
     writes = zip(*(column.tolist() for column in facts.writes), strict=True)
-    orders = sorted(
+    write_orders = sorted(
         {_Order(first, second) for (first, key), (second, other_key) in permutations(writes, 2) if key == other_key}
     )
-    proof = _proof(facts, stage, order, orders)
+    proof = _proof(facts, stage, order_edges, write_orders)
 
     # Try to do without each assumption, the last one first.
     for dropped in [*proof.impossible][::-1] if proof else ():
-        proof = proof and (_proof(facts, stage, order, [kept for kept in proof.impossible if kept != dropped]) or proof)
+        proof = proof and (
+            _proof(facts, stage, order_edges, [kept for kept in proof.impossible if kept != dropped]) or proof
+        )
     return proof
 
 
-def _proof(facts: Facts, stage: ForbiddenCycle, order: Edge, orders: Sequence[_Order]) -> _Proof | None:
+def _proof(facts: Facts, stage: ForbiddenCycle, order_edges: Edge, write_orders: Sequence[_Order]) -> _Proof | None:
     """Rule out some of these orders, one after the other, until their opposites close a cycle."""
     graph = facts.graph
     impossible = dict[_Order, list[CycleEdge]]()
 
     def refuted() -> Iterator[tuple[_Order, list[CycleEdge]]]:
-        for candidate in orders:
+        """Yield each remaining order of two writers that would close a cycle, with that cycle."""
+        for candidate in write_orders:
             if candidate not in impossible:
-                yield from ((candidate, steps) for steps in _assuming(facts, graph, candidate).cycles(stage, order))
+                yield from (
+                    (candidate, steps) for steps in _assuming(facts, graph, candidate).cycles(stage, order_edges)
+                )
 
-    while not (cycle := next(graph.cycles(stage, order), None)):
+    while not (cycle := next(graph.cycles(stage, order_edges), None)):
         if not (refutation := next(refuted(), None)):
             return None
         impossible[refutation[0]] = refutation[1]
@@ -170,6 +181,8 @@ def _assuming(facts: Facts, graph: Graph, order: _Order) -> Graph:
     numbers, keys = facts.writes
     shared_keys = np.intersect1d(keys[numbers == order.first], keys[numbers == order.second])
     graph.add(order.first, order.second, Edge.WW, shared_keys)
+
+    # Whoever read the first writer's version of a shared key also precedes the second writer.
     is_replaced = (writer[seen] == order.first) & np.isin(key[seen], shared_keys)
     graph.add(reader[is_replaced], order.second, Edge.RW, key[seen[is_replaced]])
     return graph

@@ -139,7 +139,8 @@ class Facts:
             before, after = successions(self.process[numbers], begin, end)
             self.graph.add(numbers[before], numbers[after], Edge.PROCESS)
         if order & Edge.REALTIME:
-            # A joint for each moment after which a transaction began, and before which others had ended.
+            # To avoid an edge per pair, add a chain of auxiliary nodes (joints): one for each moment between an end
+            # and a later begin. The appended -1 means "no such moment"; `Graph.add` drops edges with that node.
             sorted_ends = np.sort(end)
             ended_before = np.searchsorted(sorted_ends, begin)  # a count for each transaction
             moments = distinct(ended_before[ended_before > 0])
@@ -168,19 +169,20 @@ class Facts:
         updates = updates[np.unique(seen[updates] * size + reader[updates], return_index=True)[1]]
         self._lost_updates(reader[updates], seen[updates])
 
+        # For each version, find its later writers. For each read, find whether the reader is one of those writers.
         pairs = distinct(old * size + newer)
         old, newer = np.divmod(pairs, size)
         first_newer = np.searchsorted(old, np.arange(len(key) + 1))
         newer_count = np.diff(first_newer)
         own = seen * size + reader
-        replaces = np.append(pairs, -1)[np.searchsorted(pairs, own)] == own
+        is_replaced_by_reader = np.append(pairs, -1)[np.searchsorted(pairs, own)] == own
 
         # If a version has one later writer, each reader gets a direct edge to that writer.
-        single = np.flatnonzero(~replaces & (newer_count[seen] == 1))
+        single = np.flatnonzero(~is_replaced_by_reader & (newer_count[seen] == 1))
         self.graph.add(reader[single], newer[first_newer[seen[single]]], Edge.RW, key[seen[single]])
 
         # Many readers and many writers share a joint, or there would be too many edges.
-        many = np.flatnonzero(~replaces & (newer_count[seen] > 1))
+        many = np.flatnonzero(~is_replaced_by_reader & (newer_count[seen] > 1))
         shared_versions, which = np.unique(seen[many], return_inverse=True)
         joints = self.graph.joints(len(shared_versions))
         self.graph.add(reader[many], joints[which], Edge.JOINT, key[seen[many]])
@@ -189,7 +191,8 @@ class Facts:
 
         # Readers who replaced the version themselves get edges of their own: otherwise they would seem to depend on
         # themselves. Two of them are enough for a cycle.
-        own = updates[(replaces & (newer_count[seen] > 1))[updates]]
+        own = updates[(is_replaced_by_reader & (newer_count[seen] > 1))[updates]]
+        # The reads are sorted by version, so this keeps the first two of each version.
         own = own[np.append(np.ones(min(2, len(own)), np.bool_), seen[own[2:]] != seen[own[:-2]])]
         which, newer_index = spans(first_newer[seen[own]], newer_count[seen[own]])
         self.graph.add(reader[own[which]], newer[newer_index], Edge.UPDATE, key[seen[own[which]]])
@@ -198,7 +201,7 @@ class Facts:
         """Look for two transactions that read the same version of a key and then wrote to it. `seen` is sorted."""
         for at in np.flatnonzero(seen[1:] == seen[:-1]).tolist():
             if at and seen[at - 1] == seen[at]:
-                continue  # two of them are enough
+                continue  # this version has been reported already
             transaction = int(reader[at])
             other = int(reader[at + 1])
             key = int(self.versions.key[seen[at]])

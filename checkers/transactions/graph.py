@@ -115,7 +115,7 @@ class Graph:
         is_chosen = self._edges.kind & int(kinds) != 0
         return self._edges.source[is_chosen], self._edges.target[is_chosen]
 
-    def _part(self, stage: ForbiddenCycle, order: Edge) -> tuple[int, Numbers, Numbers, Numbers]:
+    def _subgraph(self, stage: ForbiddenCycle, order: Edge) -> tuple[int, Numbers, Numbers, Numbers]:
         """Return a graph whose cycles are those of a stage: its width (see Dag), sources, targets and rows of edges.
 
         The row is -1 for the edge from a start to its commit. Edges of kind RW lead from a start to a commit, and the
@@ -126,6 +126,8 @@ class Graph:
         target = self._edges.target[rows]
         if not stage.apart:
             return 1, source, target, rows
+
+        # Split node n into its start, 2n, and its commit, 2n + 1.
         kind = self._edges.kind[rows]
         starts = 2 * np.arange(self._size)
         source = np.append(2 * source + (kind & int(Edge.RW | Edge.JOINT) == 0), starts)
@@ -139,11 +141,14 @@ class Graph:
             stage, order: as of `cycles`.
             end: int64[transactions]. The topological order follows these times where it can.
         """
-        width, source, target, _ = self._part(stage, order)
+        width, source, target, _ = self._subgraph(stage, order)
         size = width * self._size
         preferred_order = np.append(np.argsort(end, kind="stable"), np.arange(self._transactions, self._size))
-        rank = _inverse((width * preferred_order[:, None] + np.arange(width)[::-1]).ravel())
-        # The walk goes backwards from each node in turn, and numbers a node when all before it have their numbers.
+        preferred_nodes = (width * preferred_order[:, None] + np.arange(width)[::-1]).ravel()
+        rank = _inverse(preferred_nodes)
+
+        # A depth-first search of the reversed graph starts from each node in the preferred order. It numbers a node
+        # after all of the node's predecessors, so the numbers of the components are a topological order.
         place = components(size, rank[target], rank[source])[rank]
         # The graph has no cycle if each node is a component of its own.
         return Dag(source, target, _inverse(place), width) if place.max(initial=-1) == size - 1 else None
@@ -155,7 +160,7 @@ class Graph:
             stage: the kind of cycle.
             order: further edges that it can have.
         """
-        width, source, target, rows = self._part(stage, order)
+        width, source, target, rows = self._subgraph(stage, order)
         component = components(width * self._size, source, target)
         inner_edges = np.flatnonzero(component[source] == component[target])
         for edges in _grouped(component[source[inner_edges]], inner_edges):
@@ -166,6 +171,9 @@ class Graph:
         """Return the cycle of the edges `rows`, with each path through joints merged into one edge."""
         columns = [column[rows].tolist() for column in self._edges]
         edges = [CycleEdge(source, target, Edge(kind), key) for source, target, kind, key in zip(*columns, strict=True)]
+
+        # Nodes below `_transactions` are transactions, and the others are joints. Start at a transaction. A merged edge
+        # gets its kind and key from the first edge of its path that is not of kind JOINT.
         start = next(number for number, edge in enumerate(edges) if edge.source < self._transactions)
         steps: list[CycleEdge] = []
         first_edge = edges[start]
@@ -185,13 +193,15 @@ def table(size: int, row: Numbers, item: Numbers) -> tuple[Numbers, Numbers]:
     """Group items by row, in compressed sparse row form: return `size` + 1 offsets, and the items sorted by row."""
     offsets = np.zeros(size + 1, np.int64)
     np.cumsum(np.bincount(row, minlength=size), out=offsets[1:])
-    return offsets, np.sort(row << 32 | item) & 0xFFFFFFFF  # several times as fast as argsort
+    # Packing row and item into one integer and sorting that is several times as fast as argsort.
+    return offsets, np.sort(row << 32 | item) & 0xFFFFFFFF
 
 
 def components(size: int, source: Numbers, target: Numbers) -> Numbers:
     """Return the number of the strongly connected component of each node. No edge leads to a greater number."""
     first, targets = table(size, source, target)
     component = np.full(size, -1, np.int64)
+    # The kernel fills `component`. The other new arrays are its working memory.
     seen, low, stack, path = (np.zeros(size, np.int64) for _ in range(4))
     connect(first, targets, component, seen, low, stack, path, first.copy())
     return component
@@ -223,8 +233,11 @@ def _short_cycle(source: Numbers, target: Numbers, rows: Numbers, kind: Numbers)
 
     edges = list(zip(source.tolist(), target.tolist(), rows.tolist(), strict=True))
     graph = nx.DiGraph()
+    # Of several edges between two nodes, the last one added remains: the edge of the simplest kind.
     for tail, head, row in sorted(edges, key=lambda edge: -int(kind[edge[2]])):
-        graph.add_edge(tail, head, row=row)  # of several edges between two nodes, the one with the simplest reason
+        graph.add_edge(tail, head, row=row)
+
+    # An edge and the shortest path back from its head to its tail form a cycle.
     sampled_edges = edges[:: max(1, len(edges) // TRIES_MAX)]
     nodes = min((nx.shortest_path(graph, head, tail) for tail, head, _ in sampled_edges), key=len)
     return [graph.edges[edge]["row"] for edge in zip([nodes[-1], *nodes], nodes, strict=False)]

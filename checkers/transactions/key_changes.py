@@ -23,6 +23,7 @@ class KeyChanges:
     def __init__(self, key: Numbers, when: Numbers, left: Numbers, size: int) -> None:
         self.left = np.append(left, 0)
         self._size = size
+        # `key * size + when` is one integer that sorts by key, and then by time.
         self._order = np.argsort(key * size + when, kind="stable")
         self._sorted = (key * size + when)[self._order]
         self._key = key[self._order]
@@ -31,6 +32,7 @@ class KeyChanges:
     def before(self, key: Numbers, when: Numbers) -> Numbers:
         """Return for each key the index of its last change before the time in `when`; -1 if there was none."""
         last = np.searchsorted(self._sorted, key * self._size + when) - 1
+        # `last` may be -1. That index hits the appended entry, which exists even if there are no changes.
         is_same_key = (last >= 0) & (np.append(self._key, -1)[last] == key)
         change: Numbers = np.where(is_same_key, np.append(self._order, -1)[last], -1)
         return change
@@ -39,9 +41,9 @@ class KeyChanges:
         """Return how many keys existed in some ranges at some times.
 
         Args:
-            when: int64[n].
-            first, end: int64[n], places among the sorted keys.
-            keys: how many there are.
+            when: int64[n], the time of each query.
+            first, end: int64[n], the bounds of each range, as indexes among the sorted keys.
+            keys: the total number of keys.
         """
         exists = (self.left[self._order] > 0).astype(np.int64)
         is_first = np.diff(self._key, prepend=-1) != 0
@@ -50,6 +52,7 @@ class KeyChanges:
         order = np.flatnonzero(delta)
         order = order[np.argsort(self._when[order])]
 
+        # The kernel needs both the changes and the queries in the order of time.
         by_time = np.argsort(when)
         count_by_time = np.empty(len(when), np.int64)
         count_keys(

@@ -85,6 +85,8 @@ class KeyspaceChecker:
             findings += _revisions(history, told.transactions, puts)
             findings += _Replay(history, told, unknown, puts).findings()
         proved = "The order of the revisions explains all transactions, and agrees with real time."
+
+        # Count the range reads that began after any put: all keys are treated as one.
         rows = told.transactions.row[told.of]
         columns = history.columns
         one_key = np.zeros_like(rows)
@@ -123,7 +125,7 @@ def _origins(history: History, told: Told, unknown: Unknown) -> tuple[list[Findi
         _refuse_second_puts(history, told, put_parts)
     entries = told.entries
 
-    # A version is named by (key, revision).
+    # The `name` of a version is (key, revision).
     versions = [*zip(entries.keys, entries.revision.tolist(), strict=True)]
     findings = []
     seen_unknown_puts = []
@@ -175,7 +177,7 @@ def _refuse_second_puts(history: History, told: Told, puts: Numbers) -> None:
 
 
 def _revisions(history: History, told: Committals, puts: _Puts) -> Iterator[Finding]:
-    """Compare the revisions with each other and with real time."""
+    """Yield a finding for each revision that two writers got, and for each revision that contradicts real time."""
     writers = np.flatnonzero(told.writes)
     writers = writers[np.argsort(told.revision[writers], kind="stable")]
     for at in np.flatnonzero(np.diff(told.revision[writers]) == 0).tolist():
@@ -183,13 +185,14 @@ def _revisions(history: History, told: Committals, puts: _Puts) -> Iterator[Find
         summary = f"{first_writer.who} and {other.who} both changed keys at revision {told.revision[writers[at]]}"
         yield Finding(TWICE, summary, events_of(first_writer, other))
 
+    # Reads at old revisions are not bound to real time. Puts of unknown outcome are, once somebody has seen them.
     columns = history.columns
     row = np.append(told.row[~told.is_old], puts.row[puts.known :])
     revision = np.append(told.revision[~told.is_old], puts.revision[puts.known :])
     writes = np.append(told.writes[~told.is_old], np.ones(len(puts.row) - puts.known, np.bool_))
     ended = np.flatnonzero(columns.outcome[row] == OK)
     ended = ended[np.argsort(columns.complete[row[ended]])]
-    newest = np.maximum.accumulate(revision[ended])  # of the first transactions to end
+    newest = np.maximum.accumulate(revision[ended])  # the greatest revision returned up to each completion
     ended_before = np.searchsorted(columns.complete[row[ended]], columns.invoke[row])
     newest_before = np.append(newest, -1)[ended_before - 1]
 
@@ -245,7 +248,9 @@ class _Replay:
         told = self._told
         puts = self._puts
         entries = self._told.entries
-        # Times: of the parts, and then of the puts of unknown outcome. A transaction compares before it does anything.
+
+        # Give each part a logical time, and also each put of unknown outcome. The order is by revision; within a
+        # revision, the writer comes before the readers; and a transaction compares before it does anything else.
         moment = 2 * told.transactions.revision + ~told.transactions.writes
         moment = np.append(2 * moment[told.of] + (told.kind != IF), 4 * puts.revision[puts.known :] + 1)
         time = np.argsort(np.argsort(moment, kind="stable"))
@@ -259,6 +264,7 @@ class _Replay:
         left = np.append(puts.revision, np.zeros(np.count_nonzero(removed), np.int64))
         changes = KeyChanges(key, when, left, len(moment) + 1)
 
+        # The reads of keys: returned entries, comparisons, and keys that are missing from a range.
         compares = np.flatnonzero(told.kind == IF)
         reads = _KeyReads(
             np.append(entries.part, compares),
@@ -277,7 +283,7 @@ class _Replay:
     def _ranges(self) -> tuple[Numbers, Numbers, Numbers]:
         """Return the parts that asked for ranges, and the places of the first key of each range, and of its end."""
         told = self._told
-        readers = np.flatnonzero(told.kind >= RANGE)
+        readers = np.flatnonzero(told.kind >= RANGE)  # RANGE or DELETE
         first, end = (self._places([column[at] for at in readers.tolist()]) for column in (told.keys, told.others))
         return readers, first, np.maximum(first, end)
 
@@ -345,14 +351,14 @@ class _Replay:
         return np.array([bisect_left(self._names, name) for name in names], np.int64)[codes]
 
     def _unexplained_reads(
-        self, reads: _KeyReads, expected: Numbers, last: Numbers, changed_by: Numbers, time: Numbers
+        self, reads: _KeyReads, expected: Numbers, last_change: Numbers, changed_by: Numbers, time: Numbers
     ) -> Iterator[Finding]:
         """Yield the reads that saw something unexpected, and that nothing of unknown outcome explains.
 
         Args:
             reads: all of them.
             expected: int64[reads], the revision that each should have seen.
-            last: int64[reads], the change of the key before each read; -1 for none.
+            last_change: int64[reads], the change of the key before each read; -1 for none.
             changed_by: the row of who made each change.
             time: the time of each part.
         """
@@ -364,7 +370,7 @@ class _Replay:
             name = self._names[reads.key[read]]
             seen = int(reads.revision[read])
             part = int(reads.part[read])
-            change = int(last[read])
+            change = int(last_change[read])
             if seen == 0 and self._may_be_gone(name, part):
                 gone_since.setdefault(change, int(when[read]))
             elif (
@@ -376,18 +382,21 @@ class _Replay:
 
         # A key that was seen to be gone must not come back without a new change.
         maybe_back = (
-            np.flatnonzero((reads.revision == expected) & np.isin(last, [*gone_since])) if gone_since else wrong[:0]
+            np.flatnonzero((reads.revision == expected) & np.isin(last_change, [*gone_since]))
+            if gone_since
+            else wrong[:0]
         )
         for read in maybe_back.tolist():
-            if when[read] > gone_since.get(int(last[read]), len(time)):
-                del gone_since[int(last[read])]
+            if when[read] > gone_since.get(int(last_change[read]), len(time)):
+                del gone_since[int(last_change[read])]
+                # The read saw the old revision, but had to see no key (revision 0). The deleter is unknown (-1).
                 yield self._finding(int(reads.part[read]), self._names[reads.key[read]], int(expected[read]), 0, -1)
 
     def _reader(self, part: int) -> Operation:
         return self._history.operation(int(self._told.transactions.row[self._told.of[part]]))
 
     def _may_be_gone(self, key: str, part: int) -> bool:
-        """Return whether a key can be gone, although nobody is known to have deleted it."""
+        """Return whether a time to live, or a delete of unknown outcome, may have removed a key before a part ended."""
         begin = self._history.columns.invoke
         end = self._reader(part).ret
         return key in self._keys_with_ttl or any(

@@ -93,6 +93,8 @@ def told_of(history: History) -> Told:
     """
     rows = _transactions(history, OK)
     events = events_at(history.events, history.columns.complete[rows])
+
+    # Each read at an old revision becomes a transaction of its own, with the row of the operation that made it.
     old_reads = [
         (index, read)
         for index, event in enumerate(events)
@@ -118,9 +120,9 @@ def _flat(rows: Numbers, answers: list[Any], old: list[Committed]) -> Told:
     """Flatten the answers, followed by the reads at old revisions, into columns."""
     is_old = np.arange(len(rows)) >= len(answers)
     answers = [*answers, *msgspec.json.decode(msgspec.json.encode(old))]
-    told, parts_of, kinds, names, others, seen_by, keys, values, revisions = tell(answers, _KINDS, RANGE)
+    txn_revisions, part_txns, kinds, part_keys, others, seen_by, keys, values, revisions = tell(answers, _KINDS, RANGE)
     transaction, kind, part, revision_after, revision_seen = (
-        np.array(column, np.int64) for column in (parts_of, kinds, seen_by, told, revisions)
+        np.array(column, np.int64) for column in (part_txns, kinds, seen_by, txn_revisions, revisions)
     )
     if min(revision_after.min(initial=0), revision_seen.min(initial=0)) < 0:
         raise ValueError("a revision is negative")
@@ -130,7 +132,9 @@ def _flat(rows: Numbers, answers: list[Any], old: list[Committed]) -> Told:
     writes[transaction[kind == PUT]] = True
     writes[transaction[part[kind[part] == DELETE]]] = True
     entries = Entries(part, keys, values, revision_seen)
-    return Told(Committals(rows, revision_after, writes, is_old), answers, kind, names, others, transaction, entries)
+    return Told(
+        Committals(rows, revision_after, writes, is_old), answers, kind, part_keys, others, transaction, entries
+    )
 
 
 class Unknown:

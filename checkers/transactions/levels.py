@@ -108,9 +108,11 @@ class Level(NamedTuple):
 
     def implies(self, other: Level) -> bool:
         """Return whether this level forbids all that another one forbids."""
-        is_ordered = _ORDERS.index(self.order) >= _ORDERS.index(other.order)
-        forbids = _STAGES.index(self.cycles[-1]) >= _STAGES.index(other.cycles[-1]) and self.others >= other.others
-        return is_ordered and forbids and self.sight >= other.sight
+        has_all_orders = _ORDERS.index(self.order) >= _ORDERS.index(other.order)
+        forbids_all_anomalies = (
+            _STAGES.index(self.cycles[-1]) >= _STAGES.index(other.cycles[-1]) and self.others >= other.others
+        )
+        return has_all_orders and forbids_all_anomalies and self.sight >= other.sight
 
 
 _UNCOMMITTED: Final = Level((WRITE_CYCLE,), frozenset())
@@ -225,7 +227,7 @@ def level(name: str) -> Level:
 
 
 def stronger(name: str) -> str:
-    """Return the decided level that implies a level which is checked in part; "" for a decided one."""
+    """For a level that is checked only in part, return a fully checked level that implies it; otherwise ""."""
     return _IN_PART[_MAIN_NAME[name]][1] if _MAIN_NAME[name] in _IN_PART else ""
 
 

@@ -76,10 +76,11 @@ class _Lists(NamedTuple):
     append: Numbers
 
     def element(self, at: int) -> tuple[int, Any]:
-        """Return the place of a list and the element itself, by its place among the elements of all lists."""
+        """Return (index of the list, element) for position `at` in the concatenation of all lists."""
         ends = np.cumsum(self.size)
         which = int(np.searchsorted(ends, at, "right"))
-        return which, self.versions[which][at - int(ends[which])]
+        offset_from_end = at - int(ends[which])
+        return which, self.versions[which][offset_from_end]
 
 
 def facts_of_lists(transactions: TransactionTable, level: Level) -> Facts:
@@ -91,6 +92,7 @@ def facts_of_lists(transactions: TransactionTable, level: Level) -> Facts:
     facts = Facts(transactions)
     parts = _after(transactions.initial, transactions.parts, facts) if transactions.initial else transactions.parts
     appends = _appends(parts, facts)
+    # Leave out the lists to which an element was appended twice.
     if facts.undecided:
         parts = parts.chosen(~np.isin(parts.key, [*facts.undecided]))
         appends = _appends(parts, facts)
@@ -110,7 +112,9 @@ def facts_of_lists(transactions: TransactionTable, level: Level) -> Facts:
 
     is_final = appends.is_last & facts.committed[appends.number]
     facts.writes = appends.number[is_final], appends.key[is_final]
-    if level.cycles[-1].apart:  # otherwise any order of the appends that nobody saw will do
+    # Only snapshot isolation must search for an order of the appends that nobody saw. Elsewhere any order will do.
+    is_snapshot_isolation = level.cycles[-1].apart
+    if is_snapshot_isolation:
         is_final[lists.append[lists.append >= 0]] = False
         none = np.full(np.count_nonzero(is_final), -1)
         facts.unordered = CommittedWrites(appends.number[is_final], appends.key[is_final], none, none)
@@ -184,10 +188,12 @@ def _reads(parts: MicroOperations, facts: Facts, level: Level) -> _Reads:
         mixed_visits.tolist(), begins[mixed_visits].tolist(), sizes[mixed_visits].tolist(), strict=True
     ):
         visit_parts = [(at, bool(parts.is_read[at]), parts.values[at]) for at in order[begin : begin + size].tolist()]
-        seen = _seen(int(number[begin]), int(key[begin]), visit_parts, facts, INTERNAL in level.others)
+        is_repeatable = INTERNAL in level.others
+        seen = _seen(int(number[begin]), int(key[begin]), visit_parts, facts, is_repeatable)
         mixed_reads += [(visit, at) for at, _ in seen]
         versions += [version for _, version in seen]
 
+    # Join both sorts of reads, the single reads first.
     visit_of_read, part = np.array(mixed_reads, np.int64).reshape(-1, 2).T
     part = np.append(order[begins[visits]], part)
     is_update = np.append(np.zeros(len(visits), np.bool_), (read_counts < sizes)[visit_of_read])
@@ -196,7 +202,10 @@ def _reads(parts: MicroOperations, facts: Facts, level: Level) -> _Reads:
 
 
 def _hashable(reads: _Reads) -> _Reads:
-    """Return the reads with hashable elements. All are frozen if one needs it: a list, or true, which equals 1."""
+    """Return the reads with elements that are safe to hash and compare.
+
+    All reads are frozen if any element needs that: a list, which is not hashable, or true, which equals 1 in Python.
+    """
     longest = [*chain.from_iterable(reads.versions[at] for at in _of_longest(reads.key, reads.versions).tolist())]
     return reads if freeze_all(longest) == longest else reads._replace(versions=[*map(freeze_all, reads.versions)])
 
@@ -226,21 +235,23 @@ def _seen(
         is_repeatable: the level lets it see a single version, so only the first one is returned.
     """
     appends = freeze_all([value for _, is_read, value in parts if not is_read])
-    count = 0  # how many of them the transaction has appended so far
+    own_count = 0  # how many of them the transaction has appended so far
     reads: list[tuple[int, list[Any]]] = []
     for at, is_read, version in parts:
         if not is_read:
-            count += 1
+            own_count += 1
             continue
         frozen = freeze_all(version) if appends else version
-        size = max(len(version) - count, 0)
-        if future := [element for element in appends[count:] if element in frozen]:
+        prefix_size = max(len(version) - own_count, 0)
+        if future := [element for element in appends[own_count:] if element in frozen]:
             facts.found_future(show(thaw(future[0])), key, number)
             continue
-        ends_with_own = frozen[size:] == appends[:count] and not any(
-            element in frozen[:size] for element in appends[:count]
+
+        # A read must end with the transaction's appends so far. What precedes them must equal its first read.
+        ends_with_own = frozen[prefix_size:] == appends[:own_count] and not any(
+            element in frozen[:prefix_size] for element in appends[:own_count]
         )
-        without_own = version[:size] if ends_with_own else version
+        without_own = version[:prefix_size] if ends_with_own else version
         if not ends_with_own or (reads and freeze_all(without_own) != freeze_all(reads[0][1])):
             summary = f"{facts.who(number)} read {show(version)} from {facts.name(key)}, which contradicts the rest "
             facts.found(INTERNAL, f"{summary}of its transaction", key, number)
@@ -282,7 +293,8 @@ def _contradictions(lists: _Lists, reads: _Reads, appends: _Appends, facts: Fact
 
     # No element may appear twice.
     order = np.argsort(lists.append, kind="stable")
-    for at in order[1:][(np.diff(lists.append[order]) == 0) & (lists.append[order[1:]] >= 0)].tolist():
+    is_duplicate = (np.diff(lists.append[order]) == 0) & (lists.append[order[1:]] >= 0)
+    for at in order[1:][is_duplicate].tolist():
         place, element = lists.element(at)
         key = int(lists.key[place])
         reader = int(lists.reader[place])
@@ -295,7 +307,8 @@ def _contradictions(lists: _Lists, reads: _Reads, appends: _Appends, facts: Fact
     known = np.flatnonzero(lists.append >= 0)
     shown_at = np.append(np.full(len(appends.number), len(lists.append)), -1)  # of each append; the end if nowhere
     shown_at[lists.append[known]] = known
-    for at in known[shown_at[appends.previous[lists.append[known]]] > known].tolist():
+    previous_shown_at = shown_at[appends.previous[lists.append[known]]]
+    for at in known[previous_shown_at > known].tolist():
         place, seen_element = lists.element(at)
         other = appends.elements[appends.previous[lists.append[at]]]
         key = int(lists.key[place])
@@ -348,6 +361,8 @@ def _depend(lists: _Lists, reads: _Reads, appends: _Appends, facts: Facts) -> No
     is_last = np.ones(len(key), np.bool_)
     appender[~is_empty] = _writers(lists, appends, facts)
     is_last[~is_empty] = np.append(appends.is_last, True)[lists.append]
+
+    # The length of a read tells which version it saw.
     empty_version = (longest_version - lists.size)[np.searchsorted(lists.key, reads.key)]
     seen = empty_version + np.array([*map(len, reads.versions)], np.int64)
     _find_intermediate(reads, seen, np.where(is_last, -1, appender), facts)
@@ -388,7 +403,8 @@ def _find_overwritten(lists: _Lists, reads: _Reads, seen: Numbers, following: Nu
     """
     next_writer = following[seen]
     lost = np.flatnonzero(reads.is_update & (next_writer >= 0) & (next_writer != reads.number))
-    for at in lost[np.unique(reads.key[lost], return_index=True)[1]].tolist():  # once for each list is enough
+    first_of_each_list = np.unique(reads.key[lost], return_index=True)[1]
+    for at in lost[first_of_each_list].tolist():
         reader = int(reads.number[at])
         writer = int(next_writer[at])
         key = int(reads.key[at])
@@ -398,7 +414,7 @@ def _find_overwritten(lists: _Lists, reads: _Reads, seen: Numbers, following: Nu
 
 
 def _find_intermediate(reads: _Reads, seen: Numbers, replaced_by: Numbers, facts: Facts) -> None:
-    """Look for versions that a transaction replaced itself.
+    """Report reads of an intermediate version: a version that its writer replaced in the same transaction.
 
     Args:
         reads: all of them.
@@ -406,7 +422,8 @@ def _find_intermediate(reads: _Reads, seen: Numbers, replaced_by: Numbers, facts
         replaced_by: int64[versions], who wrote and replaced each; -1: nobody did both.
     """
     wrong = np.flatnonzero((replaced_by[seen] >= 0) & (replaced_by[seen] != reads.number))
-    for at in wrong[np.unique(seen[wrong], return_index=True)[1]].tolist():
+    first_of_each_version = np.unique(seen[wrong], return_index=True)[1]
+    for at in wrong[first_of_each_version].tolist():
         reader = int(reads.number[at])
         writer = int(replaced_by[seen[at]])
         key = int(reads.key[at])

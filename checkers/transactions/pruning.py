@@ -39,6 +39,7 @@ def implied(dag: Dag, intervals: Intervals, known: Iterable[Pair]) -> list[Pair]
         intervals: between its nodes.
         known: pairs whose order is certain.
     """
+    # A set of intervals is a bit mask. The bits are in the topological order of the intervals' begins.
     by_begin = np.argsort(np.argsort(dag.order)[intervals.begin], kind="stable")
     interval_of = by_begin.tolist()
     bit_of = np.argsort(by_begin).tolist()
@@ -65,6 +66,7 @@ def implied(dag: Dag, intervals: Intervals, known: Iterable[Pair]) -> list[Pair]
         for source in sources[node]:
             begun_by[node] |= begun_by[source]
 
+    # Intervals of a group do not overlap, so an interval that begins before another one ends comes first.
     new_pairs = []
     for second, nodes in ends.items():
         earlier = 0
@@ -74,7 +76,8 @@ def implied(dag: Dag, intervals: Intervals, known: Iterable[Pair]) -> list[Pair]
         # Take the interval that begins last, and drop all intervals that are known to begin before it.
         while earlier:
             first = interval_of[earlier.bit_length() - 1]
-            if not before[second] >> bit_of[first] & 1:
+            is_known = before[second] >> bit_of[first] & 1
+            if not is_known:
                 new_pairs.append((first, second))
             earlier &= ~begun_by[begin[first]]
     return new_pairs

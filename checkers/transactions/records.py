@@ -106,6 +106,7 @@ def transactions_of(history: History, write: str) -> TransactionTable:
         parts = _parts([event.value for event in events], write)
     except (KeyError, TypeError, ValueError):
         raise _malformed(history, events, write) from None
+    # Only a successful transaction tells what it read, so drop the reads of the others.
     parts = parts if is_ok.all() else parts.chosen(~parts.is_read | is_ok[parts.number])
     return TransactionTable(history, parts, np.arange(len(columns)), write == "append")
 

@@ -69,6 +69,7 @@ def facts_of_registers(transactions: TransactionTable, level: Level) -> Facts:
 
 def _table(parts: MicroOperations, initial: Any, facts: Facts) -> _Table:
     """Number the versions, and take note of the keys whose writes cannot be told apart."""
+    # A version is a distinct pair of a key and a value, encoded as one integer.
     value, values = numbered(freeze_all(parts.values))
     value_count = max(len(values), 1)
     versions, version = np.unique(parts.key * value_count + value, return_inverse=True)
@@ -94,7 +95,7 @@ def _depend(table: _Table, facts: Facts, level: Level) -> None:
     """Add the dependencies between those who wrote, read and replaced the versions."""
     number, key, is_read, version, key_of, *_ = table
     is_first = np.append(True, (number[1:] != number[:-1]) | (key[1:] != key[:-1]))
-    visit = np.cumsum(is_first)  # each transaction visits each of its keys once
+    visit = np.cumsum(is_first)  # a visit consists of all parts of one transaction on one key
 
     # The last write of a visit counts, and the reads before its first write.
     writes = np.flatnonzero(~is_read)
@@ -105,11 +106,13 @@ def _depend(table: _Table, facts: Facts, level: Level) -> None:
     write_of[visit[writes]] = writes
     is_written = write_of >= 0
 
+    # Order the writes by the committed versions that a transaction read before its last write of the key.
     last_write = np.maximum.accumulate(np.where(is_read, -1, np.arange(len(visit))))
     follows_own_write = is_read & (last_write >= 0) & (visit[last_write] == visit)
     reads_before_write = reads[(reads < write_of[visit[reads]]) & np.isin(version[reads], version[writes])]
     _order_by_reads(table, facts, follows_own_write, reads_before_write)
 
+    # An update is a read whose version the same transaction then replaced.
     is_update = is_written[visit[reads]] & ~follows_own_write[reads]
     updates = reads[is_update]
     _find_overwritten(table, facts, visit, updates)
@@ -121,7 +124,8 @@ def _depend(table: _Table, facts: Facts, level: Level) -> None:
     facts.is_foreign = (table.writer < 0) & ~table.is_initial
     facts.by_part = np.argsort(table.part[reads], kind="stable")
 
-    # Every write replaced the initial version. Those that replaced another one follow from there.
+    # Every write comes after the initial version. For a write that is known to have replaced another version, that
+    # order follows indirectly, and is left out.
     initial = np.full(int(key.max()) + 1, -1)
     initial[key_of[table.is_initial]] = np.flatnonzero(table.is_initial)
     is_written[visit[updates[version[updates] != initial[key[updates]]]]] = False
@@ -135,7 +139,8 @@ def _depend(table: _Table, facts: Facts, level: Level) -> None:
 def _find_overwritten(table: _Table, facts: Facts, visit: Numbers, updates: Numbers) -> None:
     """Look for a transaction that read two versions of a key and then wrote it. It can have replaced only one."""
     version = table.version[updates]
-    for at in np.flatnonzero((np.diff(visit[updates]) == 0) & (np.diff(version) != 0)).tolist():
+    is_before_other_version = (np.diff(visit[updates]) == 0) & (np.diff(version) != 0)
+    for at in np.flatnonzero(is_before_other_version).tolist():
         reader = int(table.number[updates[at]])
         key = int(table.key[updates[at]])
         both = version[at : at + 2].tolist()
@@ -235,5 +240,6 @@ def _ordered(number: Numbers, key: Numbers, facts: Facts, order: Edge) -> tuple[
         return number[:0], number[:0]
     group = key
     if order & Edge.PROCESS:
+        # Compare only the writes of the same process.
         group = np.unique([key, facts.process[number]], axis=1, return_inverse=True)[1]
     return successions(group, facts.begin[number], facts.end[number])

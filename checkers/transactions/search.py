@@ -66,7 +66,8 @@ class Search:
                 self.last = pair
                 return "unknown"
             self._assumed.append(len(self._trail))
-            if not self._resolve(self._state(pair, ())):
+            conflict = self._state(pair, ())  # an assumption has no reasons
+            if not self._resolve(conflict):
                 return "invalid"
         return "valid"
 
@@ -88,11 +89,15 @@ class Search:
                 self.last = [interval for pair in conflict for interval in pair]
                 return False
             (first, other), reasons = self._learn(conflict)
+            # The refuted order is impossible, so the opposite order must hold.
             conflict = self._state((other, first), reasons)
         return True
 
     def _state(self, pair: Pair, reasons: Sequence[Pair]) -> Sequence[Pair] | None:
-        """Add a statement and all that follows from it. Return statements that contradict each other, or None."""
+        """Add the statement that one interval precedes another, and all statements that follow from it.
+
+        Return statements that contradict each other, or None. The opposite of a statement is its reversed pair.
+        """
         depth = self._depth
         waiting = [(pair, reasons)]
         for pair, reasons in waiting:
@@ -147,6 +152,7 @@ class Search:
     def _take_back(self, kept: int) -> None:
         """Remove all but this many assumptions, and the statements that came after them."""
         while len(self._trail) > self._assumed[kept]:
-            self._order.remove(self._trail[-1][0])
+            earlier_interval = self._trail[-1][0]
+            self._order.remove(earlier_interval)
             del self._depth[self._trail.pop()]
         del self._assumed[kept:]

@@ -21,7 +21,9 @@ def spans(start: Numbers, count: Numbers) -> tuple[Numbers, Numbers]:
         For each number the span that it is in, and the number itself.
     """
     which = np.repeat(np.arange(len(count)), count)
-    return which, np.arange(len(which)) - (np.cumsum(count) - count - start)[which]
+    # Within a span, a number differs by a constant from its position in the result.
+    span_shift = np.cumsum(count) - count - start
+    return which, np.arange(len(which)) - span_shift[which]
 
 
 def successions(group: Numbers, begin: Numbers, end: Numbers) -> tuple[Numbers, Numbers]:
@@ -46,9 +48,9 @@ def successions(group: Numbers, begin: Numbers, end: Numbers) -> tuple[Numbers, 
     order = np.argsort(begins)
     begins = begins[order]
 
-    earliest_end = np.minimum.accumulate(ends[order][::-1])[::-1]
+    earliest_end = np.minimum.accumulate(ends[order][::-1])[::-1]  # among each period and those that begin later
     first = np.searchsorted(begins, ends[order], "right")  # the first period that begins after each one's end
-    # A period follows at once if it begins before any such period has ended.
+    # A later period is a direct successor if it begins before any of the later periods has ended.
     until = np.append(earliest_end, 0)[first]
     until = np.minimum(until, (group[order] + 1) * size)  # not in the next group
     count = np.maximum(np.searchsorted(begins, until) - first, 0)

@@ -30,8 +30,8 @@ def check_sight(facts: Facts, dag: Dag, level: Level, effort: Effort) -> tuple[S
     """Return whether the level holds, and some transactions near an anomaly if it does not.
 
     Args:
-        dag: their dependencies, without those of kind RW.
-        level: says what a transaction knows of.
+        dag: the transactions' dependencies, without those of kind RW.
+        level: its `sight` says whose writes a read must see.
         effort: after its time, the status is unknown.
     """
     places = _Places(facts, dag, level)
@@ -44,6 +44,7 @@ def check_sight(facts: Facts, dag: Dag, level: Level, effort: Effort) -> tuple[S
                 return "invalid", dag.order[[reader, known_writer]]
             pairs.append((known_writer, writer))
 
+    # The level is broken if one of these orders of writers closes a cycle with the dependencies.
     earlier, later = dag.order[np.array(pairs, np.int64).reshape(-1, 2).T]
     component = components(len(dag.order), np.append(dag.source, earlier), np.append(dag.target, later))
     on_cycle = np.flatnonzero(component[earlier] == component[later])[:1]
@@ -55,8 +56,10 @@ class _Places:
 
     def __init__(self, facts: Facts, dag: Dag, level: Level) -> None:
         self._sight = level.sight
+        # A place is a position in the topological order. The appended entry keeps -1, "no writer", as -1.
         place = np.append(np.argsort(dag.order), -1)
         key, writer, reader, seen, *_ = facts.versions
+        # Leave out the reads of values whose writer is unknown.
         kept = facts.by_part[~facts.is_foreign[seen[facts.by_part]]]
         self._reads: list[list[tuple[int, int]]] = [[] for _ in dag.order]  # keys and writers, in the order of parts
         columns = place[reader[kept]].tolist(), key[seen[kept]].tolist(), place[writer[seen[kept]]].tolist()
@@ -76,6 +79,7 @@ class _Places:
 
         Only the known writers in the block that begins at `low` are yielded.
         """
+        # Each set of writers is a bit mask, in which bit i stands for the transaction at place `low` + i.
         writers: dict[int, int] = defaultdict(int)  # by key
         is_in_block = (self._writer >= low) & (self._writer < low + BLOCK)
         for place, key in zip(self._writer[is_in_block].tolist(), self._key[is_in_block].tolist(), strict=True):
@@ -91,11 +95,12 @@ class _Places:
                 known |= past[predecessor]
             for key, source in reads:
                 known |= past[source]
-                if fresh := known & writers[key] & ~ordered.setdefault((key, source), past[source]):
-                    ordered[key, source] |= fresh
-                while fresh:
-                    last = low + fresh.bit_length() - 1
+                if unordered := known & writers[key] & ~ordered.setdefault((key, source), past[source]):
+                    ordered[key, source] |= unordered
+                # Yield the latest writer, and skip the writers that are known to precede that writer.
+                while unordered:
+                    last = low + unordered.bit_length() - 1
                     yield place, last, source
-                    fresh &= ~past[last]
+                    unordered &= ~past[last]
             own_bit = 1 << (place - low) if place < low + BLOCK else 0
             past[place] = (known if self._sight >= Sight.CAUSES else 0) | own_bit

@@ -41,9 +41,9 @@ class WriteOrder:
         node_count = len(dag.order)
         interval_count = len(begin)
         tables = (
-            table(interval_count, interval_of_end, end),
-            table(node_count, begin, np.arange(interval_count)),
-            table(node_count, end, interval_of_end),
+            table(interval_count, interval_of_end, end),  # by interval, the nodes at which it ends
+            table(node_count, begin, np.arange(interval_count)),  # by node, the intervals that begin there
+            table(node_count, end, interval_of_end),  # by node, the intervals that end there
         )
         self._search = Search(Order(dag.order, table(node_count, dag.source, dag.target), begin, group, *tables))
 
@@ -64,9 +64,9 @@ class WriteOrder:
     def near(self) -> Numbers:
         """Return the transactions at which the search ended without an order."""
         begin, _, interval_of_end, end = self._intervals
-        return (
-            np.append(begin[[*self._search.last]], end[np.isin(interval_of_end, self._search.last)]) // self._dag.width
-        )
+        nodes = np.append(begin[[*self._search.last]], end[np.isin(interval_of_end, self._search.last)])
+        nodes_per_transaction = self._dag.width
+        return nodes // nodes_per_transaction
 
 
 def _intervals(facts: Facts, dag: Dag, with_readers: bool) -> Intervals:

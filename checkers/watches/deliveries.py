@@ -56,6 +56,8 @@ class Deliveries:
             name: the number of each change's value.
         """
         revision, key = columns or (np.empty(0, np.int64), np.empty(0, np.int64))
+
+        # Renumber the keys in sorted order, so that the keys of a prefix are adjacent.
         ordered = sorted(range(len(keys)), key=keys.__getitem__)
         rank = np.empty(len(keys), np.int64)
         rank[ordered] = np.arange(len(keys))
@@ -75,7 +77,8 @@ class Deliveries:
     def keys_of(self, prefix: str) -> tuple[int, int]:
         """Return where the keys with this prefix begin and end in `keys`."""
         begin = bisect_left(self.keys, prefix)
-        return begin, bisect_left(self.keys, True, begin, key=lambda key: not key.startswith(prefix))
+        first_without_prefix = bisect_left(self.keys, True, begin, key=lambda key: not key.startswith(prefix))
+        return begin, first_without_prefix
 
     @cached_property
     def oldest(self) -> Column:
@@ -133,7 +136,8 @@ class Deliveries:
 
     @cached_property
     def _grouped(self) -> tuple[Column, Column]:
-        """`firsts` and `change`. Where codes are dense, a table of all codes saves the sorting."""
+        """The first delivery of each change, and the change of each delivery."""
+        # If the codes are dense, a table that is indexed by code saves the sorting.
         if len(self.code) and self.code.min() >= 0 and self.code.max() < _TABLE * len(self.code):
             first = np.full(self.code.max() + 1, -1)
             first[self.code[::-1]] = np.arange(len(self.code))[::-1]  # of equal codes, the last one written remains

@@ -67,6 +67,7 @@ class KnownChanges:
         """Whether each change is explained, in the order of Deliveries.firsts."""
         firsts = self._history.deliveries.firsts
         explained = np.empty(len(firsts), bool)
+        # `self.delivered` has the same changes as `firsts`, but in the order of their deliveries.
         explained[np.argsort(firsts)] = [change in self.explained for change in self.delivered]
         return explained
 
@@ -88,14 +89,14 @@ class KnownChanges:
         for watch, change in self._changes(np.sort(deliveries.firsts)):
             self.delivered[change[0], change[1]] = watch, self._history.name(change)
 
-        first_names = deliveries.name[deliveries.firsts][deliveries.change]
-        different = np.flatnonzero(deliveries.name != first_names)
+        first_values = deliveries.name[deliveries.firsts][deliveries.change]
+        different = np.flatnonzero(deliveries.name != first_values)
         _, first_per_watch = np.unique(deliveries.watch[different], return_index=True)
         for watch, change in self._changes(different[first_per_watch]):
             revision, key = change[:2]
-            first_watch, first_name = self.delivered[revision, key]
+            first_watch, first_value = self.delivered[revision, key]
             other = f"{watching(watch)} delivered {_value(self._history.name(change))}"
-            summary = f"{_delivered(first_watch, (revision, key), first_name)}, but {other}"
+            summary = f"{_delivered(first_watch, (revision, key), first_value)}, but {other}"
             self.findings.append(
                 Finding("watches disagree", summary, events_of(first_watch.operation, watch.operation), key)
             )
@@ -115,49 +116,49 @@ class KnownChanges:
             if write.revision is None:
                 unknown_writes[write.key, write.name].append(write)
         used: defaultdict[tuple[str, Any], int] = defaultdict(int)
-        for change, (watch, name) in self.delivered.items():
+        for change, (watch, value) in self.delivered.items():
             revision, key = change
             acknowledged = self.acknowledged.get(change)
             if acknowledged is not None:
-                if acknowledged.name != name:
-                    summary = f"{_delivered(watch, change, name)}, but that change is {wrote(acknowledged)}"
+                if acknowledged.name != value:
+                    summary = f"{_delivered(watch, change, value)}, but that change is {wrote(acknowledged)}"
                     events = events_of(watch.operation, acknowledged.operation)
                     self.findings.append(Finding("wrong value", summary, events, key, wrong=watch.operation))
                 elif acknowledged.operation.invoke > watch.operation.ret:
-                    self._never_made(watch, change, name, f"{wrote(acknowledged)} began only later")
+                    self._never_made(watch, change, value, f"{wrote(acknowledged)} began only later")
                 continue
             # Deliveries are in the order of their completions, writes in that of their invocations. So if any choice of
             # distinct writes explains all deliveries, then this one does: the first delivery gets the first write.
-            writes = unknown_writes[key, name]
-            number = used[key, name]
-            used[key, name] += 1
-            if number < len(writes) and writes[number].operation.invoke < watch.operation.ret:
+            writes = unknown_writes[key, value]
+            used_count = used[key, value]
+            used[key, value] += 1
+            if used_count < len(writes) and writes[used_count].operation.invoke < watch.operation.ret:
                 self.explained.add(change)
                 if len(writes) == 1:
                     self.inferred.append((writes[0], revision))
                 continue
-            self._never_made(watch, change, name, self._why_never(key, name, number, bool(writes)))
+            self._never_made(watch, change, value, self._why_never(key, value, used_count, bool(writes)))
 
-    def _why_never(self, key: str, name: Any, number: int, has_unknown_write: bool) -> str:
+    def _why_never(self, key: str, value: Any, used_count: int, has_unknown_write: bool) -> str:
         """Return why no write explains a delivery.
 
         Args:
-            key, name: what was delivered.
-            number: how many earlier deliveries of this key and value needed a write of unknown outcome.
+            key, value: what was delivered. The value of a deletion is None.
+            used_count: how many earlier deliveries of this key and value needed a write of unknown outcome.
             has_unknown_write: whether any write of this key and value has an unknown outcome.
         """
-        same_writes = (write for write in self._history.writes if (write.key, write.name) == (key, name))
+        same_writes = (write for write in self._history.writes if (write.key, write.name) == (key, value))
         elsewhere = next((write for write in same_writes if write.revision is not None), None)
-        if name is not None and elsewhere is not None and self._history.with_values:
+        if value is not None and elsewhere is not None and self._history.with_values:
             return f"{wrote(elsewhere)} was acknowledged at revision {elsewhere.revision}"
-        if number:
+        if used_count:
             return "every write of it had already been delivered at another revision"
         if has_unknown_write:
             return "no write of it had begun by then"
         return "no write of it can have happened at that revision"
 
-    def _never_made(self, watch: RecordedWatch, change: Change, name: Any, why: str) -> None:
-        summary = f"{_delivered(watch, change, name)}, but {why}"
+    def _never_made(self, watch: RecordedWatch, change: Change, value: Any, why: str) -> None:
+        summary = f"{_delivered(watch, change, value)}, but {why}"
         self.findings.append(Finding("change never made", summary, watch.operation.events, change[1]))
 
 
@@ -176,11 +177,12 @@ def wrote(write: WatchedWrite) -> str:
     return f"{what} by {write.operation.who}"
 
 
-def _delivered(watch: RecordedWatch, change: Change, name: Any) -> str:
-    return f"{watching(watch)} delivered {_value(name)} as the change of {change[1]} at revision {change[0]}"
+def _delivered(watch: RecordedWatch, change: Change, value: Any) -> str:
+    return f"{watching(watch)} delivered {_value(value)} as the change of {change[1]} at revision {change[0]}"
 
 
-def _value(name: Any) -> str:
-    if name is None:
+def _value(value: Any) -> str:
+    """Write a delivered value for a message. SET stands for a value that the watch does not deliver."""
+    if value is None:
         return "a deletion"
-    return "a value" if name == SET else show(thaw(name))
+    return "a value" if value == SET else show(thaw(value))

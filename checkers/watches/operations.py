@@ -99,7 +99,7 @@ class WatchHistory:
 
     @cached_property
     def misdelivering_watches(self) -> list[int]:
-        """The places in `watches` of those that delivered a change that nobody had asked them for."""
+        """The indexes of the watches that delivered a change from before their start, or outside their prefix."""
         delivered = self.deliveries
         ranges = {prefix: delivered.keys_of(prefix) for prefix in {watch.prefix for watch in self.watches}}
         begins, ends = (np.array([ranges[watch.prefix][at] for watch in self.watches], np.int64) for at in (0, 1))
@@ -107,7 +107,10 @@ class WatchHistory:
         return sorted({*early.tolist(), *delivered.outside(begins, ends).tolist()})
 
     def name(self, change: list[Any]) -> Any:
-        """Return the name of a change's value."""
+        """Return a comparison key for the value of a change, which is [revision, key, value] or [revision, key].
+
+        A deletion gives None. If the watches deliver no values, every other change gives SET.
+        """
         if self.with_values:
             return name_of(change[2])
         return SET if len(change) == 2 or change[2] is not None else None
@@ -143,18 +146,19 @@ def _with_deliveries(history: History, parsed: WatchHistory) -> WatchHistory:
     """Put what the watches delivered into columns. If a watch delivers no values, drop those of the writes."""
     change_lists = [watch.changes for watch in parsed.watches]
     counts = [len(changes) for changes in change_lists]
-    keys = {key: number for number, key in enumerate({write.key: None for write in parsed.writes})}
-    names = {None: kernel.DELETED, SET: kernel.UNTOLD}
-    revision, key, name = (np.empty(sum(counts), np.int64) for _ in range(3))
-    result = kernel.flatten(change_lists, keys, names, name_of, revision, key, name)
+    key_numbers = {key: number for number, key in enumerate({write.key: None for write in parsed.writes})}
+    value_numbers = {None: kernel.DELETED, SET: kernel.UNTOLD}
+    revision, key, value = (np.empty(sum(counts), np.int64) for _ in range(3))
+    result = kernel.flatten(change_lists, key_numbers, value_numbers, name_of, revision, key, value)
     if result != kernel.FITS:
-        raise history.malformed(parsed.watches[result - kernel.MALFORMED].operation.events[-1])
-    with_values = not (name == kernel.UNTOLD).any()
+        malformed_watch = parsed.watches[result - kernel.MALFORMED]
+        raise history.malformed(malformed_watch.operation.events[-1])
+    with_values = not (value == kernel.UNTOLD).any()
     if not with_values:
         # Keep only whether a change is a deletion.
-        name = np.minimum(name, kernel.UNTOLD)
+        value = np.minimum(value, kernel.UNTOLD)
     writes = parsed.writes if with_values else [_without_value(write) for write in parsed.writes]
-    delivered = Deliveries.of(counts, list(keys), (revision, key), name)
+    delivered = Deliveries.of(counts, list(key_numbers), (revision, key), value)
     return replace(parsed, with_values=with_values, writes=writes, deliveries=delivered)
 
 
@@ -174,6 +178,7 @@ def _text(value: Any) -> str:
 
 
 def _revision(value: Any) -> int:
+    """Return a value if it is an integer that fits into int64, above BEFORE_ALL. Otherwise raise TypeError."""
     if type(value) is not int or not BEFORE_ALL < value < -BEFORE_ALL:
         raise TypeError(value)
     return value
@@ -201,6 +206,7 @@ def _delete(parsed: WatchHistory, operation: Operation) -> None:
 
 
 def _look(parsed: WatchHistory, operation: Operation) -> None:
+    """Record the answer of a `revision` operation, which asks for the newest revision."""
     if operation.answer is not None:
         parsed.looks.append((operation, _revision(operation.answer.value)))
 
@@ -219,11 +225,11 @@ def _watch(parsed: WatchHistory, operation: Operation) -> None:
     start = operation.invocation.value["start"]
     start = None if start is None else _revision(start)
     if completion.type == "fail":
-        if completion.observed == FROM_NOW:
+        if completion.observed == FROM_NOW:  # the service keeps no past changes
             parsed.from_now.append(operation)
         elif isinstance(completion.observed, dict) and "from" in completion.observed:
             parsed.expired.append(operation)
-        elif type(completion.observed) is int:
+        elif type(completion.observed) is int:  # the start is compacted
             parsed.refused.append(RecordedWatch(operation, prefix, start, [], []))
         return
 

@@ -72,6 +72,8 @@ def without_gaps(history: WatchHistory, known: KnownChanges) -> Iterator[Finding
     watches = history.watches
     if not watches:
         return
+
+    # A watch from "now" counts from its oldest change. Its last revision may be incomplete, and is not counted.
     starts = np.where(history.starts == BEFORE_ALL, deliveries.oldest, history.starts)
     is_before_last = deliveries.revision < deliveries.spread(deliveries.newest)
     delivered_counts = deliveries.count(known.explained_deliveries & is_before_last)
@@ -88,6 +90,7 @@ def without_gaps(history: WatchHistory, known: KnownChanges) -> Iterator[Finding
         )
         has_wrong_count = np.maximum(0, ends - begins) != delivered_counts[prefix_watches]
 
+        # Only a watch with a wrong count is compared change by change.
         columns = (column[has_wrong_count].tolist() for column in (prefix_watches, begins, ends))
         for index, begin, end in zip(*columns, strict=True):
             watch = watches[index]
@@ -100,8 +103,8 @@ def without_gaps(history: WatchHistory, known: KnownChanges) -> Iterator[Finding
                 )
 
 
-def _missed(known: KnownChanges, watch: RecordedWatch, change: Change, but: str) -> Finding:
-    """Return the finding of a change that a watch skipped. `but` says how far the watch had got."""
+def _missed(known: KnownChanges, watch: RecordedWatch, change: Change, progress_text: str) -> Finding:
+    """Return the finding of a change that a watch skipped. `progress_text` says how far the watch had got."""
     revision, key = change
     write = known.acknowledged.get(change)
     if write is not None:
@@ -112,7 +115,7 @@ def _missed(known: KnownChanges, watch: RecordedWatch, change: Change, but: str)
         proof = other.operation
         why = f", which {watching(other)} delivered"
     missing = f"the change of {key} at revision {revision}{why}"
-    summary = f"{watching(watch)} {but} {missing}"
+    summary = f"{watching(watch)} {progress_text} {missing}"
     gap = f"But change {revision} is missing, although it is about {key}, which this client watched."
     events = events_of(watch.operation, proof)
     return Finding("missed change", summary, events, watch.prefix, wrong=watch.operation, why=gap)
@@ -128,7 +131,9 @@ def true_progress(history: WatchHistory, known: KnownChanges) -> Iterator[Findin
         if finding := _after_progress(watch):
             yield finding
             continue
-        # `without_gaps` judges what lies before the last change
+
+        # `without_gaps` judges the revisions before the last delivered change. Judge those from that change, or from
+        # the watch's start, up to the reported progress.
         delivered = {(revision, key) for revision, key, *_ in watch.changes}
         if bounds := [*(revision for revision, _ in delivered), *([] if watch.start is None else [watch.start])]:
             progress = max(revision for _, revision in watch.progress)
@@ -140,6 +145,7 @@ def true_progress(history: WatchHistory, known: KnownChanges) -> Iterator[Findin
 
 def _after_progress(watch: RecordedWatch) -> Finding | None:
     """Return the finding of the first change that came after a progress notification that covers it."""
+    # Each notification is (number of changes before it, revision). The next one is at the end of the list.
     notifications = sorted(watch.progress, reverse=True)
     progress = BEFORE_ALL
     for count, (revision, key, *_) in enumerate(watch.changes):
@@ -154,7 +160,7 @@ def _after_progress(watch: RecordedWatch) -> Finding | None:
 
 def refused_for_a_reason(history: WatchHistory) -> Iterator[Finding]:
     """The service refuses a start as compacted only if somebody has asked for a compaction beyond it."""
-    compactions = sorted(history.compactions)
+    compactions = sorted(history.compactions)  # each is (index of its invocation, revision)
     compacted_to = 0
     position = 0
     for watch in history.refused:
@@ -187,14 +193,15 @@ class _Step(NamedTuple):
 
 
 def revisions_grow(history: WatchHistory, known: KnownChanges) -> Iterator[Finding]:
-    """A write gets a greater revision than any that a client had been told before, and a look shows no smaller one."""
+    """A write gets a greater revision than any that was returned before it, and `revision` returns no smaller one."""
     steps = sorted(_steps(history, known), key=lambda step: step.invoke)
-    told_at, told, tellers = _told(history, known, steps)
-    greatest = np.maximum.accumulate(np.concatenate(([BEFORE_ALL], told)))
+    told_at, told_revisions, tellers = _told(history, known, steps)
+    greatest = np.maximum.accumulate(np.concatenate(([BEFORE_ALL], told_revisions)))
     newest_before = greatest[np.searchsorted(told_at, _column(steps, "invoke"))]
     revision = _column(steps, "revision")
-    grows = _column(steps, "grows")
-    for index in np.flatnonzero((revision < newest_before) | ((revision == newest_before) & (grows > 0))).tolist():
+    is_write = _column(steps, "grows")
+    went_back = (revision < newest_before) | ((revision == newest_before) & (is_write > 0))
+    for index in np.flatnonzero(went_back).tolist():
         teller = int(np.searchsorted(greatest, newest_before[index])) - 1  # who told it first
         yield _went_back(known, steps[index], int(newest_before[index]), tellers[teller])
 
@@ -235,15 +242,15 @@ def _column(items: Sequence[Any], name: str) -> NDArray[np.int64]:
     return np.fromiter(map(attrgetter(name), items), np.int64, len(items))
 
 
-def _went_back(known: KnownChanges, step: _Step, newest: int, teller: Operation) -> Finding:
+def _went_back(known: KnownChanges, step: _Step, newest: int, earlier: Operation) -> Finding:
     operation = step.operation
-    began, told = seconds(operation.begin_ns, teller.end_ns)
+    began, told = seconds(operation.begin_ns, earlier.end_ns)
     did = f"called {operation.invocation.f} on {step.key}" if step.key else "asked for the newest revision"
     summary = (
-        f"{operation.who} {did} at {began} and got revision {step.revision}, but {teller.who} had been told of "
+        f"{operation.who} {did} at {began} and got revision {step.revision}, but {earlier.who} had been told of "
         f"revision {newest} at {told}"
     )
-    proof = [teller, operation]
-    if step.ret == NEVER_COMPLETES:  # a watch shows the revision
+    proof = [earlier, operation]
+    if step.ret == NEVER_COMPLETES:  # the write got no answer, so add the watch that revealed its revision
         proof.append(known.delivered[step.revision, step.key][0].operation)
     return Finding("revision went back", summary, events_of(*proof), step.key or "revision")
