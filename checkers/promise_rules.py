@@ -15,18 +15,20 @@ class PromiseRules:
     """The rules of one scope to which a service is held. A rule that several promises share is applied once."""
 
     def __init__(self, primitive: Primitive, promised: Promised, scope: RuleScope = RuleScope.KEY) -> None:
-        blamed: dict[BuiltInRule, Promise | None] = {}
+        promise_to_blame: dict[BuiltInRule, Promise | None] = {}
         for promise in primitive.promises:
             for rule in promise.rules:
                 if not isinstance(rule, BuiltInRule) or rule.scope is not scope:
                     continue
-                needs = promise.needs if rule.needs is None else rule.needs
-                if promised.facts.issuperset(needs):
-                    blamed[rule] = promise if rule.names_promise else None
-        self._rules = [(rule.loaded, blamed[rule]) for rule in sorted(blamed, key=attrgetter("rank"))]
+                needed_facts = promise.needs if rule.needs is None else rule.needs
+                if promised.facts.issuperset(needed_facts):
+                    promise_to_blame[rule] = promise if rule.names_promise else None
+        self._rules = [
+            (rule.loaded, promise_to_blame[rule]) for rule in sorted(promise_to_blame, key=attrgetter("rank"))
+        ]
 
     def findings(self, readings: Iterable[object]) -> list[Finding]:
-        """Apply each rule to each reading."""
+        """Apply each rule to each input, such as one task's operations. Mark findings with the rule's promise."""
         findings = []
         for reading in readings:
             for function, promise in self._rules:

@@ -27,7 +27,7 @@ TWIN_OF: Final = "twin_of"
 
 
 def trigger_of(key: Any) -> str:
-    """Return "a race", "a reuse" or "a crowd" for a key of these; otherwise an empty string."""
+    """Return which kind of script uses a key: "a race", "a reuse" or "a crowd". Empty for any other key."""
     return next((name for prefix, name in TRIGGERS.items() if isinstance(key, str) and key.startswith(prefix)), "")
 
 
@@ -80,10 +80,12 @@ class Races:
                 continue
 
             previous = latest.get(key)
+            # Two requests raced if the previous one ended after this one began.
             if previous and previous.events[-1].index > operation.invocation.index:
                 is_same_node = previous.invocation.node == operation.invocation.node
                 counts["races_on_one_node" if is_same_node else "races_across_nodes"] += 1
             elif previous is None and operation.answer and not key.startswith((RACE, HEALTHY_CROWD)):
+                # This is the first request on a reused key, or on a key of a crowd that expires together.
                 new_keys = 0 if key.endswith(SECOND_USE) else 1  # a reused id was counted at its first use
                 counts["keys_in_crowds" if is_of_crowd(key) else "reused_keys"] += new_keys
             latest[key] = operation

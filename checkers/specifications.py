@@ -123,7 +123,11 @@ class Freedoms:
             self._grants[grant.invocation.node].append(grant)
 
     def applied_to(self, steps: Sequence[AnsweredRequest], take: str) -> list[AnsweredRequest]:
-        """Return the steps of one key, each with the time from which its limits count. `take` asks for a grant."""
+        """Return the steps of one key with `calm_since_ns` set, from which their time limits count.
+
+        Args:
+            take: the name of the request that asks for a grant.
+        """
         first_ns = min(step.operation.begin_ns for step in steps)
         skews = [fault for fault in self._faults if fault.has(Effect.SKEWS_CLOCKS) and _end_ns(fault) >= first_ns]
         skewed_ns = min((fault.inject_ns for fault in skews), default=NEVER_COMPLETES)
@@ -131,7 +135,8 @@ class Freedoms:
         def calm_since_ns(step: AnsweredRequest) -> int:
             if step.end_ns >= skewed_ns:  # also true for every unknown outcome
                 return NEVER_COMPLETES
-            if (step.request, step.answer) == (take, NO):
+            is_refused_take = (step.request, step.answer) == (take, NO)
+            if is_refused_take:
                 return self.grants_since_ns(step.operation)
             return self.quiet.since_ns(step.end_ns)
 
@@ -148,11 +153,13 @@ class Freedoms:
         heals_ns = [_end_ns(fault) for fault in self._faults if fault.inject_ns <= end_ns]
         if not heals_ns:
             return self.quiet.since_ns(end_ns)
+
+        # After a fault, the node is excused until CATCH_UP_NS after its next grant.
         grants = self._grants[request.invocation.node]
-        first = bisect_left(grants, max(heals_ns), key=BEGIN)
-        if first == len(grants):
+        first_after_heal = bisect_left(grants, max(heals_ns), key=BEGIN)
+        if first_after_heal == len(grants):
             return NEVER_COMPLETES
-        return max(grants[first].end_ns + CATCH_UP_NS, self.quiet.since_ns(end_ns))
+        return max(grants[first_after_heal].end_ns + CATCH_UP_NS, self.quiet.since_ns(end_ns))
 
 
 def _end_ns(fault: FaultWindow) -> int:
@@ -241,7 +248,7 @@ def story_of(
     """Return a sentence about an unexplained answer and the holders' requests before it, and all these operations."""
     earlier = [step for step in steps if step.grant != NOBODY and step.operation.row < wrong.operation.row]
     earlier.sort(key=lambda step: step.operation.row)
-    # Of a request that was repeated with the same answer, the last one tells most.
+    # If a request was repeated and got the same answer, quote only the last repetition.
     distinct = {(step.request, step.grant, step.answer): step for step in earlier}
     quoted = [*sorted(distinct.values(), key=lambda step: step.operation.row)[-STORY_MAX:], wrong]
 
@@ -252,9 +259,9 @@ def story_of(
         clauses.append(f"`{step.operation.invocation.f}` of {step.operation.who} {outcome} at {time}")
     story = f"{', then '.join(clauses)}, which no correct service does"
     first_ns = quoted[0].operation.begin_ns
-    met = [fault for fault in faults if fault.inject_ns <= wrong.end_ns and _end_ns(fault) >= first_ns]
-    if met:
-        story += f", even across a fault ({', '.join(dict.fromkeys(fault.kind for fault in met))})"
+    faults_meanwhile = [fault for fault in faults if fault.inject_ns <= wrong.end_ns and _end_ns(fault) >= first_ns]
+    if faults_meanwhile:
+        story += f", even across a fault ({', '.join(dict.fromkeys(fault.kind for fault in faults_meanwhile))})"
     return story, [step.operation for step in quoted]
 
 

@@ -102,11 +102,13 @@ def _match(hits: Sequence[_Hit], operations: Sequence[Operation]) -> None:
             by_statement[hit.struck.statement].append(hit)
     for statement_hits in by_statement.values():
         during_operations = [hit for hit in statement_hits if hit.open]
-        if len(during_operations) < OWN_SHARE * len(statement_hits):
+        is_background_statement = len(during_operations) < OWN_SHARE * len(statement_hits)
+        if is_background_statement:
             continue
         # Older operations may be waiting for a lock, or for another delayed statement. So the youngest ones vote.
         votes = Counter(hit.open[-1].invocation.f for hit in during_operations)
         for hit in during_operations:
+            # Choose the youngest open operation whose name has at least a quarter as many votes as the winner.
             plausible = [op for op in hit.open if 4 * votes[op.invocation.f] >= max(votes.values())]
             hit.operation = (plausible or hit.open)[-1]
 
@@ -152,9 +154,11 @@ def _suspects(
             is_late = hit.struck.time_ns < since_ns or hit.struck.held_ns >= NEAR_NS
             scores[hit] = _ON_KEY + is_in_proof + 2 * (hides_error or is_late)
         elif not has_key and (since_ns <= hit.effect_ns or hit.struck.action == "silence"):
+            # A background job's hit gets one more point, unless it came long after the key's last grant.
             scores[hit] = 1 + (operation is None and hit.effect_ns < since_ns + NEAR_NS)
 
-    # Clients keep asking for a stuck key, so the statement that asks is hit again and again. Its refusal does nothing.
+    # Clients keep asking for a stuck key, so the statement that asks is hit again and again, and refusing it does
+    # no harm. So break ties in favour of a statement that was hit once, and then of a hit that is no refusal.
     on_key = [hit for hit, score in scores.items() if score == _ON_KEY]
     repeats = Counter(hit.struck.statement for hit in on_key)
     for hit in on_key:

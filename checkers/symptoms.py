@@ -37,11 +37,11 @@ def judged(
     similar_checks: dict[object, list[checks.Check]] = defaultdict(list)
     for symptom in symptoms:
         if excuse := excuse_for(history, symptom):
-            row, fault = excuse
+            excuse_row, fault = excuse
             by_fault = f" by fault {fault.fault} ({fault.kind})" if fault else ""
-            why = f"{symptom.seen}. That is excused{by_fault}: {row.why}"
+            why = f"{symptom.seen}. That is excused{by_fault}: {excuse_row.why}"
             check = checks.excused(checker, why, [fault.fault] if fault else [])
-            similar_checks[row, check.faults, symptom.nodes].append(check)
+            similar_checks[excuse_row, check.faults, symptom.nodes].append(check)
         elif symptom.finding and not symptom.doubt:
             of_same_bug = findings_by_bug[symptom.seen if symptom.bug is None else symptom.bug]
             if symptom.finding not in of_same_bug[-1:]:  # several symptoms in a row may share one finding
@@ -51,19 +51,19 @@ def judged(
             similar_checks[symptom.doubt, symptom.nodes].append(checks.not_checked(checker, why, symptom.cause))
 
     # Report the first of each group, with the size of the group.
-    results = [replace(first, why=_first_of(first.why, more)) for first, *more in similar_checks.values()]
+    symptom_checks = [replace(first, why=_first_of(first.why, more)) for first, *more in similar_checks.values()]
     anomalies = [
         *found,
         *(first._replace(summary=_first_of(first.summary, more)) for first, *more in findings_by_bug.values()),
     ]
     # Without an anomaly, `verdict_of` itself gives an undecided symptom as the reason.
-    notes = [check.why for check in results if anomalies or not check.is_missing]
+    notes = [check.why for check in symptom_checks if anomalies or not check.is_missing]
     return verdict_of(
         checker,
         anomalies,
-        proved="" if results else proved,
+        proved="" if symptom_checks else proved,
         reasons=(*notes, *reasons),
-        checks=(*results, *others),
+        checks=(*symptom_checks, *others),
         situations=situations,
         one_for_each=one_for_each,
     )

@@ -136,9 +136,11 @@ def no_order(history: History, ops: Sequence[Operation], wrong: Operation | None
 
 
 def after_others(count: int, states: Sequence[Any]) -> str:
-    """Write on how many earlier operations a proof counts, and in which states they may have left the object.
+    """Write the start of a sentence, such as "after 3 earlier operations, the state was 1 or 2, and then ".
 
-    The result is the beginning of a sentence.
+    Args:
+        count: how many earlier operations a proof relies on.
+        states: the states in which these operations may have left the object.
     """
     states = [state for entry in states for state in (entry if isinstance(entry, Choices) else [entry])]
     listed = " or ".join(_ALONE.cut(repr(state)) for state in states[:_MAX_STATES])

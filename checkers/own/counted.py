@@ -36,12 +36,15 @@ class CountedPromise:
         verdict = self._checker.check(history)
         verdict = replace(verdict, anomalies=self._named(verdict.anomalies), unreported=self._named(verdict.unreported))
 
-        # If `without` excuses all anomalies, the other situations are evidence.
+        # The checker's first count is the evidence. Each anomaly takes one from that count; the remainder still
+        # matters, because `without` may later excuse all anomalies.
         evidence_count = next(iter(verdict.situations.values()), 0)
-        kept_count = evidence_count - len(verdict.anomalies) - len(verdict.unreported)
-        if kept_count > 0:
-            missed = {name: 0 for name, count in verdict.situations.items() if not count and name != SITUATIONS}
-            return replace(verdict, situations={SITUATIONS: kept_count, **missed})
+        correct_count = evidence_count - len(verdict.anomalies) - len(verdict.unreported)
+        if correct_count > 0:
+            missed_situations = {
+                name: 0 for name, count in verdict.situations.items() if not count and name != SITUATIONS
+            }
+            return replace(verdict, situations={SITUATIONS: correct_count, **missed_situations})
 
         if verdict.status != "valid" or verdict.anomalies:
             return verdict
@@ -49,4 +52,5 @@ class CountedPromise:
         return verdict_of(self.name, (), checks=[checks.not_checked(self.name, why)])
 
     def _named(self, anomalies: Iterable[Anomaly]) -> tuple[Anomaly, ...]:
+        """Return the anomalies, each marked as breaking this promise."""
         return tuple(replace(anomaly, promise=self.name) for anomaly in anomalies)

@@ -23,6 +23,7 @@ def read_requests(history: History, primitive: Primitive) -> dict[Request, Opera
     if primitive.extends != "tasks":
         return requests
 
+    # A claim may return the server's id of a task. The result of the task's submit links that id to its key.
     submits = [request for request in requests if request.f == "submit" and request.ok]
     by_server_id = {str(submit.result): submit.key for submit in submits}
     return {_about_its_task(request, by_server_id): operation for request, operation in requests.items()}
@@ -53,7 +54,7 @@ def _request_of(operation: Operation) -> Request:
 
 
 def _about_its_task(request: Request, by_server_id: dict[str, Any]) -> Request:
-    """Give a claim the key of the task that it got. It was recorded with the one that its script hoped for."""
+    """Give a claim the key of the task that it got. The history has the task that the claim's script hoped for."""
     if request.f != "claim":
         return request
     if not request.ok:

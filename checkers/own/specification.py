@@ -57,6 +57,7 @@ class OwnSpecification:
         self._calls = 0
 
         self._holders = _holders_of(requests)
+        # By holder, the requests that may have started a time to live.
         self._starts: dict[Hashable, list[AnsweredRequest]] = defaultdict(list)
         for row, step in steps.items():
             if step.ttl_ns and step.answer != NO:
@@ -67,7 +68,7 @@ class OwnSpecification:
         row = step.operation.row
         for value, timers in self._after_expiries(state, step):
             self.met[row].add(value)
-            for request in self._readings(step):
+            for request in self._with_possible_answers(step):
                 following = self._next(value, request)
                 if following is None:
                     continue
@@ -83,9 +84,14 @@ class OwnSpecification:
         """Return whether a server that had lost some earlier changes could have given a wrong answer to a request."""
         row = step.operation.row
         old_states = {value for change in changes for value in self.met[change.operation.row]} - self.met[row]
+        # In an old state, either the actual answer is impossible, or an answer that is now forbidden is possible.
         if any(self._rejects(value, self._requests[row]) for value in old_states):
             return True
-        return any(not self._rejects(value, other) for other in self._forbidden_answers(step) for value in old_states)
+        return any(
+            not self._rejects(value, wrong_answer)
+            for wrong_answer in self._forbidden_answers(step)
+            for value in old_states
+        )
 
     def _forbidden_answers(self, step: AnsweredRequest) -> Iterator[Request]:
         """Yield the other answers to a request that the rule rejects in every state that the request may have met."""
@@ -95,12 +101,13 @@ class OwnSpecification:
                 yield other
 
     def _rejects(self, value: Hashable, invented: Request) -> bool:
+        """Return whether the rule rejects a hypothetical answer in the user's state `value`."""
         try:
             return self._next(value, invented) is None
         except Exception:  # the user need not expect an answer that no server gave
             return False
 
-    def _readings(self, step: AnsweredRequest) -> Iterator[Request]:
+    def _with_possible_answers(self, step: AnsweredRequest) -> Iterator[Request]:
         """Yield a request with each answer that it may have got. A model reads unknown outcomes itself."""
         request = self._requests[step.operation.row]
         if step.answer != UNKNOWN or not isinstance(self._rule, StepRule):
@@ -162,27 +169,40 @@ class OwnSpecification:
         except UnknownResult:
             return ANYTHING
         except Exception:
-            # An operation that is never refused has no code for that, and its lost answer was no refusal.
-            if request.outcome == "refused" and request.end_s == float("inf"):
+            # A lost answer is also tried as a refusal. A step function that raises on this guess expects no refusal of
+            # the operation, so the guess is dropped.
+            is_guessed_refusal = request.outcome == "refused" and request.end_s == float("inf")
+            if is_guessed_refusal:
                 return None
             raise
 
 
 def _holders_of(requests: dict[int, Request]) -> dict[int, Hashable]:
-    """Return by row whose time to live a request concerns: its owner, or else its grant. None stands for the key."""
-    owners = {
+    """Return, by row, whose time to live each request concerns.
+
+    The holder is the owner that the request names, or that another request of the same grant names. Without an owner,
+    the holder is the grant. None stands for the key.
+    """
+    owner_by_row = {
         row: request.arguments[name] for row, request in requests.items() for name in OWNERS & {*request.arguments}
     }
-    by_grant = {requests[row].grant: owner for row, owner in owners.items()}
-    return {row: owners.get(row) or by_grant.get(request.grant, request.grant) for row, request in requests.items()}
+    owner_by_grant = {requests[row].grant: owner for row, owner in owner_by_row.items()}
+    return {
+        row: owner_by_row.get(row) or owner_by_grant.get(request.grant, request.grant)
+        for row, request in requests.items()
+    }
 
 
 def _checked(rule: StepRule, state: Hashable) -> Hashable:
-    """Return the result of a step function. Raise ContractError if it is no state: False would explain anything."""
-    is_flag = isinstance(state, bool) and not isinstance(rule.initial, bool)
+    """Return a step function's result, or raise ContractError if the result is not a usable state.
+
+    A state must be hashable. A bool is refused unless the initial state is a bool: a False that means "wrong answer"
+    would be taken for a state, and would explain anything.
+    """
+    is_unexpected_bool = isinstance(state, bool) and not isinstance(rule.initial, bool)
     with suppress(TypeError):
         hash(state)
-        if not is_flag:
+        if not is_unexpected_bool:
             return state
     message = f"{defined_at(rule.function)} returned {state!r}"
     raise ContractError(

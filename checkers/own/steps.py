@@ -88,10 +88,11 @@ class KeyJudge:
                 yield self._piece(step, changes, specification)
 
     def _step_of(self, request: Request) -> AnsweredRequest:
+        """Return a request as a step of the search, with the earliest time at which its time to live may end."""
         operation = self._operations[request]
         ttl_ns = int(request.arguments.get("ttl_s", 0) * SECOND_NS)
         valid_until_ns = operation.begin_ns + int(ttl_ns * (1 - CLOCKS_AGREE))
-        for skew in self._skews:  # a wrong clock may end it at once
+        for skew in self._skews:  # a wrong clock may end the time to live at once
             if operation.begin_ns <= (skew.end_ns or NEVER_COMPLETES):
                 valid_until_ns = min(valid_until_ns, skew.inject_ns)
 
@@ -114,6 +115,7 @@ class KeyJudge:
     def _finding(
         self, request: Request, changes: Sequence[AnsweredRequest], specification: OwnSpecification
     ) -> Finding:
+        """Return the anomaly of a wrong answer, with the states that the request may have met."""
         wrong = self._operations[request]
         answer = "was refused"
         if request.ok:

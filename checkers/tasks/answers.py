@@ -62,16 +62,16 @@ class TaskAnswers:
         tasks = TaskHistory(history)
         freedoms = Freedoms(history, (op.operation for log in tasks.logs.values() for op in log.grants))
         backlog = Backlog(tasks, claims.timeout_s)
-        unknown = [op for op in tasks.open_claims if op.possible and not op.succeeded]
-        accused = {finding.key for finding in claims.findings(history, tasks, claims.certain_timeout_s)}
+        unknown_open_claims = [op for op in tasks.open_claims if op.possible and not op.succeeded]
+        already_reported = {finding.key for finding in claims.findings(history, tasks, claims.certain_timeout_s)}
 
         findings = []
-        answers = 0
+        answer_count = 0
         for log in tasks.logs.values():
             submit = next((op for op in log.submits if op.succeeded), None)
             if not (submit and submit.task and log.grants):
                 continue
-            if submit.task.deadline_s is not None or log.id in accused:
+            if submit.task.deadline_s is not None or log.id in already_reported:
                 continue
             # A delayed second submit may have created a new task with this id, and the specification describes only
             # one.
@@ -80,17 +80,20 @@ class TaskAnswers:
 
             steps = [*_steps_of_workers(log, reader, submit.task, claims.timeout_s), *self._statuses(log, submit)]
             # The search lets a step of unknown outcome happen again and again, so the first open claim stands for all.
-            steps += [AnsweredRequest(op.operation, "claim", UNKNOWN) for op in (*unknown[:1], *log.unknown_claims)]
+            steps += [
+                AnsweredRequest(op.operation, "claim", UNKNOWN)
+                for op in (*unknown_open_claims[:1], *log.unknown_claims)
+            ]
             if suits_everybody(submit.task):
                 steps += backlog.refusals(log, submit.end)
             steps = [*before(freedoms.applied_to(steps, "claim"), self._judged_until_ns(log))]
-            answers += sum(step.answer != UNKNOWN for step in steps)
+            answer_count += sum(step.answer != UNKNOWN for step in steps)
             if wrong := first_unexplained(specification.step, specification.submitted(submit.end), steps):
                 findings.append(_finding(log, steps, wrong, history.faults))
 
         if findings:
             return verdict_of(self.name, findings, one_for_each=["kind"])
-        return explained(self.name, answers, hints_at_limit(history, accused, backlog.long_tasks))
+        return explained(self.name, answer_count, hints_at_limit(history, already_reported, backlog.long_tasks))
 
     def _statuses(self, log: TaskLog, submit: TaskOp) -> Iterator[AnsweredRequest]:
         """Yield a step for each status that was asked for after the submit had returned, when the task had to exist."""
@@ -102,10 +105,10 @@ class TaskAnswers:
 
     def _judged_until_ns(self, log: TaskLog) -> int:
         """Return when something first happened to a task that the specification does not describe."""
-        others = [op for op in log.ends if op.possible and op.f not in REPORTS]
+        unspecified_ops = [op for op in log.ends if op.possible and op.f not in REPORTS]  # offers and steals
         if promises.EXCLUSION not in self.claims.promised:  # the task may have two valid claims
-            others += log.grants[1:]
-        return min((op.begin for op in others), default=NEVER_COMPLETES)
+            unspecified_ops += log.grants[1:]
+        return min((op.begin for op in unspecified_ops), default=NEVER_COMPLETES)
 
 
 def _steps_of_workers(log: TaskLog, reader: ClaimReader, task: Task, usual_s: float) -> Iterator[AnsweredRequest]:

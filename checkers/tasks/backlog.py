@@ -39,16 +39,20 @@ class Backlog:
         self._long_claims = [claim for log in logs for claim in _long_claims(log, usual_s)]
         self.long_tasks = {claim.task for claim in self._long_claims}
 
-        plain = [log for log in logs if log.task and log.grants and suits_everybody(log.task)]
-        slow = [log for log in plain if log.submits[0].end + GRACE_NS < log.grants[0].end]
+        unconstrained = [log for log in logs if log.task and log.grants and suits_everybody(log.task)]
+        # A new task counts as waiting from GRACE_NS after its submit until its first grant.
+        slow = [log for log in unconstrained if log.submits[0].end + GRACE_NS < log.grants[0].end]
         self._waits_begin_ns = sorted(log.submits[0].end + GRACE_NS for log in slow)
         self._waits_end_ns = sorted(log.grants[0].end for log in slow)
-        self._advances_ns = sorted([*self._waits_end_ns, *(time_ns for log in plain for time_ns in _slow_retries(log))])
+        # The line advances whenever a task is handed out after a long wait.
+        self._advances_ns = sorted(
+            [*self._waits_end_ns, *(time_ns for log in unconstrained for time_ns in _slow_retries(log))]
+        )
 
         # A reaper may work through a crowd in batches, and other tasks wait behind it.
-        crowds_ns = (log.submits[0].begin for log in logs if is_of_crowd(log.id) and log.submits)
-        crowded_ns = min(crowds_ns, default=NEVER_COMPLETES)
-        self._empty = _sampled([op for op in tasks.open_claims if op.found_none and op.begin < crowded_ns])
+        crowd_submits_ns = (log.submits[0].begin for log in logs if is_of_crowd(log.id) and log.submits)
+        first_crowd_ns = min(crowd_submits_ns, default=NEVER_COMPLETES)
+        self._empty = _sampled([op for op in tasks.open_claims if op.found_none and op.begin < first_crowd_ns])
 
     def refusals(self, log: TaskLog, submitted_ns: int) -> Iterator[AnsweredRequest]:
         """Yield the empty claims between a task's submit and its last claim, as refusals of that task.
@@ -57,19 +61,20 @@ class Backlog:
         """
         first = bisect_left(self._empty, submitted_ns, key=attrgetter("begin"))
         last = bisect_left(self._empty, log.grants[-1].begin, key=attrgetter("begin"))
-        in_line_ns = 0
+        last_in_line_ns = 0
         for empty in self._empty[first:last]:
             assert empty.request is not None
-            others = [claim for claim in self._open_during(empty) if claim.task != log.id]
-            if self._has_backlog(empty) or _may_wait_behind(log, empty, others):
-                in_line_ns = empty.end
-            elif all(claim.worker != empty.request.worker for claim in others):  # a worker may get one task at a time
-                advances = bisect_left(self._advances_ns, empty.end)
-                advanced_ns = self._advances_ns[advances - 1] if advances else 0
-                yield AnsweredRequest(empty.operation, "claim", NO, calm_since_ns=max(in_line_ns, advanced_ns))
+            long_claims = [claim for claim in self._open_during(empty) if claim.task != log.id]
+            if self._has_backlog(empty) or _may_wait_behind(log, empty, long_claims):
+                last_in_line_ns = empty.end
+            elif all(claim.worker != empty.request.worker for claim in long_claims):
+                # This worker has no other long claim, so a limit of one task for each worker is no excuse.
+                advance_count = bisect_left(self._advances_ns, empty.end)
+                advanced_ns = self._advances_ns[advance_count - 1] if advance_count else 0
+                yield AnsweredRequest(empty.operation, "claim", NO, calm_since_ns=max(last_in_line_ns, advanced_ns))
 
     def _has_backlog(self, empty: TaskOp) -> bool:
-        """Return whether several new tasks had long been waiting. A single one is what the checker looks for."""
+        """Return whether several new tasks had long been waiting. A single waiting task may be a withheld task."""
         waiting = bisect_left(self._waits_begin_ns, empty.begin) - bisect_left(self._waits_end_ns, empty.begin)
         return waiting >= 2
 

@@ -171,11 +171,13 @@ class Claims:
                 readers[task_timeout_s] = ClaimReader(history, self.features, task_timeout_s)
             holds = readers[task_timeout_s].holds(log)
 
+            # Leave out the late reports that the queue may have acknowledged and ignored.
             effective = log
             if idempotent := [op for hold in holds for op in hold.idempotent]:
                 effective = replace(log, ends=[op for op in log.ends if op not in idempotent])
             anomalies += rules.findings([TaskReading(log, effective, holds, promised, tasks.unknown_open_claims)])
 
+        # Put the kinds first that explain a task's other anomalies.
         anomalies.sort(key=lambda finding: finding.kind not in _CAUSES)
         anomalies += PromiseRules(promises.TASKS, promised, RuleScope.QUEUE).findings([QueueReading(tasks, promised)])
         return anomalies, [symptom for reader in readers.values() for symptom in reader.symptoms]
@@ -207,8 +209,9 @@ def claim_situations(history: History, tasks: TaskHistory, *, expires: bool = Tr
         ends = sorted(op.begin for op in log.ends)
         for grant in log.grants:
             next_end = bisect_left(ends, grant.end)
+            held_until_ns = min([grant.begin + timeout_ns, *ends[next_end : next_end + 1]])
             # The key is None, because any claim could have wrongly got this task.
-            held.append((None, grant.end, min([grant.begin + timeout_ns, *ends[next_end : next_end + 1]])))
+            held.append((None, grant.end, held_until_ns))
 
     claims = history.operations(("claim",))
     completed = sum(log.completion is not None for log in tasks.logs.values())

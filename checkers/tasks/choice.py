@@ -36,7 +36,10 @@ class _Kind(NamedTuple):
 
 
 def forbidden_choices(reading: QueueReading) -> list[Finding]:
-    """Return the wrong choices that break a promise of this queue. In other queues, a claim may lose a race."""
+    """Return the priority inversions and withheld tasks that this queue's promises forbid.
+
+    Without such a promise, a claim that misses a task may just have lost a race.
+    """
     kinds = {kind for promise in reading.promised.rows for kind in promise.broken_by}
     return [finding for finding in wrong_choices(reading.tasks) if finding.kind in kinds]
 
@@ -123,6 +126,7 @@ def _refused(history: TaskHistory) -> Iterator[Finding]:
     for task, claim in history.refused:
         log = history.logs.get(task)
         available = None if log is None else _available(log)
+        # The task must have been available for the whole duration of the claim.
         if available is None or not available.submit.end < claim.begin or available.gone <= claim.end:
             continue
         if not _capabilities(claim).issuperset(available.task.capabilities) or not _may_get(claim, available.task):

@@ -103,7 +103,7 @@ class ClaimReader:
         return ClaimHold(grant.operation, key=log.id, ttl_ns=ttl_ns, op=grant, timeout_s=timeout_s)
 
     def _apply_accepted_reports(self, log: TaskLog, hold: ClaimHold) -> None:
-        """Work out for how long the accepted reports show that a worker had its task."""
+        """Extend a hold by its accepted reports, except the late ones that the queue may have ignored."""
         hold.promised_ns = self.lasts_until_ns(hold, hold.op)
         for op in (op for op in hold.reports if op.succeeded):
             is_late = op.end >= hold.promised_ns
@@ -114,7 +114,7 @@ class ClaimReader:
             if op.f == "heartbeat" and not is_late:
                 hold.promised_ns = self.lasts_until_ns(hold, op)
                 hold.renewals.append(op)
-            # Such a queue refuses a worker whose task has gone to another one, so this worker still had it.
+            # A queue that checks owners refuses a former worker, so this worker still had the task.
             if promises.OWNER_CHECK in self._promised:
                 hold.confirmation = op
                 if op.f == "heartbeat" and is_late:
@@ -126,7 +126,7 @@ class ClaimReader:
         open_ns = self._connections.open_until_ns(op.operation) if self._connections else NEVER_COMPLETES
         # The server's clock may run fast by the fraction CLOCKS_AGREE.
         length_ns = UNLIMITED_NS if hold.timeout_s is None else int(hold.timeout_s * (1 - CLOCKS_AGREE) * SECOND_NS)
-        return min(op.begin + length_ns, open_ns - 1)  # at that instant it may have closed
+        return min(op.begin + length_ns, open_ns - 1)  # at `open_ns` the connection may already be closed
 
     def _set_end(self, hold: ClaimHold) -> None:
         """Set until when a claim had certainly not expired, and which report ended it."""
@@ -135,16 +135,18 @@ class ClaimReader:
         if not ends:
             return
 
-        first = ends[0]
-        if first is hold.confirmation:  # the service checks owners, so the claim lasted until this report
+        first_end = ends[0]
+        if first_end is hold.confirmation:  # the service checks owners, so the claim lasted until this report
             hold.expiry_ns = NEVER_COMPLETES
         hold.retries = [op.operation for op in ends[1:]]
         # A completion as the ending forbids all later claims. So it must have been in time, on a queue that promises
         # never to hand out a completed task.
-        if first.f != "complete" or (promises.FINAL_COMPLETION in self._promised and first.end < hold.expiry_ns):
-            hold.ending = first.operation
-        else:  # such a completion proves nothing, and frees nobody else's task
-            hold.expiry_ns = min(hold.expiry_ns, first.begin)
+        if first_end.f != "complete" or (
+            promises.FINAL_COMPLETION in self._promised and first_end.end < hold.expiry_ns
+        ):
+            hold.ending = first_end.operation
+        else:  # this completion forbids no later claim, and frees nobody else's task; it only shortens the hold
+            hold.expiry_ns = min(hold.expiry_ns, first_end.begin)
 
 
 def _assign_reports(log: TaskLog, holds: list[ClaimHold]) -> None:

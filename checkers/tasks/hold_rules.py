@@ -162,10 +162,10 @@ def _double_claim(log: TaskLog, first: ClaimHold, second: ClaimHold) -> Finding:
 
     # A request in between is the likely cause, and tells which promise is broken.
     promise = None
-    if intruder := _intruder(log, first, second):
-        proof.append(intruder)
-        summary += f"; in between, the service accepted a late `{intruder.f}` ({intruder.span})"
-        promise = promises.UNIQUE_IDS if intruder.f == "submit" else promises.FENCED_REPORTS
+    if late_request := _accepted_between(log, first, second):
+        proof.append(late_request)
+        summary += f"; in between, the service accepted a late `{late_request.f}` ({late_request.span})"
+        promise = promises.UNIQUE_IDS if late_request.f == "submit" else promises.FENCED_REPORTS
 
     # The report draws this time as a bar, up to the second grant.
     until_ns = min(max(first.promised_ns, first.revived_ns), first.until_ns, second.op.end)
@@ -189,7 +189,7 @@ def _stale_report(log: TaskLog, first: ClaimHold, second: ClaimHold, late_report
     return Finding(kind, summary, events_of(first.op, second.op, late_report, *accepted), log.id, wrong=late_report)
 
 
-def _intruder(log: TaskLog, first: ClaimHold, second: ClaimHold) -> TaskOp | None:
+def _accepted_between(log: TaskLog, first: ClaimHold, second: ClaimHold) -> TaskOp | None:
     """Return a second submit, or a former worker's failure, that was accepted between two claims."""
     failures = [op for op in (*log.ends, *log.repeats) if op.f == "fail" and op not in first.reports]
     for op in (*log.submits[1:], *failures):
@@ -211,7 +211,8 @@ def lost_early(reading: TaskReading) -> Iterator[Finding]:
     for hold in holds:
         for op in (op for op in hold.reports if op.is_refusal):
             # `alive_ns` is when the same worker asked for the task again, which may have replaced this claim.
-            if op.end < min(hold.promised_ns, hold.alive_ns, *(end.begin for end in hold.ends)):
+            certain_until_ns = min(hold.promised_ns, hold.alive_ns, *(end.begin for end in hold.ends))
+            if op.end < certain_until_ns:
                 summary = (
                     f"task {log.id} was {hold.op.granted}, but the service refused {_report(op)} before that "
                     "claim had expired"
@@ -223,6 +224,7 @@ def lost_early(reading: TaskReading) -> Iterator[Finding]:
 def ran_twice(reading: TaskReading) -> Iterator[Finding]:
     """Find a task that several workers got from an at-most-once queue. Each reported failure allows one retry."""
     log = reading.log
+    # Keep one claim for each worker.
     claims = [*{op.new_holder: op for op in log.grants if op.f == "claim"}.values()]
     failure_count = sum(op.possible and op.f == "fail" for op in log.ends)
     if len(claims) > 1 + failure_count:
@@ -239,6 +241,7 @@ def too_many_retries(reading: TaskReading) -> Iterator[Finding]:
     failures = sorted((op for op in timely_ends if op.succeeded and op.f == "fail"), key=lambda op: op.end)
     if log.task and len(failures) > log.task.retries_max:
         retries = log.task.retries_max
+        # With N retries, failure number N + 1 is the final one.
         for op in (op for op in log.grants if op.begin > failures[retries].end):
             summary = (
                 f"task {log.id} had failed {retries + 1} times and was {op.granted}, but its retries_max is {retries}"

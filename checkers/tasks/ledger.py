@@ -107,7 +107,7 @@ class Ledger:
         self._is_fenced = all(promise in self.promised for promise in needed)
 
     def note_request(self, f: str, task: str | None, value: Any, outcome: EventType, sent_s: float) -> None:
-        """Note the times of any request. `task` is the one that it names, or that it got."""
+        """Note when a request was sent, and which timeout it asked for. `task` is the task that it names or got."""
         self.now_s = max(self.now_s, sent_s)
         if outcome == "fail" or not isinstance(value, dict):
             return
@@ -137,12 +137,14 @@ class Ledger:
         if is_repeat and promises.SINGLE_END in self.promised:
             return
         entry = self.entries[task]
-        reported = next((attempt for attempt in reversed(entry.attempts) if attempt.worker == worker), None)
-        is_former = reported is not None and any(reported.granted < attempt.asked for attempt in entry.attempts)
+        attempt_of_worker = next((attempt for attempt in reversed(entry.attempts) if attempt.worker == worker), None)
+        is_former_worker = attempt_of_worker is not None and any(
+            attempt_of_worker.granted < attempt.asked for attempt in entry.attempts
+        )
         # The outcome "fail" means that the request certainly had no effect, unlike the operation `fail`.
         if outcome == "fail":
             return
-        if is_former and self._is_fenced:
+        if is_former_worker and self._is_fenced:
             entry.has_late_completion |= (f, outcome) == ("complete", "ok")
             return
 
@@ -151,10 +153,10 @@ class Ledger:
             entry.may_be_completed = True
             if outcome == "ok" and not is_repeat:  # a queue may acknowledge a repeat, and ignore it
                 entry.is_completed = True
-        elif reported:
-            reported.may_have_failed = True
+        elif attempt_of_worker:
+            attempt_of_worker.may_have_failed = True
             if outcome == "ok":
-                reported.is_given_back = True
+                attempt_of_worker.is_given_back = True
 
     def attempts_allowed(self, task: Task) -> float:
         """Return how often the queue must be willing to hand out a task."""
@@ -176,6 +178,7 @@ class Ledger:
     def longer_s(self, task: Task) -> float:
         """Return how much longer than the usual timeout a claim may still hold the task."""
         is_given_back = all(attempt.is_given_back for attempt in self.entries[task.id].attempts)
+        # `_unknown_timeout_s` is None as long as no claim had an unknown outcome.
         return 0.0 if is_given_back and self._unknown_timeout_s is None else self._longer_if_claimed_s(task)
 
     def longest_wait_s(self, tasks: Iterable[Task]) -> float:
@@ -212,7 +215,7 @@ class Ledger:
         if entry.state == "failed":
             if is_used_up:
                 return Fate.USED_UP
-            return Fate.OWED if self._is_too_young_to_die(entry) else Fate.GIVEN_UP
+            return Fate.OWED if self._must_be_retried(entry) else Fate.GIVEN_UP
         if not entry.attempts:
             return Fate.OWED
 
@@ -236,14 +239,15 @@ class Ledger:
             return Fate.USED_UP
 
         last = entry.attempts[-1]
-        if not (self._expires or last.is_given_back or last.is_disconnected):
+        must_have_ended = self._expires or last.is_given_back or last.is_disconnected
+        if not must_have_ended:
             return Fate.STILL_CLAIMED
         may_back_off = len(entry.attempts) > 1 or last.may_have_failed
         if may_back_off and self._features.redelivery_s is None:  # an undeclared back-off may outlast the run
             return Fate.BACKING_OFF
         return Fate.OWED
 
-    def _is_too_young_to_die(self, entry: LedgerEntry) -> bool:
+    def _must_be_retried(self, entry: LedgerEntry) -> bool:
         """Return whether a task with the status "failed" must still come back, because it may only be backing off.
 
         The task need not come back if the queue keeps dead tasks, so that "failed" is final; if the queue declares no

@@ -31,8 +31,10 @@ def can_explain(deliveries: Iterable[float], *, expiring: int, lasting: int) -> 
         expiring: the claims that end by a timeout. Each uses up one delivery.
         lasting: the other claims. Each may keep one task for ever.
     """
-    # At best, the lasting claims have the tasks with the most deliveries left. The others must use up the rest.
-    return sum(sorted(deliveries, reverse=True)[lasting:]) <= expiring
+    # At best, the lasting claims have the tasks with the most deliveries left. The expiring claims must use up
+    # the deliveries of all other tasks.
+    left_to_use_up = sorted(deliveries, reverse=True)[lasting:]
+    return sum(left_to_use_up) <= expiring
 
 
 def lost_task(

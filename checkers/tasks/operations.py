@@ -182,6 +182,7 @@ class TaskLog:
     def may_be_two_tasks(self, promised: Promised) -> bool:
         """Return whether a submit of unknown outcome may have reused the id after the first task was completed."""
         frees_ids = promises.UNIQUE_IDS in promised and promises.LASTING_IDS not in promised
+        # `submits` has no failed submits, so a submit that did not succeed has an unknown outcome.
         return frees_ids and len(self.submits) > 1 and not all(submit.succeeded for submit in self.submits)
 
     def may_be_finished(self, report: TaskOp) -> bool:
@@ -201,13 +202,15 @@ class TaskLog:
 
         # The task may be dead if its last claim can have ended, by a timeout or by another worker's report. If that
         # claim is the reporter's own, only a status counts as evidence.
-        last = max(self.grants, key=lambda op: op.begin, default=None)
-        if last is None or self.task is None:
+        last_grant = max(self.grants, key=lambda op: op.begin, default=None)
+        if last_grant is None or self.task is None:
             return False
-        if last.new_holder == reporter and not any(op.status and op.status.state == "failed" for op in self.statuses):
+        if last_grant.new_holder == reporter and not any(
+            op.status and op.status.state == "failed" for op in self.statuses
+        ):
             return False
-        expiry_ns = last.begin + self.task.timeout_s * (1 - CLOCKS_AGREE) * SECOND_NS
-        return expiry_ns <= report.end or any(last.end <= op.begin <= report.end for op in ends_by_others)
+        expiry_ns = last_grant.begin + self.task.timeout_s * (1 - CLOCKS_AGREE) * SECOND_NS
+        return expiry_ns <= report.end or any(last_grant.end <= op.begin <= report.end for op in ends_by_others)
 
 
 class TaskHistory:
@@ -270,7 +273,7 @@ class TaskHistory:
             log.heartbeats.append(op)
         else:
             log.ends.append(op)
-            if op.claim is not None:
+            if op.claim is not None:  # an offer or a steal also grants a claim
                 log.grants.append(op)
 
     def _log(self, task: Any) -> TaskLog:

@@ -142,11 +142,12 @@ class _Audit:
             self._enter(log)
         self._enter_times()
         self._empty = _last_empty_claims(history, self._tasks)
+        # With wrong clocks, any deadline may have passed.
         self._skew_s = math.inf if any(fault.has(Effect.SKEWS_CLOCKS) for fault in history.faults) else 0.0
         self._waited: dict[float, bool] = {}
         self.fates = {log.id: self._fate(log) for log in self.acknowledged}
 
-        # A task that shows as dead is not missing, so claims of unknown outcome may explain it.
+        # Owed tasks whose status is "failed" count as given up, if there is a claim of unknown outcome for each.
         dead = [
             task
             for task, fate in self.fates.items()
@@ -175,7 +176,7 @@ class _Audit:
                 self.ledger.note_report(
                     log.id, op.request.worker, op.f, op.operation.outcome, is_repeat=op.request.again
                 )
-            elif op.begin > log.submits[0].end:
+            elif op.begin > log.submits[0].end:  # only a status has neither a claim nor a request
                 self.ledger.entries[log.id].state = op.status.state if op.status else GONE
 
     def _enter_times(self) -> None:
@@ -196,7 +197,10 @@ class _Audit:
         return self._waited[wait_s]
 
     def _fate(self, log: TaskLog) -> Fate:
-        """Return what has become of a task. Workers do not wait for one whose deadline would pass meanwhile."""
+        """Return what has become of a task by the end of the workers' wait, even if the run ended earlier.
+
+        Workers do not wait for a task whose deadline would pass during that wait.
+        """
         wait_s = self._wait_s(log)
         if self._has_waited(wait_s):
             by_s = max(self.ledger.now_s, self._empty[-1].end / SECOND_NS)
@@ -206,14 +210,15 @@ class _Audit:
 
     def _is_disconnected(self, claim: TaskOp) -> bool:
         """Return whether a claim's client has closed its connection since, on a queue where that ends the claim."""
-        return self._closes.get(claim.operation.who, -1) >= claim.operation.row
+        last_close_row = self._closes.get(claim.operation.who, -1)
+        return last_close_row >= claim.operation.row
 
     def losses(self) -> list[Finding]:
         """Return an anomaly for each lost task. A promise is accused only if its own missing tasks prove a loss."""
         due = [log for log in self.missing if self._is_due(log)]
         by_promise = defaultdict(list)
         for log in due:
-            by_promise[self._last_news(log).promise].append(log)
+            by_promise[self._last_known_event(log).promise].append(log)
 
         findings = []
         for lost in map(self._lost_among, by_promise.values()):
@@ -232,8 +237,13 @@ class _Audit:
         if lost_by_status := [log for log in due if self._status_shows_loss(log, self._empty[0].begin)]:
             return lost_by_status
         claims_needed = map(self._unknown_claims_needed, due)
-        if can_explain(claims_needed, expiring=len(self._unknown) - self._lasting, lasting=self._lasting):
+        if can_explain(
+            claims_needed,
+            expiring=len(self._unknown) - self._lasting,
+            lasting=self._lasting,
+        ):
             return []
+        # A task that needs no such claim may have been given up. The task that is hardest to explain comes first.
         return sorted(filter(self._unknown_claims_needed, due), key=self._unknown_claims_needed, reverse=True)
 
     @cached_property
@@ -286,11 +296,12 @@ class _Audit:
             for log in self.acknowledged
             if len(log.grants) > 1 and not any(op.possible and op.f != "complete" for op in log.ends)
         ]
-        returns = sorted(grants[1].end for grants in redelivered)
+        redeliveries_ns = sorted(grants[1].end for grants in redelivered)
         for first, second, *_ in redelivered:
-            # One quick return may be luck. A return before this claim shows the reaper's whole period.
-            earlier = bisect_left(returns, first.begin)
-            if earlier and second.end - returns[earlier - 1] < self._checker.wait_s * SECOND_NS / 2:
+            # One quick redelivery may be luck. So measure from another task's redelivery before this task's first
+            # claim: that time spans a whole period of the reaper.
+            earlier_count = bisect_left(redeliveries_ns, first.begin)
+            if earlier_count and second.end - redeliveries_ns[earlier_count - 1] < self._checker.wait_s * SECOND_NS / 2:
                 return True
         return False
 
@@ -338,9 +349,14 @@ class _Audit:
 
     @cached_property
     def _has_long_back_off(self) -> bool:
-        """Whether a task that was abandoned twice has not come back. Two claims of unknown outcome may do the same."""
-        waiting = (self.ledger.entries[task] for task, fate in self.fates.items() if fate is Fate.BACKING_OFF)
-        return any(not any(entry.failures) for entry in waiting)
+        """Whether some task has not come back after two or more abandoned claims.
+
+        Two claims of unknown outcome may then send another task into an equally long back-off.
+        """
+        backing_off = (self.ledger.entries[task] for task, fate in self.fates.items() if fate is Fate.BACKING_OFF)
+        # A task is BACKING_OFF only after a reported failure or a second claim. So if no worker reported a failure, the
+        # task was abandoned at least twice.
+        return any(not any(entry.failures) for entry in backing_off)
 
     @cached_property
     def _survived_failures(self) -> set[tuple[bool, ...]]:
@@ -357,6 +373,7 @@ class _Audit:
             return _has_unknown_claim_for_each(self._history, self._tasks, missing, self._unknown)
         if features.attempts_max is None:
             return False
+        # List each task once for each claim that is needed to use up its attempts.
         attempts = [log for log in missing for _ in range(int(self._unknown_claims_needed(log)))]
         return _has_unknown_claim_for_each(self._history, self._tasks, attempts, self._unknown)
 
@@ -364,26 +381,26 @@ class _Audit:
         """Return a finding if finished tasks were claimed too few times, even counting claims of unknown outcome."""
         unknown_begins = sorted(op.begin for op in self._tasks.open_claims if op.possible and not op.succeeded)
         ended = [log for log in self.acknowledged if _last_state(log) in _FINISHED and not log.unknown_claims]
-        lacking = 0
+        missing_claim_count = 0
         for log in sorted(ended, key=lambda log: log.statuses[-1].end):
             task = log.task
-            # A queue may end such a task without a claim: it has expired, or no worker fits.
+            # A queue may end such a task without a claim, because no worker fits.
             if task is None or task.capabilities or task.excluded:
                 continue
             status = log.statuses[-1]
-            # It may also give up a task whose back-off would end after the deadline.
+            # A queue may also give up a task whose deadline has passed, or would pass during its back-off.
             by_s = math.inf if log.grants else status.end / SECOND_NS + self._checker.wait_s
             if self.ledger.may_be_overdue(task, by_s + self._skew_s):
                 continue
 
             required = self._claims_before_the_end(log)
-            lacking += max(0, required - len(log.grants))
+            missing_claim_count += max(0, required - len(log.grants))
             unknown_count = bisect_right(unknown_begins, status.end)
-            if lacking > unknown_count:
+            if missing_claim_count > unknown_count:
                 got = f"workers got it {len(log.grants)} of {required} times" if log.grants else "no worker ever got it"
                 summary = (
                     f"a status of task {log.id} ({status.span}) shows the state {_last_state(log)}, but {got} (claims "
-                    f"that such tasks lack: {lacking}; claims of unknown outcome: {unknown_count})"
+                    f"that such tasks lack: {missing_claim_count}; claims of unknown outcome: {unknown_count})"
                 )
                 events = events_of(*log.submits, *log.grants, status)
                 promise = promises.EXACT_RETRIES if log.grants else None
@@ -400,7 +417,7 @@ class _Audit:
             return int(self.ledger.attempts_allowed(_task_of(log)))
         return 1
 
-    def _last_news(self, log: TaskLog) -> _News:
+    def _last_known_event(self, log: TaskLog) -> _News:
         """Return what last happened to a missing task, which tells the promise that its loss breaks."""
         entry = self.ledger.entries[log.id]
         remark = ""
@@ -426,11 +443,13 @@ class _Audit:
             story += f", is {entry.state} by its status"
         return _News(log.promise_of_id or promise, story, remark)
 
-    def _finding(self, log: TaskLog, missing: int) -> Finding:
-        news = self._last_news(log)
+    def _finding(self, log: TaskLog, missing_count: int) -> Finding:
+        news = self._last_known_event(log)
         reports = [op for op in log.ends if op.possible]
         evidence = [op.operation for op in (*log.submits, *log.grants, *reports, *log.statuses[-1:])]
-        finding = lost_task(log.id, news.story, evidence, [op.operation for op in self._empty], missing, news.remark)
+        finding = lost_task(
+            log.id, news.story, evidence, [op.operation for op in self._empty], missing_count, news.remark
+        )
         return finding._replace(promise=news.promise)
 
 
@@ -520,7 +539,10 @@ def _gone_by_ns(log: TaskLog, emptied: Sequence[_Emptied]) -> int:
 def _has_unknown_claim_for_each(
     history: History, tasks: TaskHistory, missing: Sequence[TaskLog], unknown: Sequence[TaskOp]
 ) -> bool:
-    """Return whether each entry of `missing` has its own claim of unknown outcome from the time in which it waited."""
+    """Return whether each entry of `missing` can be matched with a different claim of unknown outcome.
+
+    A claim matches if it may have reached the queue while the task was waiting there.
+    """
     quiet = QuietPeriods(history)
     unmatched = _on_serving_nodes(tasks, unknown)
     emptied = _times_emptied(tasks)
@@ -548,9 +570,9 @@ def _on_serving_nodes(tasks: TaskHistory, unknown: Sequence[TaskOp]) -> list[Tas
     for op in (op for op in tasks.open_claims if op.succeeded or op.found_none):
         answered[op.events[0].node].append(op.begin)
 
-    def has_served(op: TaskOp) -> bool:
+    def node_was_serving(op: TaskOp) -> bool:
         times = answered[op.events[0].node]
         return bisect_left(times, op.begin - SECOND_NS) < bisect_right(times, op.events[-1].time + SECOND_NS)
 
     # A request without any answer may have been served, so it always stays.
-    return [op for op in unknown if op.events[-1].error in (None, TIMED_OUT) or has_served(op)]
+    return [op for op in unknown if op.events[-1].error in (None, TIMED_OUT) or node_was_serving(op)]

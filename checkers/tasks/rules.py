@@ -55,7 +55,8 @@ def epochs_grow(reading: TaskReading) -> Iterator[Finding]:
         if greatest is not None and greatest.epoch > op.epoch:
             summary = f"task {log.id} was {greatest.granted}, and later it was {op.granted}: epochs must grow"
             yield Finding("epoch went back", summary, events_of(greatest, op), log.id)
-        if op.f != "claim" and op.ended_epoch >= op.epoch:
+        is_offer_or_steal = op.f != "claim"
+        if is_offer_or_steal and op.ended_epoch >= op.epoch:
             summary = (
                 f"task {log.id} was {op.granted}, which replaces the claim at epoch {op.ended_epoch}: epochs must grow"
             )
@@ -130,7 +131,8 @@ def submitted_first(reading: TaskReading) -> Iterator[Finding]:
         return
     first_submit_ns = min([op.begin for op in log.submits], default=NEVER_COMPLETES)
     for op in (*log.grants, *log.statuses):
-        if op.end < first_submit_ns and (op.f != "status" or op.status is not None):
+        shows_task = op.f != "status" or op.status is not None
+        if op.end < first_submit_ns and shows_task:
             seen = f"shown by a status ({op.span})" if op.f == "status" else op.granted
             summary = f"task {log.id} was {seen}, but nobody had submitted it"
             yield Finding("phantom task", summary, op.events, log.id)

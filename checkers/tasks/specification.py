@@ -121,7 +121,8 @@ class SpecifiedTask(NamedTuple):
 
         A status can tell an expired claim from a failed one. To any other worker, the task simply waits in both cases.
         """
-        is_owner = step.request in EFFECTS and step.grant == self.owner
+        is_report = step.request in EFFECTS
+        is_owner = is_report and step.grant == self.owner
         if is_owner or self.phase in (COMPLETED, DEAD):
             return self.phase
         if self.phase is VALID:
@@ -159,7 +160,8 @@ class TaskSpecification:
         # an overdue claim cannot still be valid.
         if state.phase is VALID and step.may_be_after(state.valid_until_ns):
             yield from self.step(state._replace(phase=EXPIRED), step)
-            if step.calm_ns(state.changed_ns) > state.due_after_ns:
+            is_overdue = step.calm_ns(state.changed_ns) > state.due_after_ns
+            if is_overdue:
                 return
         if state.phase in (EXPIRED, FAILED) and state.may_die:
             yield from self.step(state._replace(phase=DEAD), step)
@@ -199,8 +201,8 @@ class TaskSpecification:
 
     def _given_back(self, state: SpecifiedTask, step: AnsweredRequest) -> SpecifiedTask:
         """Return the state after a failure. The task is due again after the back-off."""
-        # One tight bound tells a `fail` that works from one that leaves the task to its timeout. All other returns
-        # get the generous bound, because back-offs grow.
+        # If the first claim fails while it is valid, allow only the back-off. This tight bound detects a `fail` that
+        # leaves the task to its timeout. Every other failure gets the generous bound, because back-offs grow.
         due_after_ns = self._back_off_ns
         if state.is_retry or state.phase is not VALID:
             due_after_ns = max(self._dispatch_ns, self._back_off_ns)
