@@ -73,8 +73,10 @@ class Breakpoints:
                 try:
                     seize(self.pid, tid, FOLLOW_THREADS_AND_EXEC)
                 except AgentRefusal:
-                    if not self._is_ours(tid):  # else a traced thread has started it
+                    if not self._is_traced_by_agent(tid):  # a thread that a traced thread started is already traced
                         raise
+
+        # `add` writes only new breakpoints, so let all of them count as new.
         wanted = self.wanted
         self.wanted = set()
         self.add(wanted)
@@ -97,7 +99,7 @@ class Breakpoints:
         self.attached = False
         self._write(self.wanted, self.originals.__getitem__)
         deadline = time.monotonic() + TIMEOUT_S
-        while traced := list(filter(self._is_ours, self._threads())):
+        while traced := list(filter(self._is_traced_by_agent, self._threads())):
             if time.monotonic() > deadline:
                 raise AgentRefusal(
                     f"a server thread did not stop for ptrace within {TIMEOUT_S:g} s: "
@@ -117,16 +119,18 @@ class Breakpoints:
         stop_signal = os.WSTOPSIG(status)
         event = status >> 16
         with contextlib.suppress(ProcessLookupError):  # it was killed meanwhile
-            if event == EVENT_EXEC:
+            if event == EVENT_EXEC:  # the new program has none of the breakpoints
                 self.wanted = set()
                 self.originals = {}
-            if event == EVENT_STOP and self._has_trapped(tid):  # without a tracer, that signal would end the process
+            if event == EVENT_STOP and self._has_pending_sigtrap(tid):
+                # Do not detach yet: without a tracer, the pending SIGTRAP would end the process.
                 ptrace(CONT, tid)
             elif event == EVENT_STOP and stop_signal != signal.SIGTRAP and self.attached:  # the process is paused
                 ptrace(LISTEN, tid)
             elif event:
                 self.resume(tid)
             elif stop_signal != signal.SIGTRAP or (address := self._trap_of(tid)) not in self.originals:
+                # The signal is not from one of our breakpoints, so pass it on.
                 self.resume(tid, stop_signal)
             else:
                 # The thread has reached a breakpoint: rewind it, and restore the original instruction.
@@ -169,10 +173,10 @@ class Breakpoints:
         values = (line.split()[1] for line in lines(f"/proc/{self.pid}/task/{tid}/status") if line.startswith(name))
         return next(values, "0")
 
-    def _is_ours(self, tid: int) -> bool:
+    def _is_traced_by_agent(self, tid: int) -> bool:
         return int(self._status(tid, "TracerPid:")) == os.getpid()
 
-    def _has_trapped(self, tid: int) -> bool:
+    def _has_pending_sigtrap(self, tid: int) -> bool:
         """Return whether a SIGTRAP is pending for the thread."""
         pending_mask = int(self._status(tid, "SigPnd:"), 16)
         return bool(pending_mask >> (signal.SIGTRAP - 1) & 1)

@@ -31,6 +31,7 @@ class Clock(Part):
         self.trouble = ""  # the first error since the skew began
 
     def do_skew(self, steps: Sequence[Sequence[float]], clocks: list[str]) -> None:
+        """Skew the named clocks by a repeating series of steps. Each step is (seconds, offset in ns, drift rate)."""
         if not steps or not clocks or not set(clocks) <= set(CLOCKS):
             raise AgentRefusal(
                 f"a clock skew needs at least one step, and its clocks must be among {', '.join(CLOCKS)}"
@@ -47,7 +48,9 @@ class Clock(Part):
         self.apply()
 
     def do_restore(self) -> None:
-        # A container keeps one offset. So an error hits only a new program, such as one that `docker pause` has frozen.
+        """Restore the clocks. Raise AgentRefusal if the skew could not be applied at some time during the fault."""
+        # Errors are ignored in a user's container (`foreign`). Its skew has a single offset, so an error can affect
+        # only a new process, such as one that `docker pause` has frozen.
         if (trouble := self.restore()) and not self.machine.foreign:
             raise AgentRefusal(f"the clock skew was not in effect for the whole fault: {trouble}")
 
@@ -77,6 +80,7 @@ class Clock(Part):
         if image is not None:
             targets = those(self._targets(image), lambda target: not target.intact())
             if targets:
+                # First set the skews to zero, and then remove the patches.
                 for_each(those(targets, SkewedProcess.patched), lambda target: target.update(Skew(), Skew()))
                 self._tracing(lambda: for_each(targets, SkewedProcess.restore))
         trouble = self.trouble
@@ -101,7 +105,7 @@ class Clock(Part):
         if now >= min(self.next_step_s, self.next_look_s):
             if now >= self.next_step_s:
                 self._begin_step((self.step + 1) % len(self.steps), self.next_step_s)
-            self.server_started()
+            self.server_started()  # applies the current step to every process
         return max(0.001, min(self.next_step_s, self.next_look_s) - time.monotonic())
 
     def server_started(self) -> None:
@@ -114,7 +118,8 @@ class Clock(Part):
                 self.next_look_s = time.monotonic() + LOOK_S
 
     def heal(self) -> None:
-        if self.machine.foreign:  # such a server outlives agents, so it may have the skew of one that was killed
+        # A server that the agent did not start may still have the skew of an earlier agent that was killed.
+        if self.machine.foreign:
             self.image = self.image or VdsoImage.own()
         self.restore()
 

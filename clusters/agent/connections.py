@@ -34,7 +34,9 @@ class ServerSockets:
         key = self.process_of(thread), descriptor
         if key not in self._first or self._first[key][0] != name:
             self._first[key] = name, now_s
-        age_s = now_s - self._first[key][1]
+        first_seen_s = self._first[key][1]
+        age_s = now_s - first_seen_s
+        # The agent does not notice when a descriptor is reused, so the entry lasts for only a share of its age.
         self.until_s[key] = now_s + min(TRUST_S_MAX, TRUST_SHARE * age_s)
 
 

@@ -26,6 +26,7 @@ class Cpu(Part):
         self.stops = 0
 
     def do_throttle(self, period_s: float, share: float) -> None:
+        """Stop the server for `share` of each period. A share of 0 ends the throttling."""
         if share and (period_s < PERIOD_S_MIN or not 0 < share <= SHARE_MAX):
             raise AgentRefusal(
                 f"CPU throttling needs a period of at least {PERIOD_S_MIN:g} s, "
@@ -66,7 +67,7 @@ class Cpu(Part):
         now = time.monotonic()
         if now >= self.next_s:
             if self.stopped:
-                # counted at the end of the stop: by then every thread must have stopped
+                # Verify and count a stop at its end, when every thread must have stopped.
                 states = [state for pid in self.machine.family() for state in thread_states(pid)]
                 self.stops += judge(states) == "paused"
                 self._send(signal.SIGCONT)

@@ -15,7 +15,7 @@ Acting = Callable[[str], contextlib.AbstractContextManager[object]]
 def files_below(folder: str, acting: Acting) -> Iterator[tuple[str, os.stat_result]]:
     """Yield each regular file below a folder, with its status. Deleted and inaccessible files are left out."""
     folders = [folder]
-    for parent in folders:
+    for parent in folders:  # the list grows during the loop
         entries = []
         with contextlib.suppress(OSError), acting(parent):
             for name in os.listdir(parent):
@@ -30,7 +30,7 @@ def data_files(folder: str, acting: Acting = contextlib.nullcontext) -> list[tup
     files = []
     for path, status in files_below(folder, acting):
         with contextlib.suppress(OSError, UnicodeError), acting(path):  # it is gone, or JSON cannot hold its name
-            path.encode()
+            path.encode()  # raises if the name is not UTF-8
             files.append((os.path.relpath(path, folder), status.st_size, _used_bytes(path)))
     return sorted(files)
 
@@ -43,7 +43,8 @@ def _used_bytes(path: str) -> int:
     end = 0
     try:
         while True:
-            end = os.lseek(descriptor, os.lseek(descriptor, end, os.SEEK_DATA), os.SEEK_HOLE)
+            next_data = os.lseek(descriptor, end, os.SEEK_DATA)
+            end = os.lseek(descriptor, next_data, os.SEEK_HOLE)
     except OSError as error:
         # ENXIO means that no data follows.
         return end if error.errno == errno.ENXIO else os.fstat(descriptor).st_size

@@ -89,7 +89,7 @@ class Dialect:
         """Return the request at the start of `unsent`, or None if it is incomplete. Raises ValueError if malformed."""
         raise ValueError("unknown protocol")
 
-    def _placed(self, statement: str, *, commits: bool) -> str:
+    def _name_in_context(self, statement: str, *, commits: bool) -> str:
         """Return the name of a statement. Each transaction's commit is named after the statement before it."""
         if commits:
             statement = f"{statement} after {self._previous or 'nothing'}"
@@ -190,7 +190,7 @@ def sql_name(sql: bytes) -> str:
         return ""
 
     name = _CHANNEL_OR_CURSOR.sub(r"\1 ?", name)
-    # Lists of values and of rows vary in length.
+    # Lists of values and of rows vary in length, so shorten "?, ?" to "?" and "(?), (?)" to "(?)".
     name = re.sub(r"(\?(?:::\w+)?)(?: ?, ?\1)+", r"\1", name)
     name = re.sub(r"(\([^()]*\))(?: ?, ?\1)+", r"\1", name)
     if not constants and len(name) <= NAME_CHARS_MAX:
@@ -218,7 +218,8 @@ def _message_size(buffer: bytearray, kind_bytes: int = 1) -> int:
 
 def _with_rollback(request: DatabaseRequest) -> DatabaseRequest:
     """Return a commit whose refusal also ends the transaction, as a serialization failure at a commit does."""
-    if request.data.startswith(b"Q"):
+    is_simple_query = request.data.startswith(b"Q")
+    if is_simple_query:
         return request._replace(refusal=message(b"Q", b"ROLLBACK; SELECT %s\0" % INVALID), hidden_answers=1)
 
     name = b"kingslayer_rollback\0"
@@ -252,7 +253,8 @@ class Postgres(Dialect):
         self._withheld: list[bytes] = []
 
     def _next_request(self) -> DatabaseRequest | None:
-        size = _message_size(self.unsent, 1 if self._has_started else 0)
+        kind_bytes = 1 if self._has_started else 0  # start-up messages have no type byte
+        size = _message_size(self.unsent, kind_bytes)
         if not size:
             return None
         data = bytes(self.unsent[:size])
@@ -280,7 +282,7 @@ class Postgres(Dialect):
             self._prepared[first_field] = second_field
         elif kind == b"B":
             self._portals[first_field] = self._prepared.get(second_field, b"")
-        elif kind == b"C" and first_field.startswith(b"S"):
+        elif kind == b"C" and first_field.startswith(b"S"):  # closes a prepared statement, not a portal
             self._prepared.pop(first_field[1:], None)
         return DatabaseRequest(data)
 
@@ -292,7 +294,7 @@ class Postgres(Dialect):
             return DatabaseRequest(data)
 
         commits = bool(_COMMIT.match(statement))
-        name = self._placed(statement, commits=commits)
+        name = self._name_in_context(statement, commits=commits)
         request = DatabaseRequest(data, name, refusal, round_trip=self._round_trips_sent + 1, error=_CANCELED)
         if conflict_error:
             conflict = request._replace(error=b"SERROR\0VERROR\0%s\0\0" % conflict_error)
@@ -309,6 +311,7 @@ class Postgres(Dialect):
         self._round_trips_answered += 1
         if answer.endswith(b"I") and self._round_trips_answered == self._round_trips_sent:
             self._conflicts.end_transaction()
+        # If the refusal's pipeline has ended without the expected error, the database has skipped the refusal.
         if self.refusing and self.refusing.round_trip <= self._round_trips_answered:
             self.refusing = None
             self.was_skipped = True
@@ -348,6 +351,7 @@ class Postgres(Dialect):
         if kind == b"Z":
             self._end_round_trip(answer)
         elif refusing and kind == b"E" and INVALID in answer:
+            # This error answers our invalid request. Drop that request's other answers, and show a realistic error.
             del withheld[len(withheld) - refusing.hidden_answers :]
             answer = message(b"E", refusing.error)
             if refusing.is_fatal:
@@ -405,7 +409,8 @@ def command_name(words: list[bytes]) -> str:
     name = " ".join([command, key, *options])
 
     # `LPUSH ready` and `LPUSH dead` are different statements. The keys and ids of workloads all have digits.
-    segments = words[1][len(key) - 1 :].split(b":")
+    after_prefix = words[1][len(key) - 1 :]
+    segments = after_prefix.split(b":")
     constants = [segment for segment in segments if _KEY_WORD.fullmatch(segment)]
     return f"{name} #{_digest(b':'.join(constants))}" if constants else name
 
@@ -470,7 +475,9 @@ class RedisDialect(Dialect):
         commits = statement == "EXEC"
         # An EXEC with an argument discards the transaction, as a refused EXEC does.
         refusal = (b"*2\r\n$4\r\nEXEC\r\n" if commits else b"*1\r\n") + b"$%d\r\n%s\r\n" % (len(INVALID), INVALID)
-        return DatabaseRequest(bytes(self.unsent[:end]), self._placed(statement, commits=commits), refusal, setup=setup)
+        return DatabaseRequest(
+            bytes(self.unsent[:end]), self._name_in_context(statement, commits=commits), refusal, setup=setup
+        )
 
     def _size_at(self, start: int, sign: bytes) -> tuple[int, int] | None:
         """Return the number in a line such as "$5", and where the line ends; None if it is incomplete."""
@@ -483,6 +490,7 @@ class RedisDialect(Dialect):
         raise ValueError("no size")
 
     def answers(self, data: bytes) -> bytes:
+        """Return what the replica gets: the database's bytes, with BUSY in place of the error for our refusal."""
         if self.refusing is None:
             return data
 

@@ -60,7 +60,7 @@ class Disk(Part):
         except (OSError, AgentRefusal) as error:
             raise AgentRefusal(f"the node cannot get its own disk, which needs loop devices: {error}") from None
         self.canary = os.path.join(machine.folder, CANARY)
-        self.fault = ""  # the one that is active
+        self.fault = ""  # the name of the active fault
         self.next_look_s = 0.0
         self.lay_canary()
 
@@ -69,7 +69,7 @@ class Disk(Part):
         self.require_healthy()
         unflushed = os.urandom(CANARY_BYTES)
         self.machine.kill_all()
-        self.fault = "power"  # until all of this has succeeded
+        self.fault = "power"  # if a step below fails, `do_mend` must repair the disk
         with as_server(self.canary), open(self.canary, "ab", buffering=0) as canary:
             canary.write(unflushed)
         self.volume.cut()
@@ -94,6 +94,7 @@ class Disk(Part):
         begin()
 
     def do_mend(self) -> None:
+        """End the active fault: free a full disk, or else kill the server and mount the disk again."""
         if self.fault == "full":
             self.volume.free()
         elif self.fault:
@@ -104,6 +105,7 @@ class Disk(Part):
         self.fault = ""
 
     def do_test_write(self) -> object:
+        """Write and fsync a test file in a child, as the server's user. The reply has the error and the fsync time."""
         argv = [sys.executable, "-ISc", TEST_SCRIPT, os.path.join(self.machine.folder, TEST_FILE)]
         become = functools.partial(become_server, (owner_of(self.machine.folder), server_user()))
         process = self.machine.spawn(argv, "/", become=become, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)

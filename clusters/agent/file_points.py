@@ -105,7 +105,10 @@ class FilePoints(Points):
             return False
 
         if self._is_after():
-            return "sync" not in name  # the files stay as the call has left them, until the server is killed
+            # Let flushes pass, and hold all other calls: the files must stay as the hit call has left them.
+            return "sync" not in name
+
+        # `self.thread` is the held thread. If a signal makes it repeat its call, that is no new visit.
         if call.thread != self.thread:
             self.call = call
             self.visit(site, call.thread)
@@ -113,13 +116,14 @@ class FilePoints(Points):
             if self.visits[site] <= RARE_VISITS_MAX and self.calls > START_CALLS:
                 self.rhythms.note(site, time.monotonic())
 
+        # Hold only the call that was hit, unless the server is to crash after that call.
         if call.thread != self.thread or self.hit is None or site != self.hit["site"] or self._is_after():
             return False
         self.held = call  # for the first time, or again after a signal
         return True
 
     def _is_after(self) -> bool:
-        """Return whether the server has made the call after which it is to crash."""
+        """Return whether an action that ends in "-after" has hit a call, and the server has not been killed yet."""
         return bool(self.thread and self.hit and self.hit["action"].endswith(AFTER))
 
     def fits(self, action: str) -> bool:
@@ -138,9 +142,12 @@ class FilePoints(Points):
         return False
 
     def release(self, action: str) -> bool:
+        """Answer the held call, with EIO if the action is "fail". Return False if that has to be tried again."""
         assert self.hit is not None
         if self.held.answer(errno.EIO if action == "fail" else 0) or action == "delay":
             return True
+
+        # The thread no longer waits for this answer. If a signal interrupted the call, the thread may repeat it.
         if time.monotonic() < self.due_s + AGAIN_S:
             return False
         self.hit["action"] = "delay"  # the server has given up the call, or has ended
@@ -151,6 +158,7 @@ class FilePoints(Points):
             self.torn = torn_writes.HeldWrite(self.held) if action == "tear" else None
 
     def after_kill(self, action: str) -> None:
+        """Write the first part of a torn write, and record (bytes written, bytes in all) in the hit."""
         assert self.hit is not None
         if self.torn is not None:
             with contextlib.suppress(OSError), contextlib.closing(self.torn):
@@ -179,6 +187,7 @@ def requests_in(call: SystemCall) -> list[SystemCall]:
                 peek(file.fileno(), AIO_REQUEST.size, pointer & ADDRESS_BITS)
             )
             if opcode in AIO:
+                # Give each request the six arguments of pwritev2.
                 requests.append(SystemCall(call.listener, call.id, call.thread, AIO[opcode], (*arguments, 0, flags)))
     return requests
 
@@ -209,6 +218,8 @@ def path_of(call: SystemCall) -> str:
     path = f"{process}/{base}/{path}"
     if name not in CREATING:
         return resolved(path)
+
+    # The call creates this path, so only the parent can be resolved.
     if os.path.lexists(path):
         raise FileExistsError
     parent, new_name = os.path.split(path.rstrip("/"))
@@ -236,8 +247,12 @@ def mapped_at(process: str, place: int) -> str:
 
 @functools.lru_cache(SITES_MAX)
 def site_of(call: str, path: str, folder: str) -> str:
-    """Return the site of a call on a file; empty unless it is a data file in the node's folder, which ends with "/"."""
+    """Return the site of a call on a file, such as "fsync of data/*.wal".
+
+    The site is empty unless the file is a data file below `folder`, the node's folder, which must end with "/".
+    """
     _, inside, name = f"{path.removesuffix(' (deleted)')}/".rpartition(folder)
+    # The data of a server in an image is below CHANGES. Other names with the prefix .kingslayer- are the agent's files.
     name = name.removeprefix(f"{CHANGES}/merged/")
     if not inside or (name.startswith(".kingslayer-") and not name.startswith(CHANGES)):
         return ""

@@ -51,6 +51,7 @@ class Firewall:
     def set(self, rules: Mapping[str, Sequence[str]]) -> None:
         """Give chains these rules, in place of any others. A chain without rules is removed."""
         if self.spared:
+            # Each chain that has any rules begins with the exception for the spared connection.
             rules = {chain: wanted and [self.spared[HOOKS[chain]], *wanted] for chain, wanted in rules.items()}
         if any(wanted or chain in self.present for chain, wanted in rules.items()):
             tool(["iptables-restore", "-n"], restore_script(rules, self.present))
@@ -80,7 +81,8 @@ def restore_script(rules: Mapping[str, Sequence[str]], present: Collection[str])
         if wanted or chain in present:
             lines.append(f":{chain} - [0:0]")  # this creates the chain, or empties it
         if wanted and chain not in present:
-            where = "-A" if chain in (QUERIES, SHAPE) else "-I"  # a packet that passes a queue skips any later rule
+            # Append these two chains, and put the others first: a packet that passes a queue skips all later rules.
+            where = "-A" if chain in (QUERIES, SHAPE) else "-I"
             lines.append(f"{where} {HOOKS[chain]} -j {chain}")
         lines += [f"-A {chain} {rule}" for rule in wanted]
         if chain in present and not wanted:
@@ -98,6 +100,7 @@ def parse_dropped(listing: str, chain: str, side: str = "-s") -> dict[str, int]:
     """
     counts = {}
     for words in map(str.split, listing.splitlines()):
+        # A rule with "statistic" drops only a share of the packets. "-c" precedes the packet counter.
         drops = words[:2] == ["-A", chain] and words[-2:] == ["-j", "DROP"] and "statistic" not in words
         if drops and side in words and "-c" in words:
             other = words[words.index(side) + 1].partition("/")[0]

@@ -45,6 +45,7 @@ class FlushDelay(Part):
         if delay_ms:
             self.delayed = 0
         else:
+            # A delay of 0 ends the fault, so make all held calls due at once.
             self.held = [(0.0, *entry[1:]) for entry in self.held]
             self.tick()
 
@@ -64,7 +65,7 @@ class FlushDelay(Part):
         return max(0.0, self.held[0][0] - now) if self.held else None
 
     def _take(self, call: SystemCall) -> bool:
-        """Hold a flush if there is a delay, and return whether there is."""
+        """Hold a flush while a delay is set. Return whether the call is held."""
         if not self.delay_s:
             return False
         if call.thread not in self.due:

@@ -23,7 +23,7 @@ class Folder:
         self.copies: dict[str, tuple[bytes, int]] = {}  # by path: the content without the zeros at its end, the size
 
     def copy(self, patterns: list[str]) -> None:
-        """See kingslayer.api.parts.Files."""
+        """Remember the content of the matching files, so that `damage` can later roll them back."""
         self.copies = {}
         for path in self.matching(patterns):
             with contextlib.suppress(FileNotFoundError):  # the server runs, and has removed it
@@ -31,7 +31,7 @@ class Folder:
                 self.copies[path] = data.rstrip(b"\0"), len(data)
 
     def damage(self, how: str, patterns: list[str], share: float) -> dict[str, Any]:
-        """See kingslayer.api.parts.Files."""
+        """Damage the newest matching file; "old" rolls back all matching files. See kingslayer.api.parts.Files."""
         paths = self.matching(patterns)
         if not paths:
             raise AgentRefusal(f"there is no file to damage: nothing matches {' or '.join(patterns)}")
@@ -58,7 +58,9 @@ class Folder:
         if how == "misplace":  # each chunk gets its predecessor, and the first one its successor
             return data[CHUNK_BYTES : 2 * CHUNK_BYTES].ljust(CHUNK_BYTES, b"\0") + data
         if how == "zero":
-            return b""
+            return b""  # `replace_chunk` pads the content with zeros
+
+        # Stale chunks come from the earlier copy, which serves only one fault.
         copies = self.copies
         self.copies = {}
         if not copies:

@@ -74,5 +74,6 @@ def removal(listing: str) -> list[str]:
     """Return the commands that remove our chains from a table, given the output of `iptables -S`."""
     lines = listing.splitlines()
     chains = [chain for chain in (IN, OUT, PROBES) if f"-N {chain}" in lines]
+    # First delete each rule that jumps to our chains (-A becomes -D). Then flush and delete the chains.
     jumps = [f"-D{line[2:]}" for line in lines if line.rpartition(" -j ")[2] in chains]
     return jumps + [f"{command} {chain}" for chain in chains for command in ("-F", "-X")]

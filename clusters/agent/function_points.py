@@ -34,8 +34,8 @@ class FunctionPoints(Points):
 
     def do_count(self, pattern: str) -> int | None:
         """Return how many of the server's functions match; None if the server runs no Go program."""
-        found = self._find(pattern)
-        return None if found is None else len(found[1])
+        pid_and_functions = self._find(pattern)
+        return None if pid_and_functions is None else len(pid_and_functions[1])
 
     def do_watch(self, pattern: str) -> None:
         self.do_disarm()
@@ -47,11 +47,13 @@ class FunctionPoints(Points):
             self.breakpoints.add(self.names)
 
     def do_arm(self, action: str, hold_ms: float, nth: int, site: str, but: list[str], after: list[str]) -> None:
+        """Arm the failpoint, and set the armed functions' breakpoints again: a breakpoint fires only once."""
         super().do_arm(action, hold_ms, nth, site, but, after)
         if self.trap is not None and self.breakpoints is not None:
             self.breakpoints.add(place for place, name in self.names.items() if self.trap.is_set_at(name))
 
     def do_disarm(self) -> None:
+        """Disarm the failpoint. Also stop tracing the server, unless one of its threads is still held."""
         super().do_disarm()
         if self.breakpoints is not None and not self.thread:
             self.breakpoints.detach(self.machine.reap)
@@ -59,6 +61,7 @@ class FunctionPoints(Points):
             self.breakpoints = None
 
     def do_wake(self) -> None:
+        """End the present delay early, and disarm."""
         self.due_s = 0.0
         self.tick()
         self.do_disarm()
@@ -74,14 +77,16 @@ class FunctionPoints(Points):
 
     def _find(self, pattern: str) -> tuple[int, dict[int, str]] | None:
         """Return the server's first process that runs a Go program, and its matching functions by address."""
-        architectures.own()
+        architectures.own()  # raises on an unsupported CPU
         for pid in self.machine.family():
             with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # it has just ended
                 for file, spans in programs_of(pid).items():
                     if program := self.programs.get(file) or self._read(pid, file, spans):
                         matches = re.compile(pattern or program.own).search
-                        base = spans[0][0]
-                        return pid, {base + offset: name for offset, name in program.functions.items() if matches(name)}
+                        load_address = spans[0][0]
+                        return pid, {
+                            load_address + offset: name for offset, name in program.functions.items() if matches(name)
+                        }
         return None
 
     def _read(self, pid: int, file: str, spans: list[tuple[int, int]]) -> GoProgram | None:

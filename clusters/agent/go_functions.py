@@ -61,11 +61,14 @@ def programs_of(pid: int) -> dict[str, list[tuple[int, int]]]:
 def read_program(memory: Memory) -> GoProgram | None:
     """Return the Go program in these pieces of memory; None if there is none."""
     for address, data in memory:
+        # HEADER matches from the second byte of a function table.
         for header in HEADER.finditer(data, 1):
             with contextlib.suppress(struct.error, ValueError, StopIteration):  # other data that begin alike
                 functions = read_table(memory, address, data, header.start() - 1)
                 main_entry = next(at for at, name in functions.items() if name == "runtime.main")
-                if any(0 <= main_entry - start < len(piece) for start, piece in memory):  # else it is not relocated yet
+                is_relocated = any(0 <= main_entry - start < len(piece) for start, piece in memory)
+                if is_relocated:
+                    # Store each entry relative to the program's first address.
                     safe = {at - memory[0][0]: name for at, name in functions.items() if not UNSAFE.match(name)}
                     return GoProgram(safe, own_functions(memory))
     return None
@@ -109,6 +112,7 @@ def read_table(memory: Memory, address: int, data: bytes, table: int) -> dict[in
 
 def start_of_text(memory: Memory, table: int, names: int) -> int:
     """Return the address from which entries are counted. Since Go 1.26 only the runtime's module data have it."""
+    # Find the module data by its first two words: the addresses of the table and of the function names.
     pointers = struct.pack("<2Q", table, names)
     data = next(data for _, data in memory if pointers in data)
     return int(struct.unpack_from("<Q", data, data.index(pointers) + 8 * TEXT_WORD)[0])

@@ -25,6 +25,7 @@ def show(sources: Mapping[str, str], wanted: Iterable[str] = ()) -> None:
         sources: where each of them is on the host, by the path at which the server needs it.
         wanted: further paths of the host. They may have been deleted meanwhile.
     """
+    # Open the paths first: an empty file system is about to cover the folders that the server cannot enter.
     descriptors = {}
     for path in filter(to_cover, wanted):
         with contextlib.suppress(OSError):
@@ -33,10 +34,11 @@ def show(sources: Mapping[str, str], wanted: Iterable[str] = ()) -> None:
 
     covered = _cover(descriptors, set())
     for path, descriptor in descriptors.items():
-        if sources.get(path, path) != path or _is_below(path, covered):
+        is_moved = sources.get(path, path) != path
+        if is_moved or _is_below(path, covered):
             bind(f"/proc/self/fd/{descriptor}", path)
 
-    # A folder that is shown may bring a closed one along, such as kingslayer's cache inside a project.
+    # A mounted folder may contain another one that the server cannot enter, such as kingslayer's cache in a project.
     while newly_covered := _cover(descriptors, covered):
         covered |= newly_covered
         for path, descriptor in descriptors.items():
@@ -79,7 +81,7 @@ def name_user() -> None:
 
 def _has_name() -> bool:
     """Return whether the server's user has a passwd entry."""
-    if server_user() == os.getuid():  # it has none in a container that was started with --user
+    if server_user() == os.getuid():  # the agent's user has no entry in a container that was started with --user
         import pwd  # late: the harness imports this file on Windows, too
 
         with contextlib.suppress(KeyError):
@@ -111,7 +113,11 @@ def make_point(path: str, *, is_folder: bool) -> None:
 
 @as_server()
 def to_cover(path: str) -> str:
-    """Return the folder that must be covered so that the server can use a path there; "" if there is none."""
+    """Return the folder on which an empty file system must be mounted, so that the server can be given a path.
+
+    That is the first folder on the path that the server cannot enter, or that lacks the next name. Return "" if the
+    server can reach the path already.
+    """
     parent = "/"
     for name in path.split("/")[1:]:
         current = os.path.join(parent, name)

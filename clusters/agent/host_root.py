@@ -32,6 +32,7 @@ def prepare(inodes: dict[str, int]) -> None:
 
     # Before version 25, Docker leaves the mounts below a read-only one writable.
     with open("/proc/self/mountinfo", "rb") as file:
+        # Field 4 is the mount point, and field 5 has its options.
         writable = [fields[4] for fields in map(bytes.split, file) if fields[5].startswith(b"rw")]
     for escaped in writable:
         # mountinfo escapes some characters in octal, such as \040 for a space.
@@ -49,7 +50,10 @@ def prepare(inodes: dict[str, int]) -> None:
 
 
 def enter(machine: Machine, wanted: list[str]) -> None:
-    """In a child with the agent's privileges: make the view its root, with the node's folder at its usual path."""
+    """Chroot into the host's files, with the node's folder at its usual path.
+
+    Call this in a child that still has the agent's privileges. `wanted` are the paths that the server must reach.
+    """
     call("unshare", NEW_MOUNTS)
     call("mount", None, b"/", None, PRIVATE_ALL, None)
     for path in sorted({*OF_THE_NODE, machine.folder, machine.logs}):

@@ -96,14 +96,14 @@ def enter(root: dict[str, Any], users: Users, machine: Machine) -> None:
 
     # Open everything that will be mounted, while the node's paths can still be reached.
     views = {path: path for path in (*OF_THE_NODE, folder, machine.logs)}
-    for inside, source in root["mounts"].items():
-        mount_changes = own_folder(changes, _name_of(inside))
-        gets_files = any(f"{path}/".startswith(f"{inside}/") for path in root["prepared"])
-        views[inside] = view_of_mount(
-            source, mount_changes, users, is_read_only=inside in root["read_only"] and not gets_files
+    for image_path, source in root["mounts"].items():
+        mount_changes = own_folder(changes, _name_of(image_path))
+        gets_files = any(f"{path}/".startswith(f"{image_path}/") for path in root["prepared"])
+        views[image_path] = view_of_mount(
+            source, mount_changes, users, is_read_only=image_path in root["read_only"] and not gets_files
         )
-    descriptors = {inside: os.open(view, os.O_PATH) for inside, view in views.items()}
-    files = {inside for inside, view in views.items() if not os.path.isdir(view)}
+    descriptors = {image_path: os.open(view, os.O_PATH) for image_path, view in views.items()}
+    files = {image_path for image_path, view in views.items() if not os.path.isdir(view)}
     proc = os.open("/proc", os.O_RDONLY)
 
     os.chdir(view_of_image(root["folder"], changes, f"{folder}.layers", users))
@@ -114,17 +114,18 @@ def enter(root: dict[str, Any], users: Users, machine: Machine) -> None:
     if not users.has_account:
         name_user(folder)
     for path in (*root["volumes"], *root["tmpfs"]):
-        if any(path.startswith(f"{inside}/") for inside in root["mounts"]):  # that mount would hide it
+        if any(path.startswith(f"{image_path}/") for image_path in root["mounts"]):  # that mount would hide it
             descriptors[path] = os.open(path, os.O_PATH)
     os.fchdir(proc)  # the only name that the outer /proc still has is "."
 
-    def bind(inside: str) -> None:
-        call("mount", f"self/fd/{descriptors[inside]}".encode(), inside.encode(), None, BIND_ALL, None)
+    def bind(image_path: str) -> None:
+        call("mount", f"self/fd/{descriptors[image_path]}".encode(), image_path.encode(), None, BIND_ALL, None)
 
-    node_mounts = [inside for inside in sorted(descriptors) if f"/{inside.split('/')[1]}" in OF_THE_NODE]
-    for inside in sorted(descriptors.keys() - node_mounts):
-        _make(inside, users, (0, 0), is_file=inside in files)
-        bind(inside)
+    # Mount the server's files, and write the prepared ones. /dev, /proc and /sys are mounted afterwards.
+    node_mounts = [image_path for image_path in sorted(descriptors) if f"/{image_path.split('/')[1]}" in OF_THE_NODE]
+    for image_path in sorted(descriptors.keys() - node_mounts):
+        _make(image_path, users, (0, 0), is_file=image_path in files)
+        bind(image_path)
     if is_first_start:
         restore(root["prepared"], users)
     for path, (text, *owner) in root["texts"].items() if is_first_start else ():
@@ -132,13 +133,13 @@ def enter(root: dict[str, Any], users: Users, machine: Machine) -> None:
         write_text(text, owner, path, users)
     _make(workdir, users, users.server)
 
-    for inside in node_mounts:  # a link could lead the steps above into them
-        bind(inside)
-    for inside in root["read_only"]:
-        make_read_only(inside)
+    for image_path in node_mounts:  # last, so that no symlink can lead the writes above into these folders
+        bind(image_path)
+    for image_path in root["read_only"]:
+        make_read_only(image_path)
     if is_first_start:
         os.close(os.open(f"{changes}/started", os.O_CREAT | os.O_NOFOLLOW, 0o644))
-        if users.are_many and not users.server[0]:  # the server may become any user
+        if users.are_many and not users.server[0]:  # the server starts as root, and may become any user
             for path in (folder, machine.logs):
                 os.chmod(path, 0o777)  # noqa: S103 (it is the server's own)
     _mount_memory(f"{folder}/{CHANGES}", users)  # hides the layers
@@ -161,7 +162,10 @@ def _name_of(inside: str) -> str:
 
 
 def _prepare_files(root: dict[str, Any], users: Users, workdir: str) -> None:
-    """Create what an image may lack. A server that is the only user gets the image's folders."""
+    """Create the folders that an image may lack. An owner is (uid, gid), so (0, 0) is root.
+
+    If the server is the only user, it becomes the owner of the image's folders.
+    """
     for path in sorted(root["tmpfs"]):
         _make(path, users, (0, 0))
         _mount_memory(path, users)
@@ -207,7 +211,8 @@ def name_user(home: str) -> None:
         with open(path, "ab+") as file:
             file.seek(0)
             entries = file.read()
-            if not any(line.split(b":")[2:3] == [b"%d" % uid] for line in entries.splitlines()):
+            has_name = any(line.split(b":")[2:3] == [b"%d" % uid] for line in entries.splitlines())
+            if not has_name:
                 separator = b"\n" if entries[-1:].strip() else b""
                 file.write(separator + os.fsencode(f"{USER}:x:{uid}:{other_fields}\n"))
                 file.flush()

@@ -48,14 +48,17 @@ class Users:
         self.name = f"{uid}.{gid}" if self.are_many else "one"
         self.namespace = user_namespace(self._map(uid), self._map(gid)) if self.has_account else -1
 
-    def _map(self, first: int) -> str:
-        """Return the lines of uid_map or gid_map, if the server starts with this number."""
-        lines = [f"{first} {server_user()} 1\n"]
+    def _map(self, server_id: int) -> str:
+        """Return a uid_map or gid_map that maps `server_id` to the node's server user, and other ids to `other_users`.
+
+        Each line has the first id in the image, the first id on the node, and a count.
+        """
+        lines = [f"{server_id} {server_user()} 1\n"]
         if self.are_many:
             others = other_users()
-            ranges = [(0, min(first, len(others))), (first + 1, len(others))]
+            ranges = [(0, min(server_id, len(others))), (server_id + 1, len(others))]
             lines += [f"{start} {others[start]} {end - start}\n" for start, end in ranges if start < end]
-            if len(others) <= NOBODY and first != NOBODY:
+            if len(others) <= NOBODY and server_id != NOBODY:
                 lines.append(f"{NOBODY} {NOBODY} 1\n")
         return "".join(lines)
 
@@ -68,7 +71,8 @@ class Users:
 
     def outside(self, uid: int, gid: int) -> tuple[int, int]:
         """Return the node's numbers for a user and a group of the image."""
-        server_ids = server_user(), server_user() if server_user() != os.getuid() else os.getgid()
+        server_gid = server_user() if server_user() != os.getuid() else os.getgid()
+        server_ids = server_user(), server_gid
         if not self.are_many:
             return server_ids
         user = _on_node(uid)
@@ -76,7 +80,11 @@ class Users:
         return server_ids[0] if uid == self._uid else user, server_ids[1] if gid == self._gid else group
 
     def give(self, path: str, uid: int, gid: int, mode: int | None = None) -> None:
-        """Give a file its owner in the image, and its mode. A server that owns all files can always change them."""
+        """Give a file its owner in the image, and its mode.
+
+        If the server is the only user, the mode always lets the owner read and write. Only folders keep the setuid,
+        setgid and sticky bits.
+        """
         os.lchown(path, *self.outside(uid, gid))
         if mode is not None and not os.path.islink(path):
             owner_bits, allowed_bits = (0o700, 0o7777) if os.path.isdir(path) else (0o600, 0o777)

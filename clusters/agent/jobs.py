@@ -70,7 +70,7 @@ class Jobs:
 
     def gather(self, job: ChildJob) -> None:
         """Read what a child has written. The end of its output is not yet its exit."""
-        # the pipe may be empty; or `finish` has closed it in this same round of the loop
+        # The pipe may be empty, or `finish` may have closed it in the same round of the agent's loop.
         with contextlib.suppress(BlockingIOError, ValueError):
             chunk = os.read(job.pipe.fileno(), 65536)  # as much as a pipe holds
             job.output = (job.output + chunk)[-OUTPUT_BYTES_MAX:]

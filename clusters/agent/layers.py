@@ -42,27 +42,28 @@ def view_of_image(image: str, changes: str, layers: str, users: Users) -> str:
         changes: the folder for what the server changes.
         layers: a folder of the agent's that outlasts a wipe.
     """
-    key = f"{os.path.basename(os.path.dirname(image))}-{users.name}"
-    listed = _listed(image, users)
+    layer_name = f"{os.path.basename(os.path.dirname(image))}-{users.name}"
+    original_owners = _original_owners(image, users)
 
     def restore(top: str, *, has_owner: bool) -> None:
+        """Give the files their original owners and modes. With `has_owner`, they already belong to the image's root."""
         for path in _paths(top) if users.are_many and not has_owner else ():
             users.give(path, 0, 0)
-        for name, uid, gid, mode in listed:
+        for name, uid, gid, mode in original_owners:
             users.give(f"{top}/{name}", uid, gid, mode)
         with contextlib.suppress(FileNotFoundError):
             os.unlink(f"{top}/{OWNERS}")
 
-    with _mapped(image, changes, _all_to(image, users.outside(0, 0))) as (lower, has_owner):
+    with _mapped(image, changes, _namespace_for_owner(image, users.outside(0, 0))) as (lower, has_owner):
         try:
             # Build a layer with the right owners and modes once. Later starts reuse it.
-            if not os.path.exists(f"{layers}/{key}"):
-                os.makedirs(f"{layers}/{key}.partial", exist_ok=True)
-                top = _overlay([lower], f"{layers}/{key}.partial", users)
+            if not os.path.exists(f"{layers}/{layer_name}"):
+                os.makedirs(f"{layers}/{layer_name}.partial", exist_ok=True)
+                top = _overlay([lower], f"{layers}/{layer_name}.partial", users)
                 restore(top, has_owner=has_owner)
                 call("umount2", top.encode(), 0)
-                os.rename(f"{layers}/{key}.partial", f"{layers}/{key}")
-            return _overlay([f"{layers}/{key}/upper", lower], changes, users)
+                os.rename(f"{layers}/{layer_name}.partial", f"{layers}/{layer_name}")
+            return _overlay([f"{layers}/{layer_name}/upper", lower], changes, users)
         except OSError:  # the node's folder is on an overlay itself, or the kernel is older than 5.11
             _require_unused(changes)
 
@@ -70,17 +71,19 @@ def view_of_image(image: str, changes: str, layers: str, users: Users) -> str:
         _copy(image, copy, users)
         restore(copy, has_owner=False)
 
-    return _once(f"{changes}/{key}", fill)
+    return _once(f"{changes}/{layer_name}", fill)
 
 
 def view_of_mount(source: str, changes: str, users: Users, *, is_read_only: bool) -> str:
     """Return the path of a copy of a file or folder of the host, with its content, owners and modes."""
     status = os.stat(source)
+    # For a folder, try an overlay, and then a read-only bind mount. A real copy is the last resort, and stays in use
+    # once it exists.
     if stat.S_ISDIR(status.st_mode) and not os.path.exists(f"{changes}/copy"):
         is_owner_mapped = users.knows(status.st_uid, status.st_gid)
-        namespace = users.namespace if is_owner_mapped else _all_to(source, users.outside(*users.server))
-        with _mapped(source, changes, namespace) as (lower, has_owner):
-            is_usable = has_owner or (is_read_only and not users.are_many)
+        namespace = users.namespace if is_owner_mapped else _namespace_for_owner(source, users.outside(*users.server))
+        with _mapped(source, changes, namespace) as (lower, has_right_owners):
+            is_usable = has_right_owners or (is_read_only and not users.are_many)
             try:
                 if is_usable:
                     return _overlay([lower], changes, users)
@@ -127,7 +130,7 @@ def own_folder(parent: str, name: str) -> str:
     return f"/proc/self/fd/{os.open(f'{parent}/{name}', os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW)}"
 
 
-def _listed(image: str, users: Users) -> list[tuple[str, int, int, int]]:
+def _original_owners(image: str, users: Users) -> list[tuple[str, int, int, int]]:
     """Return (name, uid, gid, mode) of the files whose owner or mode the unpacked image does not show.
 
     If the server is the only user, only the files that the group or others cannot read are returned.
@@ -137,7 +140,7 @@ def _listed(image: str, users: Users) -> list[tuple[str, int, int, int]]:
     return []
 
 
-def _all_to(folder: str, owner: tuple[int, int]) -> int:
+def _namespace_for_owner(folder: str, owner: tuple[int, int]) -> int:
     """Return a user namespace that maps the owner of a folder to `owner`; -1 if this node cannot have one."""
     status = os.stat(folder)
     with contextlib.suppress(OSError):
@@ -171,15 +174,15 @@ def _overlay(lowers: Sequence[str], changes: str, users: Users) -> str:
     """Mount an overlay whose other folders are in `changes`, and return its path."""
     is_new = not os.path.exists(f"{changes}/merged")
     upper, work, merged = (own_folder(changes, name) for name in ("upper", "work", "merged"))
-    if is_new:  # the top of an overlay is that of its upper layer
+    if is_new:  # an overlay's top folder shows the owner and mode of the upper layer
         top = os.stat(lowers[0])
         os.chown(upper, *((top.st_uid, top.st_gid) if users.are_many else users.outside(0, 0)))
         os.chmod(upper, stat.S_IMODE(top.st_mode) | (0 if users.are_many else 0o700))
     lower_paths = [f"/proc/self/fd/{os.open(lower, os.O_PATH)}" for lower in lowers]  # their paths may have commas
     options = f"lowerdir={':'.join(lower_paths)},upperdir={upper},workdir={work}"
-    if server_user() == os.getuid():  # a user namespace
+    if server_user() == os.getuid():  # the agent is not real root, but runs in a user namespace
         options += ",userxattr"
-    elif users.are_many:  # a new owner copies no data
+    elif users.are_many:  # with metacopy, chown does not copy a file's data to the upper layer
         options += ",metacopy=on"
     call("mount", b"overlay", merged.encode(), b"overlay", 0, options.encode())
     with contextlib.suppress(FileNotFoundError):  # it is missing on a full disk

@@ -90,7 +90,7 @@ class Machine:
     def family(self) -> list[int]:
         """Return the server's process and all processes below it; empty if the server is dead."""
         self.reap()
-        if self.foreign:
+        if self.foreign:  # in a user's container, all processes but the agent's and runc's belong to the server
             parent_of = parents()
             foreign_pids = parent_of.keys() - {os.getpid()} - descendants(os.getpid(), parent_of)
             return sorted(pid for pid in foreign_pids if not is_runtime(pid))
@@ -119,13 +119,14 @@ class Machine:
                     self.reply(message)
 
     def note_end(self, code: int) -> None:
-        """Add the last server to `ends`."""
+        """Record in `ends` that the server has exited by itself, with its exit code and the end of its output."""
         now_ns = time.monotonic_ns()
         tail = b""
         assert self.output is not None
         path = self.output.path
         with contextlib.suppress(OSError), as_server(path), open(os.open(path, os.O_NONBLOCK), "rb") as file:
-            file.seek(max(self.output.start, file.seek(0, os.SEEK_END) - OUTPUT_BYTES))
+            log_size = file.seek(0, os.SEEK_END)
+            file.seek(max(self.output.start, log_size - OUTPUT_BYTES))
             tail = file.read(OUTPUT_BYTES)
         text = tail.decode(errors="replace")
         end = {"code": code, "lived_ns": now_ns - self.born_ns, "output": text, "is_cut": len(tail) == OUTPUT_BYTES}
@@ -162,8 +163,10 @@ class Machine:
     def strays(self) -> set[int]:
         """Return the processes that earlier servers have left running."""
         expected = {*self.jobs.running, *self.family()}
-        table = parents()
-        return descendants(os.getpid(), table).difference(expected, *(descendants(pid, table) for pid in expected))
+        parent_of = parents()
+        return descendants(os.getpid(), parent_of).difference(
+            expected, *(descendants(pid, parent_of) for pid in expected)
+        )
 
 
 class Part:

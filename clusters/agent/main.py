@@ -87,7 +87,7 @@ class NodeAgent:
         for descriptor in (wakeup_read, wakeup_write, 0):
             os.set_blocking(descriptor, False)
         signal.set_wakeup_fd(wakeup_write, warn_on_full_buffer=False)
-        signal.signal(signal.SIGCHLD, lambda *_: None)
+        signal.signal(signal.SIGCHLD, lambda *_: None)  # only a signal with a handler wakes the loop
         for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
             signal.signal(number, self.end)
         adopt_orphans()
@@ -200,7 +200,10 @@ class NodeAgent:
             parts: the parts that the node shall have. Each is a file beside this one.
         """
         self.inherited = condition.mounts()
-        if "guest" not in parts:  # the setting belongs to this node alone
+
+        # Let the server bind ports below 1024, unless that would change a machine that has other users.
+        is_dedicated_machine = "guest" not in parts
+        if is_dedicated_machine:
             with contextlib.suppress(OSError), open(FIRST_FREE_PORT, "w") as file:  # in containers it is 0 already
                 file.write("0")
         machine = self.machine
@@ -210,6 +213,8 @@ class NodeAgent:
         machine.logs = folder
         make_folder(folder)
         os.environ["XTABLES_LOCKFILE"] = f"{folder}.xtables.lock"  # only root may use the default
+
+        # The part "flush_delay" is the class FlushDelay in flush_delay.py.
         for name in parts:
             module = import_module(f"kingslayer.clusters.agent.{name}")
             self.parts[name] = getattr(module, name.title().replace("_", ""))(machine)
@@ -238,6 +243,7 @@ class NodeAgent:
 
     def do_read(self, path: str, offset: int, size: int) -> dict[str, Any]:
         """Return a piece of a file in base64, its offset, and the file's size. An offset below 0 is from the end."""
+        # Look among the logs first, and then in the node's folder. Bring the server's own log up to date.
         log = os.path.join(self.machine.logs, path)
         if (output := self.machine.output) and output.path == log:
             output.sync()
@@ -268,12 +274,12 @@ class NodeAgent:
         machine.kill(machine.strays)  # they may still use the ports of this server
         machine.sent.clear()
         if self.has_host_files:
-            name_user()
+            name_user()  # again, because the host may have replaced its /etc/passwd
 
         default_env = {"PATH": os.environ["PATH"], "HOME": machine.folder, "LANG": "C.UTF-8"}
         if self.search_path and root is None:
             default_env["PATH"] = f"{self.search_path}:{default_env['PATH']}"
-        if root and root["user"]:  # Docker sets none, and the image may lack that locale
+        if root and root["user"]:  # Docker sets no LANG, and the image may lack that locale
             del default_env["LANG"]
         env = {**default_env, "ANTITHESIS_SDK_LOCAL_OUTPUT": os.path.join(machine.logs, assertions), **env}
 
@@ -311,17 +317,17 @@ class NodeAgent:
 
     def do_state(self) -> str:
         """Return whether the server is running, paused or dead."""
-        family = self.machine.family()
-        return judge([state for pid in family for state in thread_states(pid)]) if family else "dead"
+        server_pids = self.machine.family()
+        return judge([state for pid in server_pids for state in thread_states(pid)]) if server_pids else "dead"
 
     def do_ends(self) -> list[dict[str, Any]]:
-        """See `Node.ends`."""
+        """Return the exits of servers that the harness did not cause; see `Node.ends`."""
         self.machine.reap()
         now_ns = time.monotonic_ns()
         return [{"ago_ns": now_ns - end_ns, **end} for end_ns, end in self.machine.ends]
 
     def do_arrivals(self, log: str) -> list[tuple[int, int]]:
-        """See `RemoteNode.arrivals`."""
+        """Return offsets in a log, each with how many ns ago the output from there on arrived."""
         now_ns = time.monotonic_ns()
         return [(offset, now_ns - time_ns) for offset, time_ns in self.arrivals.get(log, LineArrivals()).times]
 
@@ -337,12 +343,13 @@ class NodeAgent:
 
     def do_run_in_image(self, argv: list[str], limit_s: float) -> object:
         """Run a command in the image of the server; the reply is its exit code and output."""
-        image = self.machine.image
-        if not image or not self.machine.family():
+        image_descriptors = self.machine.image
+        if not image_descriptors or not self.machine.family():  # `family` lists the server's live processes
             raise AgentRefusal("no server runs in an image")
 
         def enter() -> None:
-            os.fchdir(image[0])
+            image_root = image_descriptors[0]
+            os.fchdir(image_root)
             os.chroot(".")
             os.chdir(self.server_workdir)
 
@@ -351,7 +358,7 @@ class NodeAgent:
         return self.machine.jobs.start(job, limit_s)
 
     def do_has_users(self) -> bool:
-        """See `RemoteNode.has_users`."""
+        """Return whether a server in an image can have several users on this node."""
         return has_others()
 
     def do_allow_raw_sockets(self) -> None:
@@ -359,13 +366,14 @@ class NodeAgent:
         self.has_raw_sockets = True
 
     def do_written(self, mount: str) -> list[str]:
-        """See `RemoteNode.written`."""
+        """Return the files that the server has written in its copy of a mount."""
         return written(self.machine.folder, mount)
 
     def do_files_in(self, path: str, only_changed: bool) -> dict[str, tuple[str, int, int, int]]:
-        """See `RemoteNode.files_in`."""
+        """Return the files at a path of the last server's image; see `RemoteNode.files_in`."""
         since_ns = first_start_ns(self.machine.folder) if only_changed else 0
-        return collect(self.machine.image[0], self.server_users, path, since_ns)
+        image_root = self.machine.image[0]
+        return collect(image_root, self.server_users, path, since_ns)
 
     def do_data_files(self) -> list[tuple[str, int, int]]:
         """See `Node.data_files`."""
@@ -378,16 +386,16 @@ class NodeAgent:
 
     def do_condition(self) -> dict[str, list[str]]:
         """Return the state of everything that faults may change; see `Node.condition`."""
-        family = self.machine.family()
+        server_pids = self.machine.family()
         by_topic = {
             **condition.network(),
             "mounts": condition.own_mounts(self.machine.folder, self.inherited),
-            "held": condition.held(family),
+            "held": condition.held(server_pids),
             "strays": condition.names(self.machine.strays()),
         }
         for part in self.parts.values():
             by_topic.update(part.condition())
-        return by_topic | {"limits": condition.limits(family[0])} if family else by_topic
+        return by_topic | {"limits": condition.limits(server_pids[0])} if server_pids else by_topic
 
 
 def main() -> None:
@@ -399,5 +407,5 @@ def main() -> None:
         hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
         resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit,) * 2)
     if server_user() != os.getuid():
-        os.setgroups([])  # `as_server` would keep them
+        os.setgroups([])  # otherwise the agent would keep its supplementary groups inside `as_server`
     NodeAgent().serve()

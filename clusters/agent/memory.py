@@ -25,6 +25,7 @@ class Memory(Part):
         self.before: dict[int, tuple[int, int]] = {}  # soft and hard limit by pid
 
     def do_limit(self) -> None:
+        """Limit each process of the server to the memory that it uses now, and remember the old limits."""
         with contextlib.suppress(OSError), open(IGNORE_LIMIT) as file:
             if file.read().strip() == "Y":
                 raise AgentRefusal(

@@ -32,10 +32,11 @@ class LineArrivals:
         self._step_ns = 1_000_000
 
     def note(self, offset: int, now_ns: int) -> None:
-        """Note that the output from this offset on arrives now."""
+        """Note that the output from this offset on arrives now, unless the last entry is under `_step_ns` old."""
         if not self.times or now_ns - self.times[-1][1] >= self._step_ns:
             self.times.append((offset, now_ns))
         if len(self.times) > ARRIVALS_MAX:
+            # Thin out the list: note all entries again, with a coarser step.
             self._step_ns *= 4
             finer = self.times
             self.times = []

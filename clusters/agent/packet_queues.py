@@ -79,6 +79,7 @@ class ShapedLink:
         """Return whether its packets must pass through this process."""
         if self.effects["loss"] >= 1:  # a firewall rule cuts the link
             return False
+        # A firewall rule handles the loss of incoming packets. Every other effect needs the queue.
         return any(value for name, value in self.effects.items() if self.loses or name != "loss")
 
     def whole(self) -> bool:
@@ -92,11 +93,12 @@ class ShapedLink:
             self.free_ns = max(self.free_ns, now_ns)
             if self.free_ns - now_ns > BACKLOG_NS_MAX:
                 return None
-            self.free_ns += int(size * 8e6 / rate)
+            transmission_ns = int(size * 8e6 / rate)
+            self.free_ns += transmission_ns
             when = self.free_ns
         if self.happens("reorder"):
             self.counts["reordered"] += 1
-            return when
+            return when  # without the delay, this packet overtakes the earlier ones
         when += self.delay_ns + int(random.uniform(-self.jitter_ns, self.jitter_ns))  # noqa: S311
         self.last_ns = max(when, self.last_ns)  # jitter keeps the order
         return self.last_ns
@@ -180,19 +182,21 @@ class PacketQueues:
     def tick(self) -> float | None:
         """Send on the packets that are due; return the seconds until the next one is, or None."""
         while self.heap:
-            wait_ns = self.heap[0][0] - time.monotonic_ns()
+            next_due_ns = self.heap[0][0]
+            wait_ns = next_due_ns - time.monotonic_ns()
             if wait_ns > 0:
                 return wait_ns / 1e9
             self._release(heapq.heappop(self.heap))
         return None
 
     def _open(self) -> None:
+        """Open the netlink socket, and bind and configure each queue. Duplicates also need a raw socket."""
         try:
             self.socket = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, NETLINK_NETFILTER)
             self.selector.register(self.socket, selectors.EVENT_READ, self.take)
             self.socket.bind((0, 0))
             self.socket.setblocking(False)
-            for option in (socket.SO_RCVBUF, 33):  # 33: SO_RCVBUFFORCE, which only real root may
+            for option in (socket.SO_RCVBUF, 33):  # 33: SO_RCVBUFFORCE, which needs real root
                 with contextlib.suppress(OSError):
                     self.socket.setsockopt(socket.SOL_SOCKET, option, BUFFER_BYTES)
             if any(link.effects["duplicate"] for link in self.by_queue.values()):
@@ -297,6 +301,7 @@ def flipped(packet: bytes) -> bytes:
 
     The checksum of TCP or UDP is wrong then, so the receiver's kernel drops the packet like any damaged one.
     """
+    # IP and TCP give their header lengths in 4-byte words. Byte 9 is the protocol, and UDP's header has 8 bytes.
     ip_header_bytes = (packet[0] & 15) * 4
     transport_header_bytes = (packet[ip_header_bytes + 12] >> 4) * 4 if packet[9] == socket.IPPROTO_TCP else 8
     content_start = ip_header_bytes + transport_header_bytes

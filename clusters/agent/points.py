@@ -33,23 +33,31 @@ class Trap:
         self.usual = set(after)
         self.is_open = not after
         self.visits: Counter[str] = Counter()
-        self.steps = 0  # how many sites have counted
-        self.counted = set[str]()  # those since the last unusual one
+        self.steps = 0  # how many different sites were visited, summed over all phases
+        self.counted = set[str]()  # the sites that were visited in the present phase
 
     def is_set_at(self, site: str) -> bool:
         """Return whether a site is armed. If no site was named, all are armed except those in `but`."""
         return self.site in (site, ALL_SITES) if self.site else site not in self.but
 
     def note(self, site: str) -> None:
-        """Note a visit to any site. The first one to an unusual site begins a new phase of the server's work."""
+        """Note a visit to any site, armed or not.
+
+        If the server's usual sites were given, the first visit to each other site begins a new phase of its work.
+        Counting starts then, and every site counts as a different one again.
+        """
         if self.usual and site not in self.usual:
             self.usual.add(site)
             self.counted.clear()
             self.is_open = True
 
     def springs(self, site: str) -> bool:
-        """Count a visit to an armed site, and return whether it is the visit to hold."""
-        if not self.is_open:
+        """Count a visit to an armed site, and return whether it is the visit to hold.
+
+        With a named site, that is the site's nth visit. With ALL_SITES, it is the nth visit in total. With no site, it
+        is the first visit to the nth different site.
+        """
+        if not self.is_open:  # the server has so far visited only its usual sites
             return False
         self.visits[site] += 1
         self.steps += site not in self.counted
@@ -77,6 +85,7 @@ class Points(Part):
         self.dying: set[int] = set()
 
     def do_watch(self, pattern: str) -> None:
+        """Forget the last hit, and limit further hits to the sites that match a pattern."""
         self.pattern = re.compile(pattern)
         self.hit = None
         self.earlier = self.visits.copy()
@@ -85,6 +94,7 @@ class Points(Part):
         return {site: self._site(site) for site in self.visits}
 
     def _site(self, site: str) -> dict[str, Any]:
+        """Return the counts of one site. The recent visits are those since the last `watch`."""
         visits = self.visits[site]
         actions = self.hits.get(site, [])
         return {
@@ -95,6 +105,7 @@ class Points(Part):
         }
 
     def do_arm(self, action: str, hold_ms: float, nth: int, site: str, but: list[str], after: list[str]) -> None:
+        """Choose the visit to hold, unless one was hit since `watch`. See kingslayer.api.parts.Points.arm."""
         if self.hit is None:
             self.trap = Trap(action, hold_ms, nth, site, but, after)
 
@@ -105,7 +116,7 @@ class Points(Part):
         self.trap = None
 
     def visit(self, site: str, thread: int) -> None:
-        """Count a visit to a site. If it is to be held, `self.thread` is its thread afterwards."""
+        """Count a visit to a site. If the armed failpoint hits this visit, set `self.thread` to the thread to hold."""
         self.visits[site] = self.visits.get(site, 0) + 1
         if (trap := self.trap) is None:
             return

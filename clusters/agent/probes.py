@@ -99,8 +99,8 @@ class Probes(Part):
 def arrival_ns(told: list[tuple[int, int, bytes]]) -> int:
     """Return when a packet arrived, by the monotonic clock.
 
-    The kernel's own time stamp is used if the socket asked for it. That is the time when the packet reached the
-    machine. A node that delays packets does so after that, so a node must not ask for it.
+    The kernel's timestamp is used if the socket has SO_TIMESTAMPNS. A node must not set that option: the kernel stamps
+    a packet when it reaches the machine, before a fault delays it.
 
     Args:
         told: the packet's ancillary data.
@@ -108,6 +108,6 @@ def arrival_ns(told: list[tuple[int, int, bytes]]) -> int:
     for level, kind, data in told:
         if (level, kind) == (socket.SOL_SOCKET, SO_TIMESTAMPNS):
             seconds, ns = struct.unpack_from("=qq", data)
-            late_ns: int = time.time_ns() - (seconds * 1_000_000_000 + ns)
-            return time.monotonic_ns() - max(0, late_ns)
+            age_ns: int = time.time_ns() - (seconds * 1_000_000_000 + ns)
+            return time.monotonic_ns() - max(0, age_ns)
     return time.monotonic_ns()

@@ -89,7 +89,8 @@ def descendants(root: int, parent_of: dict[int, int]) -> set[int]:
 
 def below(root: int) -> list[int]:
     """Return the pids of all processes below `root`, each after its parent."""
-    parent_of = None if os.path.exists("/proc/thread-self/children") else parents()  # that reads every process
+    # `parents` reads every process, so use it only if the kernel does not list children.
+    parent_of = None if os.path.exists("/proc/thread-self/children") else parents()
     pids = [root]
     for pid in pids:  # breadth first: the list grows during the loop
         pids += _children(pid) if parent_of is None else [child for child in parent_of if parent_of[child] == pid]
@@ -152,7 +153,7 @@ def adopt_orphans() -> None:
 def die_with(parent_pid: int, number: int = 0) -> None:
     """In a child: let it get this signal, or SIGKILL, when its parent ends, even if that is killed by SIGKILL."""
     LIBC.prctl(PR_SET_PDEATHSIG, number or signal.SIGKILL, 0, 0, 0)
-    if os.getppid() != parent_pid:
+    if os.getppid() != parent_pid:  # the parent ended before the call above
         os._exit(127)
 
 

@@ -160,6 +160,7 @@ class StoppedThreads:
 
     def __exit__(self, *_: object) -> None:
         os.close(self.memory)
+        # Send the signals again that were intercepted while a thread ran under our control.
         for tid, number in self.signals:
             LIBC.syscall(self.architecture.tgkill, self.pid, tid, number)
         with _no_alarm():  # only DETACH takes a thread out of single steps
@@ -221,6 +222,7 @@ class StoppedThreads:
                 self._go_on(tid, SINGLESTEP, signal.SIGTRAP)
 
     def _touches_flags(self, tid: int) -> bool:
+        """Return whether the thread's next instruction is x86's pushf or popf."""
         code = os.pread(self.memory, 3, self.registers(tid)[self.architecture.pc])
         return self._is_x86 and bool(FLAGS_CODE.match(code))
 
@@ -229,7 +231,7 @@ class StoppedThreads:
         registers = self.registers(tid)
         cpu = self.architecture
         if self._is_x86 and registers[ORIG_RAX] != NO_SYSCALL and registers[RAX] in RESTARTS:
-            return True
+            return True  # the stop has interrupted a system call, which the kernel will restart
         is_call = os.pread(self.memory, len(cpu.syscall), registers[cpu.pc]) == cpu.syscall
         return is_call and registers[cpu.syscall_number] not in cpu.never_wait
 
@@ -252,7 +254,8 @@ class StoppedThreads:
         pc = self.architecture.pc
         sp = self.architecture.sp
         registers = type(saved)(*saved)
-        if saved[ORIG_RAX] != NO_SYSCALL and saved[RAX] in RESTARTS:  # as the kernel would resume it
+        if saved[ORIG_RAX] != NO_SYSCALL and saved[RAX] in RESTARTS:
+            # The stop has interrupted a system call. Rewind the thread to restart the call, as the kernel would.
             registers[RAX] = RESTARTS[saved[RAX]] or saved[ORIG_RAX]
             registers[pc] -= len(X86_64.syscall)
         registers[ORIG_RAX] = NO_SYSCALL
@@ -272,7 +275,8 @@ class StoppedThreads:
                 self._go_on(tid, SYSCALL, SYSCALL_STOP)
             result = at_syscall[RDI], peek(self.memory, 16, at_syscall[RSI])
         finally:
-            # Stop it as at first: only then does an interrupted system call go on with the registers set here.
+            # Stop the thread by INTERRUPT again. Only after that kind of stop does an interrupted system call continue
+            # with the restored registers.
             ptrace(INTERRUPT, tid)
             ptrace(CONT, tid)
             self._wait(tid)

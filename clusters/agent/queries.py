@@ -77,6 +77,7 @@ class TcpSegment(NamedTuple):
 
 def checksum(data: bytes) -> bytes:
     """Return the Internet checksum of an even number of bytes."""
+    # 2**16 is 1 modulo 0xFFFF, so the remainder of the whole number is the ones' complement sum of its 16-bit words.
     return (-int.from_bytes(data, "big") % 0xFFFF).to_bytes(2, "big")
 
 
@@ -92,7 +93,8 @@ def _has_open_port() -> bool:
     """Return whether a program listens for other machines."""
     # Reading a table of sockets costs milliseconds, even an empty one. The counters are cheap.
     counters = (line.split() for name in ("sockstat", "sockstat6") for line in lines(f"/proc/net/{name}"))
-    if {fields[2] for fields in counters if fields[0] in ("TCP:", "TCP6:")} == {"0"}:
+    sockets_in_use = {fields[2] for fields in counters if fields[0] in ("TCP:", "TCP6:")}
+    if sockets_in_use == {"0"}:
         return False
 
     sockets = (line.split() for table in ("tcp", "tcp6") for line in lines(f"/proc/net/{table}"))
@@ -146,19 +148,27 @@ class Queries(Part):
         self.relayed: list[str] = []
 
     def do_reset(self, services: list[str], share: float) -> None:
+        """Replace this share of the services' answers by a TCP reset."""
         self._arm(services, share, None)
 
     def do_pause(self, services: list[str], share: float, patience_s: float) -> None:
+        """Hold back a query to the services, and then stop the server with SIGSTOP.
+
+        A query that closely follows an answer, and so is probably in the middle of a client's request, is held with
+        probability `share`. After `patience_s`, any query is held.
+        """
         self._arm(services, share, time.monotonic() + patience_s)
 
     def do_counts(self) -> dict[str, int]:
         return self.counts
 
     def do_disarm(self) -> int:
+        """End the fault, and return how many of its firewall rules are left."""
         self.heal()
         return len(self.machine.firewall.rules(QUERIES, ANSWERS))
 
     def do_relay(self, sources: list[str]) -> None:
+        """Redirect TCP connections from these addresses through a new relay. An empty list removes the relay."""
         self.relayed = sources
         if self.relay:
             self.relay.close()
@@ -179,6 +189,7 @@ class Queries(Part):
             self.relay = relay
 
     def do_forget(self) -> None:
+        """Let the relay forget the statements that it has seen."""
         if self.relay:
             self.relay.statements.clear()
             self.relay.has_unparsed = False
@@ -192,25 +203,30 @@ class Queries(Part):
         leaves_open: bool,
         spared: list[str],
     ) -> None:
+        """Tell the relay which statements to hit, and how; see kingslayer.api.parts.Queries.arm."""
         from kingslayer.clusters.agent.statement_relay import StatementAim  # late, as above
 
         if self.relay:
             self.relay.take_aim(StatementAim(action, sources, statements, hold_s, leaves_open, spared))
 
     def do_strikes(self) -> list[dict[str, Any]]:
+        """Return the relay's hits of the whole run."""
         return self.relay.list_strikes() if self.relay else []
 
     def do_now_s(self) -> float:
         return time.monotonic()
 
     def do_statements(self) -> dict[str, Any]:
+        """Return the relay's report. Without a relay, no traffic was parsed."""
         return self.relay.report() if self.relay else {"has_unparsed": True}
 
     def do_release(self) -> None:
+        """End the relay's fault: forward the delayed statements, and close the sessions of vanished replicas."""
         if self.relay:
             self.relay.release()
 
     def tick(self) -> float | None:
+        """On a service's machine, drive the relay. On a server's node, pause the server when that is due."""
         if self.relay:
             # A replica may wait for the database's port, so the relay must not accept connections sooner.
             if not self.relay.is_listening and _has_open_port():
@@ -230,7 +246,7 @@ class Queries(Part):
         self.queue.release()  # first: the kernel may drop held packets when the rules change
         self.machine.firewall.set({QUERIES: [], ANSWERS: []})
         self.queue.close()
-        self.do_relay(self.relayed)  # a boot may wipe the machine, and start over
+        self.do_relay(self.relayed)  # the relay must outlast a wipe, so start a fresh one
 
     def close(self) -> None:
         self.relayed = []
@@ -248,6 +264,7 @@ class Queries(Part):
         self.counts = {"answers": 0, "hits": 0} | ({} if any_query_s is None else {"within_request": 0})
         self.queue.open()
         to_queue = f"-p tcp -j NFQUEUE --queue-num {QUEUE} --queue-bypass"
+        # To hold queries, also watch what the server sends to others: that shows when a client's request has ended.
         outgoing_matches = [f"-d {service}/32" for service in self.services] if any_query_s is None else ["! -o lo"]
         self.machine.firewall.set(
             {
@@ -274,10 +291,12 @@ class Queries(Part):
         self.asked.remove(connection)
         self.answered_s[connection] = time.monotonic()
         self.counts["answers"] += 1
-        if self.any_query_s is not None or random.random() >= self.share:  # noqa: S311
+        is_holding_queries = self.any_query_s is not None
+        if is_holding_queries or random.random() >= self.share:  # noqa: S311
             return b""
         self.counts["hits"] += 1
-        # Otherwise the service would keep the locks of an open transaction until it sends the answer again.
+
+        # Reset the service's end, too. Otherwise it would keep an open transaction's locks until it retransmits.
         with contextlib.suppress(OSError), socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_RAW) as raw:
             raw.sendto(segment.reply().reset(), (segment.source, 0))
         return segment.reset()
@@ -288,8 +307,10 @@ class Queries(Part):
         if self.any_query_s is None or connection in self.struck:
             return connection in self.struck
         now_s = time.monotonic()
-        follows = now_s - max(self.answered_s.values(), default=0.0) < FOLLOWS_S  # a pool may change the connection
-        if now_s < self.any_query_s and not (follows and random.random() < self.share):  # noqa: S311
+        # An answer on any connection counts, because a pool may use several connections for one request.
+        is_mid_request = now_s - max(self.answered_s.values(), default=0.0) < FOLLOWS_S
+        is_selective = now_s < self.any_query_s
+        if is_selective and not (is_mid_request and random.random() < self.share):  # noqa: S311
             return False
 
         if not self.struck:
@@ -297,5 +318,5 @@ class Queries(Part):
         self.answered_s.clear()
         self.struck.add(connection)
         self.counts["hits"] += 1
-        self.counts["within_request"] += follows
+        self.counts["within_request"] += is_mid_request
         return True

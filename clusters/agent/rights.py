@@ -43,7 +43,7 @@ def server_user() -> int:
     """Return the server's user, who is also its group: SERVER, or the agent's own user if there is no other one."""
     if _adopted:
         return _adopted[0]
-    return SERVER if _exist(SERVER, SERVER) else os.getuid()
+    return SERVER if _are_ids_mapped(SERVER, SERVER) else os.getuid()
 
 
 def adopt_user(number: int, groups: Sequence[int]) -> None:
@@ -57,7 +57,7 @@ def adopt_user(number: int, groups: Sequence[int]) -> None:
 def other_users() -> range:
     """Return the node's numbers for the users of an image, from its root on; empty if the node has too few users."""
     for numbers in (OTHERS, LOW_OTHERS):
-        if _exist(SERVER, NOBODY) and _exist(numbers[0], numbers[-1]):
+        if _are_ids_mapped(SERVER, NOBODY) and _are_ids_mapped(numbers[0], numbers[-1]):
             return numbers
     return range(0)
 
@@ -67,7 +67,7 @@ def has_others() -> bool:
     return bool(other_users())
 
 
-def _exist(lowest: int, highest: int) -> bool:
+def _are_ids_mapped(lowest: int, highest: int) -> bool:
     """Return whether one range of this user namespace maps all user ids from `lowest` to `highest`."""
     with open("/proc/self/uid_map") as file:
         ranges = [(int(line.split()[0]), int(line.split()[2])) for line in file]
@@ -100,7 +100,7 @@ def spawn(
         if first is not None:
             first()
         (become or become_server)()
-        die_with(agent_pid)  # after it, because a change of the user undoes this
+        die_with(agent_pid)  # a change of the user would undo this, so it comes afterwards
         if last is not None:
             last()
         if beside and os.fork() == 0:
@@ -114,7 +114,7 @@ def spawn(
 
 
 def become_server(ids: tuple[int, int] | None = None) -> None:
-    """In a child: take the server's user, or another user and group of its, and give up all capabilities for good."""
+    """In a child: switch to the server's user, or to the (uid, gid) `ids`, and drop all capabilities for good."""
     if server_user() != os.getuid():
         uid, gid = ids or (server_user(), server_user())
         os.setgroups([] if ids else _groups)
@@ -145,7 +145,10 @@ def keep_only(capabilities: Sequence[int], *, is_inherited: bool = False) -> Non
 
 
 def owner_of(path: str) -> int:
-    """Return the user of the server who owns a file, or the folder in which it would be."""
+    """Return which of the server's users owns a file; for a missing file, which one owns its folder.
+
+    Unless the owner is one of an image's further users, return the usual server user.
+    """
     for place in (path, os.path.dirname(path)):
         with contextlib.suppress(OSError):
             uid = os.stat(place).st_uid

@@ -123,7 +123,7 @@ class Seccomp:
         if reason := obstacle():
             raise AgentRefusal(reason)
         self.selector = selector
-        self.listeners: dict[tuple[int, int], Listener] = {}  # by what poll says when it has a call
+        self.listeners: dict[tuple[int, int], Listener] = {}  # by (descriptor, POLLIN), as `poll` reports a call
         self.names: dict[int, str] = {}
         self.takers: dict[str, list[Callable[[SystemCall], bool]]] = {}
 
@@ -168,7 +168,8 @@ class Seccomp:
             poll.register(descriptor, select.POLLIN)
         while (left_s := end_s - time.monotonic()) > 0:
             ready = poll.poll(left_s * 1000)
-            if len(ready) != 1 or ready[0] not in self.listeners or self._is_held(self.listeners[ready[0]]):
+            # Keep waiting only if the sole event is a system call that no part holds.
+            if len(ready) != 1 or ready[0] not in self.listeners or self._handle_call(self.listeners[ready[0]]):
                 break
         return self.selector.select(0)
 
@@ -180,10 +181,10 @@ class Seccomp:
                 del self.listeners[listener.descriptor, select.POLLIN]
                 listener.close()
             else:
-                self._is_held(listener)
+                self._handle_call(listener)
 
-    def _is_held(self, listener: Listener) -> bool:
-        """Receive a call, and let it go on unless a part takes it."""
+    def _handle_call(self, listener: Listener) -> bool:
+        """Receive a system call, and let it continue unless a part holds it. Return whether the call is held."""
         if call := listener.receive():
             for take in self.takers[call.name]:
                 if take(call):
@@ -246,9 +247,11 @@ def obstacle() -> str:
     sizes = ctypes.create_string_buffer(6)
     if platform.machine() not in MACHINES or linux_version() < LINUX_MIN or seccomp(GET_NOTIF_SIZES, 0, sizes):
         return NO_NOTIFICATION
+    # The kernel's seccomp_notif, seccomp_notif_resp and seccomp_data must have the expected sizes.
     if sizes.raw != struct.pack("HHH", CALL.size, ANSWER.size, 64):
         return NO_NOTIFICATION
-    return LISTENER_TAKEN if LIBC.prctl(PR_GET_SECCOMP, 0, 0, 0, 0) and _has_listener() else ""
+    has_inherited_filter = LIBC.prctl(PR_GET_SECCOMP, 0, 0, 0, 0)
+    return LISTENER_TAKEN if has_inherited_filter and _has_listener() else ""
 
 
 def lacks() -> dict[str, str]:
@@ -281,7 +284,7 @@ def install_filter(names: Mapping[int, str], to: socket.socket) -> None:
     """In a child: filter these calls of this process and its descendants, and send the listener to the agent."""
     allow = (RETURN, 0, 0, ALLOW)
     notify = (RETURN, 0, 0, NOTIFY)
-    program = [  # a jump says how many lines it skips: if its condition holds, and if not
+    program = [  # each BPF instruction is (opcode, lines to skip if true, lines to skip if false, operand)
         (LOAD, 0, 0, ARCHITECTURE_AT),
         (JUMP_IF_EQUAL, 1, 0, MACHINES[platform.machine()][1]),
         allow,

@@ -43,12 +43,13 @@ class Conflicts:
     def error_at(self, sql: str) -> bytes:
         """Note a statement without comments and values. Return the fields of a conflict's error; b"" for none."""
         errors = [self._step(part.strip()) for part in sql.lower().split(";")]
+        # A query with several statements updates the state, but never gets a conflict.
         return errors[0] if len(errors) == 1 else b""
 
     def _step(self, sql: str) -> bytes:
         """Update the session's state for one statement, and return the conflict error that it may get, or b""."""
         if _OF_SESSION.match(sql):
-            # A rollback would undo a setting that is made inside a transaction.
+            # A rollback would undo a setting that is made inside a transaction, so the level is then unknown.
             self._default = "" if self._is_open else _level_in(sql)
             self._level = self._default
         elif _OF_TRANSACTION.match(sql):

@@ -175,7 +175,7 @@ class DatabaseSession:
         self.until_s: float | None = None
         self.is_silent = False
         self._relay = relay
-        self._is_doomed = False
+        self._has_fatal_refusal = False
         self._dialect: Dialect | None = None
         self._held = bytearray()
         self._replica = SessionSocket(client, relay.selector, self._take_requests)
@@ -193,12 +193,12 @@ class DatabaseSession:
         if self.until_s is not None and self.until_s <= time.monotonic():
             self.until_s = None
             self.delayed = ""
-        if self.is_silent:
+        if self.is_silent:  # a silent session forwards nothing, and is closed when its time is over
             if self.until_s is None:
                 self.close()
             return
 
-        if self.until_s is None:
+        if self.until_s is None:  # no delay is active
             self._database.send(self._held, is_last=self._replica.is_drained)
             self._held.clear()
         self._database.flush()
@@ -228,7 +228,8 @@ class DatabaseSession:
         self.until_s = time.monotonic() + self._relay.aim.hold_s
         self._replica.watch(has_room=False)
         self._replica.deafen()
-        self._database.close(resets=False)  # or the session's locks would test `open_session_s` instead
+        # Free the session's locks. If they stayed, this fault would test `open_session_s` instead.
+        self._database.close(resets=False)
         self._relay.abandon(self)
 
     def close(self, *, resets: bool = True) -> None:
@@ -238,6 +239,7 @@ class DatabaseSession:
         self._relay.sessions.discard(self)
 
     def _take_requests(self) -> None:
+        """Read from the replica, and forward its complete requests. At the end, forward an incomplete one too."""
         if self.is_silent:
             return
         if data := self._replica.receive():
@@ -245,14 +247,14 @@ class DatabaseSession:
             for request in _with_preambles(self._dialect.requests(data)):
                 self._forward(request, self._dialect)
             self._relay.has_unparsed |= not self._dialect.is_parsed
-        elif self._dialect and self._replica.is_drained and not self._is_doomed:
+        elif self._dialect and self._replica.is_drained and not self._has_fatal_refusal:
             self._held += self._dialect.unsent
         self.advance()
 
     def _forward(self, request: DatabaseRequest, dialect: Dialect) -> None:
         """Pass one request on to the database, or apply the armed fault to it."""
         relay = self._relay
-        if self._is_doomed:
+        if self._has_fatal_refusal:
             return
         is_already_hit = self.pending or dialect.refusing or self.until_s is not None
         should_hit = relay.visit(self.source, request) and not is_already_hit
@@ -263,7 +265,7 @@ class DatabaseSession:
             self.pending = relay.strike(self.source, request.statement or request.setup)
             dialect.refusing = refused
             # The connection stays open until the answer: pgbouncer gives none to a client that has hung up.
-            self._is_doomed = refused.is_fatal
+            self._has_fatal_refusal = refused.is_fatal
             self._database.send(refused.refusal)
             return
         if action in ("lose", "silence"):
@@ -302,7 +304,7 @@ class DatabaseSession:
                 self.pending = None
                 if pending and not dialect.was_skipped:
                     self._relay.count(pending)
-                if self._is_doomed:
+                if self._has_fatal_refusal:
                     is_last = True
                     self._database.send(b"", is_last=True)
         elif is_last and dialect:
@@ -396,7 +398,7 @@ class StatementRelay:
 
     def take_aim(self, aim: StatementAim) -> None:
         """Change what is hit; see `Queries.arm` in kingslayer.api.parts."""
-        if not aim.sources:
+        if not aim.sources:  # from now on, each replica's start may be hit again
             self._connections.clear()
             self._have_failed_start.clear()
         self.aim = aim
@@ -426,7 +428,8 @@ class StatementRelay:
         aim = self.aim
         statement = request.statement
         if aim.action == "start":
-            if statement in self.statements:  # the others come only during a start, so no later fault must await them
+            # Record no new statement: it may occur only at start-up, and later faults must not wait for it.
+            if statement in self.statements:
                 self._note(source, request)
             return self._fails_start(source, statement or request.setup)
 
@@ -441,13 +444,16 @@ class StatementRelay:
         turns = self._turns[source]
         is_armed = aim.action and (aim.statements is None or statement in aim.statements)
         is_possible = aim.action != "conflict" or request.conflict
-        is_free = turns.visit(statement, stats.seen_s)
-        stats.spared = 0 if is_free else stats.spared + 1
-        if not (is_free and is_armed and is_possible):
+        may_be_hit = turns.visit(statement, stats.seen_s)
+        stats.spared = 0 if may_be_hit else stats.spared + 1
+        if not (may_be_hit and is_armed and is_possible):
             return False
-        if aim.action == "silence":  # another replica would hide a background job that hangs
+
+        if aim.action == "silence":
+            # Hit the statement once on each replica: a spared replica would hide a background job that hangs.
             return not turns.hits[statement]
-        if stats.struck_s == -math.inf:
+        is_first_hit = stats.struck_s == -math.inf
+        if is_first_hit:
             return len(self._delayed()) < FIRST_DELAYS_MAX
         # A replica takes long to start again, so it vanishes only once at each statement.
         return aim.action != "vanish" and stats.seen_s - stats.struck_s >= REST_S
@@ -470,7 +476,10 @@ class StatementRelay:
         return bool(is_armed and is_wanted and not self._turns[source].hits[step])
 
     def strike(self, source: str, statement: str, held_s: float = 0.0) -> RelayHit:
-        """Begin a statement's turn and its REST_S. Return the hit, which counts once it has taken effect."""
+        """Begin a hit: for a while, this statement and the replica's following statements are spared.
+
+        Return the hit. The caller passes it to `count` once it has taken effect.
+        """
         now_s = time.monotonic()
         self._turns[source].begin(statement, now_s, held_s)
         if self.aim.action == "start":
@@ -488,7 +497,11 @@ class StatementRelay:
         self.hits.append((strike.source, strike.statement))
 
     def delay(self, session: DatabaseSession, statement: str) -> None:
-        """Hold a session's requests: for `hold_s` if enough clients remain, and else briefly."""
+        """Hold a session's requests.
+
+        The delay is `hold_s` at a statement's first hit, or while few sessions are delayed. Otherwise it is brief, so
+        that enough clients remain.
+        """
         delayed = self._delayed()
         is_first = all(name != statement for _, name in self.hits)
         has_room = len(delayed) < DELAYS_MAX and delayed.count(statement) < SAME_DELAYS_MAX
@@ -513,12 +526,17 @@ class StatementRelay:
         self.count(self.strike(session.source, statement))
 
     def abandon(self, session: DatabaseSession) -> None:
-        """Let a silent session outlast its fault, if the system has declared a bound for it."""
+        """Let a silent session outlast its fault, if the fault asks for that. Close the oldest if there are too many.
+
+        A fault sets `leaves_open` if the system has declared a time limit for such sessions.
+        """
         if self.aim.leaves_open:
             session.until_s = math.inf
             self._abandoned.append(session)
-        # A session whose answer never comes uses no connection of the database.
-        if len(self._abandoned) > (OPEN_SESSIONS_MAX if self.aim.action == "vanish" else STATEMENTS_MAX):
+
+        # Only a vanished replica's session keeps a connection to the database, so it has the lower limit.
+        sessions_max = OPEN_SESSIONS_MAX if self.aim.action == "vanish" else STATEMENTS_MAX
+        if len(self._abandoned) > sessions_max:
             self._abandoned.pop(0).close()
 
     def _delayed(self) -> list[str]:

@@ -66,6 +66,7 @@ class HeldWrite:
 
     def tear(self) -> int:
         """Write the first part, and return its size. The server must be dead."""
+        # O_DIRECT would require an aligned buffer.
         fcntl.fcntl(self.descriptor, fcntl.F_SETFL, fcntl.fcntl(self.descriptor, fcntl.F_GETFL) & ~os.O_DIRECT)
         return os.pwrite(self.descriptor, self.data[: self.kept_bytes()], self.position())
 

@@ -182,7 +182,7 @@ def mapping(pid: int | str) -> tuple[int, int]:
     raise ProcessLookupError(3, "the process has ended, or has no vDSO")
 
 
-def _sharpest(read_clock: Callable[[int], tuple[int, int, int]]) -> dict[str, tuple[int, int, int]]:
+def _fastest_readings(read_clock: Callable[[int], tuple[int, int, int]]) -> dict[str, tuple[int, int, int]]:
     """Read each clock, retry slow readings, and return the fastest one: it has the smallest error."""
     fastest = {}
     for name, clock_id in CLOCKS.items():
@@ -217,7 +217,7 @@ class SkewedProcess:
             os.close(memory)
 
     def intact(self) -> bool:
-        """Return whether its vDSO is the kernel's, byte for byte, but for code of ours to which nothing jumps."""
+        """Return whether the process's vDSO equals the kernel's, apart from leftover code to which nothing jumps."""
         return self.read()[: self.image.payload] == self.image.original[: self.image.payload]
 
     def patched(self) -> bool:
@@ -229,7 +229,7 @@ class SkewedProcess:
         memory = os.open(f"/proc/{self.pid}/mem", os.O_RDWR)
         try:
             if not self.image.holds_patch(peek(memory, self.size, self.start)):
-                raise ProcessLookupError(3, "the process has called exec")  # so its vDSO has another address
+                raise ProcessLookupError(3, "the process has called exec")  # exec gives it a new vDSO
 
             # Fill the next bank first, and then make it valid by advancing the counter.
             counter_address = self.start + self.image.count
@@ -258,7 +258,8 @@ class SkewedProcess:
         is_harmless = any(
             present_code == content[self.image.payload : self.image.count] for content in (image, self.image.original)
         )
-        if not self._replace(image, [code, *jumps], jumps if is_harmless else [code, *jumps]):
+        must_be_unused = jumps if is_harmless else [code, *jumps]
+        if not self._replace(image, [code, *jumps], must_be_unused):
             raise AgentRefusal(
                 f"cannot patch the vDSO to skew clocks: a thread of process {self.pid} never leaves its clock functions"
             )
@@ -285,11 +286,11 @@ class SkewedProcess:
             By clock: its time, and our time just before and after the reading, in ns.
         """
         if not self.image.architecture.probe:
-            return _sharpest(self._look_in_copy)
+            return _fastest_readings(self._read_clock_in_copy)
         with StoppedThreads(self.pid, self.image.architecture) as stopped:
-            return _sharpest(lambda number: self._look(stopped, number))
+            return _fastest_readings(lambda number: self._look(stopped, number))
 
-    def _look_in_copy(self, clock_id: int) -> tuple[int, int, int]:
+    def _read_clock_in_copy(self, clock_id: int) -> tuple[int, int, int]:
         """Read a clock while the process's vDSO replaces our own. Return its time, and our time before and after."""
         their_image = self.read()
         start, _ = mapping("self")

@@ -57,7 +57,7 @@ class Volume:
         make_folder(folder)
         self.device, self.descriptor = attach(f"{folder}.img")
         self.mounted = False
-        self.left = 0  # blocks, when it was filled
+        self.left = 0  # the blocks that were still free after the last fill
         self.format()
 
     def format(self) -> None:
@@ -121,6 +121,7 @@ class Volume:
                     step_bytes //= 2
         finally:
             os.close(descriptor)
+        # A few blocks may stay free. Any more were freed during the fill, and `refill` takes them.
         self.left = min(self.room(), LEFT_MAX)
 
     def refill(self) -> None:
@@ -133,7 +134,7 @@ class Volume:
         return os.statvfs(self.folder).f_bavail
 
     def free(self) -> None:
-        """End `fill`."""
+        """Delete the file that fills the disk."""
         with contextlib.suppress(FileNotFoundError):
             os.unlink(os.path.join(self.folder, BALLAST))
 
@@ -171,7 +172,7 @@ def attach(image: str) -> tuple[str, int]:
 
 
 def special(path: str, kind: int, numbers: tuple[int, int]) -> int:
-    """Open a device file, and create it first if it is missing. Containers have no files of later devices."""
+    """Open a device file, and create it if it is missing. A container lacks the devices added after its start."""
     if not os.path.exists(path):
         os.mknod(path, kind | 0o600, os.makedev(*numbers))
     return os.open(path, os.O_RDWR)
