@@ -124,8 +124,9 @@ class Agenda:
         self.add(Call(callback, args, self.nobody if process is None else process.context, None))
 
     def soon_after(self, time_s: float, steps: float = 2) -> float:
-        """Return one of the next steps after a time, most often the first."""
+        """Return a random multiple of the time step, from 1 to about `steps` steps after `time_s`."""
         drawn: float = self._draw()
+        # The fourth power makes the first step the likeliest.
         return (int(time_s / self._step_s + 0.5) + 1 + int(drawn * drawn * drawn * drawn * steps)) * self._step_s
 
     def work(self) -> None:
@@ -172,6 +173,7 @@ class Agenda:
                 self.now_s = float(when)
 
     def _round(self) -> Any:
+        """Make the calls that are queued now. Calls that they add wait for the next round."""
         for _ in range(len(self.calls)):
             call: Call = self.calls.popleft()
             if call.is_cancelled:
@@ -223,7 +225,7 @@ class Gate:
         self._waiting = []
 
     def run(self, call: Call) -> Any:
-        """Make a call that is due."""
+        """Make a call that is due, or keep it while the process is paused. Drop the timers of a dead process."""
         if self._stops and self.is_alive:
             self._waiting.append(call)
         elif self.is_alive or call.at_s is None:
@@ -292,10 +294,12 @@ class Pipe:
         """Send `what`: either `size` bytes of data, or a function that the other end calls when it arrives."""
         agenda: Agenda = self._agenda
         at_s: float = self._link.tcp_arrival_s(agenda.now_s, size) if self._link.effects else agenda.now_s
+        # Nothing may overtake what was sent before.
         self._latest_s = max(self._latest_s, agenda.soon_after(at_s))
         agenda.add(Call(self._arrive, (what,), agenda.nobody, self._latest_s))
 
     def _arrive(self, what: Any) -> None:
+        """Deliver data or a function. Hold it back if the link is cut, or if earlier items are still held."""
         if self._held:
             self._held.append(what)
         elif self._link.is_cut:
@@ -311,7 +315,10 @@ class Pipe:
             self._when_open(self._send_again)
 
     def _take(self, what: Any) -> Any:
-        """Hand something over in the next round, like the result of a thread: a program handles both at once."""
+        """Schedule the delivery of data, or the call of a function, for the next round.
+
+        The results of threads come in the next round too, so a program handles both in one round.
+        """
         if type(what) is not bytes:
             self._agenda.add(Call(what, (), self._agenda.nobody, None))
             return

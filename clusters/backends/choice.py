@@ -80,6 +80,7 @@ def choose_backend(wanted: str, system: System, run_id: str, hosts: str = "") ->
             hint = f"choose one of the `backends` that the system supports: {', '.join(supported)}"
             raise UsageError(f"{system.name} does not run on the backend {name}", hint)
         if name != SIMULATED and not IS_LINUX:
+            # Real backends need Linux. Raise, unless the simulated backend may still be tried.
             if asked == names[-1] or SIMULATED not in map(backend_name, names):
                 require_linux(f"the backend {wanted}" if wanted else f"a real cluster of {system.name}")
             continue

@@ -81,8 +81,12 @@ class DockerBackend(RemoteBackend):
         images.ensure()
 
     def describe(self) -> str:
-        found = engine.look()
-        return f"docker {found}" if isinstance(found, str) else f"docker ({found.reason})"
+        version_or_problem = engine.look()
+        return (
+            f"docker {version_or_problem}"
+            if isinstance(version_or_problem, str)
+            else f"docker ({version_or_problem.reason})"
+        )
 
     async def up(self, names: Sequence[str], paths: Sequence[Path], parts: Collection[str] = ()) -> list[Node]:
         check_cluster(names, paths)
@@ -93,7 +97,7 @@ class DockerBackend(RemoteBackend):
             options = [*dict.fromkeys([*options, *view.options(), "--cap-add=SYS_ADMIN", *MOUNT_OPTIONS])]
 
         async def start(name: str, ip: str) -> RemoteNode:
-            agent = await self._to_its_end(self.open_agent(self._run_container(name, ip, options)))
+            agent = await self._uncancellable(self.open_agent(self._run_container(name, ip, options)))
             if view:
                 await view.enter(agent)
             return await RemoteNode(name, ip, f"{FOLDER}/node", agent).setup(addresses, parts)
@@ -117,12 +121,12 @@ class DockerBackend(RemoteBackend):
 
     async def _in_thread(self, function: Callable[[], Result]) -> Result:
         """Run a blocking function in a thread."""
-        return await self._to_its_end(asyncio.to_thread(function))
+        return await self._uncancellable(asyncio.to_thread(function))
 
-    async def _to_its_end(self, work: Awaitable[Result]) -> Result:
+    async def _uncancellable(self, work: Awaitable[Result]) -> Result:
         """Await work that cannot be cancelled, and register it so that `down` waits for it.
 
-        That holds for threads, and for `docker run`: the engine goes on creating a container whose command was killed.
+        Threads are such work, and so is `docker run`: the engine still creates a container whose command was killed.
         """
         future = asyncio.ensure_future(work)
         self._begun.add(future)

@@ -29,7 +29,7 @@ _ROOTLESS: Final = re.compile(r'name=rootless|"rootless": ?true')  # as Docker a
 
 
 def look() -> Unavailable | str:
-    """Return the engine's version, or why it cannot be used. This is quick, since it does not load the package."""
+    """Return the engine's version, or why it cannot be used. This is quick, because it does not import `docker`."""
     argv = ["docker", "version", "--format", "{{.Server.Version}}"]
     try:
         done = subprocess.run(argv, capture_output=True, text=True, timeout=ANSWER_LIMIT_S)  # noqa: S603

@@ -66,18 +66,23 @@ def why_apart() -> Unavailable | None:
     if not IS_LINUX:
         return engine.unreachable("runs in a virtual machine")
     is_default_engine = not os.environ.get("DOCKER_HOST") and engine.fact("Context") in ("", "default")
-    if (is_default_engine and _has_link("docker0")) or not engine.fact("DockerRootDir"):  # Podman has other names
+    # Skip the test with a new network if the default bridge is visible. Skip it for Podman too, which reports no
+    # DockerRootDir and uses other names.
+    if (is_default_engine and _has_link("docker0")) or not engine.fact("DockerRootDir"):
         return None
     return None if _shows_its_bridges(engine.fact("ID")) else engine.unreachable("has a network namespace of its own")
 
 
 @functools.cache
 def _shows_its_bridges(engine_id: str) -> bool:
-    """Return whether the bridge of a new network appears here. Nothing that an engine says of itself tells that."""
+    """Create a network, and return whether its bridge appears in this process's network namespace.
+
+    `docker info` does not tell that. `engine_id` is only the key of the cache.
+    """
     run_id = secrets.token_hex(4)
     try:
         network = create_network(run_id, f"kingslayer-{run_id}")
-    except ClusterError:  # the run will say why
+    except ClusterError:  # let the run itself report this error
         return True
     try:
         return _has_link(f"br-{network[:12]}")
@@ -122,7 +127,8 @@ def remove(run_id: str) -> None:
                     client.api.remove_container(container["Id"], force=True, v=True)
                 for volume in client.api.volumes(filters=label_filter)["Volumes"] or ():
                     client.api.remove_volume(volume["Name"])
-                for network in client.api.networks(filters=label_filter):  # last: it shows that something is left
+                # Remove the network last: as long as it exists, it shows that the run has left something.
+                for network in client.api.networks(filters=label_filter):
                     client.api.remove_network(network["Id"])
         except ClusterError:
             if time.monotonic() > deadline:

@@ -61,7 +61,9 @@ class HostView:
         return [f'--mount=type=bind,readonly,"source={name}","target={HOST}{name}"' for name in names]
 
     async def enter(self, agent: AgentConnection) -> None:
-        """Let a node start its servers in the view.
+        """Let a node start its servers in the view of this machine's files.
+
+        Unless the harness runs as root, the servers run as the owner of the cache folder.
 
         Raises:
             ClusterError: the engine has mounted other folders than those of this machine.

@@ -93,6 +93,7 @@ class MemoryNode:
         return ()
 
     async def lost(self) -> None:
+        """Wait for ever: a node in memory cannot be lost."""
         await asyncio.Event().wait()
 
     async def stalls(self) -> Sequence[tuple[int, int]]:
@@ -217,7 +218,8 @@ class MemoryLinks:
 
     def receive(self, source: str, count: int) -> None:
         """Take test packets, or drop them if their source is cut off."""
-        (self._dropped if source in self._node.sources else self._received)[source] += count
+        counts = self._dropped if source in self._node.sources else self._received
+        counts[source] += count
 
 
 class MemoryBackend:

@@ -47,24 +47,27 @@ def clean() -> Cleaned:
     has_docker = isinstance(version_or_problem, str)
     if not isinstance(version_or_problem, str):
         _log.info("looking only for folders, not for containers: %s", version_or_problem.reason)
-    before = look(docker=has_docker).keys()
-    remaining = _sweep(has_docker, before)
-    if doubtful := [name for name, wait_s in remaining.items() if wait_s]:
-        _log.info("waiting for up to %.0f s: active runs may use %s", max(remaining.values()), ", ".join(doubtful))
+    names_at_start = look(docker=has_docker).keys()
+    wait_s_by_name = _sweep(has_docker, names_at_start)
+
+    # A wait of 0 marks an active run. Sweep until nothing has changed for as long as the longest wait.
+    if doubtful := [name for name, wait_s in wait_s_by_name.items() if wait_s]:
+        _log.info("waiting for up to %.0f s: active runs may use %s", max(wait_s_by_name.values()), ", ".join(doubtful))
     changed_s = time.monotonic()
-    while any(time.monotonic() - changed_s < wait_s for wait_s in remaining.values()):
+    while any(time.monotonic() - changed_s < wait_s for wait_s in wait_s_by_name.values()):
         time.sleep(RETRY_S)
-        still_remaining = _sweep(has_docker, before)
-        if still_remaining != remaining:
-            remaining = still_remaining
+        new_wait_s_by_name = _sweep(has_docker, names_at_start)
+        if new_wait_s_by_name != wait_s_by_name:
+            wait_s_by_name = new_wait_s_by_name
             changed_s = time.monotonic()
 
-    if stuck := [name for name, wait_s in remaining.items() if wait_s == UNUSED_S]:
+    # Whatever no active run and no running container uses must be gone by now.
+    if stuck := [name for name, wait_s in wait_s_by_name.items() if wait_s == UNUSED_S]:
         raise ClusterError(
             f"these leftovers of earlier runs cannot be removed: {', '.join(stuck)}",
             "see the engine's log (journalctl -u docker)",
         )
-    return Cleaned(sorted(before - remaining.keys()), sorted(remaining))
+    return Cleaned(sorted(names_at_start - wait_s_by_name.keys()), sorted(wait_s_by_name))
 
 
 def _sweep(docker: bool, names: Collection[str]) -> dict[str, float]:
@@ -108,7 +111,10 @@ def sweep(*, docker: bool) -> None:
 
 
 def remove_killed(run_id: str) -> None:
-    """Remove everything of a run whose process has just died. The engine may still be creating a container for it."""
+    """Remove everything of a run whose process has just died.
+
+    The removal is repeated after ENDING_S, because the engine may still be creating a container for the run.
+    """
     for wait_s in (0.0, ENDING_S):
         time.sleep(wait_s)
         engine_runs.remove(run_id)
@@ -118,7 +124,8 @@ def remove_killed(run_id: str) -> None:
 def sweep_files() -> None:
     """Remove the folders of ended runs whose nodes had files there.
 
-    The others may belong to the backend `docker`. Their folders say that the run has ended, until its network is gone.
+    A folder without node files is kept. It may belong to a Docker run, and tells `sweep` that this run has ended, so
+    that its network can be removed.
     """
     for run_id, active in known_runs().items():
         folder = folder_of(run_id)

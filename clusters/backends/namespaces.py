@@ -60,6 +60,8 @@ def gain_capabilities() -> None:
     """
     if effective_capabilities() >> CAP_SYS_ADMIN & 1:
         return
+
+    # After `suspend_capabilities`, they are still permitted, and need no new namespace.
     are_suspended = _capabilities("CapPrm") >> CAP_SYS_ADMIN & 1
     if not are_suspended:
         end_idle_threads()
@@ -72,7 +74,7 @@ def gain_capabilities() -> None:
 
 def suspend_capabilities() -> None:
     """Let this thread and its children act without capabilities, until `gain_capabilities` is called again."""
-    if os.getuid() == 0:  # root had them before
+    if os.getuid() == 0:  # root's capabilities do not come from `gain_capabilities`
         return
     header = (ctypes.c_uint32 * 2)(CAPABILITY_VERSION_3, 0)
     data = (ctypes.c_uint32 * 6)()
@@ -116,7 +118,8 @@ def may_trace() -> bool:
 
 def has_loop_devices() -> bool:
     """Return whether this process may create and mount loop devices, also in its namespaces."""
-    if Path("/proc/self/uid_map").read_text().split() != ["0", "0", str(2**32 - 1)]:
+    is_in_user_namespace = Path("/proc/self/uid_map").read_text().split() != ["0", "0", str(2**32 - 1)]
+    if is_in_user_namespace:
         return False  # a user namespace of its own has no access to the host's devices
     return bool(effective_capabilities() >> CAP_SYS_ADMIN & 1) and os.access("/dev/loop-control", os.W_OK)
 

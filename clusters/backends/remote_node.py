@@ -72,6 +72,7 @@ class RemoteNode:
                 raise ClusterError(error.message, NO_SECCOMP_HINT) from None
             if error.hint or "disk" not in parts:
                 raise
+            # The error has no hint of its own, so suggest doing without the disk.
             raise ClusterError(error.message, NO_DISK_HINT) from None
         self._parts = {name: RemotePart(name, self.agent) for name in parts}
         return self
@@ -88,7 +89,9 @@ class RemoteNode:
         root: Root | None = None,
         beside: Sequence[str] = (),
     ) -> int:
-        if self.vet_end and self.starts:  # raises if the machine ended the server: lost state would look like a bug
+        # `ends` raises if the machine is to blame for an earlier exit. After a restart, the lost state would look like
+        # a bug of the server.
+        if self.vet_end and self.starts:
             await self.ends()
         image: dict[str, Any] = {"root": root._asdict(), "timeout_s": IMAGE_TIMEOUT_S} if root else {}
         logs: dict[str, Any] = {"log": log, "assertions": assertions_file(self.starts + 1)}
@@ -169,7 +172,8 @@ class RemoteNode:
         padded_offset = offset - margin if offset < 0 else max(0, offset - margin)
         piece = await self.agent.call("read", path=path, offset=padded_offset, size=PIECE_BYTES)
         begin = piece["offset"]
-        leading_bytes = (max(0, piece["size"] + offset) if offset < 0 else offset) - begin
+        requested_begin = max(0, piece["size"] + offset) if offset < 0 else offset
+        leading_bytes = requested_begin - begin
 
         data = bytearray(base64.b64decode(piece["data"]))
         wanted_bytes = math.inf if size is None else leading_bytes + size + margin

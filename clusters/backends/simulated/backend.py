@@ -76,7 +76,7 @@ class SimulatedNode(MemoryNode):
         boot_s = self._loop.random.uniform(0, 1e6)
         self.clock = Clock(self._loop, boot_s, lambda: self._process.context if self._process else None)
         self.files = Files(self.folder, self._storage)
-        tester = self._new_process()
+        tester = self._new_process()  # makes the test writes that verify disk faults
         tester.folder = tester.folder.parent  # its file must not be among those of the server
         self.disk = Disk(tester, folder.with_suffix(".test"), lambda: self._become("dead"))
         self.flush_delay = self.disk
@@ -101,7 +101,8 @@ class SimulatedNode(MemoryNode):
     ) -> int:
         program, arguments, modules = program_of(argv)
         Path(self.folder).mkdir(exist_ok=True)  # first, because a node whose start fails must not count as running
-        await super().start(argv[: len(argv) - len(arguments)], env=env, log=log, root=root, beside=beside)
+        command_without_arguments = argv[: len(argv) - len(arguments)]
+        await super().start(command_without_arguments, env=env, log=log, root=root, beside=beside)
         born_s = self._loop.now_s
         self._log_start = await self.size(log)
         self._born_s = born_s
@@ -111,6 +112,7 @@ class SimulatedNode(MemoryNode):
         return self.starts
 
     async def signal(self, number: int) -> None:
+        """Pass a signal to the program's handler. Without a handler, and for SIGCONT, apply the default action."""
         if number == SIGCONT or not (self._process and self._process.signal(number)):
             await super().signal(number)
 
@@ -142,6 +144,7 @@ class SimulatedNode(MemoryNode):
         return {**await super().condition(), "rules": [*await self.links.dropped(), *shaped[0], *shaped[1]]}
 
     async def lost(self) -> NoReturn:
+        """Wait until the program makes a call that cannot be simulated, and raise the ContractError about it."""
         raise await asyncio.shield(self._misuse)
 
     def log(self, line: str) -> None:
@@ -153,7 +156,7 @@ class SimulatedNode(MemoryNode):
         return _ADDRESS.sub("", text.replace(self.folder, self.name))
 
     def ended(self, code: int, exception: str = "") -> None:
-        """See process.SimulatedMachine. An end because of a refused call is not a crash of the system."""
+        """Record that the program has exited by itself. An exit after a call that cannot be simulated is no crash."""
         if not self._misuse.done():
             now_s = self._loop.now_s
             output = self._files[self._log][self._log_start :][-OUTPUT_BYTES:]
@@ -163,7 +166,7 @@ class SimulatedNode(MemoryNode):
         self._become("dead")
 
     def misused(self, what: str, instead: str) -> None:
-        """See process.SimulatedMachine."""
+        """Let `lost` raise an error about the first call that cannot be simulated."""
         if not self._misuse.done():
             self._misuse.set_result(
                 ContractError(f"{self.name}: {what}", f"use {instead} (`kingslayer docs how-to-simulate`)")

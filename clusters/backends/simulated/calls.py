@@ -68,12 +68,15 @@ def _handle_signal(process: SimulatedProcess, _: Any, number: int, handler: Any)
     if handler is signal.SIG_DFL:
         process.handlers.pop(number, None)
     else:
-        process.handlers[number] = handle if callable(handler) else lambda: None
+        process.handlers[number] = handle if callable(handler) else lambda: None  # SIG_IGN is not callable
     return signal.SIG_DFL
 
 
 def _at_exit(_: SimulatedProcess, real: Any, handler: Any, /, *args: Any, **options: Any) -> Any:
-    """Drop the handler, or it would run when kingslayer ends. Keep that of `weakref`: the harness needs it, too."""
+    """Replace `atexit.register`: drop a simulated program's handler, which would run when kingslayer exits.
+
+    The handler of `weakref` is registered as usual, because the harness needs it too.
+    """
     return real(handler, *args, **options) if getattr(handler, "__module__", "") == "weakref" else handler
 
 
@@ -145,7 +148,7 @@ def simulated_calls(loop: Agenda, zero_s: float, seed: object) -> Iterator[None]
         zero_s: what the harness's monotonic clock shows at the virtual time 0.
         seed: for the functions of the module `random`.
     """
-    _refuse_once()
+    _install_audit_hook()
     of_harness: dict[str, Callable[[], float]] = {
         "monotonic": lambda: loop.time() + zero_s,
         "monotonic_ns": lambda: round((loop.time() + zero_s) * 1e9),
@@ -179,7 +182,7 @@ def simulated_calls(loop: Agenda, zero_s: float, seed: object) -> Iterator[None]
 
 
 @cache
-def _refuse_once() -> None:
+def _install_audit_hook() -> None:
     sys.addaudithook(_refuse)  # it stays until this process ends
 
 

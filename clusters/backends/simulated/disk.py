@@ -37,11 +37,14 @@ class Disk:
         self._kill = kill
 
     async def cut_power(self) -> PowerCut:
+        """Kill the server, and undo all unflushed writes. Return how many flushed and unflushed test bytes survived."""
         self._kill()
         self._tester.context.run(self._write)
         self._storage.lose_unflushed()
         size = self._file.stat().st_size
-        return PowerCut(len(_DATA), min(size, len(_DATA)), len(_DATA), max(0, size - len(_DATA)))
+        flushed_kept = min(size, len(_DATA))
+        unflushed_kept = max(0, size - len(_DATA))
+        return PowerCut(len(_DATA), flushed_kept, len(_DATA), unflushed_kept)
 
     async def fail(self, how: str) -> None:
         self._storage.error = errno.ENOSPC if how == "full" else errno.EROFS

@@ -48,9 +48,11 @@ def _open_object(
     errors: str | None = None, newline: str | None = None, closefd: bool = True, opener: Any = None,
 ) -> Any:  # fmt: skip
     """Replace the built-in `open`. A writable file is built on a _RawFile, so that the Storage sees its writes."""
-    if not set(mode) & set("wax+"):
+    is_writable = set(mode) & set("wax+")
+    if not is_writable:
         process.handles.add(opened := real(file, mode, buffering, encoding, errors, newline, closefd, opener))
-        process.files.pop(opened.fileno(), None)  # the object closes it without os.close
+        # A file object closes its descriptor without `os.close`, so a cached entry would become stale.
+        process.files.pop(opened.fileno(), None)
         return opened
     _require_alive(process)
     _require_own(process, "open", file)
@@ -68,6 +70,7 @@ def _open_object(
 
 
 def _open(process: SimulatedProcess, real: Any, path: Any, flags: int, *args: Any, **options: Any) -> int:
+    """Replace `os.open`: check the path of a writable file, and track the descriptor. O_TRUNC is durable at once."""
     _require_alive(process)
     if flags & (os.O_WRONLY | os.O_RDWR) and options.get("dir_fd") is None:
         _require_own(process, "os.open", path)
@@ -115,12 +118,14 @@ def _write(process: SimulatedProcess, real: Any, descriptor: int, data: Any, *of
 
 
 def _truncate(process: SimulatedProcess, real: Any, descriptor: int, size: int) -> None:
+    """Replace `os.ftruncate`. The Storage keeps everything after `size`, so that a power cut can bring it back."""
     _require_alive(process)
     process.storage.will_write(File(descriptor), None, size)
     real(descriptor, size)
 
 
 def _flush(process: SimulatedProcess, _: Any, file: Any) -> None:
+    """Replace `os.fsync`: make the file's writes durable, and apply the disk's delay."""
     _require_alive(process)
     descriptor = file if isinstance(file, int) else file.fileno()
     process.storage.flush(process.files.get(descriptor) or File(descriptor))
@@ -150,7 +155,7 @@ def _require_alive(process: SimulatedProcess) -> None:
 
 def _require_own(process: SimulatedProcess, call: str, path: Any) -> None:
     """Refuse a path outside of the node's folder. All nodes and all runs would share that file with the user."""
-    if isinstance(path, int):
+    if isinstance(path, int):  # not a path, but for example a descriptor
         return
     name = os.fsdecode(path)
     opens_device = name in _DEVICES and call.endswith("open")

@@ -69,7 +69,7 @@ class SimulatedLoop(Agenda, asyncio.SelectorEventLoop):  # type: ignore[misc]  #
     def close(self) -> None:
         super().close()
         if any(process.is_watched for process in self._owners):
-            gc.unfreeze()  # see SimulatedProcess.end
+            gc.unfreeze()  # `SimulatedProcess.end` froze the objects of a user's killed programs
             gc.collect()  # Python would never do so by itself, because each freeze resets its counters
 
     def wake(self) -> None:
@@ -107,12 +107,12 @@ class SimulatedLoop(Agenda, asyncio.SelectorEventLoop):  # type: ignore[misc]  #
         if (process := PROCESS.get()) is None:
             return super().run_in_executor(executor, work, *args)
         done = self.create_future()
-        place = place_of_frame(sys._getframe()) if process.is_watched else None  # noqa: SLF001 (it is documented)
+        caller = place_of_frame(sys._getframe()) if process.is_watched else None  # noqa: SLF001 (it is documented)
         at_s = self.soon_after(self.now_s + process.storage.delay_s, 3)
-        if getattr(executor, "_max_workers", None) == 1:  # one thread works in order
+        if getattr(executor, "_max_workers", None) == 1:  # a single thread runs its jobs in their order
             at_s = max(at_s, self._busy_until_s.get(executor, 0.0))
             self._busy_until_s[executor] = at_s
-        self.inside(at_s, _do, process, done, work, args, place)
+        self.inside(at_s, _do, process, done, work, args, caller)
         return done
 
     def call_soon_threadsafe(self, callback: Any, *args: Any, context: Any = None) -> Any:  # type: ignore[override]

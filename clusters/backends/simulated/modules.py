@@ -39,7 +39,8 @@ class OwnModules:
     def _swap(self) -> None:
         """Exchange the user's modules and the logging state with the copies that were set aside."""
         modules = sys.modules
-        if len(modules) - len(self._names & modules.keys()) != self._shared_count:  # something was imported
+        shared_count = len(modules) - len(self._names & modules.keys())
+        if shared_count != self._shared_count:  # something was imported
             own_packages = {
                 name for name, module in [*modules.items()] if "." not in name and self._is_own(name, module)
             }
@@ -54,9 +55,9 @@ class OwnModules:
         root = logging.root
         manager = logging.root.manager
         swapped_out = root.level, root.handlers, root.filters, manager.loggerDict, manager.disable
-        root.setLevel(self._logging[0])  # it clears what the loggers remember about levels
+        root.setLevel(self._logging[0])  # `setLevel` clears the level caches of the outgoing loggers
         _, root.handlers, root.filters, manager.loggerDict, manager.disable = self._logging
-        root.setLevel(root.level)  # the same for the other loggers
+        root.setLevel(root.level)  # clear the caches of the incoming loggers too
         self._logging = swapped_out
 
     def _is_own(self, name: str, module: ModuleType) -> bool:

@@ -50,11 +50,12 @@ class PacketLink:
             return []
         copies = 1 + self._happens("duplicate")
         if self._happens("reorder"):
-            return [now_s] * copies
+            return [now_s] * copies  # without the delay, this packet overtakes the earlier ones
         get = self.effects.get
-        self._free_s = max(self._free_s, now_s) + size * 8 / 1e3 / get("rate_kbit", float("inf"))
+        transmission_s = size * 8 / 1e3 / get("rate_kbit", float("inf"))
+        self._free_s = max(self._free_s, now_s) + transmission_s
         delay_s = (get("delay_ms", 0) + get("jitter_ms", 0) * self._random.uniform(-1, 1)) / 1e3
-        self._latest_s = max(self._latest_s, self._free_s + delay_s)
+        self._latest_s = max(self._latest_s, self._free_s + delay_s)  # jitter does not reorder packets
         return [self._latest_s] * copies
 
     def tcp_arrival_s(self, now_s: float, size: int) -> float:
@@ -128,11 +129,13 @@ class Interface:
         by_source = {}
         for (source, target), link in self._links.items():
             if target == self.ip and link.probes:
-                delays_ms = {number: round(delay_s * 1e3, 3) for number, delay_s in link.probes}
-                reordered = sum(earlier > later for earlier, later in pairwise(delays_ms))
-                times = delays_ms.values()
-                duplicates = len(link.probes) - len(times)
-                by_source[source] = Arrivals(len(times), duplicates, reordered, min(times), median(times), max(times))
+                delay_ms_by_number = {number: round(delay_s * 1e3, 3) for number, delay_s in link.probes}
+                reordered = sum(earlier > later for earlier, later in pairwise(delay_ms_by_number))
+                delays_ms = delay_ms_by_number.values()
+                duplicates = len(link.probes) - len(delays_ms)
+                by_source[source] = Arrivals(
+                    len(delays_ms), duplicates, reordered, min(delays_ms), median(delays_ms), max(delays_ms)
+                )
                 link.probes.clear()
         return by_source
 

@@ -146,6 +146,7 @@ class SimulatedProcess(Gate):
             self._machine.ended(_code_of(error))
 
     def watch(self, call: Call) -> None:
+        """Make a call of a user's program, with the program's own modules and its machine's monotonic clock."""
         assert self._modules is not None
         self._loop.shift_s = self.clock.show_s("monotonic") - self._loop.now_s  # loop.time() is time.monotonic()
         try:
@@ -188,7 +189,8 @@ class SimulatedProcess(Gate):
         what = f"{_CALLED} {call}" + (f" at {place.filename}:{place.lineno}" if place else "")
         self._machine.misused(what, instead)
         if self.is_alive:
-            self._machine.ended(FAILED)  # or it would make the call again for each request, until its boot times out
+            # End the program. Otherwise it would repeat the call for each request, until its boot times out.
+            self._machine.ended(FAILED)
         raise SimulationError(what)
 
     def exit(self, code: int) -> NoReturn:
@@ -198,7 +200,10 @@ class SimulatedProcess(Gate):
         raise asyncio.CancelledError
 
     def wait_for_disk(self) -> None:
-        """Let a slow flush block the process after this call. Work in a thread has waited before it began."""
+        """If flushes are delayed, pause the process for that delay, once its current callback has returned.
+
+        A flush in an executor job pauses nothing: `run_in_executor` has already delayed the job's start.
+        """
         if self.storage.delay_s:
             self.storage.delayed += 1
             if not self.is_in_thread:
@@ -220,7 +225,8 @@ class SimulatedProcess(Gate):
     def _forget(self, task: asyncio.Task[Any]) -> None:
         self.tasks.pop(task, None)
         if not (self.is_alive or task.cancelled()):
-            task.exception()  # or asyncio would print it: `finally` blocks run after the kill, and fail at files
+            # `finally` blocks run after the kill, and fail if they use files. Retrieve the error, or asyncio prints it.
+            task.exception()
 
     def signal(self, number: int) -> bool:
         """Let the program handle a signal. Return False if it does not."""
@@ -233,7 +239,9 @@ class SimulatedProcess(Gate):
         """End at once, as with SIGKILL."""
         self.is_alive = False
         if self.is_watched:
-            freeze()  # until the loop closes. Otherwise a `__del__` could write old data into the successor's files
+            # Hide a user's program from the garbage collector until the loop closes. Otherwise a `__del__` could write
+            # old data into the files of the restarted server.
+            freeze()
         self.resume()  # its tasks must end now, and not when the garbage collector finds them
         self.listening.clear()
         for resource in reversed([*self.opened, *self.handles]):  # a file object before its descriptor

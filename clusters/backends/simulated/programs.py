@@ -39,7 +39,8 @@ def program_of(argv: Sequence[str]) -> tuple[Program, Sequence[str], OwnModules 
     """
     words = [*dropwhile(_SWITCH.fullmatch, argv[1:])]
     is_module = words[:1] == ["-m"]
-    if not Path(argv[0]).name.startswith("python") or len(words) <= is_module:
+    names_no_program = len(words) <= is_module
+    if not Path(argv[0]).name.startswith("python") or names_no_program:
         hint = "start it as `python3 FILE` or `python3 -m MODULE`, or use another --backend"
         raise ContractError(f"{argv[0]} cannot be simulated: this command does not start a Python program", hint)
 

@@ -88,16 +88,18 @@ class Storage:
         replaced_bytes = _size(descriptor) if count is None else count
         os.lseek(descriptor, at, os.SEEK_SET)
         before = os.read(descriptor, replaced_bytes)
-        old_size = None if len(before) == count else _size(descriptor)
+        keeps_size = len(before) == count
+        old_size = None if keeps_size else _size(descriptor)
         undo_log.append((at, before, old_size))
 
     def flush(self, file: File) -> None:
         """Make the content of a file durable."""
         if tracked := self._unflushed.get(file.identity):
-            tracked[1].clear()  # it stays open, because the next write is likely to go there, too
+            undo_log = tracked[1]
+            undo_log.clear()  # the descriptor stays open, because the next write is likely to go to the same file
 
     def flush_all(self) -> None:
-        """Make all files durable."""
+        """Make all files durable: drop each undo log, and close the descriptor that was kept for it."""
         while self._unflushed:
             descriptor = self._unflushed.popitem()[1][0]
             close(descriptor)
@@ -117,7 +119,7 @@ class Storage:
         """Inside the block, files can be renamed and removed. Windows allows that only while nobody has them open."""
         closed = {} if IS_POSIX else {identity: undo_log for identity, (_, undo_log) in self._unflushed.items()}
         if closed:
-            self.flush_all()
+            self.flush_all()  # only to close the descriptors; the undo logs are put back below
         try:
             yield
         finally:

@@ -137,7 +137,7 @@ class TcpEnd(asyncio.Transport):
     # What the pipes call
 
     def read(self, data: bytes) -> None:
-        """Take data in the process of this end. No data mean that the other end sends nothing more."""
+        """Deliver data to the protocol, or queue it while reading is paused. Empty data is the end of the stream."""
         if self._is_paused or self._unread:
             self._unread.append(data)
         elif not self.is_closing():
@@ -233,7 +233,7 @@ class TcpEnd(asyncio.Transport):
         elif self._out.sent > sent:
             self.check_later()
         else:
-            self._out.is_timed = True
+            self._out.is_timed = True  # everything has arrived, so the next write schedules the next check
 
     def _do(self, callback: Callable[..., None], *args: Any) -> None:
         """Call a method of the protocol in its process."""
@@ -327,6 +327,8 @@ async def connect(
     process = PROCESS.get()
     source_ip = CLIENTS if process is None else process.ip
     ip = source_ip if ip in LOOPBACK else ip
+
+    # The handshake takes a moment, and waits while either direction is cut.
     await asyncio.sleep(loop.soon_after(loop.now_s) - loop.now_s)
     while links.links[source_ip, ip].is_cut or links.links[ip, source_ip].is_cut:
         changed = asyncio.Event()

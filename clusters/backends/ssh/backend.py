@@ -105,6 +105,7 @@ class SshBackend(RemoteBackend):
             await agent.call("show", sources={machine.base: machine.base, **sources})
             node = RemoteNode(name, machine.ip, f"{machine.base}/node", agent)
             await node.setup(addresses, {"guest", *parts})
+            # If the host can have firewall faults, exempt the harness's own SSH connection from them.
             if "links" not in machine.can.lacks:
                 client, client_port, port = machine.can.spared
                 await agent.call("guest.spare", client=client, client_port=client_port, port=port)
@@ -129,7 +130,7 @@ class SshBackend(RemoteBackend):
 def _build_of(project: Project, named: Sequence[Path]) -> list[Path]:
     """Return the project's files that are sent to the hosts, and log what is left out."""
     shipment = Shipment(project)
-    # A system in Python has no key for hidden files. It lists a folder by returning it from `install`.
+    # A System in Python has no setting that allows hidden files. So the paths from its `install` are sent whole.
     paths = shipment.of_named(named) if project.description else [*named]
     paths += [path for path in shipment.of_named(shipment.of_folder()) if not any(map(path.is_relative_to, paths))]
     shipment.require_decisions(paths, "the SSH hosts")
@@ -163,12 +164,13 @@ async def clock_ahead_ms(agent: AgentConnection) -> float:
         round_trip_ns = after_ns - before_ns
         ahead_ns = node_ns - (before_ns + after_ns) // 2
         answers.append((round_trip_ns, ahead_ns))
-    return min(answers)[1] / 1e6
+    fastest_ahead_ns = min(answers)[1]
+    return fastest_ahead_ns / 1e6
 
 
 def own_address(addresses: Sequence[str]) -> str:
     """Return this machine's own address on the way to the nodes."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
-        probe.connect((addresses[0], 9))
+        probe.connect((addresses[0], 9))  # for UDP, this only chooses a route, and sends nothing
         address: str = probe.getsockname()[0]
     return address
