@@ -179,9 +179,9 @@ class DescribedClients:
 
         # A program that is the only client, and lists no facets, is taken to serve registers.
         default_facets = [] if description.requests or description.own else ["register"]
-        own_names = [own.primitive.name for own in description.own]
+        user_primitives = [own.primitive.name for own in description.own]
         for name in description.client.facets or default_facets:
-            if name in own_names:
+            if name in user_primitives:  # `_factory_of` makes their clients
                 continue
             require_known(name, BUILT_IN, f"{description.where('client', 'facets')}: there is no facet {name!r}")
             self.facets[name] = partial(self._new_program_client, name)
@@ -195,6 +195,7 @@ class DescribedClients:
         if primitive.extends and own.facet not in self.facets:
             what = f"{description.file}: {primitive.name} extends {own.facet}, which [client] lacks"
             raise UsageError(what, f"add [client.{own.facet}]")
+        # An extension that adds no operations uses the client of its base facet unchanged.
         if not primitive.operations:
             return self.facets[own.facet]
 
@@ -215,6 +216,7 @@ class DescribedClients:
     def _new_own_client(
         self, primitive: Primitive, connect: Callable[[Node], Channel], node: Node, options: Mapping[str, Any]
     ) -> Facet:
+        """Return the client of a user's primitive. An extension shares one channel with its base facet's client."""
         channel = connect(node)
         base = self._new_client(primitive.extends, channel, options) if primitive.extends else None
         return OwnFacet(primitive, channel, base)
@@ -223,6 +225,7 @@ class DescribedClients:
         return self._new_client(name, self._program_channel(name, node), options)
 
     def _program_channel(self, name: str, node: Node) -> Channel:
+        """Return a channel to the client program. If renewals issue new receipts, the channel tracks them."""
         channel: Channel = self.program(name, node)
         features = self._description.info.features_of(name)
         if features.new_receipts:
@@ -236,6 +239,7 @@ class DescribedClients:
         return self._new_client(name, self._http_channel(name, operations, node), options)
 
     def _http_channel(self, name: str, operations: Mapping[str, HttpOperation], node: Node) -> Channel:
+        """Return a channel that sends a facet's HTTP requests. If renewals issue new receipts, it tracks them."""
         channel: Channel = channel_class(name)(operations, self._values(node), self.sources[name])
         if any(operation.renews_receipt for operation in operations.values()):
             can_refuse = [method for method, operation in operations.items() if operation.can_refuse]

@@ -89,7 +89,7 @@ class ComposeFile:
         self._plan(description.services, one_shots)
 
         accounted_for = {*self.used, *self.left_out, *self.skipped, *self.replaced}
-        # With listed nodes, the file was read with all profiles. A service of an inactive one is not missed.
+        # With listed nodes, the file was read with all profiles. Services of inactive profiles do not count.
         self.unneeded = [
             name for name in servers if name not in accounted_for and (not listed_nodes or _is_active(defined[name]))
         ]
@@ -155,7 +155,7 @@ class ComposeFile:
         return bool(needs) and not any(need.get("required", True) for need in needs)
 
     def is_awaited(self, name: str) -> bool:
-        """Return whether a service that runs waits until this one is healthy."""
+        """Return whether any running service waits for the service `name` to become healthy."""
         return any(name in _awaited(service, "service_healthy") for service in self.used.values())
 
     def waves(self) -> Iterator[Sequence[str]]:
@@ -211,7 +211,7 @@ class ComposeFile:
                 # A one-shot service borrows the first node and wipes it, so it can only run before the servers start.
                 self.skipped[name] = "it waits for a node"
             elif self._with_dependencies([name]) <= one_shots and self._only_prepares_files(name, long_running):
-                # The nodes may boot without such a service, unlike without a migration.
+                # This service needs no running service, so it is no migration, and the nodes may boot without it.
                 if why := self._why_impossible(name):
                     self.skipped[name] = why
                 else:
@@ -314,10 +314,13 @@ class ComposeFile:
         """Yield the names by which the other services reach a replica of a service."""
         service = self._definitions[name]
         own_names = [name, service.get("hostname"), service.get("container_name")]
+        # Compose 2 names a container project-service-1, and Compose 1 names it project_service_1.
         if not service.get("container_name"):
             own_names += [separator.join((self.project, name, str(number))) for separator in "-_"]
         if domain := service.get("domainname"):
             own_names.append(f"{service.get('hostname') or name}.{domain}")
+
+        # Each name also resolves with the network's name as its domain.
         for key, network in (service.get("networks") or {"default": None}).items():
             for alias in filter(None, (*own_names, *(network or {}).get("aliases", ()))):
                 yield from (alias, f"{alias}.{self.networks.get(key, key)}")

@@ -49,7 +49,7 @@ class ComposeBoot:
         try:
             await run_to_end(self._starter, node, launch, f"{self._file.where}: {name}", limit_s)
             for volume in self._file.handed_over(name):
-                # The other services get the host's files by themselves.
+                # Of a mounted host folder, keep only the changes: the other services mount that folder too.
                 files = await cast("RemoteNode", node).files_in(volume.target, only_changed=volume.is_mounted)
                 self._servers.prepared |= {Path(volume.source, path): file for path, file in files.items()}
         except ClusterError as error:

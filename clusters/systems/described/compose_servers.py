@@ -53,12 +53,13 @@ class ComposeServers:
 
     def launch(self, values: Values, nodes: Sequence[Node]) -> Launch:
         """Return the command, environment and root file system of a node's service."""
-        return self._launch(*self.file.assignments(nodes)[values["name"]], nodes)
+        service_and_replica = self.file.assignments(nodes)[values["name"]]
+        return self._launch(*service_and_replica, nodes)
 
     def launch_once(self, name: str, machines: Sequence[Node]) -> Launch:
         """Return the command, environment and root file system of a one-shot service.
 
-        It is retried after a failure only if it has a restart policy. Unlike for a server, `depends_on` is no reason.
+        A failed one-shot service is retried only if it has a restart policy. For a server, `depends_on` suffices.
         """
         has_restart_policy = self._services[name].get("restart", "no") != "no"
         return self._launch(name, 1, machines)._replace(restarts=has_restart_policy)
@@ -95,6 +96,8 @@ class ComposeServers:
         default_hostname = f"{self.file.project}-{name}-{number}" if is_replicated else name
         hostname = service.get("hostname") or default_hostname
         workdir = service.get("working_dir") or image.workdir
+
+        # A link has the form "service:alias".
         links = (link.partition(":") for link in service.get("links") or ())
         hosts |= {alias: hosts[other] for other, _, alias in links if alias and other in hosts}
         hosts |= {host: with_actual_addresses(address) for host, address in _extra_hosts(service)}
@@ -109,6 +112,7 @@ class ComposeServers:
         read_only = [volume.target for volume in mounted if volume.is_read_only]
         texts = {path: (with_actual_addresses(text), *owner) for path, (text, owner) in self._texts[name].items()}
         data_folders = [volume.target for volume in mounted if volume.may_hold_data]
+
         # As in Docker, a variable that is listed without a value removes that of the image.
         unset = [key for key in service.get("environment") or () if key not in environment and key in image.environment]
         user = str(service.get("user") or image.user)

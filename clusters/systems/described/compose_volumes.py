@@ -34,6 +34,8 @@ class ComposeVolume(NamedTuple):
             return False
         if os.path.isfile(self.source) or (os.path.isdir(self.source) and not self.may_hold_data):
             return True
+
+        # A writable folder is copied only if this user can read it, and it is no system folder such as /proc.
         is_readable = os.path.isdir(self.source) and os.access(self.source, os.R_OK | os.X_OK)
         return is_readable and not _OF_THE_HOST.fullmatch(self.source)
 
@@ -59,7 +61,7 @@ class ComposeVolume(NamedTuple):
 
     @property
     def is_for_logs(self) -> bool:
-        """Whether its name or its place says that it collects logs."""
+        """Whether the volume collects logs, judging by its source's name or its target path."""
         return any(map(_LOGS.search, (self.target, os.path.basename(self.source))))
 
 
@@ -90,6 +92,7 @@ def volumes_of(service: Service) -> list[ComposeVolume]:
             is_tmpfs = entry.get("type") == "tmpfs"
             volumes.append(ComposeVolume(entry.get("source") or "", entry["target"], is_read_only, is_tmpfs))
         else:
+            # The short syntax is "target", "source:target" or "source:target:ro,z".
             source, target, *modes = entry.split(":") if ":" in entry else ("", entry)
             volumes.append(ComposeVolume(source, target, "ro" in "".join(modes).split(",")))
     return [volume._replace(target=str(PurePosixPath("/", volume.target))) for volume in volumes]

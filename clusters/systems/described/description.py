@@ -199,7 +199,8 @@ class Description:
         """
         features = self.info.features_of(facet)
         has_holds = facet in ("lock", "election", "tasks", "queue")
-        is_probed = has_holds and facet in self.info.features and not features.ends  # each run probes how holds end
+        # If the description does not say how holds end, each run probes that, and may find that a disconnect does.
+        is_probed = has_holds and facet in self.info.features and not features.ends
         return features.needs_connection or is_probed
 
     @property
@@ -394,7 +395,7 @@ def _check_stateless(description: Description) -> None:
 
 def _without_client_faults(description: Description) -> Description:
     """Exclude the faults that hit only clients from `--nemesis all`, for a system that has no clients."""
-    # The values are reasons for the user. One that the file gives wins.
+    # Each value is the reason that the user sees. A reason from the description takes precedence.
     skipped = dict.fromkeys(_OF_CLIENTS, "the server has no clients") | dict(description.info.not_in_all)
     return replace(description, info=replace(description.info, not_in_all=skipped))
 
@@ -430,7 +431,7 @@ def default_name(file: str) -> str:
 
 def _info(document: _File, server: ServerTable, client: ClientTable, register: Any) -> SystemInfo:
     """Collect the properties that a TOML file declares about its system. `register` is [client.register], or None."""
-    is_table = isinstance(register, dict)
+    has_register_requests = isinstance(register, dict)
     used_placeholders = templates.names_in([server.start, server.first, server.setup, server.env, server.config])
     return SystemInfo(
         options={
@@ -444,8 +445,8 @@ def _info(document: _File, server: ServerTable, client: ClientTable, register: A
         nodes_min=document.nodes_min or 1,
         # On a single node {others} is empty, and the server may not start. A declared `nodes_min` settles that.
         needs_peers=document.nodes_min is None and "others" in used_placeholders,
-        has_cas=client.cas and (not is_table or "cas" in register),
-        cas_creates=not (is_table and register.get("create") is False),
+        has_cas=client.cas and (not has_register_requests or "cas" in register),
+        cas_creates=not (has_register_requests and register.get("create") is False),
         survives=tuple(document.survives),
         without=tuple(document.without),
         detects_damage=document.detects_damage,

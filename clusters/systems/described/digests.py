@@ -30,6 +30,7 @@ class Digests:
         self.where = where
         self._values = values
         raw = description.digest
+        # `earlier` is the request for a past revision. The other keys describe the request for the newest checksum.
         earlier = None
         if isinstance(raw, dict):
             earlier = raw.get("earlier")

@@ -104,8 +104,8 @@ class DescribedFacet:
         self._on_grant = on_grant
         self._methods = methods_of(facet, has_server_ids="server_ids" in features)
 
-        # A queue's refusal of a claim normally shows that it has no task. A queue with the whole task protocol is held
-        # to that only if its description states the promise `exhaustive_claims`, and does not merely imply it.
+        # A refused claim normally proves that the queue has no task. For a queue with the whole task protocol, this
+        # holds only if its description explicitly lists the promise `exhaustive_claims`.
         self._all_refusals_show_state = facet == "tasks" and (
             WHOLE_PROTOCOL not in facts_of(facet, features) or EXHAUSTIVE_CLAIMS in features.promises
         )

@@ -83,12 +83,12 @@ async def use_register(call: FacetCaller, key: str, *, has_cas: bool = True, cre
 async def use_writes(call: FacetCaller, key: str) -> None:
     """Write a new key and read it back. If the register can delete, delete the key again."""
     never_written = "for a key that was never written"
-    await call("read", key)  # it fails if the description does not know the response for a missing key
+    await call("read", key)  # this read fails if the description does not know the response for a missing key
     await call("write", key, WRITTEN)
     await _read_back(call, key, WRITTEN)
-    other = await call.expect("read", f"{key}-unused", returns=None, after=never_written)
-    if other is not None:
-        call.reject(symptoms.WrongKey(f"the read returned {excerpt(other)} {never_written}"))
+    unwritten_value = await call.expect("read", f"{key}-unused", returns=None, after=never_written)
+    if unwritten_value is not None:
+        call.reject(symptoms.WrongKey(f"the read returned {excerpt(unwritten_value)} {never_written}"))
 
     if "delete" in call.features:
         await call("delete", key)
@@ -246,6 +246,7 @@ async def submit_and_claim(call: FacetCaller, name: str, ttl_s: float = 0) -> tu
         if not claim.task.startswith(TRIAL_PREFIX) and "server_ids" not in call.features:
             what = f"it returned the task {excerpt(claim.task)} after {excerpt(name)} was submitted"
             call.reject(symptoms.UnknownTask(what))
+        # This task is left over from earlier calls. Complete it, with an arbitrary result.
         await call("complete", claim, 1)
     raise symptoms.UnknownTask("it never returned the task that was just submitted")
 
@@ -261,13 +262,16 @@ async def use_log(call: FacetCaller, key: str) -> list[int]:
             call.reject(symptoms.FromZero(f"send returned the offset {offset}, but offsets must begin at 1"))
 
     for offset, message in zip(offsets, messages, strict=True):
+        # Wait for a non-empty result. Its first entry should be the message at that offset.
         entries = await _poll(partial(call, "poll", key, offset), bool, POLLS_MAX)
         call.compare("poll", [*map(list, entries[:1])], [[offset, message]], f"first, from the offset {offset} on")
         if entries:
-            _, first = entries[0]
-            if first not in messages:
+            _, first_message = entries[0]
+            if first_message not in messages:
                 call.reject(
-                    symptoms.WrongMessage(f"poll returned the message {excerpt(first)} after {message} was sent")
+                    symptoms.WrongMessage(
+                        f"poll returned the message {excerpt(first_message)} after {message} was sent"
+                    )
                 )
     return offsets
 
@@ -284,7 +288,8 @@ async def use_transactions(call: FacetCaller, key: str) -> Any:
 
 async def use_keyspace(call: FacetCaller, key: str) -> Any:
     """Read the range of one key."""
-    return await call("commit", [Range(key, f"{key}!")])
+    range_end = f"{key}!"
+    return await call("commit", [Range(key, range_end)])
 
 
 async def use_membership(call: FacetCaller, key: str) -> Any:

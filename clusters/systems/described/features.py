@@ -78,7 +78,8 @@ def take_features(requests: dict[str, Any], of_program: Sequence[str], file: str
 
         declared = table({key: raw.pop(key) for key in Features.__struct_fields__ if key in raw}, Features, where, PAGE)
         # Whatever is left in the table is an HTTP request.
-        if raw or facet not in of_program:
+        is_served_over_http = raw or facet not in of_program
+        if is_served_over_http:
             declared = _with_implied_times(facet, raw, _with_implied_features(facet, raw, declared, where))
         else:
             requests.pop(facet, None)
@@ -100,29 +101,30 @@ def _with_lazy_expiry(features: Features) -> Features:
 
 def _implied_parts(facet: str, raw: Mapping[str, Any], declared: Features, where: str) -> list[str]:
     """Return the parts that a facet's requests show. Raise UsageError if nothing says how long a hold lasts."""
-    optional = [part for part in parts_of(facet) if part in functions_of(facet) and part != "watch"]
-    has_all_methods = all(name in raw or name in ON_REQUEST for name in optional)
-    parts = {name: name in raw for name in optional}
+    optional_methods = [part for part in parts_of(facet) if part in functions_of(facet) and part != "watch"]
+    has_all_methods = all(name in raw or name in ON_REQUEST for name in optional_methods)
+    has_part = {name: name in raw for name in optional_methods}
     if facet == "tasks":
-        parts |= _parts_of_queue(raw)
+        has_part |= _parts_of_queue(raw)
         # A queue with the whole task protocol has all the usual parts, whatever its requests send.
-        has_whole_protocol = has_all_methods and declared.has is None and parts["epochs"]
+        has_whole_protocol = has_all_methods and declared.has is None and has_part["epochs"]
         if has_whole_protocol:
-            parts |= {part: True for part in parts_of(facet) if part not in ON_REQUEST}
-            parts["server_ids"] = isinstance(_result(raw, "submit"), dict)
+            has_part |= {part: True for part in parts_of(facet) if part not in ON_REQUEST}
+            has_part["server_ids"] = isinstance(_result(raw, "submit"), dict)
     elif facet in ("lock", "election"):
-        parts["owner_check"] = _can_refuse(raw.get("release", raw.get("resign")))
+        has_part["owner_check"] = _can_refuse(raw.get("release", raw.get("resign")))
         # kingslayer emulates `watch` by polling `leader`.
-        parts |= {"watch": "leader" in raw, "terms": _returns(raw, "campaign", "term")}
-        grants = [name for name in roles.EXCLUSIVE_TAKES if name in raw]
-        has_ttl = _sends(raw, _TTLS) or any(_returns(raw, name, "ttl_s") for name in grants)
+        has_part |= {"watch": "leader" in raw, "terms": _returns(raw, "campaign", "term")}
+
+        granting_methods = [name for name in roles.EXCLUSIVE_TAKES if name in raw]
+        has_ttl = _sends(raw, _TTLS) or any(_returns(raw, name, "ttl_s") for name in granting_methods)
         is_duration_known = has_all_methods or has_ttl or declared.ttl_s
-        if grants and declared.expires and not is_duration_known:
+        if granting_methods and declared.expires and not is_duration_known:
             raise UsageError(
                 f"{where} does not say how long a hold lasts",
                 'send {ttl_s} or {ttl_ms}; or give the server\'s own time, as in ttl_s = 3; or write ends = "never"',
             )
-    return [part for part in parts_of(facet) if parts.get(part)]
+    return [part for part in parts_of(facet) if has_part.get(part)]
 
 
 def _with_implied_features(facet: str, raw: Mapping[str, Any], declared: Features, where: str) -> Features:
@@ -138,10 +140,14 @@ def _with_implied_features(facet: str, raw: Mapping[str, Any], declared: Feature
     if "owner_check" not in features or SESSION in raw:
         return features
 
-    implied = [NAMED_GRANTS] if _names_grants(facet, raw) else []
+    implied_promises = [NAMED_GRANTS] if _names_grants(facet, raw) else []
     if _is_portable(facet, raw) and not features.needs_connection:
-        implied.append(PORTABLE_GRANTS)
-    return replace(features, promises=[*dict.fromkeys((*implied, *features.promises))]) if implied else features
+        implied_promises.append(PORTABLE_GRANTS)
+    return (
+        replace(features, promises=[*dict.fromkeys((*implied_promises, *features.promises))])
+        if implied_promises
+        else features
+    )
 
 
 def _with_implied_times(facet: str, raw: Mapping[str, Any], features: Features) -> Features:
@@ -149,13 +155,15 @@ def _with_implied_times(facet: str, raw: Mapping[str, Any], features: Features) 
     if Trait.EXPIRING not in BUILT_IN[facet].traits:
         return features
 
+    # Unless the unit is declared, it is "none" if only renewals or no requests send a TTL ({task} contains one),
+    # and "ms" if the requests send TTLs only in milliseconds.
     non_renewals = [request for name, request in raw.items() if name not in roles.RENEWALS]
     if not features.ttl_unit and not _sends(non_renewals, (*_TTLS, "task")):
         features = replace(features, ttl_unit="none")
     elif not features.ttl_unit and _sends(non_renewals, _TTLS) and not _sends(raw, ("ttl_s", "task.timeout_s")):
         features = replace(features, ttl_unit="ms")
 
-    # The time to live of a client session is usually fixed when it is opened.
+    # An `extend` that sends a TTL can lengthen the hold. The TTL of a client session, however, is usually fixed.
     if _sends(raw.get("extend"), _TTLS) and SESSION not in raw:
         return replace(features, promises=[*dict.fromkeys((*features.promises, LONGER_RENEWALS))])
     return features
@@ -164,7 +172,7 @@ def _with_implied_times(facet: str, raw: Mapping[str, Any], features: Features) 
 def _is_portable(facet: str, raw: Mapping[str, Any]) -> bool:
     """Return whether another client could use a grant, because each request of a holder says whose grant it is.
 
-    That is never so for an election, whose client remembers more than the grant contains.
+    A claim of a task is always portable. A leadership never is: its client remembers more than the grant contains.
     """
     if facet != "lock":
         return facet == "tasks"
@@ -173,10 +181,10 @@ def _is_portable(facet: str, raw: Mapping[str, Any]) -> bool:
 
 
 def _missing_owner_checks(raw: Mapping[str, Any], features: Features) -> list[str]:
-    """Return the features that a queue without `owner_check` is known to lack, judging by what its reports send.
+    """Return what to add to `without` for a queue that lacks `owner_check`, judging by what its reports send.
 
-    The result is added to `without`. There, "owner_check" withdraws only the refusal, and FENCED_REPORTS is still
-    checked. If `without` does not name it, the queue is taken not to tell its workers apart, and neither is checked.
+    With "owner_check" in `without`, the queue need not refuse a former worker's report, but FENCED_REPORTS is still
+    checked. Otherwise the queue is assumed not to tell its workers apart, and neither promise is checked.
     """
     reports = _holder_requests("tasks", raw)
     if all(_sends(report, TASKS.grant_placeholders) for report in reports):

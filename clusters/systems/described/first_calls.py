@@ -63,7 +63,8 @@ async def require_answers(
             await first_calls(client, f"{TRIAL_PREFIX}{name}-{attempt}{key_suffix}")
             return
         except (OpError, OSError) as error:
-            if failure is None or not isinstance(error, NotLeader):  # the leader's answer explains more
+            # Report the latest error, but do not let a follower's NotLeader replace the leader's more useful one.
+            if failure is None or not isinstance(error, NotLeader):
                 cause = str(error).removeprefix(f"{source} {client.method}: ")
                 what = f"{source}: {name}.{client.method} {_FAILS}: {node.name}: {cause}"
                 failure = ContractError(
@@ -86,7 +87,7 @@ def failed_calls(error: str) -> list[str]:
 async def complete_old_tasks(make: FacetFactory, node: Node) -> int:
     """Complete the tasks that a node hands out before any client has submitted one, and return their number.
 
-    Any refusal or error ends this. The first calls report a client that does not work.
+    Stop silently at the first refusal or error: `require_answers` later reports a client that does not work.
     """
     client = BootCaller("tasks", make(node, {}))
     count = 0
@@ -162,7 +163,7 @@ class BootCaller:
                     try:
                         return await getattr(self.facet, method)(*arguments)
                     finally:
-                        self.last_exchange = transcript[-2:]
+                        self.last_exchange = transcript[-2:]  # the request and its answer
         except TimeoutError:
             if limit.expired():
                 raise NoAnswer(f"no answer within {limit_s:g} s") from None

@@ -135,7 +135,8 @@ class RegisterChannel(HttpChannel):
 
     async def ask(self, method: Method, arguments: Arguments) -> Any:
         """Send a register call. A cas may use the `create` request, or read the version first."""
-        if method.name == "cas" and arguments["old"] is None:
+        expects_missing_key = method.name == "cas" and arguments["old"] is None
+        if expects_missing_key:
             if CREATE in self._operations:
                 return (await self._send(CREATE, arguments)).result()
             if not self._may_create:
@@ -204,7 +205,8 @@ class LockChannel(HttpChannel):
         # Check this first, so that no session is opened for a request that cannot follow.
         if method.name not in self._operations:
             raise Unsupported
-        if method.struct is Grant:
+        is_acquisition = method.struct is Grant
+        if is_acquisition:
             return await self._acquire(method, arguments)
         owner = self._owner_of(arguments["grant"]) if "grant" in arguments else {}  # a user's operation may have none
         return await super().ask(method, arguments | owner)
@@ -214,7 +216,8 @@ class LockChannel(HttpChannel):
         owner = {SESSION: self._sessions.get(grant.key)}
         acquisitions = (self._operations[name] for name in ("acquire", "try_acquire") if name in self._operations)
         if SESSION not in self._operations and not any(request.returns_id for request in acquisitions):
-            # The id is then the name of the client that acquired the lock. A workload may pass the grant on.
+            # The grant's id is then the name of the client that acquired the lock. Send that name as {client}, because
+            # a workload may have passed the grant on to this client.
             owner["client"] = grant.id
         return owner
 
@@ -239,7 +242,8 @@ class ElectionChannel(HttpChannel):
         """Send an election call, with the lease and session of the last successful campaign."""
         election = arguments.get("election") or arguments.get("key", "")
         lease_placeholder = f"leadership.{LEASE}"
-        all_arguments = self._campaigns.get(election, {lease_placeholder: None}) | arguments
+        last_campaign = self._campaigns.get(election, {lease_placeholder: None})
+        all_arguments = last_campaign | arguments
         if method.name == "campaign":
             all_arguments[SESSION] = await self._new_session(all_arguments)
 
@@ -261,6 +265,7 @@ class TasksChannel(HttpChannel):
 
     async def ask(self, method: Method, arguments: Arguments) -> Any:
         """Send a task call. An empty response to a claim means that there is no task."""
+        # A claim opens a session. A call about a claim uses that claim's session, and any other call the latest one.
         session = await self._new_session(arguments) if method.name == "claim" else self._session
         if claim := arguments.get("claim"):
             session = self._sessions.get(claim.task, session)
@@ -291,6 +296,7 @@ class QueueChannel(HttpChannel):
             answer = await self._send("dequeue", arguments)
             value = answer.result()
             if value is not None:
+                # These become the placeholders of `acknowledge`: {value}, and {receipt} if it is described.
                 self._delivery = {"value": value} | {key: answer.field(key) for key in answer.operation.paths}
             return value
         if method.name == "acknowledge":
@@ -351,7 +357,7 @@ def _placeholder_values(arguments: Arguments) -> Arguments:
     for name, value in arguments.items():
         if isinstance(value, msgspec.Struct):
             values |= {f"{name}.{field}": item for field, item in msgspec.structs.asdict(value).items()}
-    values |= arguments  # a renewed receipt replaces a field
+    values |= arguments  # an argument such as "leadership.lease", from a renewal, overrides the field
 
     task = arguments.get("task")
     if isinstance(task, Task):
@@ -363,7 +369,7 @@ def _placeholder_values(arguments: Arguments) -> Arguments:
 
     claim = arguments.get("claim")
     if isinstance(claim, Claim) and str(claim.id) == claim.task:
-        values["claim.task"] = claim.id  # a number stays a number
+        values["claim.task"] = claim.id  # if the server sent the task's id as a number, send a number back
     ttl_s = values.get("ttl_s")
     if ttl_s is not None:
         values["ttl_ms"] = math.ceil(ttl_s * 1000)  # never less than asked for, or a correct lock would end early

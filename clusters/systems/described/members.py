@@ -77,6 +77,7 @@ class DescribedMembers:
             hint = "add an `announce` or `add` step to [members], or a `join` command to [server]"
             raise UsageError(f"{where} does not say how a node joins the cluster", hint)
 
+        # Each path defaults to "", which selects the whole response or the whole list item.
         self._list = Question(settings.list, description, f"{where} list", {"result": "", "node": "", "id": ""})
         self.has_ids = isinstance(settings.list, dict) and "id" in settings.list
         placeholders = (*OF_A_MEMBER, MEMBER_ID) if self.has_ids else OF_A_MEMBER
@@ -226,7 +227,9 @@ class DescribedMembers:
                 raise _ServerExited
             if loop.time() >= deadline_s:
                 break
-            if len(reasons) == len(nodes):  # the first round is quick, to reach a leader that is about to step down
+            # The first round has no pauses, to reach a leader that is about to step down.
+            has_asked_all = len(reasons) == len(nodes)
+            if has_asked_all:
                 await asyncio.sleep(POLL_S)
 
         last_results = "; ".join(f"{name}: {reason}" for name, reason in reasons.items())

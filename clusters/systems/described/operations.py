@@ -108,6 +108,7 @@ class HttpOperation:
         self._parse_result(method, settings, known, where)
 
         # Later requests must name a grant: by the id in the response, or by the owner that this request sends.
+        # Without `_fields`, `result` locates the whole grant, including its id.
         self.returns_id = self._fields is None or "id" in self._fields
         has_id = self.returns_id or {"client", SESSION} & self.request.placeholders
         if method.struct is Grant and not has_id:
@@ -129,6 +130,7 @@ class HttpOperation:
         self._success_flag: ResponsePath | None = None
         renewal = RENEWALS.get(method.facet)
         if renewal and renewal.method == method.name and settings.result and isinstance(settings.result, dict):
+            # A renewal's table locates the fields of the new receipt.
             require_keys(settings.result, renewal.placeholders, (), f"{where} result")
             self._fields = {
                 name: ResponsePath(text, known, f"{where} result") for name, text in settings.result.items()
@@ -141,6 +143,7 @@ class HttpOperation:
         elif isinstance(settings.result, dict):
             raise UsageError(f"{where} result: expected a string, got a table", 'write a JSON Pointer such as "/value"')
         elif settings.result is not None or method.returns not in (bool, types.NoneType):
+            # Without `result`, the value is the whole body. A method that returns a bool or nothing needs no value.
             self._whole = ResponsePath(
                 settings.result or "", known, where, is_stored=method.name in ("read", "dequeue")
             )
@@ -149,8 +152,9 @@ class HttpOperation:
         """Return whether a response's `result` field is false, meaning that an operation such as cas was refused."""
         if self._success_flag is None:
             return False
-        # If the request lists its refusals under `no`, the field may hold anything, and a 0 may be just a number.
         flag = self._success_flag.read(reply, values)
+
+        # If the request lists its refusals under `no`, the field may hold anything, and a 0 may be just a number.
         if str(flag).lower() not in ("true", "false", "1", "0") and not self._lists_no:
             what = f"{self.request.where}: `result` must find true or false in the response, but found {excerpt(flag)}"
             raise ContractError(what, "remove `result`, and list the response to a refused operation under `no`")
@@ -181,7 +185,8 @@ def operations_of(
     # A table may omit `cas`, and a method that polling can emulate. For `acquire`, that needs `try_acquire`.
     emulated = emulated_of(facet) if facet != "lock" or "try_acquire" in features else None
     required = [name for name in all_methods if name not in (emulated, "cas") and features.has_method(facet, name)]
-    if set(required) - set(methods):
+    required_streams = set(required) - set(methods)
+    if required_streams:
         raise UsageError(
             f"{where}: {facet} has a streaming operation, which cannot be described as an HTTP request",
             f"write a client program for {facet}",
@@ -217,16 +222,16 @@ def operations_of(
 
 def _check_cas(raw: Mapping[str, Any], where: str) -> None:
     """Check that a register's `read`, `cas` and `create` requests are consistent with each other."""
-    used = names_in(raw.get("cas"))
-    has_version = bool(_remembered_placeholders("cas", raw))
+    cas_placeholders = names_in(raw.get("cas"))
+    read_returns_version = bool(_remembered_placeholders("cas", raw))
     if CREATE in raw and "cas" not in raw:
         raise UsageError(f"{where} has `{CREATE}`, but no `cas` request", f"add a `cas` request, or remove `{CREATE}`")
-    if OLD_VERSION in used and not has_version:
+    if OLD_VERSION in cas_placeholders and not read_returns_version:
         hint = 'give its location in the response, as in read = { request = "GET /{key}", version = "/version" }'
         raise UsageError(
             f"{where} cas sends {{{OLD_VERSION}}}, but the `read` request does not say where to find the version", hint
         )
-    if has_version and "cas" in raw and used.isdisjoint(("old", OLD_VERSION)):
+    if read_returns_version and "cas" in raw and cas_placeholders.isdisjoint(("old", OLD_VERSION)):
         raise UsageError(f"{where} cas does not send the version that read returns", f"send it as {{{OLD_VERSION}}}")
 
 
@@ -242,6 +247,7 @@ def _check_missing(read: Any, defaults: HttpDefaults, where: str) -> None:
 
 def _remembered_placeholders(name: str, raw: Mapping[str, Any]) -> list[str]:
     """Return the placeholders that request `name` may take from earlier responses, such as {old.version}."""
+    # Each case has the request's name, and what an earlier request of the table must extract.
     match name, raw:
         case _, {"campaign": {"result": dict(fields)}} if LEASE in fields:
             return [f"leadership.{LEASE}"]

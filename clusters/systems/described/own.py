@@ -29,7 +29,7 @@ class OwnTable(NamedTuple):
 
     @property
     def facet(self) -> str:
-        """The name of its table, which is also the facet that a client program is asked to open."""
+        """The NAME in the primitive's [client.NAME], which is also the facet that a client program is asked to open."""
         return self.primitive.extends or self.primitive.name
 
     def operations(self, defaults: HttpDefaults, known: Collection[str], where: str) -> dict[str, HttpOperation]:
@@ -49,8 +49,10 @@ def take_own_tables(client_table: Any, primitives: Sequence[Primitive]) -> list[
         return []
     tables = []
     for primitive in primitives:
-        if isinstance(primitive, ClassPrimitive):  # it uses the tables of others
+        if isinstance(primitive, ClassPrimitive):  # it has no requests of its own
             continue
+
+        # A new primitive has its own table. An extension's requests are in the table of the facet that it extends.
         requests = {}
         if not primitive.extends:
             requests = client_table.pop(primitive.name, {})

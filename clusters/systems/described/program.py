@@ -169,7 +169,7 @@ class _Process(LineProgram):
         self.kill()
 
     def _on_line(self, line: bytes) -> None:
-        """Pass on a line of output. A program that answers late is no longer due to be killed."""
+        """Pass a line to the conversation, and cancel the kill that `kill_unless_answered` has scheduled."""
         if self._deadline is not None:
             self._deadline.cancel()
         self.conversation.receive(line)
@@ -214,7 +214,7 @@ class Starting(dict[bytes, list[tuple[_Process, asyncio.TimerHandle]]]):
     async def start(self, command: Command, request: bytes) -> _Process:
         """Wait for a free CPU, start a program, and send it its first request."""
         while True:
-            # A program that takes longer than usual waits for its node, and needs no CPU.
+            # Stop counting a program that takes longer than usual: it is waiting for its node, and needs no CPU.
             cutoff_s = time.monotonic() - self._load_s
             self._loading = {
                 process: started_s for process, started_s in self._loading.items() if started_s >= cutoff_s
@@ -277,6 +277,7 @@ class ProgramChannel:
             if pooled and (process.has_served or answer.type != "ok"):
                 process.has_served = False  # from now on, its last answer is one to `open`
                 answer = await process.conversation.ask(request)
+            # This raises unless the answer is "ok".
             result_of(answer)
             self._process = process
         except OSError as error:
@@ -300,6 +301,7 @@ class ProgramChannel:
             return
 
         if self._command.is_reusable and process.conversation.is_uncertain:
+            # The flag tells the next `open` that the program's last answer belongs to an operation.
             process.has_served = True
             process.kill_unless_answered()
             self._starting.leave(request_line(self._facet, "open", self._node), process)

@@ -48,14 +48,16 @@ class Receipts:
         """Record a new hold. It replaces an earlier hold with the same receipt, as a server may reuse versions."""
         self.by_hold[_name_of(hold, arguments)] = _Receipt()
         if len(self.by_hold) > HOLDS_MAX:
-            del self.by_hold[next(iter(self.by_hold))]
+            oldest_hold = next(iter(self.by_hold))
+            del self.by_hold[oldest_hold]
 
     async def ask(
         self, method: Method, arguments: Arguments, send: Callable[[Arguments], Awaitable[Any]], *, can_refuse: bool
     ) -> Any:
         """Send a call with the latest receipt of its hold, and return its result; True for a successful renewal.
 
-        A request with an old receipt does nothing, but the hold goes on. So its answer must not reach the history.
+        A request with an outdated receipt does nothing, although the hold is still valid. So if the receipt may be
+        outdated, any answer except a clear success raises Indefinite.
 
         Args:
             can_refuse: whether a success shows that the server has accepted the receipt.
@@ -86,6 +88,7 @@ class Receipts:
             raise
 
         if is_renewal:
+            # The result False means that the server has refused the renewal.
             latest = receipt.values if result is False else receipt.values | _new_fields(renewal, result)
             if latest == receipt.values:
                 receipt.unanswered -= 1
@@ -179,5 +182,5 @@ def _new_fields(renewal: RenewalMethod, result: Any) -> Arguments:
 
 
 def _name_of(hold: Any, arguments: Arguments) -> str:
-    """Return what identifies a hold. A lease is passed around as its id."""
+    """Return the key of a hold in `Receipts.by_hold`. A lease's key has its id, which is all that later calls pass."""
     return repr((arguments.get("election"), hold.id if isinstance(hold, Lease) else hold))

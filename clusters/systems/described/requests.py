@@ -91,6 +91,7 @@ class RequestTemplate:
                 f"{where}: {table.request!r} is not a valid request", 'write it like "GET :7000/keys/{key}"'
             )
 
+        # The groups of LINE are the verb, the optional port, and the path.
         self._verb = line[1]
         self._path = line[3]
         port = line[2] or table.port or defaults.port
@@ -117,7 +118,7 @@ class RequestTemplate:
         Raises:
             OpError: there is no reply.
         """
-        # The values are escaped already. This escapes what the template itself has, and keeps the syntax of a URL.
+        # `_filled_path` escapes the values. `quote` escapes the template's own text, except for URL syntax.
         path = quote(self._filled_path(values), safe="%/?&=:;,@+$!*'()[]")
         headers = "".join(f"{name}: {fill(text, values, _one_line)}\r\n" for name, text in self._headers.items())
         body = self._body(values)
@@ -220,6 +221,7 @@ class ResponsePath:
         if not self._path:
             if reply.may_be_cut and not reply.body:
                 raise ValueError("the body is empty, but the response may have been truncated")
+            # `_decoded` parses a stored or encoded value, so it must stay text here.
             is_text = self._is_stored or self._encoding or not _is_json(reply.body)
             return reply.body.decode().strip() if is_text else msgspec.json.decode(reply.body)
         return self._walk(msgspec.json.decode(reply.body), values)

@@ -36,7 +36,7 @@ class LoggedRoles:
         self._logs: dict[str, _Log] = {}
 
     async def starting(self, node: Node) -> None:
-        """Note that a new server process is about to start. It does not lead."""
+        """Reset a node to follower before its server starts, and skip the log lines of earlier processes."""
         self._logs[node.name] = _Log(await node.size(LOG))
 
     async def ask(self, node: Node) -> NodeStatus:
@@ -69,10 +69,10 @@ class LoggedRoles:
 
         If several patterns match, the last one wins, so `follower_lines` take precedence.
         """
-        for pattern, is_elected in self._patterns:
+        for pattern, is_leader_line in self._patterns:
             if match := pattern.search(line):
-                named = match.groupdict().get("leader")
-                leads = is_elected and (named is None or node_named(named, [node]) is not None)
+                named_leader = match.groupdict().get("leader")
+                leads = is_leader_line and (named_leader is None or node_named(named_leader, [node]) is not None)
         return leads
 
 

@@ -85,11 +85,11 @@ def _check_launch_settings(description: Description) -> None:
             f"{where} needs one of the keys `start`, `image` or `compose`", 'add start = "./server --listen {ip}:7000"'
         )
 
-    # An image sees none of `files`. Hidden files are allowed, because Compose and client programs may need them
+    # An image sees none of `files_key`. Hidden files are allowed, because Compose and client programs may need them
     # on another machine.
     has_visible_files = not all(Path(name).name.startswith(".") for name in server.files)
-    files = ("files",) if has_visible_files else ()
-    excluded_keys = {"compose": ("start", "first", "join", "image", *files), "image": files}
+    files_key = ("files",) if has_visible_files else ()
+    excluded_keys = {"compose": ("start", "first", "join", "image", *files_key), "image": files_key}
     for key, others in excluded_keys.items():
         conflicts = [other for other in others if getattr(server, other)]
         if getattr(server, key) is not None and conflicts:
@@ -157,6 +157,7 @@ class ProgramServers:
         self._library_folders = _library_folders(description, chosen)
         self._env: dict[str, str] = {}
         self._commands = commands_of(description)
+        # What replaces a word of the command on the nodes, such as an absolute path for a relative one.
         self._words_on_node: dict[str, Sequence[str]] = {}
         self.paths: list[Path] = []
         self.builds: dict[str, str] = {}
@@ -166,7 +167,7 @@ class ProgramServers:
                 where = description.where("server", "files")
                 raise UsageError(f"{where}: {name} does not exist", f"paths are relative to {description.folder}")
             self.paths.append(path.resolve())
-            if path.is_symlink() and path.is_file():  # a library is asked for by the name of its link
+            if path.is_symlink() and path.is_file():  # the loader looks up a library by the link's name
                 self.paths.append(path.parent.resolve() / path.name)
 
         for key, (program, *arguments) in self._commands.items():
@@ -180,7 +181,8 @@ class ProgramServers:
         """Return the command and environment of a node's server, with paths rewritten to those the node can see."""
         words = _command_for(self._commands, values)
         argv = [argument for word in words for argument in self._words_on_node.get(word, (word,))]
-        # `_env` puts the project's folder on PYTHONPATH. A script would not have it there on the user's machine either.
+        # `_env` puts the project's folder on PYTHONPATH, in place of the working folder. `python server.py` does not
+        # import from the working folder, so it does not get that variable.
         return Launch(argv, {} if _runs_script(argv) else self._env)
 
     def _install(self, program: str, where: str) -> None:
@@ -196,7 +198,8 @@ class ProgramServers:
             return
 
         self.builds["binary"] = sha256(path)
-        if any(path.resolve().is_relative_to(exposed) for exposed in self.paths):
+        is_already_exposed = any(path.resolve().is_relative_to(exposed) for exposed in self.paths)
+        if is_already_exposed:
             self._words_on_node.setdefault(program, (str(path.parent.resolve() / path.name),))
             return
 
@@ -230,6 +233,7 @@ class ProgramServers:
 
     def _expose_argument(self, word: str) -> None:
         """If an argument names a local file, as --config=./conf does, expose the file and make its path absolute."""
+        # An optional flag such as "--config=", followed by a relative path.
         match = re.fullmatch(r"(-[^=]*=|)([^/].*)", word)
         if match is None or len(word) > _FILE_NAME_MAX:
             return

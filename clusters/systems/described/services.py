@@ -135,14 +135,15 @@ class CommandService(Service):
         self._chosen = chosen
         self._starter = starter
         self._descriptions = {}
-        # Each command poses as `start` in [server], to reuse the code that validates and launches servers.
+        # Build a description for each command, with that command as `start` in [server]. This reuses the code that
+        # validates and launches servers.
         for key in ("start", "init") if table.init else ("start",):
             server = ServerTable(
                 start=getattr(table, key), image=table.image, files=table.files, config=table.config, ready=None
             )
             renamed = {"server": f"services.{name}", "start": key}
             self._descriptions[key] = dataclasses.replace(description, server=server, renamed=renamed)
-            commands_of(self._descriptions[key])
+            commands_of(self._descriptions[key])  # only to validate it
 
     @cached_property
     def _servers(self) -> Mapping[str, Servers]:
@@ -246,10 +247,14 @@ class ComposeService(Service):
         return self._check if self._servers().file.is_awaited(self._name) else None
 
     async def _require_health(self, node: Node) -> None:
-        """Raise OSError if the health check fails or, without a check, if the service has crashed."""
-        if check := self._check:  # a busy test machine may need longer than a short timeout allows
+        """Raise OSError if the health check fails or, without a check, if the service has crashed.
+
+        A service that has exited once, with code 0, was a one-shot job, and counts as healthy.
+        """
+        if check := self._check:
+            # Allow at least READY_S, because a busy test machine may exceed a short timeout.
             await check._replace(timeout_s=max(check.timeout_s, READY_S)).require(node)
-        elif await node.state() == "dead" and [end.code for end in await node.ends()] != [0]:  # 0: it was a one-shot
+        elif await node.state() == "dead" and [end.code for end in await node.ends()] != [0]:
             raise OSError("it does not run")
 
 
@@ -260,7 +265,7 @@ async def until_ready(
 
     Args:
         why_not: checks once, and returns the reason for a failure.
-        times: when to check, and how long the checks may fail even after `limit_s`. With None, checks are frequent.
+        times: the health check whose intervals to follow. Its retries may extend `limit_s`. None polls every POLL_S.
 
     Raises:
         ClusterError: the service exits, or is not ready in time.

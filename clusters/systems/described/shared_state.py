@@ -52,6 +52,8 @@ async def _both_hold(
 ) -> bool:
     """Return whether both clients get the same lock or leadership.
 
+    `take` gets a client, a candidate's name and a TTL.
+
     Only the first half of the time to live counts. Later, a correct cluster might have let the first grant expire.
     """
     clock = asyncio.get_running_loop().time
@@ -124,7 +126,7 @@ OF_TASKS: Final = SharingProbe(_probe_tasks, "{other} never hands out a task tha
 
 
 def facet_to_probe(facets: Collection[str], preferred: Iterable[str] = ()) -> str | None:
-    """Return the first of a system's facets that has a probe."""
+    """Return one of `facets` that has a probe for shared state, if any. The `preferred` facets come first."""
     with_probe = [name for name, primitive in BUILT_IN.items() if primitive.client.sharing_probe and name in facets]
     return next((name for name in (*preferred, *with_probe) if name in with_probe), None)
 
@@ -136,23 +138,23 @@ async def why_unrelated(kind: str, clients: Mapping[str, Any], features: Feature
         kind: from `facet_to_probe`.
         clients: an unopened client of each of the two nodes, by the node's name.
     """
-    code = BUILT_IN[kind].client.sharing_probe
-    assert code is not None
-    probe: SharingProbe = code.loaded
-    calls = [BootCaller(kind, client) for client in clients.values()]
+    probe_code = BUILT_IN[kind].client.sharing_probe
+    assert probe_code is not None
+    probe: SharingProbe = probe_code.loaded
+    callers = [BootCaller(kind, client) for client in clients.values()]
     try:
-        for call in calls:
-            call.features = features
-            await call("open")
-        if not await probe.finds_unrelated(*calls):
+        for caller in callers:
+            caller.features = features
+            await caller("open")
+        if not await probe.finds_unrelated(*callers):
             return ""
         first_node, other_node = clients
         return probe.evidence.format(one=first_node, other=other_node)
     except (OpError, OSError):  # for example, only the leader serves
         return None
     finally:
-        for call in calls:
-            await call.facet.close()
+        for caller in callers:
+            await caller.facet.close()
 
 
 def knows_of(launch: Launch, settings: Iterable[str], addresses: Collection[str]) -> bool:

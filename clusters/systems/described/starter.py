@@ -52,9 +52,11 @@ class Starter:
         container = launch.container
         # Only an image has a root and container settings. A program of this host starts as it is.
         if root is not None and container is not None and self.is_unprivileged:
+            # Unprivileged: each writable mount becomes an empty volume.
             mounts = {place: source for place, source in root.mounts.items() if place not in container.data_folders}
             root = root._replace(mounts=mounts, volumes=[*root.volumes, *container.data_folders])
         elif root is not None and container is not None:
+            # As under Docker: the process gets the image's user and home folder.
             self.has_tried_docker = True
             account, home = account_in(container.image, container.user, container.groups, root.mounts)
             env = {"HOME": home} | {name: text for name, text in env.items() if name not in container.unset}

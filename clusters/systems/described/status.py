@@ -113,7 +113,8 @@ class StatusFetcher:
         self._nodes = nodes
         await asyncio.gather(*(channel.close() for channel in idle.values()))
         self._names_by_id = {}
-        if self._table.id is not None and "id" not in self._paths:
+        is_id_a_template = self._table.id is not None and "id" not in self._paths
+        if is_id_a_template:
             self._names_by_id = {templates.fill(self._table.id, self._values(node)): node.name for node in nodes}
 
         loop = asyncio.get_running_loop()
@@ -133,14 +134,15 @@ class StatusFetcher:
         except (OSError, OpError):
             return None  # the boot asks again, and explains this
 
-        leaders = {name: status.leader for name, status in statuses.items() if status.role == "leader"}
-        if len(leaders) == len(statuses) > 1:
+        named_by_leaders = {name: status.leader for name, status in statuses.items() if status.role == "leader"}
+        all_nodes_lead = len(named_by_leaders) == len(statuses) > 1
+        if all_nodes_lead:
             hint = "check `role` and `roles`, and that the command in [server] joins the nodes into one cluster"
             return ContractError(f"{self.where} role: every node of the new cluster reports that it leads", hint)
 
-        for name, named in leaders.items():
-            if named not in (None, name):
-                what = f"{self.where} leader: {name} has the role leader, but names {named} as the leader"
+        for name, named_leader in named_by_leaders.items():
+            if named_leader not in (None, name):
+                what = f"{self.where} leader: {name} has the role leader, but names {named_leader} as the leader"
                 return ContractError(what, "check `role` and `id`: {index} counts from 1, and {index0} from 0")
         return None
 
@@ -215,6 +217,7 @@ class StatusFetcher:
     def _role(self, role: Any) -> str:
         """Translate a server's word for its role, by the table's `roles` or else by ROLES."""
         text = role if isinstance(role, str) else excerpt(role)
+        # The keys of ROLES are normalized: "StatePreCandidate" and "pre-candidate" both become "precandidate".
         translated = self._table.roles.get(text) or ROLES.get(re.sub(r"^state|[ _-]", "", text.lower()))
         if translated is None:
             hint = f'correct its location, or map it to a known role, as in roles = {{ {excerpt(text)} = "follower" }}'

@@ -83,6 +83,8 @@ class Question:
         required = [key for key, default in paths.items() if default is None]
         if isinstance(raw, dict) or required:
             require_keys(raw, [*paths, "command", *RequestTable.__struct_fields__], required, where)
+
+        # Take the paths out of the table. What remains describes the request or the command.
         self.paths: dict[str, ResponsePath] = {}
         for key, default in paths.items():
             text = settings.pop(key, default)
@@ -163,7 +165,8 @@ async def _run(words: Sequence[str], folder: Path, where: str, values: Values) -
     require_program(argv[0], folder, where)
     if "folder" in templates.names_in([*words]):
         host_path = _folder_from_here(values)
-        if host_path:  # on this host, {folder} would show what lies under the node's mount
+        if host_path:
+            # This host does not see the disk that the node has mounted on {folder}, so give the command a link to it.
             argv = ["unshare", "--mount", "sh", "-c", _LINK_FOLDER, "sh", values["folder"], host_path, *argv]
 
     command = Supervised(argv)

@@ -189,7 +189,7 @@ class DescribedSystem:
     def nodes(self, nodes: Sequence[Node]) -> None:
         self._machines = nodes
         self._nodes = [node for node in nodes if node.name not in self._services]
-        if self._clients.spoken is not None:
+        if self._clients.spoken is not None:  # the built-in system whose clients `speaks` selects
             self._clients.spoken.nodes = self._nodes
 
     def shared_services(self) -> Mapping[str, Sequence[str]]:
@@ -223,7 +223,7 @@ class DescribedSystem:
 
     @property
     def project(self) -> Project:
-        """What the servers and services take from this machine."""
+        """The files and programs of this machine that the servers and services need."""
         description = self.description
         tables: list[ServerTable | ServiceTable] = [description.server, *description.services.values()]
         names = [templates.fill(name, self._chosen) for table in tables for name in table.files]
@@ -290,7 +290,8 @@ class DescribedSystem:
         try:
             await self._boot_once()
         except (ClusterError, ContractError) as error:
-            if self._starter.is_unprivileged or not self._starter.has_tried_docker:
+            has_no_fallback = self._starter.is_unprivileged or not self._starter.has_tried_docker
+            if has_no_fallback:
                 raise
             await self._boot_unprivileged(error)
 
@@ -301,19 +302,20 @@ class DescribedSystem:
     async def _refuse_unrelated_nodes(self) -> None:
         """Raise UsageError if the nodes are not described as peers, and indeed share no state."""
         # One facet is enough. Those that the run uses come first.
-        kind = facet_to_probe(self.facets, self.probed_facets)
+        facet = facet_to_probe(self.facets, self.probed_facets)
         if len(self._nodes) < 2 or self._are_peers():
             return
-        if kind is None:
-            if self.description.own:
+        if facet is None:
+            user_primitives = self.description.own
+            if user_primitives:
                 logging.getLogger(__name__).warning(
                     "warning: [server] names no peers, and kingslayer cannot check that the nodes share the state of "
                     "your primitive. Test a single server with --nodes 1, or in pytest with --cluster=1"
                 )
             return
 
-        clients = {node.name: self.facets[kind](node, {}) for node in self._nodes[:2]}
-        if why := await why_unrelated(kind, clients, self.info.features_of(kind)):
+        clients = {node.name: self.facets[facet](node, {}) for node in self._nodes[:2]}
+        if why := await why_unrelated(facet, clients, self.info.features_of(facet)):
             raise UsageError(
                 f"{self.description.file}: the nodes are unrelated servers: [server] names no peers, and {why}",
                 "test a single server with --nodes 1, or in pytest with --cluster=1. "
@@ -355,18 +357,18 @@ class DescribedSystem:
 
     async def _boot_once(self) -> None:
         """Try once to start the services and servers in the order of their dependencies, and to smoke-test them."""
-        before: Sequence[str] = ()
-        after: Sequence[str] = ()
+        services_before_nodes: Sequence[str] = ()
+        services_after_nodes: Sequence[str] = ()
         if self.node_count:  # only a Compose file fixes the number of nodes
-            before = self._compose.before
-            after = self._compose.after
+            services_before_nodes = self._compose.before
+            services_after_nodes = self._compose.after
             # Forget the files that one-shot services, such as migrations, have left in an earlier boot.
             self._compose_servers.prepared.clear()
 
-        await self._boot_services([*self._own_services, *before])
+        await self._boot_services([*self._own_services, *services_before_nodes])
         try:
             await self._start_all(self._nodes)
-            await self._boot_services(after)
+            await self._boot_services(services_after_nodes)
             await self._smoke_test(self._nodes)
         except (ClusterError, ContractError) as error:
             error.hint += self._how_started(self._nodes[0])
@@ -432,14 +434,14 @@ class DescribedSystem:
         if self._clients.spoken is not None:
             await self._clients.spoken.prepare_for_clients(nodes)
 
-        # A name such as "lock=recipe" is only another implementation of a facet.
         without_first_calls = [LEADERSHIP, *(own.primitive.name for own in self.description.own)]
+        # Skip varieties such as "lock=recipe", which are only other implementations of a facet.
         facets = [name for name in self.facets if "=" not in name and name not in without_first_calls]
         if self._clients.spoken is not None:  # built-in clients are known to work, so one facet is enough
             facets = facets[:1]
         facets = [name for name in facets if name in self.probed_facets] or facets
 
-        # OLD_DATA: the servers have started with files from a mounted folder.
+        # The doubt OLD_DATA means that the servers have started with files from a mounted folder.
         if "tasks" in facets and any(doubt.kind == OLD_DATA for doubt in self.doubts):
             await self._complete_old_tasks(nodes)
 
@@ -647,8 +649,8 @@ class DescribedSystem:
 
             is_past_deadline = loop.time() >= deadline_s
             if await node.state() == "dead":
-                # Replicas of a shared database get RESTARTS_MAX more tries. A Compose service may itself expect
-                # restarts.
+                # Nodes that share a database may crash when they create its tables concurrently, so they get
+                # RESTARTS_MAX more tries. A Compose service may itself expect restarts.
                 may_retry = self._services and len(await node.ends()) <= RESTARTS_MAX
                 may_restart = may_retry or self._launch(node).restarts
                 if is_past_deadline or not may_restart:

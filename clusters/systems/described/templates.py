@@ -97,6 +97,7 @@ def fill_words(words: Sequence[str], values: Values) -> list[str]:
 
 def fill_word(word: str, values: Values) -> Sequence[str]:
     """Expand one argument of a command. Only the placeholders in LISTS expand to several arguments."""
+    # The value of "{peers:words}" is stored under "peers:words".
     return values[word[1:-1]] if word in LISTS else [fill(word, values)]
 
 
@@ -127,7 +128,8 @@ def words_of(command: str | list[str], where: str, env_hint: str = "set variable
             "put the commands into a script",
         )
 
-    if re.match(r"\w+=", words[0]):
+    begins_with_assignment = re.match(r"\w+=", words[0])
+    if begins_with_assignment:
         raise UsageError(f"{where} begins with {words[0]}, but commands are not run by a shell", env_hint)
     return words
 

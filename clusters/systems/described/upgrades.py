@@ -40,6 +40,7 @@ class Upgrades:
         self.where = where
         settings = table(description.upgrade, _UpgradeTable, where)
         server = description.server
+        # The default path ":text" reads the whole response as text.
         self._question = Question(settings.version, description, f"{where} version", {"result": ":text"})
         used_placeholders = templates.names_in([server.start, server.image, server.env])
         if server.compose is not None or "version" not in used_placeholders:
