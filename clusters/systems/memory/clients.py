@@ -86,12 +86,13 @@ class MemoryWatch(_Connected, CoordinatorWatch):
 
     async def watch(self, prefix: str, start: int | None = None) -> AsyncIterator[Change]:
         """Follow the node's machine, even while the node is in no group."""
-        self._begun = (prefix, start or 0)
+        self._begun = (prefix, start or 0)  # tells `cancel` where the watch stands
         while True:
             if self._node.dead():
                 raise Definite(f"connection lost: the server of {self._node.name} died")
             if self._node.running:
                 machine = self._replica.machine
+                # `start` is the next revision to deliver. Without one, begin where the coordinator's watch would.
                 start = start or ClientWatch(prefix, start).first(machine)
                 changes = machine.changes(start) if start <= machine.keys.revision else ()
                 for revision, key, text in changes:
@@ -106,6 +107,7 @@ class MemoryWatch(_Connected, CoordinatorWatch):
             return []
         prefix, start = self._begun
         self._begun = None
+        # Only the bug watch-goes-on delivers anything after the cancellation.
         late_changes = self._replica.machine.after_cancel(start)
         return [
             Change(key, revision, text and decode(text))

@@ -25,6 +25,7 @@ class MemoryConnection(MemoryFacet, Connection):
 
     async def _request(self, method: str, path: str, body: bytes) -> tuple[int, bytes]:
         """Let the coordinator's API translate a request to a command or a query, and carry that out."""
+        # `handle` takes this object for the coordinator's replica, and leaves the command or the query in it.
         meaning = _Meaning()
         try:
             handle(cast(Any, meaning), None, method, path, decode(body) if body else {})
@@ -36,6 +37,7 @@ class MemoryConnection(MemoryFacet, Connection):
         return status, text.encode()
 
     def _answer(self, path: str, query: Query) -> RequestOutcome:
+        """Bring the state machine to the current time, and let it answer a read."""
         return self._replicas.apply(self._replica).answer(path, query)
 
     async def _command(self, make_command: Callable[[], Sequence[Any]]) -> tuple[int, bytes]:
@@ -46,10 +48,11 @@ class MemoryConnection(MemoryFacet, Connection):
         replicas.outcomes[request_number] = None
         try:
             await self._do(lambda: replicas.apply(replica, (request_number, *make_command())))
+            # A command that waits for a key, such as a lock's, gets its outcome only later.
             while (outcome := replicas.outcomes[request_number]) is None:
                 await asyncio.sleep(POLL_S)
                 while replica.group is None:  # a node that is cut off learns no outcome
-                    await self._answered()
+                    await self._answered()  # raises if the node has died
                     await asyncio.sleep(POLL_S)
                 replicas.apply(replica)  # advances the machine's time
             return outcome.status, outcome.body.encode()

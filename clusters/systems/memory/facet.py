@@ -35,7 +35,10 @@ class MemoryFacet:
         """Do nothing: there is no connection."""
 
     async def _do(self, operation: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
-        """Do one operation at one instant, as soon as the node serves."""
+        """Call `operation` atomically, as soon as the node serves, and return its result.
+
+        Other tasks run before and after it, so a fault can also hit the node between the effect and the answer.
+        """
         await turn()
         if self._replica.group is None or self._refuses():
             await self._served()

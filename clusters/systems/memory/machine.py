@@ -45,8 +45,9 @@ class MemoryMachine(ReplicatedState):
     def copy(self) -> Self:
         """Return a new machine with a snapshot of this one. It lacks what a bug has stored in its own attributes."""
         other = type(self)(self.random)
+        # Keep the tasks out of the dump: their number grows with the run, and every fault takes a snapshot.
         without_tasks = copy.copy(self)
-        without_tasks.tasks = TaskTable()  # they grow with the run, and every fault takes a snapshot
+        without_tasks.tasks = TaskTable()
         other.load(without_tasks.dump(), self.members.now)
         other.tasks.take_over(self.tasks)
         return other
@@ -71,6 +72,7 @@ class MemoryMachine(ReplicatedState):
         """
         if ClientWatch("", start).begin(self).status == DROPPED:
             first = self.keys.first
+            # {"from": …} tells the checker that the changes could be dropped for their age, without `compact`.
             observed = {"from": first} if self.keys.has_expired() else first
             raise Definite(f"compacted: revisions before {first} no longer exist", observed=observed)
         return self.keys.changes(start)
@@ -84,7 +86,7 @@ class MemoryMachine(ReplicatedState):
         return members_of(self.members.now)
 
     def health(self, near: Collection[str]) -> list[Member]:
-        """Return the members for a node that is connected to the nodes `near`."""
+        """Return the members. A member counts as healthy if its name is in `near`, the connected nodes."""
         return [Member(number, name, name in near) for number, (name, _) in self.members.now.members.items()]
 
 

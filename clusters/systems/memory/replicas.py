@@ -130,12 +130,13 @@ class Replicas:
         results = machine.apply(now_us, requests)
 
         if results or machine.digest != digest_before:
+            # Nothing waits for replication here, so a requested change of the members takes effect at once.
             if (change := machine.members.next_change) is not None:
                 results += machine.configure(machine.members.now.after(change))
             for number, outcome in results:
-                if number in self.outcomes:
+                if number in self.outcomes:  # its client is still waiting
                     self.outcomes[number] = outcome
-            machine.keys.take_new()  # watches poll, so nobody else empties this list
+            machine.keys.take_new()  # discard the list of new changes, which polling watches do not use
             assert replica.group is not None
             self.count_entry(replica.group)
         return machine
@@ -150,11 +151,13 @@ class Replicas:
             replica.leave()
 
         running = [replica for replica in self.all if replica.node.running]
+        # Existing leaders try to keep their groups, the newest term first.
         leaders = [replica for replica in running if replica.role == "leader"]
         for leader in sorted(leaders, key=lambda replica: -replica.term):
             if leader.group is None:
                 self._stay(leader, running)
 
+        # The remaining nodes campaign in a random order.
         for candidate in self.random.sample(running, len(running)):
             if candidate.group is None and candidate.role != "leader":
                 self._campaign(candidate, running)

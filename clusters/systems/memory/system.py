@@ -78,7 +78,7 @@ class Memory:
             raise UsageError(f"the memory system has no bug named {bug!r}", f"choose one of {', '.join(BUGS)}")
         self.version = choose_version(version, self.info.versions, self.name)
         self.facets: Mapping[str, FacetFactory] = {name: partial(self._facet, name) for name in FACETS}
-        self._bug = BUGS[bug] if bug else object
+        self._bug = BUGS[bug] if bug else object  # `object` replaces no class; see `_class`
         self._followers = str(options.get("followers", FOLLOWERS[0]))
         self._random = Random(f"memory {options.get('seed', 0)}")  # noqa: S311 (choices to replay, not secrets)
         self._replicas: Replicas | None = None
@@ -101,6 +101,7 @@ class Memory:
         await node.start(ARGV)
 
     async def ready(self, node: Node) -> bool:
+        """Return whether the node is connected to a leader with a majority."""
         return self._replica(node).group is not None
 
     async def status(self, node: Node) -> NodeStatus:
@@ -110,6 +111,7 @@ class Memory:
         return replica.status()
 
     async def digest(self, node: Node, at: Any) -> NodeDigest:
+        """Return the digest of a node's state at its [term, revision]. Only a bug sets `difference`."""
         replica = self._replica(node)
         if replica.group is None:
             raise ClusterError(

@@ -38,6 +38,6 @@ BUGS: Final[Mapping[str, type]] = {
 
 
 def summary(bug: type) -> str:
-    """Return one line for people."""
+    """Return the first line of a bug's docstring, without its capital letter and its period."""
     line = (bug.__doc__ or "").partition("\n")[0].removesuffix(".")
     return line[:1].lower() + line[1:]

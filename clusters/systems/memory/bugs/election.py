@@ -40,7 +40,8 @@ class Usurper(MemoryMachine):
 
     def answer(self, target: str, query: Query) -> RequestOutcome:
         correct = query(self)
-        if correct.status != DONE and self.sometimes(MISHAP):
+        nobody_leads = correct.status != DONE
+        if nobody_leads and self.sometimes(MISHAP):
             return outcome(DONE, value="usurper", revision=self.keys.revision + 1)
         return correct
 
@@ -53,6 +54,7 @@ class _Past(MemoryMachine):
         self.past: dict[str, deque[StoredValue]] = defaultdict(lambda: deque(maxlen=LAG + 1))
 
     def _occupy(self, key: str, text: str, ttl: int) -> RequestOutcome:
+        """Record the new leader, whose term is the next revision, and then give it the election's key."""
         self.past[path_of(key)].append(StoredValue(text, self.keys.revision + 1, 0))
         return super()._occupy(key, text, ttl)
 
@@ -74,7 +76,7 @@ class WatchGoesBack(_Past):
         past = self.past[path_of(key)]
         can_go_back = current and current == before and len(past) > 1
         if can_go_back and self.sometimes(MISHAP):
-            return past[-2]
+            return past[-2]  # the leader before the current one
         return current
 
 

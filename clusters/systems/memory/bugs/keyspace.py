@@ -44,7 +44,8 @@ def _loaded(snapshot: bytes) -> ReplicatedState:
 def _commit_on(snapshot: bytes, parts: Sequence[Sequence[Any]]) -> RequestOutcome:
     """Return the outcome of a transaction on a snapshot."""
     state = _loaded(snapshot)
-    _, result = state.apply(state.time, [(0, "commit", parts)])[-1]
+    request = (0, "commit", parts)  # the request's number, 0, does not matter
+    _, result = state.apply(state.time, [request])[-1]
     assert result is not None
     return result
 
@@ -61,6 +62,7 @@ class TornRanges(_Past):
     """Sometimes the keys of a range are read at two moments."""
 
     def _seen(self, part: str, first: str, end: str) -> list[tuple[str, StoredValue]]:
+        """Return the keys of a range. Sometimes, the first half comes from the oldest snapshot."""
         entries = super()._seen(part, first, end)
         if part == "delete" or not self.sometimes(MISHAP):
             return entries
@@ -75,6 +77,7 @@ class LostPuts(_Past):
     """Sometimes an acknowledged transaction has changed nothing."""
 
     def _commit(self, parts: Sequence[Sequence[Any]]) -> RequestOutcome:
+        # A commit on a throwaway snapshot answers correctly, but leaves this state unchanged.
         return _commit_on(self.dump(), parts) if self.sometimes(MISHAP) else super()._commit(parts)
 
 
@@ -82,6 +85,7 @@ class UncheckedCompares(MemoryMachine):
     """Sometimes a transaction succeeds although a key has changed since."""
 
     def _commit(self, parts: Sequence[Sequence[Any]]) -> RequestOutcome:
+        # A part that begins with "if" is a comparison.
         return super()._commit([part for part in parts if part[0] != "if" or not self.sometimes(MISHAP)])
 
 

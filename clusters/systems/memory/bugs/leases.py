@@ -81,8 +81,10 @@ class LeaderForgets(MemoryMachine):
         return super()._grant(ttl)
 
     def _end_what_is_due(self) -> None:
-        if self._term != self.asked.term:
+        has_new_leader = self._term != self.asked.term
+        if has_new_leader:
             self._term = self.asked.term
+            # A renewal that is dated to the time of the grant undoes all real renewals.
             for lease in self.leases.all.keys() & self._granted.keys():
                 self.leases.renew(lease, self._granted[lease])
         super()._end_what_is_due()
@@ -92,7 +94,8 @@ class RevokeKeepsKeys(MemoryMachine):
     """The keys of a revoked lease exist until its time to live is over."""
 
     def _revoke(self, lease: int) -> RequestOutcome:
-        if record := self.leases.get(lease):  # the keys move to a lease that no client knows
+        if record := self.leases.get(lease):
+            # Move the keys to a new lease with the negated id, which no client knows.
             remaining_ttl = record.end - self.time
             self.leases.grant(-lease, remaining_ttl, self.time)
             for key in list(record.keys):

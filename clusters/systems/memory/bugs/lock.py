@@ -27,6 +27,7 @@ class OldTokens(RemembersEnded):
         raise NotImplementedError
 
     def _occupy(self, key: str, text: str, ttl: int) -> RequestOutcome:
+        """Grant a key, with the token that `old_token` chooses. A token is also the id of the grant's lease."""
         tokens = self._tokens[key]
         next_revision = self.keys.revision + 1
         token = (self.old_token(tokens) if tokens else None) or next_revision
@@ -69,14 +70,16 @@ class TokensGoBack(OldTokens):
     """After a release, the lock's tokens start again from the first one."""
 
     def old_token(self, tokens: Sequence[int]) -> int | None:
-        return tokens[0] if tokens[-1] in self.revoked else None
+        was_released = tokens[-1] in self.revoked
+        return tokens[0] if was_released else None
 
 
 class TokenReused(OldTokens):
     """A client that takes over an expired lock gets the token of the client before."""
 
     def old_token(self, tokens: Sequence[int]) -> int | None:
-        return None if tokens[-1] in self.revoked else tokens[-1]
+        was_released = tokens[-1] in self.revoked
+        return None if was_released else tokens[-1]
 
 
 class Revived(Revives):
@@ -117,7 +120,8 @@ class LostWithLeader(MemoryMachine):
 
     def _end_what_is_due(self) -> None:
         super()._end_what_is_due()
-        if self._term != self.asked.term:
+        has_new_leader = self._term != self.asked.term
+        if has_new_leader:
             self._term = self.asked.term
             for lease in list(self.leases.all):
                 self._end(lease)

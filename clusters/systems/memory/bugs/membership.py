@@ -24,6 +24,7 @@ class _Past(MemoryMachine):
         self.past: deque[Configuration] = deque(maxlen=3)
 
     def configure(self, configuration: Configuration) -> Results:
+        """Apply a change of the members. Sometimes, store the result of `kept` instead of the new list."""
         self.past.append(self.members.now)
         results = super().configure(configuration)
         if self.sometimes(MISHAP):
@@ -89,6 +90,7 @@ class ReusedId(_Past):
     """Sometimes a new member gets the id of the last one."""
 
     def kept(self, old: Configuration, new: Configuration) -> Configuration:
+        # Ids count up from `last_id`, so lowering it makes the next member reuse that id.
         newest_has_left = new.last_id in new.former
         return Configuration(new.last_id - 1, new.members) if newest_has_left else new
 
@@ -106,7 +108,8 @@ class HealthyGhost(MemoryMachine):
     """A member that has never run is reported as healthy."""
 
     def health(self, near: Collection[str]) -> list[Member]:
-        return super().health([member.name for member in self.listed()])
+        all_names = [member.name for member in self.listed()]
+        return super().health(all_names)
 
 
 MEMBER_BUGS: Final = {

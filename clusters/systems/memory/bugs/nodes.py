@@ -37,7 +37,8 @@ class SkippedEntry(Replicas):
 
     def count_entry(self, group: ReplicaGroup) -> None:
         super().count_entry(group)
-        if self.random.random() < MISHAP:  # the nodes share their machine, so only the digest of one can differ
+        if self.random.random() < MISHAP:
+            # The group's nodes share one state machine, so imitate the skip by changing one node's digest.
             self.random.choice(group.members).difference = group.revision
 
 

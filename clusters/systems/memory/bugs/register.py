@@ -54,7 +54,8 @@ class LostWrites(MemoryMachine):
     """Sometimes an acknowledged write is lost."""
 
     def _set(self, key: str, text: str, lease: int, expected: str | None) -> RequestOutcome:
-        if expected in (None, self._read(key)) and self.sometimes(MISHAP):
+        would_succeed = expected in (None, self._read(key))
+        if would_succeed and self.sometimes(MISHAP):
             return outcome(DONE, revision=self.keys.revision)
         return super()._set(key, text, lease, expected)
 
@@ -78,7 +79,8 @@ class DirtyReads(MemoryMachine):
         return _value(self._refused[target]) if target in self._refused else query(self)
 
     def _set(self, key: str, text: str, lease: int, expected: str | None) -> RequestOutcome:
-        if expected in (None, self._read(key)):
+        would_succeed = expected in (None, self._read(key))
+        if would_succeed:
             if self.sometimes(MISHAP):
                 self._refused[path_of(key)] = text
                 return outcome(REFUSED, error="refused")
@@ -91,13 +93,14 @@ class NonAtomicCas(MemoryMachine):
 
     def __init__(self, random: Random) -> None:
         super().__init__(random)
-        self._compared: deque[tuple[int, str, str]] = deque()  # when each key is set, and to what
+        self._compared: deque[tuple[int, str, str]] = deque()  # the delayed writes, as (due time, key, value)
 
     def apply(self, time: int, requests: Iterable[Sequence[Any]]) -> Results:
         """Perform the delayed writes that are due, and then the requests."""
         while self._compared and self._compared[0][0] <= time:
             _, key, text = self._compared.popleft()
-            super()._set(key, text, 0, None)
+            no_lease = 0
+            super()._set(key, text, no_lease, None)
         return super().apply(time, requests)
 
     def _set(self, key: str, text: str, lease: int, expected: str | None) -> RequestOutcome:

@@ -28,14 +28,16 @@ class EndlessClaims(MemoryMachine):
     """A claim never ends by itself, so the tasks of a dead worker are never finished."""
 
     def _submit(self, name: str, wanted: Mapping[str, Any], last: int | None) -> RequestOutcome:
-        return super()._submit(name, {**wanted, "timeout": 1 << 62}, last)
+        endless_timeout = 1 << 62
+        return super()._submit(name, {**wanted, "timeout": endless_timeout}, last)
 
 
 class DoubleClaims(MemoryMachine):
     """Sometimes a task is claimed although another worker holds it."""
 
     def _claim(self, worker: str, capabilities: Sequence[str], name: str | None, now: int) -> RequestOutcome:
-        candidates = self.tasks.open() if name is None else ()
+        is_open_claim = name is None
+        candidates = self.tasks.open() if is_open_claim else ()
         for task in candidates:
             if task.is_held(self.time) and task.fits(worker, capabilities) and self.sometimes(MISHAP):
                 return self._give(task, worker)
@@ -46,8 +48,9 @@ class ReusedEpochs(MemoryMachine):
     """When a task is claimed again after a failure, it gets the epoch of the last claim."""
 
     def _give(self, task: StoredTask, worker: str) -> RequestOutcome:
-        if task.state == SUBMITTED and task.epoch > 0:
-            task.epoch -= 1
+        was_given_back = task.state == SUBMITTED and task.epoch > 0
+        if was_given_back:
+            task.epoch -= 1  # the base class increments it again
         return super()._give(task, worker)
 
 
@@ -87,6 +90,7 @@ class LostCompletions(MemoryMachine):
 
 class _Overlooking(TaskTable):
     def open(self) -> Iterable[StoredTask]:
+        """Return the open tasks, except the one in twenty whose id has a checksum that is divisible by 20."""
         return (task for task in super().open() if crc32(task.id.encode()) % 20)
 
 
@@ -135,7 +139,8 @@ class NoDeadlines(MemoryMachine):
     """Tasks can be claimed after their deadline."""
 
     def _submit(self, name: str, wanted: Mapping[str, Any], last: int | None) -> RequestOutcome:
-        return super()._submit(name, wanted, None)
+        no_deadline = None
+        return super()._submit(name, wanted, no_deadline)
 
 
 class FirstComeFirstServed(MemoryMachine):

@@ -66,6 +66,7 @@ class _Late(MemoryMachine):
         return self._wrong.get(key) or super()._read(key)
 
     def _write(self, changes: Mapping[str, str]) -> None:
+        """Stop serving wrong values, remember the values that are overwritten, and write the changes."""
         self._wrong = {}
         if changes:
             self._before.append({key: self._read(key) for key in changes})
@@ -83,7 +84,8 @@ class WriteSkew(_Late):
     """Transactions read from a snapshot, and nobody notices if a key that they only read has changed since."""
 
     def wrong_values(self, parts: Parts) -> Mapping[str, str]:
-        return self.snapshot(set(_keys(parts)) - set(_written(parts)))
+        read_only_keys = set(_keys(parts)) - set(_written(parts))
+        return self.snapshot(read_only_keys)
 
 
 class StaleSnapshot(_Late):
@@ -99,6 +101,7 @@ class ReadSkew(_Late):
     def wrong_values(self, parts: Parts) -> Mapping[str, str]:
         if _written(parts) or not self.sometimes(MISHAP):
             return {}
+        # Each call of `snapshot` chooses its own moment in the past.
         return {key: text for key in _keys(parts) for text in self.snapshot([key]).values()}
 
 
@@ -165,6 +168,7 @@ class ForkedReads(_Late):
     """Readers miss the last writes of half of the keys, and on each node of another half."""
 
     def wrong_values(self, parts: Parts) -> Mapping[str, str]:
+        # The last character of a name splits both the nodes and the keys into two halves.
         node_parity = ord(self.asked.node.name[-1]) % 2
         return (
             {} if _written(parts) else self.snapshot([key for key in _keys(parts) if ord(key[-1]) % 2 == node_parity])
@@ -177,13 +181,15 @@ class IntermediateReads(_Late):
     _middle: Mapping[str, str] = {}  # what the next reader sees
 
     def wrong_values(self, parts: Parts) -> Mapping[str, str]:
+        """Return the saved intermediate values to a reader. For a writer, save such values, and return none."""
         written = _written(parts)
         if not written:
             intermediate = self._middle
             self._middle = {}
             return intermediate
 
-        if written[-1] in written[:-1]:
+        rewrites_last_key = written[-1] in written[:-1]
+        if rewrites_last_key:
             # Replay the transaction without its last write on a scratch state.
             initial_writes = [("w", key, self._read(key)) for key in written]
             scratch = ReplicatedState()
