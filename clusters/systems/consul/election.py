@@ -69,7 +69,8 @@ class ConsulElection(Sessions):
             entry = await self._look(election, entry, WATCH_S)
             return _leadership(entry)
 
-        return changes_of_leader(look, 0)
+        pause_s = 0  # `look` itself waits for a change
+        return changes_of_leader(look, pause_s)
 
     async def _look(self, election: str, before: ConsulEntry | None, wait_s: float) -> ConsulEntry | None:
         """Read the key consistently, waiting up to `wait_s` for its entry to differ from `before`."""

@@ -28,6 +28,7 @@ class ConsulKeyspace(Sessions):
 
     async def commit(self, parts: Sequence[Part]) -> Committed:
         """Commit all parts atomically. They take effect at Consul's transaction, or at the read if nothing changes."""
+        # The prefix "keyspace" matches the keys below PREFIX, and also CLOCK.
         stored = {entry.name: entry for entry in await self.get_entries("/v1/kv/keyspace?recurse&consistent")}
         clock = stored.pop(CLOCK, None)
         revision = clock.modify_index if clock else 0
@@ -40,13 +41,15 @@ class ConsulKeyspace(Sessions):
         steps: list[dict[str, Any]] = [{"Verb": "cas", "Key": CLOCK, "Index": revision, "Value": clock_value}]
         for key, put in changes.items():
             name = f"{PREFIX}{key}"
-            steps += [{"Verb": "delete", "Key": name}] if name in stored else []  # even if a session holds the key
+            # Every change first deletes the old key, even if a session holds it.
+            steps += [{"Verb": "delete", "Key": name}] if name in stored else []
             steps += [] if put is None else [await self._put(name, put)]
 
         reply = await self.put("/v1/txn", msgspec.json.encode([{"KV": step} for step in steps]), also=(CONFLICT,))
         if reply.status == CONFLICT:
             raise Definite("another transaction changed a key after this transaction had read it")
-        revision = self.changed(reply)[0].modify_index
+        new_clock = self.changed(reply)[0]
+        revision = new_clock.modify_index
         # Compute the answers again, now that the transaction's revision is known.
         return Committed(revision, replay(parts, before, revision)[0])
 

@@ -59,7 +59,7 @@ class Sessions(Connection):
         return msgspec.json.decode(reply.body, type=_Session).id
 
     async def _create(self, session: bytes) -> Reply:
-        """Create a session. The first one is refused until its node is in the catalog."""
+        """Create a session. If Consul refuses because _NODE is not in its catalog yet, register _NODE first."""
         try:
             return await self.put("/v1/session/create", session)
         except OpError as error:

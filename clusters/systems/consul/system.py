@@ -142,7 +142,7 @@ class Consul(UpgradeSystem):
         return str(msgspec.json.decode(reply)["Config"]["Version"])
 
     async def _snapshot(self, node: Node) -> dict[str, Any]:
-        """Fetch a backup from this node, which takes a snapshot for it."""
+        """Make the node take a snapshot by downloading a backup. Check that it covers all that the node had applied."""
         applied_index = (await self.status(node)).revision or 0
         data = await download(self.address(node), "GET", "/v1/snapshot?stale")
         reply = await get(node.ip, HTTP_PORT, "/v1/agent/self", timeout_s=ASK_TIMEOUT_S)

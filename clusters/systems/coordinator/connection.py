@@ -115,7 +115,7 @@ class Connection:
         return reply.status, reply.body
 
     async def changes(self, **fields: Any) -> AsyncIterator[Any]:
-        """Yield the lines of a watch, on a connection of its own, which ends with the iteration.
+        """Yield the decoded lines of a watch. The watch has its own connection, which ends with the iteration.
 
         Raises:
             Definite: the watch cannot begin, or has ended.

@@ -13,6 +13,7 @@ class CoordinatorHealth(NodeClient):
         """Return the members, and the name of the one that this node takes for the leader."""
         answer = await self._connection.read("/health")
         status = await self._connection.read("/status")
+        # "newest" lists the members of the newest log entry. After a start without a majority, nothing is applied yet.
         members = [
             Member(member["id"], member["address"], member["healthy"], member["last_seen_s"], member["load"])
             for member in answer.get("newest", answer["members"])

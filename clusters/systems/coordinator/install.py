@@ -20,7 +20,7 @@ PARTS: Final = ("raft", "machine", "node", "bugs")
 def install() -> Installed:
     """Return the coordinator on this host, after copying it into the cache if this version is missing.
 
-    Nodes need nothing but Python. So the packages around the modules are empty there.
+    Nodes need nothing but Python. So the enclosing packages get an empty __init__.py, which imports nothing.
     """
     here = Path(coordinator.__file__).parent
     sources = sorted(path for part in PARTS for path in (here / part).glob("*.py"))
@@ -41,7 +41,7 @@ def install() -> Installed:
             try:
                 staging.rename(folder)
             except OSError:
-                if not folder.is_dir():  # another process was faster
+                if not folder.is_dir():  # if it exists, another process was faster
                     raise
 
     command = ("python3", "-m", f"{PACKAGE}.node")

@@ -13,10 +13,10 @@ WAIT_S: Final = 1.0
 
 
 async def take(connection: Connection, name: str, value: Any, ttl_s: float, wait_s: float) -> Any:
-    """Set a key with a lease of its own, as soon as there is no such key.
+    """Set a key with a lease of its own, after waiting up to `wait_s` for the key to be absent.
 
     Raises:
-        RefusedError: there still is one.
+        RefusedError: the key still exists.
     """
     return await connection.change("POST", path_of(name), value=value, ttl_s=ttl_s, wait_s=wait_s)
 
@@ -43,7 +43,8 @@ class CoordinatorLock(NodeClient):
         try:
             return _grant(key, await take(self._connection, f"lock/{key}", None, ttl_s, 0))
         except RefusedError as reason:
-            if "revision" in reason.answer:
+            is_held_by_another = "revision" in reason.answer
+            if is_held_by_another:
                 raise Definite(reason.error, observed={"token": reason.answer["revision"]}) from None
             raise
 

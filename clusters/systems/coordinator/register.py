@@ -31,6 +31,7 @@ class CoordinatorRegister(NodeClient):
         try:
             await self._connection.change("PUT", _path(key), value=new, **{"if": old})
         except RefusedError as reason:
-            if "value" in reason.answer:
+            has_other_value = "value" in reason.answer
+            if has_other_value:
                 raise Definite(reason.error, observed=reason.answer["value"]) from None
             raise

@@ -157,6 +157,7 @@ class Coordinator(MemberSystem):
                 await self.wait([node], self._votes, "join the cluster", HEALTHY_TIMEOUT_S)
                 return
             except ClusterError:
+                # Try again only if the server has exited.
                 if not tries_left or await node.state() != "dead":
                     raise
 
@@ -175,6 +176,7 @@ class Coordinator(MemberSystem):
         return await self.ready(node) and (await self.status(node)).role != "learner"
 
     def _names(self) -> dict[str, str]:
+        """Return the name of each node, by its IP address."""
         return {node.ip: node.name for node in self.nodes}
 
     def _facet(self, facet: str, node: Node, options: Mapping[str, Any]) -> Facet:

@@ -13,6 +13,6 @@ class CoordinatorTransactions(NodeClient):
 
     async def transact(self, parts: Sequence[Any]) -> Sequence[Any]:
         """Apply all parts atomically, as one entry of the Raft log."""
-        named = [[f, f"transactions/{key}", value] for f, key, value in parts]
-        found = await self._connection.change("POST", "/transactions", parts=named)
-        return [[f, key, answer] for (f, key, _), answer in zip(parts, found["values"], strict=True)]
+        prefixed_parts = [[f, f"transactions/{key}", value] for f, key, value in parts]
+        reply = await self._connection.change("POST", "/transactions", parts=prefixed_parts)
+        return [[f, key, answer] for (f, key, _), answer in zip(parts, reply["values"], strict=True)]

@@ -39,6 +39,8 @@ class CoordinatorWatch(NodeClient):
                 if "key" in line:  # the first line only confirms the watch
                     yield Change(line["key"], line["revision"], line.get("value"))
         except RefusedError as reason:
+            # "first" is the oldest revision that is still stored. "expired" means that the changes were old enough to
+            # be dropped without `compact`. The facet reports that case as {"from": revision}.
             if first_revision := reason.answer.get("first"):
                 observed = {"from": first_revision} if reason.answer.get("expired") else first_revision
                 raise Definite(reason.error, observed=observed) from None

@@ -36,7 +36,7 @@ class AdministeredEtcd(Protocol):
 
 
 async def compact(etcd: AdministeredEtcd, node: Node) -> dict[str, Any]:
-    """Drop all old revisions, and verify that: etcd must refuse a repeated compaction."""
+    """Drop all old revisions. Verify this by repeating the compaction, which etcd must refuse."""
     revision = int((await _ask(etcd, node, "kv/range", key=_ANY_KEY))["header"]["revision"])
     for _ in range(2):
         try:
@@ -68,6 +68,7 @@ async def snapshot(etcd: AdministeredEtcd, node: Node) -> dict[str, Any]:
 
 async def move_leader(etcd: AdministeredEtcd, node: Node) -> dict[str, Any]:
     """Transfer the leadership to this node or, if it leads already, to another node."""
+    # `node` comes first, so it is the successor unless it leads.
     nodes = [node, *(other for other in etcd.nodes if other is not node)]
     statuses = await answers(lambda member: _ask(etcd, member, "maintenance/status"), nodes)
     leading = [name for name, status in statuses.items() if status.get("leader") == status["header"]["member_id"]]

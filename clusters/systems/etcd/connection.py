@@ -123,6 +123,7 @@ class Connection:
         """
         access = self._access
         if access.user and not access.token:
+            # The request has the name in field 1 and the password in field 2. Field 2 of the reply is the token.
             request = field(1, access.user.encode()) + field(2, access.password.encode())
             try:
                 access.token = last_bytes(await self.channel.unary_unary(AUTHENTICATE)(request), 2).decode()
@@ -132,6 +133,7 @@ class Connection:
         return [("token", access.token)] if access.token else None
 
     async def _with_token(self, call: Callable[..., Awaitable[bytes]], request: bytes) -> bytes:
+        """Make a call with the user's token. If etcd rejects the token as stale, the next call logs in again."""
         try:
             return await call(request, metadata=await self.metadata())
         except grpc.aio.AioRpcError as error:
@@ -187,6 +189,7 @@ class Connection:
 
 
 async def _only(request: bytes) -> AsyncIterator[bytes]:
+    """Yield one request, as the input of a gRPC stream."""
     yield request
 
 

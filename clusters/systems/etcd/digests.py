@@ -41,7 +41,7 @@ class _Range(msgspec.Struct):
 
 
 async def digest_of(post: Callable[[str, Mapping[str, Any]], Awaitable[bytes]], at: Any) -> NodeDigest:
-    """Return etcd's hash of all changes up to a revision; if it has none, a hash of the keys at that revision.
+    """Return etcd's hash of all changes up to a revision; after a compaction, a hash of the keys at that revision.
 
     After a compaction, equal members may have different hashes of their changes (etcd issue 18337). The two kinds of
     digests have different `at`, so they are never compared with each other.
@@ -55,7 +55,8 @@ async def digest_of(post: Callable[[str, Mapping[str, Any]], Awaitable[bytes]], 
         with suppress(OSError):  # the gateway of etcd 3.4 lacks this call
             reply = await post("maintenance/hashkv", {"revision": str(revision)})  # "hash" takes no revision
             hash_reply = msgspec.json.decode(reply, type=_Hash)
-            if int(hash_reply.compact_revision) <= 0:
+            was_never_compacted = int(hash_reply.compact_revision) <= 0
+            if was_never_compacted:
                 return NodeDigest({"revision": revision or int(hash_reply.header.revision)}, f"{hash_reply.hash:08x}")
 
     reply = await post("kv/range", _ALL_KEYS | {"revision": str(revision), "serializable": True})

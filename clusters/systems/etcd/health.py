@@ -24,6 +24,8 @@ class EtcdHealth(Connection):
         status = await self.look(wire.STATUS, b"")
         members = wire.list_reply(await self.look(wire.LIST, wire.list_request(linearizable=False)))
         are_up = await asyncio.gather(*(self._answers(member, wire.status_member(status)) for member in members))
+
+        # etcd prints ids in hex. A member that has just answered was last seen 0 s ago.
         with_health = [
             Member(f"{member.id:x}", member.name or member.peers[0], is_up, 0.0 if is_up else None)
             for member, is_up in zip(members, are_up, strict=True)

@@ -30,8 +30,8 @@ def sources(version: str) -> list[ArchiveSource]:
     """Return the sources of a version: etcd's own release first, then third parties."""
     folder = f"https://github.com/etcd-io/etcd/releases/download/v{version}"
     release = Release(f"{folder}/etcd-v{version}-linux-{go_machine()}.tar.gz", f"{folder}/SHA256SUMS")
-    older = [Conda("etcd", version)] if numbers(version) <= ON_CONDA else []
-    return [release, *SOURCES.get(version, older)]
+    on_conda = [Conda("etcd", version)] if numbers(version) <= ON_CONDA else []
+    return [release, *SOURCES.get(version, on_conda)]
 
 
 def install(version: str) -> Installed:

@@ -30,11 +30,13 @@ class EtcdKeyspace(LeasedConnection):
         operations = [await self._wire(part) for part in parts if not isinstance(part, Compare)]
         operations += [kv.get_range(_name(part.first), _name(part.end), revision=part.revision) for part in old]
 
-        send = self.effect if any(isinstance(part, Put | Delete) for part in parts) else self.look
+        has_writes = any(isinstance(part, Put | Delete) for part in parts)
+        send = self.effect if has_writes else self.look
         reply = kv.txn_reply(await send(kv.TXN, kv.txn_request(compares, operations)))
         if not reply.succeeded:
             raise Definite("the transaction's comparison failed: a key has another revision than expected")
 
+        # The reply has one list of keys for each Range or Delete in `parts`, and then one for each range in `old`.
         range_results = map(_entries, reply.seen)
         answers = [
             replace(part, entries=next(range_results)) if isinstance(part, Range | Delete) else part for part in parts

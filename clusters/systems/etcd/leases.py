@@ -24,7 +24,7 @@ class LeasedConnection(Connection):
         """Return the id of a new lease and its TTL in seconds.
 
         Raises:
-            Definite: there is no lease, or its id is unknown: nothing will ever be attached to it.
+            Definite: the request failed. If it still created a lease, nothing will ever be attached to that lease.
         """
         # `look` makes every error definite: a lease whose id was lost is never used.
         return wire.lease_reply(await self.look(wire.GRANT, wire.grant_request(math.ceil(ttl_s))))

@@ -70,9 +70,10 @@ class EtcdLockService(EtcdLock):
 
     async def try_acquire(self, key: str, ttl_s: float) -> Grant:
         """Take the lock if the queue is empty. The call waits if another client joins the queue after the check."""
-        first = kv.first(await self.look(kv.RANGE, kv.first_request(_name(key) + b"/")))
-        if first is not None:
-            raise LockTaken("another client holds the lock", observed={"token": first.create_revision})
+        queue_prefix = _name(key) + b"/"
+        holder = kv.first(await self.look(kv.RANGE, kv.first_request(queue_prefix)))
+        if holder is not None:
+            raise LockTaken("another client holds the lock", observed={"token": holder.create_revision})
         return await self.acquire(key, ttl_s)
 
     async def release(self, grant: Grant) -> bool:
@@ -110,7 +111,7 @@ class EtcdLockRecipe(EtcdLock):
         request = kv.txn_request([kv.absent(name)], [kv.put(name, b"", lease)], [kv.get(name)])
         reply = kv.txn_reply(await self.effect(kv.TXN, request))
         if not reply.succeeded:
-            ((holder,),) = reply.seen
+            ((holder,),) = reply.seen  # the transaction's one read has found one key
             raise LockTaken("another client holds the lock", observed={"token": holder.create_revision})
         return Grant(key, {"lease": lease, "key": name.decode()}, reply.revision, ttl_s=ttl)
 
@@ -120,5 +121,6 @@ def _name(key: str) -> bytes:
 
 
 def _key(grant: Grant) -> bytes:
+    """Return the etcd key that exists for as long as the grant is held."""
     name: str = grant.id["key"]
     return name.encode()

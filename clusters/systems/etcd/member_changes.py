@@ -48,10 +48,11 @@ class MemberChanges(MemberSystem):
         """
 
     async def add(self, node: Node) -> None:
-        """See HasMembership."""
+        """Add the node to the member list, start it with an empty disk, and wait until it serves; see HasMembership."""
         others = self.others(node)
 
         async def join(facet: Any) -> None:
+            # An earlier attempt with an unknown outcome may have added the node already.
             if not await names_of(facet, node):
                 await facet.join(node.name, node.ip)
 

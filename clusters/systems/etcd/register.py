@@ -43,7 +43,8 @@ class EtcdRegister(Connection):
         name = _encode(key)
         compare = kv.absent(name) if old is None else kv.equals(name, _encode(old))
         change = kv.delete(name) if new is None else kv.put(name, _encode(new))
-        reply = kv.txn_reply(await self.effect(kv.TXN, kv.txn_request([compare], [change], [kv.get(name)])))
+        read_otherwise = [kv.get(name)]
+        reply = kv.txn_reply(await self.effect(kv.TXN, kv.txn_request([compare], [change], read_otherwise)))
         if not reply.succeeded:
             (stored_keys,) = reply.seen
             raise Definite(

@@ -162,6 +162,7 @@ class Etcd(MemberChanges, UpgradeSystem):
         """Return the values from which `settings=small` draws, as far as this version has the flags."""
         prefix = "" if self.is_at_least(3, 6) else "experimental-"
         small: dict[str, Sequence[object]] = {"heartbeat-interval": (50,), "election-timeout": (300,)}
+        # A value that is listed twice is drawn twice as often.
         small["snapshot-count"] = (10, 100, 100)
         small[f"{prefix}compaction-batch-limit"] = (1, 1, 10)
         if self.is_at_least(3, 5, 14):
@@ -241,6 +242,7 @@ class Etcd(MemberChanges, UpgradeSystem):
         return await gateway.post(self.address(node), path, fields, gateway.ROOT if self._has_users else "")
 
     def _facet(self, facet: str, node: Node, options: Mapping[str, Any]) -> Facet:
+        """Return a facet's client. With `auth=on`, clients with the same node and user share one login token."""
         client: Any = super()._facet(facet, node, options)
         if not self._has_users:
             return cast("Facet", client)
@@ -249,7 +251,10 @@ class Etcd(MemberChanges, UpgradeSystem):
         return cast("Facet", client.secured(access))
 
     def command(self, node: Node, members: Mapping[str, str], token: str = "") -> list[str]:
-        """See MemberChanges. etcd ignores the initial-* flags once the member has data."""
+        """Return a member's command line. A `token` founds a new cluster, and "" joins a running one.
+
+        etcd ignores the initial-* flags once the member has data.
+        """
         peer_url, client_url = (f"http://{node.ip}:{port}" for port in (PEER_PORT, CLIENT_PORT))
         flags = {
             "name": node.name,

@@ -56,7 +56,7 @@ class UnfinishedTask(msgspec.Struct, frozen=True):
     claims: int = 0
 
     def open(self) -> bool:
-        """Say whether it may be claimed again when nobody holds it."""
+        """Return whether the task may still be claimed: it has attempts left, and its deadline has not passed."""
         return self.claims <= self.task.retries_max and (self.last_ns is None or time.monotonic_ns() < self.last_ns)
 
     def refusal(self, worker: str, capabilities: Sequence[str]) -> str:
@@ -94,9 +94,8 @@ class EtcdTasks(LeasedConnection):
         """Create the task's key if the task is new."""
         last_ns = None if task.deadline_s is None else time.monotonic_ns() + int(task.deadline_s * 1e9)
         name = task.id.encode()
-        if not await self._commit(
-            [kv.absent(OPEN + name), kv.absent(DONE + name)], [_open(UnfinishedTask(task, last_ns))]
-        ):
+        is_new = [kv.absent(OPEN + name), kv.absent(DONE + name)]
+        if not await self._commit(is_new, [_open(UnfinishedTask(task, last_ns))]):
             raise Definite(f"task {task.id} exists already")
 
     async def claim(self, worker: str, capabilities: Sequence[str], task: str | None = None) -> Claim:
@@ -124,23 +123,24 @@ class EtcdTasks(LeasedConnection):
 
     async def fail(self, claim: Claim, error: str) -> None:
         """End the claim. The task may be claimed again, or has failed."""
-        found = await self._held(claim)
-        if found.record.open():
-            then = [_open(found.record), kv.delete(CLAIM + claim.task.encode())]
+        stored = await self._held(claim)
+        may_be_claimed_again = stored.record.open()
+        if may_be_claimed_again:
+            writes = [_open(stored.record), kv.delete(CLAIM + claim.task.encode())]
         else:
-            then = _done(claim.task, TaskStatus("failed", claim.epoch, claim.worker))
-        if not await self._commit([_is_valid(claim)], then):
+            writes = _done(claim.task, TaskStatus("failed", claim.epoch, claim.worker))
+        if not await self._commit([_is_valid(claim)], writes):
             raise _ended(claim)
 
     async def status(self, task: str) -> TaskStatus | None:
         """Return the status of a task."""
         name = task.encode()
-        opened, claimed, done = await self._read([kv.get(OPEN + name), kv.get(CLAIM + name), kv.get(DONE + name)])
+        unfinished, claimed, done = await self._read([kv.get(OPEN + name), kv.get(CLAIM + name), kv.get(DONE + name)])
         if done:
             return _status(done[0].value)
-        if not opened:
+        if not unfinished:
             return None
-        record = _record(opened[0].value)
+        record = _record(unfinished[0].value)
         state: Literal["claimed", "submitted", "failed"]
         if claimed:
             state = "claimed"
@@ -152,8 +152,8 @@ class EtcdTasks(LeasedConnection):
 
     async def offer(self, claim: Claim, worker: str) -> Claim:
         """Hand the task over. The worker that offers it must know that the other one is capable."""
-        found = await self._held(claim)
-        return await self._transfer_claim(found, claim, worker, found.record.task.capabilities)
+        stored = await self._held(claim)
+        return await self._transfer_claim(stored, claim, worker, stored.record.task.capabilities)
 
     async def steal(self, claim: Claim, worker: str, capabilities: Sequence[str]) -> Claim:
         """Take the task away from its holder."""
@@ -161,25 +161,26 @@ class EtcdTasks(LeasedConnection):
 
     # --- steps of the calls above ------------------------------------------------------------------------------------
 
-    async def _transfer_claim(self, found: _Found, claim: Claim, worker: str, capabilities: Sequence[str]) -> Claim:
+    async def _transfer_claim(self, stored: _Found, claim: Claim, worker: str, capabilities: Sequence[str]) -> Claim:
         """Transfer a claimed task to `worker`, without counting an attempt. Raise Definite if that is refused."""
-        refusal = found.record.refusal(worker, capabilities)
+        refusal = stored.record.refusal(worker, capabilities)
         if refusal:
             raise Definite(refusal)
-        taken = await self._take(found, worker, claims=found.record.claims)
-        if taken is None:
+        new_claim = await self._take(stored, worker, claims=stored.record.claims)
+        if new_claim is None:
             raise _ended(claim)
-        return taken
+        return new_claim
 
     async def _find(self, task: str | None) -> list[_Found]:
         """Read one unfinished task, or all."""
         if task is None:
-            opened, claimed = await self._read([kv.get_prefix(OPEN), kv.get_prefix(CLAIM)])
+            unfinished, claimed = await self._read([kv.get_prefix(OPEN), kv.get_prefix(CLAIM)])
         else:
-            opened, claimed = await self._read([kv.get(OPEN + task.encode()), kv.get(CLAIM + task.encode())])
+            unfinished, claimed = await self._read([kv.get(OPEN + task.encode()), kv.get(CLAIM + task.encode())])
         holders = {pair.key.removeprefix(CLAIM): _claim(pair.value) for pair in claimed}
         return [
-            _Found(_record(pair.value), pair.mod_revision, holders.get(pair.key.removeprefix(OPEN))) for pair in opened
+            _Found(_record(pair.value), pair.mod_revision, holders.get(pair.key.removeprefix(OPEN)))
+            for pair in unfinished
         ]
 
     async def _held(self, claim: Claim) -> _Found:
@@ -228,7 +229,7 @@ def _done(task: str, status: TaskStatus) -> list[bytes]:
 
 
 def _is_valid(claim: Claim) -> bytes:
-    """Compare: this claim is valid. Then the task's record cannot have changed, either."""
+    """Return the Txn comparison that holds while a claim is valid. The task's record cannot change meanwhile."""
     return kv.equals(CLAIM + claim.task.encode(), _encode(claim))
 
 

@@ -27,6 +27,7 @@ class EtcdTransactions(Connection):
         answers, changes = replay(parts, values)
 
         if changes:
+            # etcd compares a missing key as if it had the revision 0.
             unchanged = [
                 kv.unchanged(names[key], matches[0].mod_revision if matches else 0)
                 for key, matches in matches_by_key.items()

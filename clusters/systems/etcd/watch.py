@@ -53,6 +53,7 @@ class EtcdWatch(Connection):
                 yield item
 
     async def _watch(self, prefix: str, start: int | None, *, asks_progress: bool) -> AsyncIterator[Change | int]:
+        """End the previous watch, and yield the changes of a new one. An int is a progress notification's revision."""
         self._drop_stream()
         metadata = await self.metadata()
         watching = _Watching(self.channel.stream_stream(wire.WATCH)(metadata=metadata), prefix, start)
@@ -131,6 +132,8 @@ class _Watching:
             await self._write(wire.cancel_request(self._id))
             while not (await self._next()).canceled:
                 pass
+
+            # This dummy watch delivers nothing. Its confirmation marks the end of the late changes.
             await self._write(wire.create_request(b"none", _NEVER))
             while not (reply := await self._next()).created:
                 late_changes += _changes(reply)
@@ -145,6 +148,7 @@ class _Watching:
             raise Definite(f"cannot send on the watch stream: {error}") from None
 
     async def _next(self) -> wire.WatchReply:
+        """Return the next reply. If the stream has ended, raise the reason as Definite."""
         reply = await self._replies.get()
         if isinstance(reply, Definite):
             self.end()

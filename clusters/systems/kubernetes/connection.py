@@ -161,6 +161,8 @@ class Connection:
         """
         assert after > 0, "the resourceVersion 0 would mean any"
         path = f"{collection}?{urlencode({'watch': 'true', 'resourceVersion': after, **query})}"
+
+        # Use the connection that was opened in advance, and start opening one for the next watch.
         connecting = self._spare or _connect(self._address)
         self._spare = None
         self.prepare_watch()

@@ -58,7 +58,8 @@ class KubernetesElection(Connection):
     async def watch(self, election: str) -> AsyncIterator[ElectionEvent]:
         """List the Lease, and watch it from there."""
         async with aclosing(self._holders(election)) as holders:
-            async for event in changes_of_leader(lambda: anext(holders), 0):
+            pause_s = 0  # `anext` itself waits for a change
+            async for event in changes_of_leader(lambda: anext(holders), pause_s):
                 yield event
 
     async def _holders(self, election: str) -> AsyncGenerator[Leadership | None, None]:
@@ -83,11 +84,15 @@ class KubernetesElection(Connection):
         return True
 
     async def _store(self, election: str, old: Object | None, spec: Object) -> bool:
+        """Write the Lease if it has not changed since `old` was read, and return whether it was written."""
         return await self.replace(LEASES, old, {"metadata": {"name": _name(election)}, "spec": spec})
 
 
 def _has_run_out(lease: Object) -> bool:
-    """Note a Lease that was just read, and say whether it has been the same for its whole duration."""
+    """Return whether this process has seen the Lease unchanged for its whole duration.
+
+    This records when each new resourceVersion is first seen, so the Lease must have just been read.
+    """
     uid = lease["metadata"]["uid"]
     version = version_of(lease)
     now_s = asyncio.get_running_loop().time()

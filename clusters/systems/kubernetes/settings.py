@@ -26,7 +26,7 @@ def arguments(folder: str, ip: str, port: int, etcd_url: str) -> list[str]:
         "secure-port": port,
         "cert-dir": f"{folder}/{_CERTIFICATES}",
         "token-auth-file": f"{folder}/{TOKENS}",
-        # It does not start without a key for service accounts. Its own TLS key will do, which it writes before.
+        # The server needs a key for service accounts. It can use its own TLS key, which it writes early in its start.
         "service-account-issuer": "https://kubernetes.default.svc",
         "service-account-key-file": key,
         "service-account-signing-key-file": key,

@@ -91,7 +91,7 @@ class Kubernetes(ServerSystem):
         etcd.node_names = etcd.names_of(await members_of(nodes[0]))
 
     async def start(self, node: Node) -> None:
-        """See System."""
+        """Start the API server, with etcd beside it. If etcd exits, its shell kills the API server too."""
         etcd = ["sh", "-c", _THEN_END_PARENT, "etcd", *self._etcd.commands[node.name]]
         await node.start(self.commands[node.name], log=LOG, beside=etcd)
 

@@ -65,6 +65,7 @@ class KubernetesWatch(Connection):
 
     async def compact(self, revision: int) -> None:
         """Refuse: the API has no such request."""
+        # {"from": 1} says that the service only drops changes by itself, so that the workload does not ask again.
         raise Definite(
             "Kubernetes has no compaction request: the API server drops old changes by itself", observed={"from": 1}
         )
@@ -72,6 +73,7 @@ class KubernetesWatch(Connection):
     async def watch(self, prefix: str, start: int | None = None) -> AsyncIterator[Change]:
         """Watch from a revision; without one, list and then watch."""
         after_version = await self.revision() if start is None else max(1, start - 1)  # nothing changes at revision 1
+        # Each key has a label with its part up to the first "/". The bare selector "folder" matches all of them.
         folder = _folder(prefix)
         selector = f"folder={name_of(folder)}" if folder else "folder"
         try:

@@ -28,8 +28,8 @@ class NatsLock(Connection, PolledLock):
 
     async def try_acquire(self, key: str, ttl_s: float) -> Grant:
         """Store a message if the lock is free."""
-        data, revision = await self._read(key)
-        if data:
+        holder_id, revision = await self._read(key)
+        if holder_id:  # a released lock has an empty message
             raise LockTaken("another client holds the lock")
         grant_id = secrets.token_hex(8)
         try:
@@ -46,12 +46,13 @@ class NatsLock(Connection, PolledLock):
 
     async def release(self, grant: Grant) -> bool:
         """Replace the grant's message by one that says that the lock was released."""
-        return await self._replace(grant, _RELEASED, 1)
+        marker_ttl_s = 1
+        return await self._replace(grant, _RELEASED, marker_ttl_s)
 
     async def is_held(self, grant: Grant) -> bool:
         """Ask whether the key's last message is the grant's."""
-        data, _ = await self._read(grant.key)
-        return data is not None and bool(data.decode() == grant.id)
+        holder_id, _ = await self._read(grant.key)
+        return holder_id is not None and bool(holder_id.decode() == grant.id)
 
     async def _replace(self, grant: Grant, data: bytes, ttl_s: float) -> bool:
         """Replace the grant's message; False: it is not the last one any more."""

@@ -58,7 +58,7 @@ class MemberChanges(ServerSystem):
         self._leaving: set[str] = set()
 
     async def remove(self, node: Node) -> None:
-        """See HasMembership. The server is killed first, because NATS means this for servers that never return."""
+        """See HasMembership. The server is killed first, because NATS expects a removed server to be gone."""
         server = self.servers[node.name][-1]
 
         async def is_removed(other: Node) -> bool:
@@ -88,11 +88,13 @@ class MemberChanges(ServerSystem):
             answer = await self._call(self.address(other), f"STREAM.INFO.{STREAM}", {})
             stream = msgspec.convert(answer["cluster"], _Peers)
             caught_up = {stream.leader, *(replica.name for replica in stream.replicas if replica.current)}
-            caught_up &= {server_names[-1] for server_names in self.servers.values()}
+            current_names = {server_names[-1] for server_names in self.servers.values()}
+            caught_up &= current_names
             has_all_replicas = len(caught_up) == min(len(self.nodes), REPLICAS_MAX)
             return has_all_replicas and names[-1] in await self._servers(node) and await self.ready(node)
 
         if node.name in self._leaving:
+            # Make sure that the removal is complete. NATS bans the old name, so the server gets a new one.
             await self.remove(node)
             names.append(f"{node.name}-{len(names)}")
             self.commands[node.name] = self.command(node)
@@ -149,7 +151,7 @@ class MemberChanges(ServerSystem):
             await connection.close()
 
     async def _ask_others(self, node: Node, attempt: Callable[[Node], Awaitable[bool]], what: str) -> None:
-        """Try the other nodes in turn until one confirms. No name is used again, so a late request does no harm.
+        """Try the other nodes in turn until one confirms. Server names are unique, so a late request is harmless.
 
         Raises:
             ClusterError: it is not done within CHANGE_TIMEOUT_S.

@@ -46,6 +46,8 @@ class NatsQueue(Connection):
             creation = {"stream_name": STREAM, "config": CONSUMER | {"ack_wait": self.ack_wait_ms * 1_000_000}}
             await self.call(f"$JS.API.CONSUMER.DURABLE.CREATE.{STREAM}.{NAME}", creation)
             raise
+
+        # A delivered message has a reply subject, for its acknowledgement. Any other reply is only a status.
         if message.reply:
             self._receipt = message.reply
             return int(message.data)

@@ -126,7 +126,7 @@ class Nats(MemberChanges, UpgradeSystem):
     async def boot(self, nodes: Sequence[Node]) -> None:
         """See System. All servers start at once, because they look for each other; then the bucket is made.
 
-        A cluster may form with a peer too few, for good, although every server is alive. This was seen with 2.10.27;
+        A new cluster may permanently lack one peer, although every server is alive. This was seen with 2.10.27;
         the list of peers is in its raft.go. Each server begins as the only peer in its list. The first leader sends its
         own list, which still has only itself, and then adds the servers that answer. It may lose its leadership before
         it has added all of them; a busy processor or a slow disk for four seconds is enough. Then the next leader
@@ -179,6 +179,8 @@ class Nats(MemberChanges, UpgradeSystem):
         """
         if len(self.servers) == 1 or not self.is_at_least(2, 10, 20):
             return await self._status_without_term(node)
+
+        # $G is the global account. The name of a stream's raft group begins with "S-".
         reply = await get(node.ip, HTTP_PORT, "/raftz?acc=$G", timeout_s=ASK_TIMEOUT_S)
         accounts = msgspec.json.decode(reply, type=dict[str, dict[str, _Group]])
         stream_groups = [
@@ -220,6 +222,7 @@ class Nats(MemberChanges, UpgradeSystem):
         return {"from": old_leader, "to": leader}
 
     def _configuration(self, node: Node, nodes: Sequence[Node]) -> str:
+        """Return the text of a node's nats.conf."""
         routes = ", ".join(f"nats-route://{peer.ip}:{PEER_PORT}" for peer in nodes)
         sync = "sync_interval: always" if self.chosen["fsync"] == "on" else ""
         lines = [

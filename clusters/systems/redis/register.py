@@ -32,6 +32,6 @@ class RedisRegister(MasterConnection):
 
     async def cas(self, key: Any, old: Any, new: Any) -> None:
         """Set `new` where the value is `old`. If it is not, the same script returns the value."""
-        done, seen = await self.command("EVAL", _CAS, 1, _encode(key), _encode(old), _encode(new))
-        if not done:
-            raise Definite("the value differs from the expected one", observed=msgspec.json.decode(seen))
+        was_swapped, previous_value = await self.command("EVAL", _CAS, 1, _encode(key), _encode(old), _encode(new))
+        if not was_swapped:
+            raise Definite("the value differs from the expected one", observed=msgspec.json.decode(previous_value))

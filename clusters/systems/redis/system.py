@@ -82,10 +82,10 @@ class Redis(UpgradeSystem):
         await asyncio.gather(*(_configure(node, nodes, settings) for node in nodes))
         await asyncio.gather(*(self.start(node) for node in nodes))
 
-        async def complete(node: Node) -> bool:
+        async def is_ready_and_knows_all(node: Node) -> bool:
             return await self.ready(node) and await _knows_all(node, len(nodes) - 1)
 
-        await self.wait(nodes, complete, "discover the other nodes", SERVING_TIMEOUT_S)
+        await self.wait(nodes, is_ready_and_knows_all, "discover the other nodes", SERVING_TIMEOUT_S)
 
     def beside(self, node: Node) -> Sequence[str]:
         """Return the arguments of the node's Sentinel."""
@@ -156,17 +156,19 @@ async def version_of(node: Node) -> str:
     return info.get("valkey_version") or info["redis_version"]
 
 
-async def _in_background(command: str, count: str, busy: str, status: str, _: Redis, node: Node) -> dict[str, Any]:
-    """Start a job, and wait until it has succeeded. `count`, `busy` and `status` are its fields in INFO."""
+async def _in_background(
+    command: str, count_field: str, busy_field: str, status_field: str, _: Redis, node: Node
+) -> dict[str, Any]:
+    """Start a background job such as BGSAVE, and poll its fields in INFO until it has succeeded."""
     before = await ask(node.ip, PORT, "INFO persistence")
     info = before
     await ask(node.ip, PORT, command)
-    while info[count] == before[count] or info[busy] != "0":
+    while info[count_field] == before[count_field] or info[busy_field] != "0":
         await asyncio.sleep(POLL_S)
         info = await ask(node.ip, PORT, "INFO persistence")
-    if info[status] != "ok":
-        raise OSError(f"{command} failed: {status} is {info[status]}")
-    return {count: int(info[count])}
+    if info[status_field] != "ok":
+        raise OSError(f"{command} failed: {status_field} is {info[status_field]}")
+    return {count_field: int(info[count_field])}
 
 
 async def _knows_all(node: Node, others: int) -> bool:
@@ -203,12 +205,13 @@ async def _configure(node: Node, nodes: Sequence[Node], settings: Mapping[str, o
     ]
     if node.name != master.name:
         redis.append(f"replicaof {master.ip} {PORT}")
+    quorum = len(nodes) // 2 + 1
     sentinel = [
         f"bind {node.ip}",
         f"port {SENTINEL_PORT}",
         f"dir {node.folder}",
         "protected-mode no",
-        f"sentinel monitor {MASTER} {master.ip} {settings.get('port', PORT)} {len(nodes) // 2 + 1}",
+        f"sentinel monitor {MASTER} {master.ip} {settings.get('port', PORT)} {quorum}",
         f"sentinel down-after-milliseconds {MASTER} {DOWN_AFTER_MS}",
         f"sentinel failover-timeout {MASTER} {FAILOVER_TIMEOUT_MS}",
         # Otherwise a Sentinel asks for replicas at its start, before there are any, and then after ten seconds.

@@ -67,6 +67,7 @@ class RedlockLock(PolledLock):
         started = time.monotonic()
         replies = await self._ask("SET", name_of(key), grant_id, "NX", "PX", milliseconds(ttl_s))
         granted = sum(reply == b"OK" for reply in replies)
+        # Redlock subtracts an allowance for clock drift, and the time that the requests took.
         validity_s = ttl_s * (1 - DRIFT_RATIO) - DRIFT_MIN_S - (time.monotonic() - started)
         if granted >= self._majority and validity_s > 0:
             return Grant(key, grant_id)

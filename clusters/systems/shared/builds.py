@@ -81,6 +81,7 @@ class ServerProgram:
         if IS_LINUX:
             output = _ask_here(name, digest, argv, variables)
         else:
+            # This host cannot run a Linux binary, so run it in the image of the nodes.
             images.ensure()
             settings = (f"{key}={value}" for key, value in variables)
             output = _ask_in(name, images.node_tag(), ("env", *settings, *argv), installed.paths, digest)
@@ -119,6 +120,7 @@ class ServerProgram:
         default_programs = (
             word for word in (*image.entrypoint[:1], *image.command[:1]) if PurePosixPath(word).name in self.names
         )
+        # Take the first match: an ENTRYPOINT or CMD that is the server itself, or else a file with its name.
         for path in filter(None, (*default_programs, *map(image.which, self.names))):
             return (path,)
         return image.entrypoint or image.command[:1]

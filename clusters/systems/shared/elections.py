@@ -31,7 +31,7 @@ async def changes_of_leader(
         look: asks the service who leads.
         pause_s: time between two looks, in seconds.
     """
-    previous: Any = ()  # not looked yet; None means that nobody leads
+    previous: Any = ()  # unlike None, which means that nobody leads, () makes the first look always yield an event
     while True:
         current = await look()
         if current is None and previous is not None:

@@ -211,7 +211,8 @@ class _Client(asyncio.Protocol):
             except ValueError as error:
                 self._fail(f"the reply is malformed or too long: {error}")
         if self._received:
-            self.transport.abort()  # nobody asked for this, and the next request would take it for its reply
+            # These bytes answer no request, and the next request would mistake them for its reply.
+            self.transport.abort()
 
     def _fail(self, why: str) -> None:
         if self._waiter is not None and not self._waiter.done():
@@ -220,14 +221,14 @@ class _Client(asyncio.Protocol):
     def _take_reply(self) -> Reply | None:
         """Take a reply from the received bytes; None if it is not complete yet."""
         received = self._received
-        while self._head is None or self._head[0] < 200:  # an interim reply comes before the real one
+        while self._head is None or self._head[0] < 200:  # skip interim replies, whose status is 1xx
             if (end := _after(received, b"\r\n\r\n")) is None:
                 return None
             self._head = _head(bytes(received[:end]))
             del received[:end]
 
         status, reason, size, last, headers = self._head
-        if self._is_head:  # its headers describe the body that a GET would get
+        if self._is_head:  # the reply to a HEAD request has no body, whatever its headers announce
             body = b""
             headers = {"content-length": "0", **headers}
         elif size is None:
@@ -265,6 +266,7 @@ class _Client(asyncio.Protocol):
         return False
 
     def _require_bounded(self, size: int, earlier_bytes: int = 0) -> None:
+        """Raise ValueError if `size` is negative, or exceeds the body's limit together with `earlier_bytes`."""
         if not 0 <= size <= self._bytes_max - earlier_bytes:
             raise ValueError(
                 f"the server announced {size} bytes, and the limit for the whole body is {self._bytes_max}"

@@ -37,4 +37,5 @@ def leader_request(name: bytes) -> bytes:
 def campaign_reply(reply: bytes) -> LeaderKey:
     """Return the leader's key from a CampaignResponse."""
     key = last_bytes(reply, 2)
-    return LeaderKey(key, last_integer(key, 3))
+    revision = last_integer(key, 3)
+    return LeaderKey(key, revision)

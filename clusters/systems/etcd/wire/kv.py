@@ -116,7 +116,7 @@ def absent(key: bytes) -> bytes:
 
 def created_at(key: bytes, revision: int) -> bytes:
     """Compare: the key exists since this revision."""
-    # proto3 leaves out zeros, but this one selects the member of a oneof, so it must be written.
+    # proto3 normally omits zeros. The revision is written even if it is 0, because it selects the member of a oneof.
     return field(2, _CREATE_REVISION) + field(3, key) + field(5, revision)
 
 
@@ -186,6 +186,7 @@ def key_value(data: bytes) -> StoredKey:
     values = dict(fields(data))
     key = message(values.get(1, b""))
     value = message(values.get(5, b""))
+    # These are the fields 2, 3 and 6. A missing field means 0.
     create_revision, mod_revision, lease = (
         integer if isinstance(integer := values.get(number, 0), int) else 0 for number in (2, 3, 6)
     )

@@ -103,7 +103,7 @@ def message(value: int | bytes) -> bytes:
 
 
 def last_bytes(data: bytes, wanted: int) -> bytes:
-    """Return the bytes of a field; empty where it is left out, as proto3 does with empty bytes."""
+    """Return the last value of the field with the number `wanted`; empty if it is missing, as in proto3."""
     found = b""
     for number, value in fields(data):
         if number == wanted:
@@ -112,7 +112,7 @@ def last_bytes(data: bytes, wanted: int) -> bytes:
 
 
 def last_integer(data: bytes, wanted: int) -> int:
-    """Return the integer of a field; 0 where it is left out, as proto3 does with 0."""
+    """Return the last value of the integer field with the number `wanted`; 0 if it is missing, as in proto3."""
     found = 0
     for number, value in fields(data):
         if number == wanted and isinstance(value, int):

@@ -49,8 +49,10 @@ def create_request(prefix: bytes, start: int | None) -> bytes:
         prefix: must not end with 0xff; empty: every key.
         start: the first revision to deliver; None: the next one.
     """
+    # Fields 1 and 2 are the first key and the end of the range. To etcd, "\0" in both means all keys.
     keys = field(1, prefix) + field(2, after(prefix)) if prefix else field(1, b"\0") + field(2, b"\0")
-    return field(1, keys + (b"" if start is None else field(3, start)))
+    start_field = b"" if start is None else field(3, start)
+    return field(1, keys + start_field)
 
 
 def cancel_request(watch: int) -> bytes:
