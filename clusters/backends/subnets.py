@@ -32,10 +32,11 @@ def free(taken: Iterable[IPv4Network]) -> list[IPv4Network]:
     return []
 
 
-def _without(part: IPv4Network, other: IPv4Network) -> Iterable[IPv4Network]:
-    if not part.overlaps(other):
-        return [part]
-    return part.address_exclude(other) if other.subnet_of(part) else []
+def _without(network: IPv4Network, excluded: IPv4Network) -> Iterable[IPv4Network]:
+    """Return the networks that remain of `network` after removing the addresses of `excluded`."""
+    if not network.overlaps(excluded):
+        return [network]
+    return network.address_exclude(excluded) if excluded.subnet_of(network) else []
 
 
 def pick(taken: Iterable[IPv4Network]) -> IPv4Network:
@@ -44,12 +45,12 @@ def pick(taken: Iterable[IPv4Network]) -> IPv4Network:
     Raises:
         ClusterError: there is none.
     """
-    parts = free(taken)
-    if not parts:
+    free_networks = free(taken)
+    if not free_networks:
         raise ClusterError(NONE_FREE, NONE_FREE_HINT)
     random = secrets.SystemRandom()  # a seeded generator would give parallel runs the same subnet
-    (part,) = random.choices(parts, [part.num_addresses for part in parts])
-    return IPv4Network((int(part.network_address) + random.randrange(0, part.num_addresses, 256), 24))
+    (network,) = random.choices(free_networks, [network.num_addresses for network in free_networks])
+    return IPv4Network((int(network.network_address) + random.randrange(0, network.num_addresses, 256), 24))
 
 
 def split(subnet: IPv4Network, nodes: int) -> tuple[str, list[str]]:

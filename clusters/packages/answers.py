@@ -31,8 +31,8 @@ def answered_by_caller(function: Callable[P, T]) -> Callable[P, T]:
     @functools.wraps(function)
     def asked(*args: P.args, **kwargs: P.kwargs) -> T:
         key = f"{function.__qualname__}{args!r}{kwargs!r}"
-        known = _read(os.environ.get(VARIABLE, ""))
-        result: T = known[key] if key in known else function(*args, **kwargs)
+        callers_answers = _read(os.environ.get(VARIABLE, ""))
+        result: T = callers_answers[key] if key in callers_answers else function(*args, **kwargs)
         for answers in _recordings:
             answers[key] = result
         return result
@@ -42,7 +42,7 @@ def answered_by_caller(function: Callable[P, T]) -> Callable[P, T]:
 
 @contextmanager
 def recorded() -> Iterator[Answers]:
-    """Collect the results of all such functions that the block calls."""
+    """Collect the results of all `answered_by_caller` functions that the block calls."""
     _recordings.append({})
     try:
         yield _recordings[-1]

@@ -22,7 +22,8 @@ def pack(names: Iterable[str], output: IO[bytes]) -> None:
     """
     paths = {*map(Path, names)}
     with tarfile.open(fileobj=output, mode="w|", bufsize=1 << 20) as archive:
-        for path in sorted(path for path in paths if paths.isdisjoint(path.parents)):
+        outermost_paths = sorted(path for path in paths if paths.isdisjoint(path.parents))
+        for path in outermost_paths:
             try:
                 archive.add(path.resolve(), str(path.relative_to("/")), filter=_anonymous)
             except (PermissionError, FileNotFoundError) as error:

@@ -39,7 +39,8 @@ def _pull() -> str:
     with subprocess.Popen(argv, stdout=subprocess.PIPE, stderr=subprocess.PIPE, errors="replace") as process:  # noqa: S603
         try:
             assert process.stdout is not None
-            if not select.select([process.stdout], [], [], PULL_SILENCE_S)[0]:
+            has_output = select.select([process.stdout], [], [], PULL_SILENCE_S)[0]
+            if not has_output:
                 return f"no registry answered within {PULL_SILENCE_S:g} s"
             _, errors = process.communicate(timeout=PULL_LIMIT_S)
         except subprocess.TimeoutExpired:

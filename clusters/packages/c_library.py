@@ -22,7 +22,8 @@ def with_libraries(files: Path, program: Path) -> Installed:
         ClusterError: the C library cannot be fetched.
     """
     library_path = libraries(files)
-    if not library_path or not _is_older_here():  # a package of conda-forge finds its own, and runs on old systems
+    # A package of conda-forge has no library path: it finds its libraries itself, and runs on old systems.
+    if not library_path or not _is_older_here():
         return Installed((files,), (str(program),), {"LD_LIBRARY_PATH": library_path})
     glibc = ensure(_LIBRARY)
     loader = find(glibc, "lib/*-linux-gnu/ld-linux-*.so.*")
@@ -32,6 +33,7 @@ def with_libraries(files: Path, program: Path) -> Installed:
 
 @answered_by_caller
 def _is_older_here() -> bool:
+    """Return whether this host's glibc is older than GLIBC."""
     with contextlib.suppress(ValueError, OSError):  # there is no glibc, so the nodes are containers
         version = (os.confstr("CS_GNU_LIBC_VERSION") or "").removeprefix("glibc ")
         return tuple(map(int, version.split(".")[:2])) < GLIBC

@@ -35,7 +35,7 @@ def copy_once(name: str, what: object, fill: Callable[[Path], None]) -> Path:
         copies.mkdir(exist_ok=True)
         with locked(copies / "lock"):
             files.parent.mkdir(exist_ok=True)
-            os.utime(files.parent)
+            os.utime(files.parent)  # marks the copy as used, so that `_remove_unused` keeps it
             if not files.is_dir():
                 _remove_unused(copies)
                 with partial_folder(files.parent) as partial:

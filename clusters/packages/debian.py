@@ -92,6 +92,7 @@ class _AptInImage(_Apt):
         copy_into(self._container, "/", [str(self.folder)])
 
     def receive(self) -> None:
+        """Copy the .deb files from the container into the folder on this host."""
         argv = ["docker", "cp", f"{self._container}:{self.folder}", "-"]
         with (
             subprocess.Popen(argv, stdout=subprocess.PIPE) as copy,  # noqa: S603
@@ -100,6 +101,7 @@ class _AptInImage(_Apt):
             for member in archive:
                 name = PurePosixPath(member.name)
                 if name.suffix == ".deb" and (content := archive.extractfile(member)):
+                    # `apt-get install` stores packages in ARCHIVES, and `apt-get download` in its working folder.
                     place = self.folder / ARCHIVES if name.parent.match(ARCHIVES) else self.folder
                     (place / name.name).write_bytes(content.read())
 
@@ -112,6 +114,7 @@ def _in_image(image: str, folder: Path) -> Iterator[_Apt]:
     argv = ["docker", "run", "--interactive", "--rm", "--pull=never", "--network=host", f"--name={name}", image]
     with subprocess.Popen([*argv, "sh", "-c", "echo; read _"], stdin=pipe, stdout=pipe, stderr=pipe) as container:  # noqa: S603
         assert container.stdout is not None
+        # The container's `echo` prints a line as soon as it runs.
         if not container.stdout.readline():
             raise SourceError(
                 f"the Debian container did not start: {container.communicate()[1].decode(errors='replace')}"

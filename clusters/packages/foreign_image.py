@@ -86,12 +86,14 @@ def unpack_image(name: str) -> Image:
     config = metadata.get("Config") or {}
 
     def fill(folder: Path) -> None:
+        # The container is never started, so its program "none" need not exist.
         with progress(f"unpacking the image {name}"), container(image_id, "none") as container_id:
             _export(container_id, folder)
 
+    short_id = image_id.rpartition(":")[2][:16]
     return Image(
         id=image_id,
-        folder=copy_once(f"{PREFIX}{image_id.rpartition(':')[2][:16]}-{LAYOUT}", f"the image {name}", fill),
+        folder=copy_once(f"{PREFIX}{short_id}-{LAYOUT}", f"the image {name}", fill),
         entrypoint=tuple(config.get("Entrypoint") or ()),
         command=tuple(config.get("Cmd") or ()),
         environment={"PATH": PATH} | dict(variable.partition("=")[::2] for variable in config.get("Env") or ()),
@@ -193,6 +195,7 @@ def _lost_permissions(stream: IO[bytes]) -> list[tuple[str, int, int, int]]:
 
 
 def _kept_modes(member: tarfile.TarInfo) -> tuple[int, ...]:
+    """Return the modes that survive the copy into the cache unchanged."""
     return (0o755,) if member.isdir() else (0o644, 0o755)
 
 

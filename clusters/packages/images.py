@@ -54,7 +54,7 @@ def ensure() -> None:
 
 
 def build_once(tag: str, what: str, build: Callable[[Path], None], hint: str) -> None:
-    """Call `build` with an empty folder, unless the engine has an image. One process builds, others wait for it.
+    """Call `build` with an empty folder, unless the image `tag` exists. One process builds, and others wait.
 
     Raises:
         ClusterError: `build` raised a SourceError. The message speaks of `what`.

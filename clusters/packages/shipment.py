@@ -50,7 +50,7 @@ class Shipment:
         return True
 
     def of_folder(self) -> list[Path]:
-        """Return the entries of the project's folder that go although no command names them; see `of_named`."""
+        """Return the listed paths and the small entries of the project's folder. No command needs to name them."""
         paths = [*self._project.listed]
         for entry in filter(self.takes, sorted(self._project.folder.iterdir())):
             if _is_small(entry):
@@ -60,16 +60,19 @@ class Shipment:
         return [path for path in paths if path.exists()]
 
     def of_named(self, paths: Iterable[Path]) -> list[Path]:
-        """Return paths that can be copied whole. Installed programs stay complete, with their hidden files."""
+        """Return what to copy for `paths`. A project folder with left-out entries is split into its other parts.
+
+        Installed programs stay complete, with their hidden files.
+        """
         project_folders = (self._project.folder, *self._project.listed)
-        whole = []
+        to_copy = []
         for path in dict.fromkeys(paths):
             is_in_project = any(map(path.is_relative_to, project_folders))
             is_installed = path.is_relative_to(cache_folder()) or any(
                 os.path.exists(path / name) for name in (VENV, "conda-meta")
             )
-            whole += self._parts(path) if is_in_project and not is_installed else [path]
-        return whole
+            to_copy += self._parts(path) if is_in_project and not is_installed else [path]
+        return to_copy
 
     def omissions(self, sent: Iterable[Path], receiver: str) -> str:
         """Return a sentence that names what a receiver does not get; "" if it gets everything."""

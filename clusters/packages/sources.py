@@ -77,7 +77,7 @@ class Release(NamedTuple):
         return [archive]
 
     def _published(self, name: str) -> list[str]:
-        """Return upstream's checksums of a file. In a list for one file, the name may be missing."""
+        """Return upstream's checksums of a file. A line without a file name counts too."""
         # A line is "CHECKSUM NAME", or "CHECKSUM *NAME" for a binary file.
         lines = (line.split() for line in self._download(self.checksums).decode(errors="replace").splitlines())
         return [
@@ -199,6 +199,7 @@ def pip(command: str) -> list[str]:
 
 def linux_wheels() -> list[str]:
     """Return the options with which pip takes wheels for the image of the nodes, whatever system it runs on."""
+    # A tag names the oldest glibc that a wheel runs on. The first manylinux is for glibc 2.5.
     tags = ["manylinux2014", *(f"manylinux_2_{minor}" for minor in range(GLIBC[1], 4, -1))]
     return [f"--platform={tag}_{machine()}" for tag in tags]
 

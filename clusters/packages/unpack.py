@@ -34,7 +34,7 @@ def unpack(archive: Path, files: Path) -> None:
         elif archive.suffix in (".whl", ".zip"):
             with zipfile.ZipFile(archive) as zipped:
                 for name in zipped.namelist():
-                    Path(zipped.extract(name, files)).chmod(0o755)  # they do not say which files are programs
+                    Path(zipped.extract(name, files)).chmod(0o755)  # any file may be a program
         else:
             _untar(archive.read_bytes(), files, "data_filter")
     except (zipfile.BadZipFile, tarfile.TarError, lzma.LZMAError, EOFError, ValueError) as error:
@@ -43,7 +43,7 @@ def unpack(archive: Path, files: Path) -> None:
 
 def _untar(data: bytes, files: Path, filter_name: str) -> None:
     with tarfile.open(fileobj=io.BytesIO(data)) as archive:
-        archive.extraction_filter = getattr(tarfile, filter_name, None)  # Debian 12's Python has none
+        archive.extraction_filter = getattr(tarfile, filter_name, None)  # Debian 12's Python has no filters
         archive.extractall(files)  # noqa: S202 (its hash or signature was checked)
 
 

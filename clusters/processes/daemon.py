@@ -47,7 +47,7 @@ class Daemon:
     async def guard(self) -> None:
         """Make sure that a supervisor removes the folder if the harness dies, even while the command is not running."""
         if self._folder and not self._started:
-            await self._supervise(())
+            await self._supervise(())  # a supervisor without a command
 
     async def wait(self) -> int:
         """Wait until the command has ended, and return its exit code."""

@@ -108,7 +108,8 @@ class LineProgram(asyncio.SubprocessProtocol, ABC):
 
     def pipe_data_received(self, fd: int, data: bytes | str) -> None:
         assert isinstance(data, bytes)
-        if fd == 2:
+        is_stderr = fd == 2
+        if is_stderr:
             self.stderr = masked_bytes(self.stderr + data)[-STDERR_BYTES:]
         elif not self._is_killed:
             self._stdout += data
@@ -118,7 +119,8 @@ class LineProgram(asyncio.SubprocessProtocol, ABC):
                 self._on_long_line()
 
     def pipe_connection_lost(self, fd: int, error: Exception | None) -> None:
-        if fd == 1:
+        is_stdout = fd == 1
+        if is_stdout:
             self.pipe_data_received(fd, b"\n")  # the last line may lack its newline
             self._over.set()
 
@@ -130,6 +132,7 @@ class LineProgram(asyncio.SubprocessProtocol, ABC):
         self._pipes_closed.set()
 
     def _deliver_lines(self) -> None:
+        """Pass each complete line to `_on_line`, and keep the unfinished last line in the buffer."""
         *lines, self._stdout = self._stdout.split(b"\n")
         for line in lines:
             if line.strip() and not self._is_killed:

@@ -45,17 +45,18 @@ class Supervised:
     def __init__(self, argv: Sequence[str], *, until_last: bool = False, folder: str = "") -> None:
         require_posix("running a program under test")
         self.pid = 0
-        self._supervisor = 0
+        self._supervisor_pid = 0
         self._program = argv[0] if argv else ""
         self._socket, self._supervisor_socket = socket.socketpair()
         self._socket.setblocking(False)
+        # The arguments of `main` in supervisor.py, and the folders from which _PROGRAM imports it.
         settings = (str(self._supervisor_socket.fileno()), str(os.getpid()), "last" if until_last else "first", folder)
         packages = (str(Path(file).parents[1]) for file in (__file__, platforms.__file__))
         self._argv = [sys.executable, "-ISc", _PROGRAM, *packages, *settings, *argv]
         self._options = {
             "pass_fds": [self._supervisor_socket.fileno()],
-            "start_new_session": True,
-        }  # Ctrl-C is for the harness
+            "start_new_session": True,  # Ctrl-C must reach only the harness
+        }
 
     async def spawn(self, start: Callable[..., Awaitable[T]], **options: Any) -> T:
         """Start the supervisor by a function such as asyncio.create_subprocess_exec, and return the result."""
@@ -78,7 +79,7 @@ class Supervised:
     def signal(self, number: int) -> None:
         """Send a signal to all processes of the command."""
         if self._is_alive():
-            signal_below(self._supervisor, number)
+            signal_below(self._supervisor_pid, number)
 
     def signal_main(self, number: int) -> None:
         """Send a signal to the processes that have no parent in the command: its first one, or else its daemons.
@@ -87,13 +88,13 @@ class Supervised:
         """
         pids_with_parents = parents().items() if self._is_alive() else ()
         for pid, parent in pids_with_parents:
-            if parent == self._supervisor:
+            if parent == self._supervisor_pid:
                 with suppress(ProcessLookupError):
                     os.kill(pid, number)
 
     def state(self) -> str:
         """Return running, paused or dead."""
-        return state_below(self._supervisor) if self._is_alive() else "dead"
+        return state_below(self._supervisor_pid) if self._is_alive() else "dead"
 
     def end(self) -> None:
         """Let the supervisor kill all processes of the command, also paused ones, and end."""
@@ -106,7 +107,7 @@ class Supervised:
         """Store the PIDs from the supervisor's first message. Raise OSError if the command did not start."""
         if not report:
             raise ChildProcessError(0, "the supervisor process that starts the program has exited")
-        self._supervisor, self.pid, error = map(int, report.split())
+        self._supervisor_pid, self.pid, error = map(int, report.split())
         if error:
             raise OSError(error, os.strerror(error), self._program)
 
@@ -116,5 +117,5 @@ class Supervised:
         try:
             self._socket.recv(1, socket.MSG_PEEK)
         except OSError as error:
-            return isinstance(error, BlockingIOError) and bool(self._supervisor)
+            return isinstance(error, BlockingIOError) and bool(self._supervisor_pid)
         return False

@@ -43,7 +43,8 @@ def main(control: str, harness: str, until: str, folder: str, *argv: str) -> Non
     try:
         first_pid, error = _start(argv) if argv else (0, 0)
         os.write(socket, b"%d %d %d" % (os.getpid(), first_pid, error))
-        for stream in range(3):  # the harness must see when the command closes one
+        # Give up stdin, stdout and stderr, so that the harness sees EOF when the command closes its copy.
+        for stream in range(3):
             os.dup2(os.open(os.devnull, os.O_RDWR), stream)
         awaited_pid = first_pid if until == "first" else None
         status = _watch(socket, wakeup_reader, int(harness), awaited_pid)
@@ -52,6 +53,7 @@ def main(control: str, harness: str, until: str, folder: str, *argv: str) -> Non
     finally:
         _kill_all()
 
+    # Without a status, the supervisor was told to end, or the harness has died.
     if status is None and folder:
         import shutil
 
@@ -117,7 +119,7 @@ def _kill_all() -> None:
 
 
 def _exit_with(code: int) -> None:
-    """End with an exit code, or by the signal whose negative number it is."""
+    """Exit with `code`. A negative code means to die by that signal, such as -9 for SIGKILL."""
     if code < 0:
         forbid_core_dump()
         if code != -signal.SIGKILL:

@@ -30,6 +30,7 @@ async def ports_of(node: Node) -> list[int]:
     _, text = await node.run(["cat", "/proc/net/tcp", "/proc/net/tcp6"])
     ports = set()
     for line in text.splitlines():
+        # A line begins with its number, the local "ip:port", the remote "ip:port", and the state.
         fields = line.split()
         if len(fields) > 3 and fields[3] == LISTENS:
             ip, _, port = fields[1].partition(":")

@@ -86,16 +86,19 @@ class Relay:
     def __init__(self, targets: Sequence[tuple[str, int]], ip: str = "", aliases: Mapping[str, str] = {}) -> None:
         self.targets = [*targets]
         self.ip = ip or LOOPBACK
+        # A route with an address of its own keeps the target's port. With port 0, the kernel picks a free one.
         self.ports = [port if ip or host in aliases else 0 for host, port in targets]
         self._ips = [aliases.get(host, self.ip) for host, _ in targets]
         self._aliases = {host.encode(): alias.encode() for host, alias in aliases.items()}
         self._hosts = re.compile(rb"(?:%s)(?!\d)" % b"|".join(map(re.escape, self._aliases)))
+
         self.carried: Counter[int] = Counter()
         self.delivered: Counter[int] = Counter()
         self.broken: Counter[int] = Counter()
         self.accepted: Counter[int] = Counter()
         self.refused: Counter[int] = Counter()
         self.hits: Counter[int] = Counter()
+
         self.gate: Callable[[int], Awaitable[bool]] | None = None
         self._servers: list[asyncio.Server] = []
         self._connections: set[RelayedConnection] = set()
@@ -151,12 +154,13 @@ class Relay:
                 connection.reset()
 
     def passing(self, connection: RelayedConnection, direction: Direction, data: bytes) -> bytes:
-        """Return what is forwarded of a piece of data. A subclass may look at it."""
+        """Return the bytes to forward: in answers, aliases replace the hosts. A subclass may inspect the data."""
         if self._aliases and direction == "answers":
             return self._hosts.sub(lambda match: self._aliases[match[0]], data)
         return data
 
     async def _serve(self, route: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        """Relay one client connection until it ends, and then reset the ends that are still open."""
         task = asyncio.current_task()
         assert task is not None
         connection = RelayedConnection(route, task, [writer])
@@ -171,7 +175,10 @@ class Relay:
             connection.drop()
 
     async def _connect(self, connection: RelayedConnection, client: asyncio.StreamReader) -> None:
-        """Forward both directions until they have ended. If one end fails, the other one is left to be reset."""
+        """Connect to the server, and forward both directions until they end.
+
+        If one end fails, return without closing the other end, so that `_serve` resets it.
+        """
         has_failed = False
         try:
             await self._silence(connection)
@@ -203,6 +210,7 @@ class Relay:
     ) -> None:
         """Forward one direction of a connection until EOF, through the gate and the active fault."""
         while data := await reader.read(PIECE_BYTES):
+            # A request counts as waiting in the relay from here to the end of this iteration.
             connection.is_waiting |= direction == "requests"
             self.carried[connection.route] += len(data)
             self.delivered[connection.route] += direction == "answers"  # even a lost one shows that the server acted
@@ -217,7 +225,8 @@ class Relay:
             await writer.drain()
             connection.is_waiting &= direction != "requests"
 
-        if direction == "answers":
+        is_closed_by_server = direction == "answers"
+        if is_closed_by_server:
             connection.is_deaf = True
             self.broken[connection.route] += 1
         await self._silence(connection)
@@ -262,11 +271,12 @@ class Relay:
             self._deliver(connection, data, writer)
 
     def _deliver(self, connection: RelayedConnection, data: bytes, writer: asyncio.StreamWriter) -> None:
+        """Write data to one end. It counts as delivered unless the server has closed the connection."""
         self.delivered[connection.route] += 0 if connection.is_deaf else len(data)
         writer.write(data)
 
     async def _silence(self, connection: RelayedConnection) -> None:
-        """Wait while the relay is silent."""
+        """Wait until the fault `silence` is healed, if it is active, and count the connection as hit."""
         while self._trouble is not None and self._trouble.action == "silence":
             self._hit(connection)
             await self._healed.wait()

@@ -57,7 +57,9 @@ class RelayLink:
     def __init__(self, way: Way) -> None:
         self._way = way
         self._loop = asyncio.get_running_loop()
+        # The route to the test server comes last, so range(self._test_route) has the clients' routes.
         self._test_route = len(way.targets)
+        # Each probe consists of one repeated byte, its mark. `_arrived` counts those that reach the test server.
         self._marks = itertools.cycle(range(1, 256))
         self._mark = 0
         self._arrived = 0
@@ -78,7 +80,7 @@ class RelayLink:
         return sum(self._relay.carried[route] for route in range(self._test_route))
 
     def usage(self) -> Usage:
-        """Return what it has done so far."""
+        """Return the link's traffic and connection counts so far, without the probes."""
         refused = sum(self._relay.refused[route] for route in range(self._test_route))
         accepted = sum(self._relay.accepted[route] for route in range(self._test_route))
         return Usage(self.carried_bytes, refused, accepted - refused)
@@ -120,6 +122,7 @@ class RelayLink:
         await self._in_relay_thread(_called(lambda: self._relay.disturb(trouble)))
 
     async def heal(self) -> int:
+        """End the fault, and return how many connections of clients it has hit."""
         await self._in_relay_thread(_called(self._relay.heal))
         return sum(self._relay.hits[route] for route in range(self._test_route))
 
@@ -127,7 +130,7 @@ class RelayLink:
         return await self._in_relay_thread(self._probe(size, after))
 
     async def start(self, stack: AsyncExitStack) -> None:
-        """Listen until the stack is closed."""
+        """Start the test server and the relay. Both listen until the stack is closed."""
         echo = await asyncio.start_server(self._echo, LOOPBACK, 0)
         stack.callback(echo.close)
         self._relay = Relay([*self._way.targets, echo.sockets[0].getsockname()], self._way.ip, self._way.aliases)
@@ -172,6 +175,7 @@ class RelayLink:
                         async with asyncio.timeout(QUIET_S):
                             data = await reader.read(size)
                     except TimeoutError:
+                        # Give up only if the fault explains the silence. Otherwise keep waiting, up to PROBE_S.
                         if was_hit:
                             break
                     else:

@@ -55,7 +55,9 @@ class SshConnection:
         if host.key and not Path(host.key).expanduser().is_file():
             missing = f"{host.name}: there is no key file for SSH at {Path(host.key).expanduser()}"
             raise ClusterError(missing, "correct `key` in the hosts file")
+
         socket = Path(f"/tmp/kingslayer-ssh-{secrets.token_hex(8)}")  # noqa: S108 (its path must be short)
+        # This `ssh` only uses the socket: "host" is a dummy, and ProxyCommand=false forbids a new connection.
         self._shared = ["ssh", "-F", os.devnull, "-S", str(socket), "-o", "ProxyCommand=false", "-T", "host"]
         with tempfile.TemporaryFile() as errors, tempfile.NamedTemporaryFile("w") as config:
             argv = ["ssh", *_home_settings(config), "-S", str(socket), *overrides()]
@@ -68,12 +70,13 @@ class SshConnection:
             except FileNotFoundError:
                 raise ClusterError("the command ssh is not installed", install_command("openssh-client")) from None
             self.close = weakref.finalize(self, _end, master, socket, os.getpid())
+
             deadline = time.monotonic() + LOGIN_LIMIT_S
             while not socket.exists():  # ssh creates it after the login
                 if master.poll() is not None or time.monotonic() > deadline:
-                    said = _text(errors) if master.returncode is not None else "timed out"
+                    ssh_errors = _text(errors) if master.returncode is not None else "timed out"
                     self.close()
-                    raise explained(host, said)
+                    raise explained(host, ssh_errors)
                 time.sleep(POLL_S)
 
     def run(self, command: str, files: Sequence[Path] = ()) -> tuple[int, str]:
@@ -141,11 +144,12 @@ def _end(master: subprocess.Popen[bytes], socket: Path, owner_pid: int) -> None:
 @functools.cache
 def overrides() -> list[str]:
     """Return the arguments of `ssh` for the settings that kingslayer overrides. An older `ssh` refuses some."""
-    later = [f"-o{option}" for option in LATER_OPTIONS]
+    newer_options = [f"-o{option}" for option in LATER_OPTIONS]
     with contextlib.suppress(FileNotFoundError):
-        if subprocess.run(["ssh", "-G", "-F", os.devnull, *later, "host"], capture_output=True).returncode:  # noqa: S603, S607
-            later = []
-    return [*(f"-o{option}" for option in OPTIONS), *later]
+        # With -G, `ssh` only evaluates its settings, and fails if it does not know one.
+        if subprocess.run(["ssh", "-G", "-F", os.devnull, *newer_options, "host"], capture_output=True).returncode:  # noqa: S603, S607
+            newer_options = []
+    return [*(f"-o{option}" for option in OPTIONS), *newer_options]
 
 
 def _home_settings(config: IO[str]) -> list[str]:
@@ -155,7 +159,7 @@ def _home_settings(config: IO[str]) -> list[str]:
         config: an empty file for the settings.
     """
     folder = Path.home() / ".ssh"
-    with contextlib.suppress(KeyError):
+    with contextlib.suppress(KeyError):  # the user has no passwd entry
         if not folder.is_dir() or Path.home() == Path(pwd.getpwuid(os.getuid()).pw_dir):
             return []
     lines = [f'Include "{folder}/config" /etc/ssh/ssh_config', f'UserKnownHostsFile "{folder}/known_hosts"']

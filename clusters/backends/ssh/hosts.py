@@ -45,7 +45,7 @@ class Host(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True
         return [*(word for flag, value in options.items() if value for word in (flag, value)), "--", self.name]
 
     def command(self) -> str:
-        """Return the command that reaches it in the same way, for people."""
+        """Return the `ssh` command line with which the user can reach this host, for messages."""
         return command_line(["ssh", *(word for word in self.arguments() if word != "--")])
 
 
@@ -72,7 +72,7 @@ def parse_host(word: str) -> Host:
     """Return the host in "user@name:port"; user and port may be missing.
 
     Raises:
-        UsageError: it is none.
+        UsageError: the name or the port is invalid.
     """
     user, _, rest = word.strip().rpartition("@")
     name, _, port = rest.partition(":")
@@ -90,6 +90,7 @@ def _listed(text: str) -> list[Host]:
 
 
 def _read_file(path: Path) -> list[Host]:
+    """Return the hosts of a file, which is either TOML or a plain list with # comments."""
     if not path.exists():
         raise UsageError(f"{path}: No such file or directory", "give a file with hosts, or their names: --hosts a,b,c")
     text = read_text(path, HINT)

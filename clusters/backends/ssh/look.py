@@ -85,7 +85,7 @@ def abilities(name: str, output: str) -> Abilities:
             raise ClusterError(
                 f"the command {tool} is not installed on the host {name}", f"install the package {package} there"
             )
-    free_kb = int(facts["disk"].split()[3])
+    free_kb = int(facts["disk"].split()[3])  # the column "Available" of df
     if free_kb < ROOM_KB_MIN:
         raise ClusterError(
             f"{name}: the disk with /var/lib is full", f"free at least {ROOM_KB_MIN // 1000} MB on that disk"
@@ -97,6 +97,7 @@ def abilities(name: str, output: str) -> Abilities:
             f"{name}: the SSH user has {MISSING['root']}", "log in as root, or allow this user sudo without a password"
         )
 
+    # LOOK prints a line for "root" in any case, but for a tool only if the host has it.
     usable = set(facts) - ({"root"} if rights == "user" else set())
     lacks = {
         part: MISSING[missing]

@@ -112,12 +112,12 @@ class ProbedHost:
         return {str(path): f"{folder}/{number}" for number, path in enumerate(paths)}
 
     async def open(self, name: str, paths: Sequence[Path]) -> AgentConnection:
-        """Start the agent of a node, on which these paths will be shown."""
-        folders = " ".join({f"/{path.parts[1]}" for path in paths})
-        spaces = USER_SPACES if self.can.rights == "user" else SPACES
-        hold = self.script(HOLD, folders, *spaces)
+        """Start the agent of a node. Create the top-level folders of `paths`, so that the agent can mount them."""
+        top_folders = " ".join({f"/{path.parts[1]}" for path in paths})
+        unshare = USER_SPACES if self.can.rights == "user" else SPACES
+        argv = self.script(HOLD, top_folders, *unshare)
         try:
-            return await AgentConnection.open(hold, f"{name} ({self.name})", start=self.connection.start)
+            return await AgentConnection.open(argv, f"{name} ({self.name})", start=self.connection.start)
         except AgentGone as error:
             if BUSY not in error.message:
                 raise
@@ -154,6 +154,7 @@ def clean(hosts: Sequence[Host]) -> tuple[list[str], list[str]]:
     for machine in machines:
         code, output = machine.connection.run(shlex.join(machine.script(CLEAN)))
         machine.connection.close()
+        # CLEAN fails if a run holds the lock, and prints nothing if there was nothing to remove.
         if code or output:
             (kept if code else removed).append(f"{machine.base} on {machine.name}")
     if errors:
