@@ -95,14 +95,14 @@ async def blocked(node: Node) -> frozenset[str]:
 
 
 async def probe_reset(node: Node) -> None:
-    """Forget what was heard and dropped."""
+    """Forget which test packets have arrived at a node, and which were dropped."""
     await node.probes.received()
     _dropped_before[node] = await _dropped(node)
     _heard[node] = set()
 
 
 async def probe(node: Node) -> Probe:
-    """Return what was heard and dropped since `probe_reset`."""
+    """Return the addresses whose test packets have arrived, or were dropped, since `probe_reset`."""
     heard = _heard.setdefault(node, set())
     before = _dropped_before.get(node, {})
     heard.update(await node.probes.received())
@@ -133,9 +133,8 @@ async def spoil(node: Node, trouble: str, hold_ms: float = 0) -> None:
 async def try_disk(node: Node) -> DiskTrial:
     """Write, flush and delete a file."""
     written = await node.disk.test_write()
-    return DiskTrial(
-        written.error, written.fsync_ms, await node.flush_delay.count() if hasattr(node, "flush_delay") else 0
-    )
+    delayed_flushes = await node.flush_delay.count() if hasattr(node, "flush_delay") else 0
+    return DiskTrial(written.error, written.fsync_ms, delayed_flushes)
 
 
 async def read_part(part: Any) -> Any:
@@ -163,7 +162,7 @@ _PARTS = {"filter": ("links", "packets"), "trace": ("clock",), "volume": ("disk"
 
 
 def rights(method: Callable[..., Any], *args: Any, **named: Any) -> Call:
-    """Turn the last argument, `rights`, into `parts`."""
+    """Translate an old call whose last argument is `rights` into a call with `parts`. Return None for other calls."""
     given: Collection[str]
     if "rights" in named:
         given = named.pop("rights")
@@ -177,7 +176,7 @@ def rights(method: Callable[..., Any], *args: Any, **named: Any) -> Call:
 
 
 def session_of_pytest(method: Callable[..., Any], runner: object, *args: Any, **named: Any) -> Call:
-    """Make a RunWorkload from (cluster, session, item)."""
+    """Translate the old call `RunWorkload(cluster, session, item)`. Return None for other calls."""
     given = dict(zip(("cluster", "session", "item"), args, strict=False)) | named
     if not hasattr(given.get("session"), "runner"):
         return None
@@ -186,7 +185,7 @@ def session_of_pytest(method: Callable[..., Any], runner: object, *args: Any, **
 
 
 def by_columns(method: Callable[..., Any], *args: Any, **named: Any) -> Call:
-    """Leave out a model's last argument, `by_columns`."""
+    """Return an old call of a model without its last argument, `by_columns`. Return None for other calls."""
     if named.pop("by_columns", None) is not None:
         return partial(method, *args, **named)
     return partial(method, *args[:-1], **named) if isinstance(args[-1], bool) else None

@@ -27,10 +27,14 @@ def could_show(entry: Known, config: RunConfig, summary: Summary) -> bool:
         has_life_cycle = not entry.bug.life_cycle or _has_played(entry.bug.life_cycle, summary)
         return tests(entry.bug, config, summary) and has_life_cycle
 
-    tags = {*run.faults, *(effect for name in run.faults.keys() & FAMILIES.keys() for effect in FAMILIES[name].effects)}
-    rows = [row for row in promise_table() if entry.kind in row.broken_by and config.subject == CLUSTER]
-    concerns_promise = not rows or any(map(run.concerns, rows))
-    return concerns_promise and entry.signature.are_possible(config, tags)
+    # The entry names no bug, only a kind of anomaly and a signature.
+    fault_tags = {
+        *run.faults,
+        *(effect for name in run.faults.keys() & FAMILIES.keys() for effect in FAMILIES[name].effects),
+    }
+    promises_of_kind = [row for row in promise_table() if entry.kind in row.broken_by and config.subject == CLUSTER]
+    concerns_promise = not promises_of_kind or any(map(run.concerns, promises_of_kind))
+    return concerns_promise and entry.signature.are_possible(config, fault_tags)
 
 
 def tests(bug: Bug, config: RunConfig, summary: Summary) -> bool:
@@ -38,37 +42,43 @@ def tests(bug: Bug, config: RunConfig, summary: Summary) -> bool:
     run = PromiseRun(config.workload, summary)
     if not with_plain_families(run.faults).issuperset(bug.faults):
         return False
+
     # Without the scripts, late calls come by chance, and no check counts them. The bug's rate includes that chance.
     is_scripted = config.options.get(CYCLES) in AWAITED
     if bug.life_cycle and is_scripted and not _has_played(bug.life_cycle, summary):
         return False
+
+    # For a bug that names no promise, evidence for any promise is enough.
     if not bug.promises and summary.evidence is not UNSET:
-        rows = promise_table(summary.own_promises or {})
-        return bool(summary.evidence) or any(own_situations(row, summary) for row in rows)
-    row = _main_promise(bug, config, summary)
-    if row is None:
+        promises = promise_table(summary.own_promises or {})
+        return bool(summary.evidence) or any(own_situations(promise, summary) for promise in promises)
+
+    promise = _main_promise(bug, config, summary)
+    if promise is None:
         return True
-    if _is_withdrawn(row, bug, run) or not (run.concerns(row) and times_held(row, run)):
+    if _is_withdrawn(promise, bug, run) or not (run.concerns(promise) and times_held(promise, run)):
         return False
-    return not _is_counted_by_fault(row, summary) or set(bug.faults) <= _families_with_evidence(row, summary)
+    return not _is_counted_by_fault(promise, summary) or set(bug.faults) <= _families_with_evidence(promise, summary)
 
 
-def _is_withdrawn(row: Promise, bug: Bug, run: PromiseRun) -> bool:
+def _is_withdrawn(promise: Promise, bug: Bug, run: PromiseRun) -> bool:
     """Return whether `without` would hide a bug: it names a fault that the bug needs, or every fault of the run."""
-    withdrawn = run.faults.keys() & (run.summary.withdrawn or {}).get(row.name, ())
-    if not withdrawn:
+    withdrawn_families = run.faults.keys() & (run.summary.withdrawn or {}).get(promise.name, ())
+    if not withdrawn_families:
         return False
-    remaining_families = with_plain_families(run.faults.keys() - withdrawn - {IDLE})
+    remaining_families = with_plain_families(run.faults.keys() - withdrawn_families - {IDLE})
     return not (remaining_families and remaining_families.issuperset(bug.faults))
 
 
 def faults_without_evidence(bug: Bug, config: RunConfig, summary: Summary, history: History) -> list[FaultWindow]:
     """Return the faults of a run under which the promise of a bug was not put to the test."""
-    row = _main_promise(bug, config, summary)
-    if row is None or not _is_counted_by_fault(row, summary):
+    promise = _main_promise(bug, config, summary)
+    if promise is None or not _is_counted_by_fault(promise, summary):
         return []
-    tested = {number for cell in (summary.evidence or {}).get(row.name, {}).values() for number in cell.faults}
-    return [fault for fault in history.faults if fault.fault not in tested and fault.kind != IDLE]
+    tested_fault_numbers = {
+        number for cell in (summary.evidence or {}).get(promise.name, {}).values() for number in cell.faults
+    }
+    return [fault for fault in history.faults if fault.fault not in tested_fault_numbers and fault.kind != IDLE]
 
 
 def _main_promise(bug: Bug, config: RunConfig, summary: Summary) -> Promise | None:
@@ -77,12 +87,12 @@ def _main_promise(bug: Bug, config: RunConfig, summary: Summary) -> Promise | No
     return next((row for row in table if row.name in bug.promises[:1] and config.subject == CLUSTER), None)
 
 
-def _is_counted_by_fault(row: Promise, summary: Summary) -> bool:
+def _is_counted_by_fault(promise: Promise, summary: Summary) -> bool:
     """Return whether a run counted its evidence for a promise under each fault family."""
     if summary.evidence is UNSET:
         return False
-    has_own_count = row.count or row.fault or own_situations(row, summary)
-    return not has_own_count
+    is_counted_otherwise = promise.count or promise.fault or own_situations(promise, summary)
+    return not is_counted_otherwise
 
 
 def _families_with_evidence(row: Promise, summary: Summary) -> set[str]:
@@ -91,7 +101,8 @@ def _families_with_evidence(row: Promise, summary: Summary) -> set[str]:
 
 def _has_played(life_cycle: str, summary: Summary) -> bool:
     """Return whether a run played a life cycle, named "OPERATION when STATE". For a race, any race counts."""
-    if life_cycle in TRIGGERS.values():
+    is_race = life_cycle in TRIGGERS.values()
+    if is_race:
         return any(check.name == Races.name and check.counts for check in summary.checks)
     f, _, state = life_cycle.partition(" when ")
     return any(check.name == f"life cycle: {state}" and check.counts.get(f) for check in summary.checks)

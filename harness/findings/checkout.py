@@ -30,8 +30,9 @@ def seen_from_here(config: RunConfig, run: Path) -> RunConfig:
     """Return a stored run with the path of its description from the current folder, which may be above or below it."""
     if config.subject != CLUSTER or not config.system.endswith(".toml"):
         return config
-    is_own_store = run.resolve().is_relative_to(Path.cwd())
-    project = project_of(config, Path(), run) if is_own_store else project_of(config, Path())
+    # Search upwards from the run's folder only if that lies inside the current folder.
+    is_run_below_here = run.resolve().is_relative_to(Path.cwd())
+    project = project_of(config, Path(), run) if is_run_below_here else project_of(config, Path())
     return config if project == Path.cwd() else replace(config, system=os.path.relpath(project / config.system))
 
 
@@ -50,7 +51,8 @@ def _relative_to_checkout(name: str, ran_in: str) -> str:
     # A run in "/" has the whole machine below it, and not a checkout.
     folders = [PurePath(folder) for folder in (ran_in, os.getcwd()) if PurePath(folder).name]
     relative_paths = [path.relative_to(folder) for folder in folders if path.is_relative_to(folder)]
-    if not relative_paths and not os.path.exists(path):  # a run before 0.6.0 did not record its folder
+    if not relative_paths and not os.path.exists(path):
+        # A run before 0.6.0 did not record its folder. Take the longest tail of the path that is a file here.
         suffixes = (PurePath(*path.parts[start:]) for start in range(1, len(path.parts)))
         relative_paths = [suffix for suffix in suffixes if os.path.isfile(suffix)]
     if not relative_paths:
@@ -64,15 +66,15 @@ def runnable(config: RunConfig, log: Callable[[str], None]) -> RunConfig:
     Raises:
         HarnessError: the run is not possible in this checkout.
     """
-    kind = kind_of(config)
+    subject_kind = kind_of(config)
     try:
-        kind.check(config)
+        subject_kind.check(config)
     except ClusterError:
         if not config.backend:
             raise
         log(f"the backend {config.backend} does not work here, so another one is used")
         config = replace(config, backend="")
-        kind.check(config)
+        subject_kind.check(config)
     return config
 
 
@@ -96,11 +98,12 @@ def project_of(config: RunConfig, *starts: Path, exists: Callable[[Path], bool] 
 def _own_file(config: RunConfig) -> str:
     """Return a file of the user's that a run needs; an empty string if there is none."""
     if config.subject != CLUSTER:
-        names = (word.strip("'").partition("::")[0] for word in config.replay.split())
-        script = next((name for name in names if name.endswith((".py", ".toml"))), "")
-        return str(config.subject_options.get("bin", script))
+        replay_arguments = (word.strip("'").partition("::")[0] for word in config.replay.split())
+        test_file = next((name for name in replay_arguments if name.endswith((".py", ".toml"))), "")
+        return str(config.subject_options.get("bin", test_file))
     if config.system in SYSTEMS:
         return config.binary
     if config.system.endswith(".toml"):
         return config.system
-    return config.system.partition(":")[0].replace(".", "/") + ".py"
+    module = config.system.partition(":")[0]
+    return module.replace(".", "/") + ".py"

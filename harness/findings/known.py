@@ -119,6 +119,7 @@ def read_known(path: Path, warn: Callable[[str], None] = lambda text: None) -> l
 
 
 def _check(entry: Known, where: str) -> None:
+    """Raise UsageError if an entry has neither a kind nor a bug, or has an invalid regular expression."""
     if not (entry.kind or entry.bug):
         raise UsageError(f"{where}: the key `kind` is missing", _HINT)
     for pattern in (entry.logged, *entry.after, *entry.options.values()):
@@ -133,15 +134,15 @@ def add_known(path: Path, known: Known) -> None:
     """Append an entry to a known.toml, and preserve the file's existing text.
 
     Raises:
-        UsageError: it has its findings in an inline array.
-        ClusterError: it cannot be written.
+        UsageError: the file has its findings in an inline array.
+        ClusterError: the file cannot be written.
     """
-    before = f"# These bugs do not fail a night or a pytest session.\nformat = {FORMAT}\n"
+    existing_text = f"# These bugs do not fail a night or a pytest session.\nformat = {FORMAT}\n"
     if path.exists():
-        before = read_text(path, "")
+        existing_text = read_text(path, "")
     values = {name: getattr(known, name) for name in ("system", "version", "kind", "note", "replay")}
     values |= {name: msgspec.to_builtins(getattr(known, name)) or None for name in (*_OF_SIGNATURE, "bug")}
-    text = f"{before}\n{table('[[finding]]', values)}"
+    text = f"{existing_text}\n{table('[[finding]]', values)}"
     try:
         msgspec.toml.decode(text)
     except msgspec.DecodeError:

@@ -54,11 +54,11 @@ class BugSighting(NamedTuple):
         """Return whether the anomaly reproduces a case's `bug`, rather than a known bug with a script of its own."""
         if not bug.explains(self.traits):
             return False
-        known = self.known.bug if self.known else None
-        if not known or not bug.promises:
+        known_bug = self.known.bug if self.known else None
+        if not known_bug or not bug.promises:
             return True
         case_has_script = bool(bug.requests or bug.life_cycle)
-        known_has_script = bool(known.requests or known.life_cycle)
+        known_has_script = bool(known_bug.requests or known_bug.life_cycle)
         return case_has_script or not known_has_script
 
 
@@ -78,10 +78,10 @@ class SightedBug(NamedTuple):
         """The sighting that is easiest to understand, and to shrink."""
 
         def difficulty(sighting: BugSighting) -> tuple[float, ...]:
-            is_main = sighting.traits.kind == self.bug.name
+            has_main_kind = sighting.traits.kind == self.bug.name
             families = {fault.kind for fault in sighting.summary.faults}
             config = sighting.config
-            return not is_main, sighting.summary.interrupted, len(families), config.nodes, config.time_limit_s
+            return not has_main_kind, sighting.summary.interrupted, len(families), config.nodes, config.time_limit_s
 
         return min(self.sightings, key=difficulty)
 
@@ -99,26 +99,28 @@ def sightings_of(
         return []
     record, history = _stored(summary)
     # A batch knows the test of a library by its pytest id. Only the record names the library and the workload.
-    tested = record.config if record and not config.workload else config
-    entries = [entry for entry in known if entry.is_about(config) or entry.is_about(tested)]
+    tested_config = record.config if record and not config.workload else config
+    entries = [entry for entry in known if entry.is_about(config) or entry.is_about(tested_config)]
     # If several bugs explain an anomaly, it counts for the narrowest. The others can then be seen to be fixed.
     entries.sort(key=_width)
 
     sightings = []
     for number, anomaly in enumerate(_with_circumstances(summary, record, history), 1):
         assert anomaly.circumstances
-        match = published.matching(anomaly, tested, history)
+        published_bug = published.matching(anomaly, tested_config, history)
         traits = AnomalyTraits(
-            promise=promise_broken_by(anomaly, PromiseRun(tested.workload, summary)).name,
+            promise=promise_broken_by(anomaly, PromiseRun(tested_config.workload, summary)).name,
             kind=anomaly.kind,
             circumstances=anomaly.circumstances,
             message=normalized(anomaly.logged or _quoted_line(anomaly, history)) or _last_words(anomaly, history),
             place=anomaly.place or "",
-            published=match.name if match else "",
+            published=published_bug.name if published_bug else "",
         )
         excuse = next((entry for entry in entries if entry.excuses(traits, anomaly, config, history)), None)
-        if excuse is None and with_published and match and match.is_in(tested):
-            excuse = Known(system=config.system, version=config.version, note=match.note, source=published.SOURCE)
+        if excuse is None and with_published and published_bug and published_bug.is_in(tested_config):
+            excuse = Known(
+                system=config.system, version=config.version, note=published_bug.note, source=published.SOURCE
+            )
         sightings.append(BugSighting(config, summary, number, traits, excuse))
     return sightings
 
@@ -146,7 +148,10 @@ def grouped(sightings: Sequence[BugSighting]) -> list[SightedBug]:
 
 
 def _kinds_of(sightings: Sequence[BugSighting]) -> tuple[str, ...]:
-    """Return the kinds of a bug's anomalies in the order of its promise, so that chance does not choose its name."""
+    """Return the kinds of a bug's anomalies, in the order in which its promise lists them.
+
+    The first kind names the bug, so the order must not depend on chance.
+    """
     seen = [sighting.traits.kind for sighting in sightings]
     listed = [kind for row in promise_table() if row.name == sightings[0].traits.promise for kind in row.broken_by]
     return tuple(dict.fromkeys(kind for kind in listed + seen if kind in seen))
@@ -181,7 +186,7 @@ def _quoted_line(anomaly: Anomaly, history: History) -> str:
 def _last_words(anomaly: Anomaly, history: History) -> str:
     """Return the signal or the exit code of a server that has ended without an alarm, and its last line."""
     events = (history.events[index] for index in anomaly.witness if 0 <= index < len(history.events))
-    ends = [history.value(op, EndedEvent) for op in events if (op.f, op.type) == (ENDED, "ok")]
-    if not ends:
+    exits = [history.value(op, EndedEvent) for op in events if (op.f, op.type) == (ENDED, "ok")]
+    if not exits:
         return ""
-    return ": ".join([how_ended(ends[0].code), *map(normalized, ends[0].log[-1:])])
+    return ": ".join([how_ended(exits[0].code), *map(normalized, exits[0].log[-1:])])

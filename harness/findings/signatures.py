@@ -130,6 +130,7 @@ class Signature(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
         return fault.inject_ns - self.snapshot_s * 1e9 <= read_ns <= (fault.active_ns or fault.inject_ns) + READ_LAG_NS
 
     def _follows_fault_of_leader(self, anomaly: Anomaly, history: History) -> bool:
+        """Return whether a fault that matches `of_leader` hit the leader long enough, shortly before the anomaly."""
         answer = onset(anomaly, history)
         for fault in (fault for fault in history.faults if has_tag(self.of_leader, _tags(fault))):
             end_ns = fault.end_ns or answer.wrong_ns
@@ -143,8 +144,8 @@ class Signature(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
 def _suspects(anomaly: Anomaly, history: History) -> set[str]:
     """Return the nodes of an anomaly's witness. Of replicas that differ, those in the majority are left out."""
     events = [history.events[index] for index in anomaly.witness if 0 <= index < len(history.events)]
-    digests = Counter(op.value["digest"] for op in events if op.f == DIGEST)
-    suspicious = (op for op in events if op.f != DIGEST or 2 * digests[op.value["digest"]] <= digests.total())
+    votes = Counter(op.value["digest"] for op in events if op.f == DIGEST)
+    suspicious = (op for op in events if op.f != DIGEST or 2 * votes[op.value["digest"]] <= votes.total())
     return {op.node for op in suspicious if op.node}
 
 
@@ -187,9 +188,10 @@ def _logs_before(pattern: str, history: History) -> dict[str, str]:
 
 def _install_times(history: History, node: str, skipped: int) -> list[int]:
     """Return when the harness read a node's lines about installed snapshots, except for the first `skipped` lines."""
-    reads = [op for op in history.non_client_events if (op.f, op.node) == (INSTALLED, node)]
-    totals = accumulate(op.value for op in reads)
-    return [op.time for op, total in zip(reads, totals, strict=True) if total > skipped]
+    log_reads = [op for op in history.non_client_events if (op.f, op.node) == (INSTALLED, node)]
+    # The value of each event is the number of new lines about snapshots.
+    installs_so_far = accumulate(op.value for op in log_reads)
+    return [op.time for op, total in zip(log_reads, installs_so_far, strict=True) if total > skipped]
 
 
 def has_tag(pattern: str, tags: Iterable[str]) -> bool:
@@ -206,6 +208,7 @@ def tags_before(anomaly: Anomaly, history: History) -> set[str]:
 
 
 def _faults_before(anomaly: Anomaly, history: History) -> list[FaultWindow]:
+    """Return the faults that began before the last event of an anomaly's witness; all faults if it has no witness."""
     events = history.events
     end_ns = max((events[at].time for at in anomaly.witness if 0 <= at < len(events)), default=None)
     return [fault for fault in history.faults if end_ns is None or fault.inject_ns <= end_ns]

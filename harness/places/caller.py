@@ -32,11 +32,11 @@ class SandboxedRun(Run):
         """Do the run in a sandbox. It raises what `execute` does."""
         self._hint = sandbox.hint
         async with self._started(sandbox, job) as self._program:
-            passing = asyncio.create_task(self._pass_stop_on())
+            stop_forwarder = asyncio.create_task(self._pass_stop_on())
             try:
                 return await self.execute()
             finally:
-                passing.cancel()
+                stop_forwarder.cancel()
 
     @asynccontextmanager
     async def _started(self, sandbox: Sandbox, job: SandboxJob) -> AsyncIterator[Program]:
@@ -62,11 +62,15 @@ class SandboxedRun(Run):
         record = self.folder.record()
         if not isinstance(recorded, Recorded) or record is None:
             raise InternalError("the sandbox process reported the end of the run, but sent no record of the run")
+
+        # Take over the error or the signal that stopped the run in the sandbox.
         self.stop.error = None if recorded.failure is None else self._local(recorded.failure).error()
         if recorded.is_stopped:
             self.stop.set()
-        here = self.folder.path
-        return self.store_record(msgspec.structs.replace(record, name=here.parent.name, started=here.name))
+
+        # The record must name the local folder, which is STORE/NAME/STARTED.
+        local = self.folder.path
+        return self.store_record(msgspec.structs.replace(record, name=local.parent.name, started=local.name))
 
     async def keep_evidence(self, *, is_invalid: bool) -> None:
         """Fetch the sandbox's evidence if the run is invalid. The verdict stands even if the transfer fails."""
@@ -95,6 +99,8 @@ class SandboxedRun(Run):
                     raise self._local(message).error()
                 case Recorded() | Ended():
                     return message
+
+        # The sandbox has closed its output without a final message.
         if self.stop.is_set():
             raise Interrupted("the run was stopped before there was a verdict")
         what = (
@@ -104,6 +110,7 @@ class SandboxedRun(Run):
         raise ClusterError(what, "check whether the process was killed, for example for lack of memory, then run again")
 
     def _write(self, piece: Piece) -> None:
+        """Write a piece of a sandbox's file into the local run folder. The offset 0 begins the file anew."""
         if piece.offset:
             self.folder.append(piece.name, piece.data)
         else:

@@ -34,22 +34,24 @@ def files_for(config: RunConfig, system: System, installed: Sequence[Path], stor
     Raises:
         UsageError: the description must decide about a hidden file.
     """
-    names = [config.schedule, config.upgrade_to, *config.nemesis, config.workload_file()]
-    named = [Path(name) for name in names if name and os.path.isfile(name)]
+    possible_paths = [config.schedule, config.upgrade_to, *config.nemesis, config.workload_file()]
+    named_files = [Path(name) for name in possible_paths if name and os.path.isfile(name)]
     project = project_of(system)
     if config.system.endswith(".toml"):
-        named += [Path(config.system), *_named_in(Path(config.system).resolve())]
+        named_files += [Path(config.system), *_named_in(Path(config.system).resolve())]
     elif config.system not in SYSTEMS and not config.system.startswith("kingslayer."):
+        # The system is a user's class, given as `package.module:Class`.
         top_module = sys.modules[config.system.partition(":")[0].partition(".")[0]]
         # The folder of a package, or else the file of a single module.
         module_path = Path(next(iter(getattr(top_module, "__path__", ())), top_module.__file__ or "")).absolute()
-        named.append(module_path)
+        named_files.append(module_path)
         project = Project(module_path.parent)
-    named = [Path(os.path.abspath(path)) for path in named]
+    named_files = [Path(os.path.abspath(path)) for path in named_files]
     if project is None:
-        return SandboxFiles([*installed], sorted(set(named)))
+        return SandboxFiles([*installed], sorted(set(named_files)))
 
-    shipment = Shipment(replace(project, local=[*project.local, os.path.relpath(store.resolve(), project.folder)]))
+    never_shipped = [*project.local, os.path.relpath(store.resolve(), project.folder)]
+    shipment = Shipment(replace(project, local=never_shipped))
     project_files = shipment.of_folder()
     server_files = [*installed]
     if not config.exact:  # an exact run stays on this machine, and its nodes see the files of its harness
@@ -57,7 +59,7 @@ def files_for(config: RunConfig, system: System, installed: Sequence[Path], stor
         if project.programs:
             server_files = shipment.of_named(installed)
             server_files += [path for path in project_files if not any(map(path.is_relative_to, server_files))]
-    user_files = sorted({*project_files, *(path for path in named if not shipment.is_local(path))})
+    user_files = sorted({*project_files, *(path for path in named_files if not shipment.is_local(path))})
 
     receiver = "the emulator" if config.exact else "the Docker engine"
     reads_folder = project.programs or getattr(system, "has_client_program", False)

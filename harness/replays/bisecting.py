@@ -73,12 +73,14 @@ def repeat_on_commit(
         HarnessError: this commit cannot play the case.
     """
     checked_out = Path(case.config.system)
-    if checked_out.suffix != ".toml":
+    if checked_out.suffix != ".toml":  # the system has no description that could be fitted
         if case.config.system in SYSTEMS:
             _check_case(case)
         return repeat(case)
 
-    newest = as_before_bisecting(checked_out, scratch, (lambda _: None) if checked_out.exists() else log)
+    # Check the case against the description of the commit on which the bisection began.
+    log_if_borrowed = (lambda _: None) if checked_out.exists() else log
+    newest = as_before_bisecting(checked_out, scratch, log_if_borrowed)
     if not newest.exists():
         raise CaseMistake(f"{checked_out} does not exist", "correct `system` in the case, or commit the description")
     with _borrowing(case, read_toml(newest, dict[str, Any])) as case_with_newest:
@@ -95,9 +97,9 @@ def repeat_on_commit(
     def gives_up(repetition: Repetition) -> bool:
         return repetition.answer == "not judged" and bool(dispensable(repetition))
 
-    is_changed = not checked_out.exists()
+    needs_temporary_file = not checked_out.exists()
     while True:
-        with _borrowing(case, description) if is_changed else nullcontext(case) as fitted_case:
+        with _borrowing(case, description) if needs_temporary_file else nullcontext(case) as fitted_case:
             repetition = repeat(fitted_case, gives_up=gives_up)
         if not gives_up(repetition):
             return repetition
@@ -105,13 +107,14 @@ def repeat_on_commit(
         names = dispensable(repetition)
         log(f"this commit answers {' and '.join(names)} only with errors, so the case is tried without")
         _remove_requests(description, names)
-        is_changed = True
+        needs_temporary_file = True
 
 
 def _start() -> str:
     """Return the branch or the commit on which `git bisect` began; an empty string outside of a bisection."""
     with suppress(OSError):
-        return Path((git(Path(), "rev-parse", "--git-path", "BISECT_START") or "").strip()).read_text().strip()
+        start_file = (git(Path(), "rev-parse", "--git-path", "BISECT_START") or "").strip()
+        return Path(start_file).read_text().strip()
     return ""
 
 
@@ -174,6 +177,7 @@ def _optional_requests(description: dict[str, Any]) -> set[str]:
 
 
 def _remove_requests(description: dict[str, Any], names: Collection[str]) -> None:
+    """Remove these optional requests from a description's facets, and from their lists `has`."""
     for facet, requests in _facets(description).items():
         for name in parts_of(facet).keys() & names:
             requests.pop(name, None)

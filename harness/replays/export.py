@@ -36,7 +36,7 @@ def export(path: Path, output: Path | None) -> Path:
     """
     stored = replay.read(path)
     replay.require_images(stored)
-    cache = cache_folder().resolve()  # not the stored one, which could be "/"
+    cache = cache_folder().resolve()  # not the cache that the run has stored, which could be "/"
     uncached_server_files = (name for name in stored.job.server_files if not Path(name).resolve().is_relative_to(cache))
     if user_paths := ", ".join(sorted({*stored.job.user_files, *uncached_server_files})):
         _log.warning(
@@ -51,7 +51,8 @@ def export(path: Path, output: Path | None) -> Path:
             for name in FILES:
                 with stored.folder.open(name) as file:
                     _add(archive, name, file, os.fstat(file.fileno()).st_size)
-            for name in dict.fromkeys(msgspec.structs.astuple(stored.inputs.parts)):
+            image_names = dict.fromkeys(msgspec.structs.astuple(stored.inputs.parts))
+            for name in image_names:
                 with images.opened(name) as file:
                     _add(archive, name, file, images.size_of(name))
         return partial.replace(output)

@@ -58,7 +58,8 @@ def until_decided(
     known = cases.known_bugs(Path("known.toml"), log, *case_folders)
     # An anomaly that only the case itself would excuse may be its bug, so it must not pass in silence.
     known = [entry for entry in known if entry.bug != case.bug]
-    runs_max = math.inf if case.found.hits or seconds else UNMEASURED_RUNS
+    has_rate_or_time_limit = case.found.hits or seconds
+    runs_max = math.inf if has_rate_or_time_limit else UNMEASURED_RUNS
     repetition = Repetition(case, config, LUCK_MAX, runs_max, known)
 
     log(one_line(f"replaying: {case.bug}{_at(', found', case.found.commit)}"))
@@ -87,7 +88,7 @@ def once(path: Path, build: Mapping[str, Any], scratch: Path, store: Path, log: 
     """Repeat a run that has no anomaly. Raises as `until_decided` does."""
     run = unshrunk(path)
     config = on_build(run.config, build)
-    if not config.nemesis:
+    if not config.nemesis:  # the faults then come from a schedule file
         config = replace(config, schedule=str(RunFolder(scratch).write("faults.toml", run.schedule())))
     with ExecutorConfig(1).pool(store, log) as pool:
         for outcome in pool.in_order([kind_of(config).respelled(runnable(config, log))]):

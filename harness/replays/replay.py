@@ -91,12 +91,16 @@ def require_images(stored: StoredExactRun) -> None:
         UsageError: these files differ from those of the run.
     """
     job = stored.job
+    # Build the images of the run's own files first, if this host has all those files.
     if _missing(stored, OF_RUN) and all(map(os.path.exists, (*job.server_files, *job.user_files))):
         with chdir(job.folder if os.path.isdir(job.folder) else "."):
             run_files.servers(job)
             run_files.files(job)
-    if _missing(stored, PARTS) and not _missing(stored, OF_RUN):  # this takes minutes, so it comes last
+
+    # The images that all runs share take minutes to build, so build them only if nothing else is missing.
+    if _missing(stored, PARTS) and not _missing(stored, OF_RUN):
         place.base()
+
     if missing := _missing(stored, OF_RUN) or _missing(stored, PARTS):
         raise UsageError(
             "the run's disk images are not in the cache, and cannot be rebuilt because these parts are missing or "
@@ -119,7 +123,8 @@ def changed(stored: StoredExactRun) -> list[str]:
         if job.config.binary and sha256(Path(job.config.binary)) != stored.record.versions.get("binary"):
             names.append(job.config.binary)
         if job.user_files and all(map(os.path.exists, job.user_files)):
-            names += [f"your files in {job.folder}"] if run_files.files(job) != stored.inputs.parts.files else []
+            have_files_changed = run_files.files(job) != stored.inputs.parts.files
+            names += [f"your files in {job.folder}"] if have_files_changed else []
     return names
 
 
@@ -137,6 +142,7 @@ def replay(stored: StoredExactRun, store: Path, observer: Observer, until_s: flo
         InternalError: the histories differ.
     """
     original = recorded(stored.history)
+    # Round the time to a tick of the guest. At least one tick must be left before the run's last event.
     until_s = until_s and round(until_s / box.TICK_S) * box.TICK_S
     if until_s is not None and until_s > (end_s := _last(original).time / 1e9) - box.TICK_S:
         hint = f"give at most {(end_s // box.TICK_S - 1) * box.TICK_S:.1f}"
@@ -163,6 +169,7 @@ def replay(stored: StoredExactRun, store: Path, observer: Observer, until_s: flo
     result = interrupt.run(execute())
     with result.folder.open(HISTORY) as file:
         replayed = file.read()
+    # A replay that froze at `until_s` may count as interrupted too, but has stored the frozen state.
     if result.summary.interrupted and not (result.folder.path / frozen.FOLDER).exists():
         raise interrupt.Interrupted(
             "the replay was stopped early, so its history was not compared with the original run"
@@ -184,11 +191,11 @@ def compare(original: list[bytes], again: list[bytes], *, is_same_qemu: bool, un
         UsageError: the histories differ, and so do the versions of QEMU.
         InternalError: the histories differ although QEMU is the same.
     """
-    last = _last(original)
-    is_whole = (last.process, last.f) == (RUN, END)
+    last_event = _last(original)
+    has_end_event = (last_event.process, last_event.f) == (RUN, END)
     if until_s is not None:
         original = original[: max(1, len(again))]
-    if not is_whole:
+    if not has_end_event:
         again = again[: len(original)]
     for index, (original_line, replayed_line) in enumerate(zip_longest(original, again)):
         if original_line != replayed_line:
@@ -196,7 +203,7 @@ def compare(original: list[bytes], again: list[bytes], *, is_same_qemu: bool, un
 
     if until_s is not None:
         return f"identical in the {len(again):,} events that were on disk at {until_s:g} s"
-    if not is_whole:
+    if not has_end_event:
         return f"identical in the {len(again):,} events that the run had recorded when it was stopped"
     digest = hashlib.sha256(b"".join(line + b"\n" for line in again)).hexdigest()
     return f"identical: all {len(again):,} events, SHA-256 {digest[:16]}"

@@ -27,21 +27,26 @@ def sandbox_for(config: RunConfig, system: System) -> Sandbox | None:
         UsageError: this is no Linux, and no engine answers.
         ClusterError: the engine has another kind of CPU.
     """
-    names = [config.backend] if config.backend else [name for name in system.backends if name != SSH]
-    if not IS_POSIX or config.hosts or DOCKER not in names or DOCKER not in system.backends:
+    backends = [config.backend] if config.backend else [name for name in system.backends if name != SSH]
+    if not IS_POSIX or config.hosts or DOCKER not in backends or DOCKER not in system.backends:
         return None
-    preferred = names[: names.index(DOCKER)] if config.system in SYSTEMS else [name for name in names if name != DOCKER]
+    preferred_to_docker = (
+        backends[: backends.index(DOCKER)]
+        if config.system in SYSTEMS
+        else [name for name in backends if name != DOCKER]
+    )
 
     if not engine_runs.is_apart():
-        can_run_here = IS_LINUX or any(_works(name, system) for name in names)
+        # Either this process can use the engine's containers directly, or no engine answers.
+        can_run_here = IS_LINUX or any(_works(name, system) for name in backends)
         if not can_run_here and not isinstance(why := engine.look(), str):
             raise UsageError(f"a real cluster needs Linux or a Docker engine, such as Docker Desktop: {why.reason}")
         return None
 
-    if any(_works(name, system) for name in preferred):
+    if any(_works(name, system) for name in preferred_to_docker):
         return None
     if (engine_architecture := engine.fact("Architecture")) != machine():
-        if any(_works(name, system) for name in names if name != DOCKER):
+        if any(_works(name, system) for name in backends if name != DOCKER):
             return None
         what = f"the Docker engine runs on the CPU architecture {engine_architecture}, but this machine is {machine()}"
         raise ClusterError(what, "use an engine with the same architecture, or run kingslayer on the engine's machine")

@@ -56,6 +56,7 @@ class JobContainers:
         self._programs: list[LocalProgram] = []
         self._run = ActiveRun(self._id)
         quiet = subprocess.DEVNULL
+        # This process cleans up if we are killed, which it sees by the end of its stdin.
         self._remover = subprocess.Popen(  # noqa: S603
             [sys.executable, "-P", "-c", _REMOVER, self._id],
             stdin=subprocess.PIPE,
@@ -101,6 +102,7 @@ class JobContainers:
             self._remover.kill()
 
     async def _attach(self, words: Sequence[str]) -> LocalProgram:
+        """Start a `docker` command, and keep its process so that `remove` ends it."""
         self._programs.append(await LocalProgram.start(["docker", *words]))
         return self._programs[-1]
 
@@ -116,8 +118,10 @@ class JobContainers:
         volume = f"--mount=type=volume,target={node.VOLUME},volume-label={engine_runs.LABEL}={self._id}"
         engine.command("create", *self._options("harness"), volume, self._image, "python3", "-P", "-m", MAIN)
         copy_into(name, node.VOLUME, job.server_files)
+
+        # The user's files are also copied to their own paths. Links into the volume would resolve to other paths.
         user_server_files = [path for path in job.server_files if not path.startswith(f"{job.cache}/kingslayer/")]
-        copy_into(name, "/", [*job.user_files, *user_server_files])  # as links, they would resolve to other paths
+        copy_into(name, "/", [*job.user_files, *user_server_files])
 
 
 async def _first_line(who: str, program: LocalProgram) -> str:

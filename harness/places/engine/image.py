@@ -50,9 +50,9 @@ def ensure() -> str:
     """
     pinned = sorted({*requirements()})
     sources = sorted(_sources())
-    base = _tag("kingslayer-python", [images.node_tag().encode(), *map(str.encode, pinned)])
-    tag = _tag(
-        "kingslayer-harness", [base.encode(), *(bytes(name) + (_PACKAGE / name).read_bytes() for name in sources)]
+    base_tag = _tag("kingslayer-python", [images.node_tag().encode(), *map(str.encode, pinned)])
+    harness_tag = _tag(
+        "kingslayer-harness", [base_tag.encode(), *(bytes(name) + (_PACKAGE / name).read_bytes() for name in sources)]
     )
 
     def build_base_image(context: Path) -> None:
@@ -65,7 +65,7 @@ def ensure() -> str:
             for library in context.glob("unpacked/**/lib*.so.[0-9]"):
                 shutil.copy(library, context / "files/usr/lib")
         precompile = f"cd /{SITE} && python3 -m compileall -q -j 0 -x /tests/ {_USED}"
-        images.docker_build(base, f"FROM {images.node_tag()}\nCOPY files/ /\nRUN {precompile}\n", context)
+        images.docker_build(base_tag, f"FROM {images.node_tag()}\nCOPY files/ /\nRUN {precompile}\n", context)
 
     def build_harness_image(context: Path) -> None:
         for name in sources:
@@ -73,16 +73,16 @@ def ensure() -> str:
             shutil.copyfile(_PACKAGE / name, copy)
         modules = ", ".join([MAIN, *client_modules()])  # a missing library fails the build, and not a later run
         precompile = f"python3 -m compileall -q -j 0 /{SITE}/kingslayer && python3 -c 'import {modules}'"
-        recipe = f"FROM {base}\nLABEL {_LABEL}=1\nCOPY files/ /{SITE}/kingslayer/\nRUN {precompile}\n"
+        recipe = f"FROM {base_tag}\nLABEL {_LABEL}=1\nCOPY files/ /{SITE}/kingslayer/\nRUN {precompile}\n"
         with engine.connect() as client:
             client.api.prune_images({"dangling": False, "label": _LABEL, "until": f"{KEEP_HOURS}h"})
-        images.docker_build(tag, recipe, context)
+        images.docker_build(harness_tag, recipe, context)
 
-    if not exists(tag):
+    if not exists(harness_tag):
         images.ensure()
-        images.build_once(base, "the image with kingslayer's packages", build_base_image, _HINT)
-        images.build_once(tag, "the image of the harness", build_harness_image, _HINT)
-    return tag
+        images.build_once(base_tag, "the image with kingslayer's packages", build_base_image, _HINT)
+        images.build_once(harness_tag, "the image of the harness", build_harness_image, _HINT)
+    return harness_tag
 
 
 def requirements() -> Iterator[str]:
@@ -90,18 +90,20 @@ def requirements() -> Iterator[str]:
     yield from _FOR_OLD_PYTHON
     for line in metadata.requires("kingslayer") or ():
         requirement, _, marker = line.partition(";")
-        if not marker or any(f'"{extra}"' in marker for extra in CLIENTS):
+        is_needed = not marker or any(f'"{extra}"' in marker for extra in CLIENTS)
+        if is_needed:
             try:
-                yield f"{requirement.strip()},<={metadata.version(re.split(r'[^-.A-Za-z0-9_]', requirement)[0])}"
+                package = re.split(r"[^-.A-Za-z0-9_]", requirement)[0]
+                yield f"{requirement.strip()},<={metadata.version(package)}"
             except metadata.PackageNotFoundError:
                 yield requirement.strip()
 
 
 def client_modules() -> list[str]:
     """Return the module of each client of each built-in server."""
-    servers = (kind for kind in map(resolve_name, SYSTEMS.values()) if issubclass(kind, ServerSystem))
-    files = {f"{kind.name}.{facet.partition('=')[0]}" for kind in servers for facet in kind.clients}
-    return [f"kingslayer.clusters.systems.{file}" for file in sorted(files)]
+    servers = (system for system in map(resolve_name, SYSTEMS.values()) if issubclass(system, ServerSystem))
+    modules = {f"{system.name}.{facet.partition('=')[0]}" for system in servers for facet in system.clients}
+    return [f"kingslayer.clusters.systems.{module}" for module in sorted(modules)]
 
 
 def _sources() -> Iterator[Path]:
@@ -117,5 +119,6 @@ def _tag(name: str, parts: list[bytes]) -> str:
 
 
 def _has_cpp() -> bool:
+    """Return whether the image of the nodes has the C++ standard library."""
     argv = ["docker", "run", "--rm", "--network=none", images.node_tag(), "find", "/usr/lib", "-name", "libstdc++.so.6"]
     return bool(run("the image of the nodes", argv, cwd=Path("/")).strip())

@@ -38,10 +38,12 @@ def own_address() -> str:
 
 def main(name: str, *paths: str) -> None:
     """Become the agent of a node. Until then, the end of stdin means that the caller is gone."""
-    caller = os.dup(0)
-    threading.Thread(target=lambda: os.read(caller, 1) or os._exit(1), daemon=True).start()
+    caller_stdin = os.dup(0)
+    threading.Thread(target=lambda: os.read(caller_stdin, 1) or os._exit(1), daemon=True).start()
     link(paths)
     os.write(1, f"{own_address()}\n".encode())
+
+    # Make the named pipes stdin and stdout. Opening them blocks until the harness opens their other ends.
     os.dup2(os.open(f"{PIPES}/{name}.in", os.O_RDONLY), 0)
     os.dup2(os.open(f"{PIPES}/{name}.out", os.O_WRONLY), 1)
     with open(f"{PIPES}/{name}.argv") as file:
