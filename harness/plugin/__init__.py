@@ -94,7 +94,8 @@ def _configure_for_cluster(config: pytest.Config) -> None:
     from kingslayer.harness.plugin.session import open_session
     from kingslayer.harness.plugin.summary import SessionSummary
 
-    session = open_session(config, getattr(config, "workerinput", {}).get(_CHOSEN, {}))
+    chosen_by_xdist_controller = getattr(config, "workerinput", {}).get(_CHOSEN, {})
+    session = open_session(config, chosen_by_xdist_controller)
     config.stash[_SESSION] = session
     config.stash[options.SESSION_CONFIG] = session.config
     config.add_cleanup(session.close)
@@ -131,7 +132,8 @@ def pytest_collect_file(file_path: Path, parent: pytest.Collector) -> pytest.Col
 
     # A case that a batch has left in the store is no test of the project, unless the command names it.
     is_named = parent.session.isinitpath(file_path) or parent.session.isinitpath(file_path.parent)
-    if (file_path.parent.parent / RUNS).exists() and not is_named:
+    is_in_batch_folder = (file_path.parent.parent / RUNS).exists()
+    if is_in_batch_folder and not is_named:
         return None
     return CaseFile.from_parent(parent, path=file_path)
 

@@ -113,8 +113,8 @@ def _lift_general_timeout(config: pytest.Config, items: Sequence[pytest.Item]) -
     """Exempt the suite from the limit that pytest-timeout gives all tests. Its runs have limits of their own."""
     if not config.pluginmanager.has_plugin("timeout"):
         return
-    is_typed = options.has_flag(config.invocation_params.args, "--timeout")
-    if is_typed and all(map(is_shipped, items)):  # then the user can only mean the suite
+    is_on_command_line = options.has_flag(config.invocation_params.args, "--timeout")
+    if is_on_command_line and all(map(is_shipped, items)):  # then the user can only mean the suite
         return
     for item in filter(is_shipped, items):
         if not item.get_closest_marker("timeout"):
@@ -148,7 +148,8 @@ class Collection:
                 self._notice = f"no tests here use the cluster: running {suite.__name__}"
             items += session.genitems(_suite_module(session, Path(suite.__file__)))
         self._drop_empty(session.config, items)
-        if prefixes := session.config.option.deselect:  # earlier releases began the suite's ids with a path, or nothing
+        if prefixes := session.config.option.deselect:
+            # Earlier releases began the suite's ids with a path, or with "::". Let `--deselect` accept those ids, too.
             prefixes += [re.sub(r"^(.*workloads/suite\.py|(?=::))", suite.__name__, prefix) for prefix in prefixes]
         self._shorten(session.config, items)
         return (yield)
@@ -170,7 +171,7 @@ class Collection:
         items[:] = [item for item in items if item not in empty]
 
     def _shorten(self, config: pytest.Config, items: list[pytest.Item]) -> None:
-        """Leave out what cannot apply, and what only the full suite runs, unless the user selects the tests."""
+        """Deselect the tests that do not fit or that only the full suite runs, unless the user selects the tests."""
         user_selects_tests = config.option.keyword or any("::" in word for word in config.args)
         # A session has no scenarios if the user chooses the faults, which also counts as selecting.
         if user_selects_tests or not self._cluster.has_scenarios:

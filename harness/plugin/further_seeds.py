@@ -90,33 +90,36 @@ class FurtherSeeds:
     ) -> Iterator[BaseException]:
         """Do further runs, and yield the failures. Begin no more once the latest run of each case is an error."""
         item = request.node
-        by_id = {case.nodeid: case for case in cases}
-        earlier = [run for run in self._pacing.journal.earlier if run.seed_offset and run.test in by_id]
-        walks = [case.nodeid for case in cases if self._pacing.arguments(case, 0).nemesis == WALK]
-        chooser = LeastEvidence([*by_id], walks, earlier)
+        cases_by_id = {case.nodeid: case for case in cases}
+        resumed_runs = [run for run in self._pacing.journal.earlier if run.seed_offset and run.test in cases_by_id]
+        walk_tests = [case.nodeid for case in cases if self._pacing.arguments(case, 0).nemesis == WALK]
+
+        # The chooser starts with the evidence of each case's first run, which has the seed offset 0.
+        chooser = LeastEvidence([*cases_by_id], walk_tests, resumed_runs)
         for case in cases:
             chooser.add(FurtherRun(case.nodeid, 0), _summaries(case.user_properties))
-        tests_without_error = set(by_id)
+        tests_without_error = set(cases_by_id)
 
         def chosen() -> Iterator[FurtherRun]:
             while tests_without_error and not (self._pacing.is_late() or request.session.shouldstop):
                 yield chooser.choose()
 
-        ready_runs = self._when_ready(request, by_id, earlier, chosen()) if cases else ()
+        ready_runs = self._when_ready(request, cases_by_id, resumed_runs, chosen()) if cases else ()
         for run in ready_runs:
             properties_before = len(item.user_properties)
             valid_summaries = []
             try:
-                valid_summaries = [self._repeat(item, by_id[run.test], run.seed_offset)]
+                valid_summaries = [self._repeat(item, cases_by_id[run.test], run.seed_offset)]
             except (pytest.skip.Exception, pytest.xfail.Exception):
                 pass
             except (AnomalyFound, Inconclusive, HarnessError, pytest.fail.Exception) as failure:
                 self._note_for_last_failed(run)
                 yield failure.with_traceback(None)
 
-            attempts = item.user_properties[properties_before:]
-            chooser.add(run, valid_summaries + _summaries(attempts))
-            if all(attempt.verdict == "error" for attempt in runs_of(attempts)):
+            # The folder of a valid run is deleted by now, so `_summaries` finds only the other attempts.
+            new_properties = item.user_properties[properties_before:]
+            chooser.add(run, valid_summaries + _summaries(new_properties))
+            if all(attempt.verdict == "error" for attempt in runs_of(new_properties)):
                 tests_without_error.discard(run.test)
             else:
                 tests_without_error.add(run.test)
@@ -125,29 +128,32 @@ class FurtherSeeds:
         self,
         request: pytest.FixtureRequest,
         cases: Mapping[str, pytest.Item],
-        earlier: Sequence[FurtherRun],
-        chosen: Iterator[FurtherRun],
+        resumed_runs: Sequence[FurtherRun],
+        new_runs: Iterator[FurtherRun],
     ) -> Iterator[FurtherRun]:
         """Yield the further runs as they end in the background. If they cannot start ahead, yield them unstarted."""
         first_case = next(iter(cases.values()))
-        if not self._pacing.can_start_ahead(first_case) or (len(cases) == 1 and shares_cluster(first_case)):
+        must_run_one_by_one = not self._pacing.can_start_ahead(first_case) or (
+            len(cases) == 1 and shares_cluster(first_case)
+        )
+        if must_run_one_by_one:
             self._pacing.start_shared_cluster(request, first_case)
-            yield from earlier
-            yield from chosen
+            yield from resumed_runs
+            yield from new_runs
             return
 
-        awaited: dict[bytes, FurtherRun] = {}
+        runs_by_key: dict[bytes, FurtherRun] = {}
 
         def plan(run: FurtherRun) -> RunConfig:
             config = self._pacing.planned(cases[run.test], run.seed_offset)
-            awaited[key_of(config)] = run
+            runs_by_key[key_of(config)] = run
             return config
 
-        # Two offsets can give the same seed, which has only six digits.
-        new_configs = itertools.filterfalse(self._pacing.journal.finished, map(plan, chosen))
-        background = self._pacing.run_side_by_side(first_case, [*map(plan, earlier)], new_configs)
+        # Skip runs that are done already. Two offsets can give the same seed, which has only six digits.
+        new_configs = itertools.filterfalse(self._pacing.journal.finished, map(plan, new_runs))
+        background = self._pacing.run_side_by_side(first_case, [*map(plan, resumed_runs)], new_configs)
         for outcome in background.as_completed():
-            if run := awaited.pop(key_of(outcome.config), None):  # a second attempt is reported with the first
+            if run := runs_by_key.pop(key_of(outcome.config), None):  # a second attempt is reported with the first
                 yield run
 
     def _repeat(self, item: pytest.Item, case: pytest.Item, seed_offset: int) -> Summary:

@@ -33,6 +33,7 @@ def annotation(title: str, message: str, place: tuple[Path, int] | None = None) 
 
 def inert(text: str) -> str:
     """Escape `::` and `##[` so that GitHub Actions does not run the text as a workflow command. No-op elsewhere."""
+    # A leading "::" becomes ": :", and "##[" becomes "## [".
     return re.sub(r"(?m)(^[^\S\n]*:(?=:)|##(?=\[))", r"\1 ", visible(text)) if is_active() else text
 
 

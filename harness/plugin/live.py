@@ -65,7 +65,7 @@ class LiveProgress:
         self.until_s: float | None = None
         self._stderr = os.dup(2)
         config.add_cleanup(lambda: os.close(self._stderr))
-        self._is_worker = hasattr(config, "workerinput")
+        self._is_xdist_worker = hasattr(config, "workerinput")
         self._is_terminal = os.isatty(self._stderr) and not os.environ.get("CI") and os.environ.get("TERM") != "dumb"
         self._due_s = time.monotonic() + FIRST_LINE_S
         self._is_mid_line = True
@@ -102,7 +102,9 @@ class LiveProgress:
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         """Make room for pytest's own output, and tell what the test's runs have found."""
         self._erase()
-        if report.when == "setup" and hasattr(report, "node"):  # the controller of pytest-xdist waits for no run
+        if report.when == "setup" and hasattr(report, "node"):
+            # Only the controller of pytest-xdist gets reports with `node`. It waits for no run, so nothing else
+            # shows its status.
             self.show()
         if report.when != "teardown":
             return
@@ -151,7 +153,8 @@ class LiveProgress:
         ages_s = [now_s - started_s for started_s in running.values()]
         usual_s = usual_run_s([*self._durations_s.values()], ages_s, self._lease_s)
         unfinished = max(unfinished, len(running))
-        left_s = time_left_s(usual_s, ages_s, unfinished - len(running))
+        waiting = unfinished - len(running)
+        left_s = time_left_s(usual_s, ages_s, waiting)
         if self.until_s is not None:  # further seeds fill the budget
             left_s = max(self.until_s - now_s, time_left_s(usual_s, ages_s, 0))
 
@@ -206,7 +209,7 @@ class LiveProgress:
 
     def _write(self, text: str) -> None:
         """Write to the real stderr. Under pytest-xdist only the controller does, or the lines would mix."""
-        if not self._is_worker:
+        if not self._is_xdist_worker:
             with suppress(OSError):  # nobody reads it any more
                 os.write(self._stderr, text.encode(errors="replace"))
 
@@ -214,7 +217,7 @@ class LiveProgress:
 def usual_run_s(durations_s: list[float], ages_s: list[float], lease_s: float = 0.0) -> float:
     """Estimate the duration of a run from the ended ones, the ages of the running ones, and a fixed time to live."""
     if not durations_s:
-        # On average, the part of a run that the lease does not explain is half done.
+        # Assume that the oldest run has waited for its leases, and is halfway through the rest of its time.
         planned_s = USUAL_RUN_S + LEASES_PER_RUN * lease_s
         return max(planned_s, 2 * max(ages_s) - LEASES_PER_RUN * lease_s)
 

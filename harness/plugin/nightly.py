@@ -122,14 +122,15 @@ class Nightly:
     def pytest_runtest_makereport(self, item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
         """Add the bugs that the user's own tests find to the batch, and keep these tests failed when it resumes."""
         report = yield
-        is_own = needs_cluster(item) and not (is_shipped(item) or isinstance(item, CaseTest))
-        if not is_own or report.when == "setup":
+        is_users_test = needs_cluster(item) and not (is_shipped(item) or isinstance(item, CaseTest))
+        if not is_users_test or report.when == "setup":
             return report
 
-        test = f"{item.nodeid} {sha256(item.path)} {report.when}"
+        # The key has the file's hash, so an edited test does not inherit an earlier failure.
+        test_key = f"{item.nodeid} {sha256(item.path)} {report.when}"
         if report.failed:
-            self._keep_failure(test, report)
-        elif message := self._earlier_failure(test, report):
+            self._keep_failure(test_key, report)
+        elif message := self._earlier_failure(test_key, report):
             report.outcome = "failed"
             report.longrepr = f"This test failed before the session was interrupted.\n{message}"
             vars(report).pop("wasxfail", None)
@@ -157,6 +158,7 @@ class Nightly:
         """Return the message of an earlier failure that still counts; an empty string if there is none."""
         if test in self._earlier.by_test:
             return self._earlier.by_test[test]
+        # A test that passes despite an invalid run expects the anomaly, so its interrupted attempt does not count.
         expects_anomaly = any(run.verdict == "invalid" for run in runs_of(report.user_properties))
         return "" if expects_anomaly else self._earlier.cut_short.get(test, "")
 
@@ -165,7 +167,8 @@ class Nightly:
         """Shrink the new bugs after the last test, unless the session ends early."""
         result = yield
         try:
-            if session.testsfailed and not self._config.stash[BATCH].shrink():
+            is_stopped = session.testsfailed and not self._config.stash[BATCH].shrink()
+            if is_stopped:
                 raise session.Interrupted("stopped by a signal")
         except HarnessError as error:  # the failures stand
             self._cluster.live.print_line(f"the bugs were not shrunk: {error.message}")
@@ -184,7 +187,7 @@ class Nightly:
             self._is_interrupted = True
 
     def pytest_unconfigure(self) -> None:
-        """Close the journal, after the results have been written."""
+        """Close the journal after the results are written, unless the session can resume. Delete an unused journal."""
         batch = self._config.stash.get(BATCH, None)
         if batch is None:
             return

@@ -69,6 +69,7 @@ def declare(parser: pytest.Parser) -> None:
             parser.addini(_ini_name(flag), f"same as {flag}", "bool", default=False)
     except (ValueError, argparse.ArgumentError) as error:
         raise taken(error) from error
+
     for flag in chain(_HELP, *_ALIASES.values()):
         parser.addini(_ini_name(flag), f"same as {flag}", default=None)
     parser.addini("cluster_testpaths", "what `pytest --cluster=N` runs when no path is given", "paths", default=[])
@@ -168,17 +169,18 @@ def known(config: pytest.Config) -> list[Known]:
 
 def case_folders(config: pytest.Config) -> list[Path]:
     """Return the folders whose regression cases belong to each session."""
-    named: list[Path] = config.getini("cluster_regressions")
+    configured: list[Path] = config.getini("cluster_regressions")
     here = config.invocation_params.dir
     description_folder = here / Path(system(config)).parent
-    return named or [folder / "regressions" for folder in (config.rootpath, here, description_folder)]
+    return configured or [folder / "regressions" for folder in (config.rootpath, here, description_folder)]
 
 
 def names_version(config: pytest.Config) -> bool:
     """Return whether the user has chosen the session's version of the system."""
     from kingslayer.harness.subjects.cluster.registry import split_system
 
-    return bool(split_system(system(config))[1])
+    version = split_system(system(config))[1]
+    return bool(version)
 
 
 def system(config: pytest.Config) -> str:

@@ -108,7 +108,7 @@ class Pacing:
         self._tried_workloads: set[str] = set()
         self._trial_facets: dict[tuple[str, int], tuple[str, ...]] = {}
         self._background: SideBySide | None = None
-        self._awaiting: list[pytest.Item] = []
+        self._tests_started_ahead: list[pytest.Item] = []
 
     @pytest.hookimpl(trylast=True)
     def pytest_sessionstart(self, session: pytest.Session) -> None:
@@ -128,20 +128,21 @@ class Pacing:
         item = request.node
         items = request.session.items
         # Unless this test's run has started ahead, start it together with those of the cases that directly follow.
-        if item not in self._awaiting:
+        if item not in self._tests_started_ahead:
             if self._has_begun and self.is_late() and not self._has_earlier_run(item):
                 pytest.skip(OVER_BUDGET)
             upcoming = itertools.takewhile(is_case, items[items.index(item) :])
             self._start_runs(request, [*upcoming])
         self.script_lengths.forget(item.nodeid)
-        return self.runner_of(item, item, 0)
+        seed_offset = 0
+        return self.runner_of(item, item, seed_offset)
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtest_teardown(self, item: pytest.Item) -> None:
         """Remove the background clusters once the last test that uses them has finished."""
-        if item in self._awaiting:
-            self._awaiting.remove(item)
-            if not self._awaiting:
+        if item in self._tests_started_ahead:
+            self._tests_started_ahead.remove(item)
+            if not self._tests_started_ahead:
                 self.stop_background(item.session)
 
     @pytest.hookimpl(tryfirst=True)
@@ -171,20 +172,25 @@ class Pacing:
         cases = [case for case in cases if not case.get_closest_marker("skip")]
         if cases and not self._has_begun:
             # The first run also tries the other workloads' operations, so that a wrong description shows at once.
-            names = {self.arguments(case, 0).workload for case in cases}
-            self._trial_facets[cases[0].nodeid, 0] = facets_to_try(self._cluster.system, self._cluster.config, names)
+            workloads = {self.arguments(case, 0).workload for case in cases}
+            self._trial_facets[cases[0].nodeid, 0] = facets_to_try(
+                self._cluster.system, self._cluster.config, workloads
+            )
         self._has_begun = True
         if not cases:
             return
 
         if len(cases) > 1 and self.can_start_ahead(cases[0]):
             self.run_side_by_side(cases[0], self._first_runs(request.config, cases))
-            self._awaiting = cases
+            self._tests_started_ahead = cases
         else:
             self.start_shared_cluster(request, cases[0])
 
     def can_start_ahead(self, case: pytest.Item) -> bool:
-        """Return whether runs go to the background. A project's wrapper of `run_workload` may change the arguments."""
+        """Return whether runs can start in the background, before their tests.
+
+        They cannot if the project wraps `run_workload`, because the wrapper may change their arguments.
+        """
         return self._jobs != 1 and not is_overridden(case, "run_workload")
 
     def start_shared_cluster(self, request: pytest.FixtureRequest, case: pytest.Item) -> None:
@@ -210,14 +216,16 @@ class Pacing:
         self, case: pytest.Item, planned: Sequence[RunConfig], further: Iterable[RunConfig] = ()
     ) -> SideBySide:
         """Start runs in the background. `case` may be any of their tests: all share the rule for second attempts."""
+        # A fresh session may start runs for a moment even if its budget is spent, so that it tests something.
         grace_s = 0.0 if self.journal.earlier else FIRST_START_S
         grace_end_s = time.monotonic() + grace_s
+        until_s = max(self._until_s, grace_end_s)
         self._background = SideBySide(
             planned,
             self._store,
             self._cluster.parts,
             self._jobs,
-            max(self._until_s, grace_end_s),
+            until_s,
             self.runner_of(case, case, 0).second_attempt,
             self._cluster.live.watch,
             fleet=scheduler.fleet_of(case.config),
@@ -237,7 +245,7 @@ class Pacing:
         """End the background runs. Their pool catches signals, so tell pytest if one came."""
         background = self._background
         self._background = None
-        self._awaiting = []
+        self._tests_started_ahead = []
         if background:
             background.close()
             if background.executor.has_signal:
@@ -263,7 +271,8 @@ class Pacing:
             return _Arguments(workload, str(params["each_scenario"]))
 
         # The mix of faults depends on the seed, so it is drawn again.
-        redrawn = self._cluster.cases(case.nodeid.partition("[")[0], seed_offset)
+        test_function = case.nodeid.partition("[")[0]
+        redrawn = self._cluster.cases(test_function, seed_offset)
         if case.callspec.id in redrawn:
             return _Arguments(*redrawn[case.callspec.id])
         # A case that the new draw lacks keeps the faults with which it was collected.

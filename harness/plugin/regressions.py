@@ -108,6 +108,8 @@ class CaseTest(pytest.Item):
         regressions = self.config.pluginmanager.get_plugin(_PLUGIN)
         assert isinstance(regressions, Regressions)
         repetition = regressions.finished(self)
+
+        # `hits` are sightings of the case's own bug, and `others` are sightings of any other bug.
         unexcused = [sighting for sighting in repetition.others if not sighting.known]
         if not self.case.known:
             unexcused = repetition.hits + unexcused
@@ -186,19 +188,19 @@ class Regressions:
         planned = {test: test.repetition() for test in tests}
         with ExitStack() as stack:
             stack.enter_context(chdir(tests[0].project))
-            possible = self._validate(planned, config)
+            runnable = self._validate(planned, config)
 
             stack.enter_context(scheduler.exit_if_lost(scheduler.address_of(config)))
-            pool = stack.enter_context(_pool(config, possible))
+            pool = stack.enter_context(_pool(config, runnable))
             batch = config.stash.get(BATCH, None)
             live = config.pluginmanager.get_plugin("kingslayer-live")
-            for outcome in repeat(pool, possible, journal=batch.journal if batch else None):
+            for outcome in repeat(pool, runnable, journal=batch.journal if batch else None):
                 if isinstance(live, LiveProgress):
-                    undecided = [case for case in possible if case.running or case.wants_run]
+                    undecided = [case for case in runnable if case.running or case.wants_run]
                     live.show_cases(outcome.summary, len(undecided))
             self._is_stopped = pool.is_stopped
         if batch:
-            for repetition in possible:
+            for repetition in runnable:
                 batch.notice_case(repetition)
 
     def _validate(self, planned: dict[CaseTest, Repetition], config: pytest.Config) -> list[Repetition]:
@@ -233,7 +235,10 @@ def _needs_real_cluster(config: RunConfig) -> bool:
 
 
 def _neighbours(test: CaseTest) -> list[CaseTest]:
-    """Return a test, and the cases of its project that follow it. A worker of pytest-xdist may not get those."""
+    """Return a test, and the cases of its project that directly follow it.
+
+    A worker of pytest-xdist may not get the following tests, so there the test is returned alone.
+    """
     if options.is_xdist_worker(test.config):
         return [test]
     items = test.session.items[test.session.items.index(test) :]

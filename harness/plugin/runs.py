@@ -151,7 +151,7 @@ class RunWorkload:
         return config if has_fixed_size else msgspec.structs.replace(config, nodes=nodes)
 
     def _on_cluster(self, config: RunConfig) -> Result:
-        """Execute a run on the shared cluster. In virtual time, only a test with the fixture `cluster` needs that."""
+        """Execute a run on the shared cluster. A simulation runs alone, unless its test has the fixture `cluster`."""
         assert self._cluster is not None, "without a cluster, the plugin skips the test"
         if is_virtual(config) and "cluster" not in getattr(self._item, "fixturenames", ()):
             return self._run_alone(config)
@@ -181,7 +181,8 @@ class RunWorkload:
             raise UsageError(f"seeds={seeds!r} is not valid", "give an integer of 1 or more")
         name, version = split_system(system)
         config = suited(msgspec.structs.replace(config, system=name, version=version, hosts=""))
-        return self._run(config, lambda config: self._search(config, seeds), "")
+        no_replay_command = ""
+        return self._run(config, lambda config: self._search(config, seeds), no_replay_command)
 
     def _search(self, config: RunConfig, seeds: int) -> Result:
         """Return the first invalid run among `seeds` successive seeds, or else the run of the first seed."""
@@ -266,8 +267,8 @@ class RunWorkload:
         """Return the test's id as pytest accepts it: after `--pyargs` it begins with the module's name."""
         item = self._item
         if self._pyargs and isinstance(item, pytest.Function):
-            inside = [node.name for node in item.listchain() if isinstance(node, pytest.Class | pytest.Function)]
-            return "::".join([item.module.__name__, *inside])
+            scope_names = [node.name for node in item.listchain() if isinstance(node, pytest.Class | pytest.Function)]
+            return "::".join([item.module.__name__, *scope_names])
         return without_group(item) if getattr(item.config.option, "loadgroup", False) else item.nodeid
 
     @property

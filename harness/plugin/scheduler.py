@@ -44,7 +44,8 @@ def require_scheduler(config: pytest.Config) -> None:
     """Connect to the session's scheduler, if it has one. If that fails, end the session before its first test."""
     if not address_of(config) or config.option.collectonly:
         return
-    if getattr(config.option, "tx", None):
+    uses_xdist = getattr(config.option, "tx", None)
+    if uses_xdist:
         raise pytest.UsageError(f"{FLAG} cannot be used with pytest-xdist\n  hint: add -n 0; dask shares the runs out")
     try:
         require_posix(MANY_RUNS)

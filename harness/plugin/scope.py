@@ -66,7 +66,7 @@ def scope_of(system: System, impossible: Mapping[str, str], nodes: int | None = 
     """
     fitting = fitting_workloads(system)
     lacking = "the system's client lacks the operations"
-    # Besides the impossible families, these are the ones that the system does not claim to survive.
+    # `unmixed` gives a reason for each family that is impossible, or that the system does not claim to survive.
     reasons = unmixed(system, impossible)
     if is_stateless(system):
         reasons |= dict.fromkeys(DISK_FAULTS, STATELESS)

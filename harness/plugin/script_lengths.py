@@ -28,7 +28,8 @@ class ScriptLengths:
         """Return a run's factor. Further runs cycle through SCRIPT_LENGTHS; a rerun keeps its failed run's factor."""
         if run.seed_offset:
             return SCRIPT_LENGTHS[(run.seed_offset - 1) % len(SCRIPT_LENGTHS)]
-        return self._failed.get(f"{self._cluster.rerun_seeds.get(run.test)} {run.test}", 1)
+        rerun_seed = self._cluster.rerun_seeds.get(run.test)
+        return self._failed.get(f"{rerun_seed} {run.test}", 1)
 
     def remember(self, run: FurtherRun, seed: int) -> None:
         """Keep the factor of a further run that has failed."""
@@ -37,7 +38,8 @@ class ScriptLengths:
 
     def forget(self, test: str) -> None:
         """Drop the stored factor for a test's current seed, if the test now runs with the default script length."""
-        if test in self._cluster.rerun_seeds or SCRIPT_LENGTH in self._cluster.config.options:
+        has_other_length = test in self._cluster.rerun_seeds or SCRIPT_LENGTH in self._cluster.config.options
+        if has_other_length:
             return
         if self._failed.pop(f"{self._cluster.seed_of(test)} {test}", None):
             self._save()

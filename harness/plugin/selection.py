@@ -84,8 +84,8 @@ def short_suite(cases: Sequence[pytest.Item], seed: int, *, is_store: bool) -> l
     # The scenarios of promises take the places of tests that the seed would choose, so the suite gets no longer.
     promise_scenarios = {row.scenario for row in promise_table() if row.scenario}
     has_walk = any(_param(item, "each_scenario") == _WALK for item in always)
-    # If the suite is full already, save the place of one of them.
-    if has_walk and free_places == ROTATING_MIN:
+    is_suite_full = free_places == ROTATING_MIN
+    if has_walk and is_suite_full:
         promise_scenarios.remove(POWER.scenario)  # a walk has power failures, too
     for_promises = [
         item for item in ordered if item not in always and _param(item, "each_scenario") in promise_scenarios
@@ -109,6 +109,7 @@ def _is_always(item: pytest.Item, cases: Sequence[pytest.Item]) -> bool:
     # A scenario runs with the workloads that it names. If the system has none of them, it runs with its best one.
     scenario_cases = [case for case in cases if _param(case, "each_scenario") == scenario]
     preferred = [case for case in scenario_cases if _param(case, "each_workload") in workloads]
+    # Nobody knows which bugs an unranked workload can show, so it gets each scenario that plays scripts.
     has_scripts = CYCLES in scenarios.shipped(scenario).facts.options
     if has_scripts and _param(item, "each_workload") in unranked():
         return True

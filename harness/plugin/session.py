@@ -128,7 +128,8 @@ class ClusterSession:
         """False if the nodes are declared stateless, or if they have no leader and are seen to keep no data."""
         if is_stateless(self.system):
             return False
-        if not (has_plain_replicas(self.system) and self.can_run_in_child):
+        can_probe_for_data = has_plain_replicas(self.system) and self.can_run_in_child
+        if not can_probe_for_data:
             return True
         return try_boot(self.config, self.config.backend, "looking whether the nodes keep data").may_keep_data
 
@@ -334,7 +335,7 @@ class ClusterSession:
         defaults = workloads_of(scenario, self.system, self._workloads)
         workload_by_case = {f"{name}-{workload}": workload for workload in defaults}
         for case, workload in selected.items():
-            if not workload:
+            if not workload:  # the command line names only the scenario
                 workload_by_case[case] = defaults[0]
             elif workload in self._workloads:
                 workload_by_case[case] = workload
@@ -372,7 +373,7 @@ class ClusterSession:
         return header
 
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
-        """Repeat why the session had a backend with fewer faults. `-q` hides the header."""
+        """Say again why a backend without disk faults was chosen, because `-q` hides the header."""
         if self._testbed.why_backend and "disk" in self._testbed.backend.lacks:
             terminalreporter.write_line(f"backend: {visible(self._testbed.why_backend)}", yellow=True)
 
@@ -386,14 +387,14 @@ class ClusterSession:
         self._failed_seeds = cache.get(_SEEDS, {})
         # This is pytest's own dict. A test that is added to it counts as failed in the next `--lf`.
         self._last_failed = getattr(config.pluginmanager.get_plugin("lfplugin"), "lastfailed", {})
-        repeats = any(getattr(config.option, name, False) for name in ("lf", "failedfirst", "stepwise"))
-        self._repeated = {*self._failed_seeds, *cache.get("cache/lastfailed", {})} if repeats else set()
-        if repeats and self._failed_seeds and options.value(config, "--cluster-seed") is None:
+        reruns_failures = any(getattr(config.option, name, False) for name in ("lf", "failedfirst", "stepwise"))
+        self._repeated = {*self._failed_seeds, *cache.get("cache/lastfailed", {})} if reruns_failures else set()
+        if reruns_failures and self._failed_seeds and options.value(config, "--cluster-seed") is None:
             self.rerun_seeds = dict(self._failed_seeds)
             # A test is added at the end when it fails, so this is the seed of the most recent such failure.
-            latest = [*self._failed_seeds.values()][-1]
+            latest_seed = [*self._failed_seeds.values()][-1]
             if config.option.lf:  # with --ff, the other tests still get new faults
-                self.use_seed(latest)
+                self.use_seed(latest_seed)
 
     def use_seed(self, seed: int) -> None:
         """Replace the session's seed, before any test is collected."""

@@ -87,7 +87,8 @@ def is_suite(path: Path) -> bool:
 def facets_to_try(system: System, config: RunConfig, names: Collection[str]) -> tuple[str, ...]:
     """Return the facets of these workloads whose first calls can reveal a wrong description.
 
-    `kingslayer try` begins with the same boot. Runs in virtual time get none, because their replays would differ.
+    A run tries these facets at its boot, as `kingslayer try` does. A run in virtual time tries none, because its
+    replay would then differ.
     """
     if not isinstance(system, ProbesFacets) or is_virtual(config):
         return ()
@@ -128,7 +129,8 @@ class RunShipped(RunWorkload):
 
         Return None if the run is itself a retry, or if its faults are expected to work every time; see `_may_miss`.
         """
-        if config.stretch != self._config.stretch or not self._may_miss(config):
+        is_retry = config.stretch != self._config.stretch
+        if is_retry or not self._may_miss(config):
             return None
         return replace(
             config,
@@ -146,8 +148,9 @@ class RunShipped(RunWorkload):
         """
         if scenario_in(config.nemesis):
             return True
-        is_special = any(name in FAMILIES and FAMILIES[name].why_not_in_all for name in config.nemesis)
-        return is_special and not self._config.nemesis
+        has_opt_in_family = any(name in FAMILIES and FAMILIES[name].why_not_in_all for name in config.nemesis)
+        user_chosen_faults = self._config.nemesis
+        return has_opt_in_family and not user_chosen_faults
 
     def _test(self) -> str:
         """Return the id of the case, from which its seed and its replay command follow."""
@@ -178,6 +181,7 @@ class RunShipped(RunWorkload):
         if self.script_length > 1:
             option = {SCRIPT_LENGTH: str(self.script_length)}
             longer = with_options(config, option)
+            # The replay command needs the option only if the option has changed this run.
             self._longer_scripts = tuple(pytest_words({"options": option})) if longer != config else ()
             config = longer
 
@@ -270,6 +274,7 @@ class RunShipped(RunWorkload):
     def _attempt(self, config: RunConfig, execute: Callable[[RunConfig], Result], replay: str) -> Result:
         """Execute a run, and retry it once if its faults did not produce the cluster state that they aim for."""
         __tracebackhide__ = True
+        # A valid further run may have lost its files already, so only its outcome can be reported.
         finished = self.journal.finished(config) if self.seed_offset else None
         if finished and finished.summary.verdict == "valid":
             raise AlreadyValid(finished)
@@ -288,7 +293,8 @@ class RunShipped(RunWorkload):
             del self._item.user_properties[earlier_properties:]
             pytest.skip(f"{UNFIT if scenario else UNFIT_FAULT}: {error.message.splitlines()[0]}")
         except Inconclusive as error:
-            if error.cause is Cause.BOOT_FAILED and config.nodes != self._config.nodes:
+            is_resized = config.nodes != self._config.nodes
+            if error.cause is Cause.BOOT_FAILED and is_resized:
                 failure = str(error).splitlines()[0]
                 pytest.skip(f"the scenario needs {config.nodes} nodes, and the system did not start on them: {failure}")
             if error.cause is not Cause.FAULT_MISSED or not self._may_miss(config):

@@ -205,7 +205,8 @@ class SideBySide:
                 self._headroom.stalled()  # a run got no CPU time, so there are too many clusters
             self._publish(outcome)
 
-        # Otherwise each test would be skipped, and the user's own tests alone would make the session green.
+        # Fail if dask has run nothing. Otherwise each test of the suite would be skipped, and the user's own tests
+        # alone would make the session green.
         has_done_nothing = not self.executor.started and self._journal.is_empty
         if self._address and has_done_nothing and not (pool.is_stopped or self.executor.cancelled):
             raise ClusterError("no dask worker took a run before the budget was over", "start the workers first")
@@ -221,7 +222,8 @@ class SideBySide:
     def _publish(self, outcome: Outcome) -> None:
         """Hand an outcome to its test, and plan the second attempt if it gets one."""
         if outcome.summary.cause is Cause.FAULT_MISSED and (retry := self._second_attempt(outcome.config)):
-            self._plan(retry, self._queue.waiting.appendleft)  # its test holds up all later tests
+            # The retry goes first, because its test holds up all later tests.
+            self._plan(retry, self._queue.waiting.appendleft)
 
         # This comes last: a test that sees a missed fault asks for its second attempt at once.
         self._by_key[key_of(outcome.config)] = outcome

@@ -117,7 +117,8 @@ class SessionSummary:
             for state, line in formats.promise_lines(self._overview, is_short=self._is_short):
                 terminalreporter.write_line(line, **{_COLOURS.get(state, "yellow"): True})
             headline, *rest = formats.lines(self._overview, is_short=self._is_short)
-            terminalreporter.write_line(headline, **{_COLOURS.get(self._overview.status[1], "yellow"): True})
+            verdict = self._overview.status[1]
+            terminalreporter.write_line(headline, **{_COLOURS.get(verdict, "yellow"): True})
             for line in (*rest, one_line(self._last_line), *self._next_steps(self._overview)):
                 terminalreporter.write_line(line)
 
@@ -144,6 +145,7 @@ class SessionSummary:
         if self._record or not reports_results(self._config):
             return
         if batch := self._config.stash.get(BATCH, None):
+            # A session with a budget keeps its results beside its journal, so a resumed session continues them.
             self._folder = batch.journal.folder
             self._start_s = batch.journal.start_s
         cluster = self._cluster
@@ -231,6 +233,7 @@ class SessionSummary:
         """Yield a line for each reason to skip scenarios."""
         scenarios_by_reason: dict[str, list[str]] = {}
         for case in self._tally.cases.values():
+            # The id of a scenario test has the form "...::test_scenario[NAME]".
             scenario = case.id.partition(f"::{suite.test_scenario.__name__}[")[2].partition("]")[0]
             if scenario and case.state == "skipped":
                 scenarios_by_reason.setdefault(case.why, []).append(scenario)

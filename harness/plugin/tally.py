@@ -95,7 +95,7 @@ class Tally:
 
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_makereport(self, item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
-        """Flag the report of a cluster test, and escape GitHub workflow commands in its skip reason."""
+        """Flag a cluster test's report, attach its deleted runs, and escape GitHub's commands in its skip reason."""
         report = yield
         if report.when == "call" and _DELETED in item.stash:
             vars(report)["deleted_runs"] = item.stash[_DELETED]
@@ -173,17 +173,22 @@ class Tally:
             self.cases[test] = replace(case, runs=(*case.runs, *added))
 
 
-def _run_for_page(run: RunProperties, names: Mapping[str, str], deleted: Mapping[str, str]) -> RecordedRun:
-    """Return a run as the results page needs it. `names` maps a system to the name that its description gives it."""
-    if repr(run) in deleted:
-        outcome = msgspec.json.decode(deleted[repr(run)], type=Outcome)
+def _run_for_page(
+    run: RunProperties, display_names: Mapping[str, str], deleted_outcomes: Mapping[str, str]
+) -> RecordedRun:
+    """Return a run for the results page. `display_names` maps a system to the name in its description."""
+    if repr(run) in deleted_outcomes:
+        outcome = msgspec.json.decode(deleted_outcomes[repr(run)], type=Outcome)
     else:
         outcome = stored_outcome(run) or _outcome_from_properties(run)
     is_scenario = False
     # A scenario's file may be wrong or gone, which must not break the page.
     with suppress(UsageError):
         is_scenario = scenario_in(outcome.config.nemesis) is not None
-    return RecordedRun(replace(outcome, name=names.get(outcome.config.system, "")), is_scenario, run.verdict == "known")
+    has_only_known_bugs = run.verdict == "known"
+    return RecordedRun(
+        replace(outcome, name=display_names.get(outcome.config.system, "")), is_scenario, has_only_known_bugs
+    )
 
 
 def stored_outcome(run: RunProperties) -> Outcome | None:
