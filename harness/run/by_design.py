@@ -51,9 +51,12 @@ class ByDesign:
         """Return a checker's verdict without the anomalies that are by design. An excused check counts them."""
         if not self._withdrawals:
             return verdict
-        # The checker of a user's promise has its name. A promise that is not made needs no evidence.
+
+        # The checker of a user's promise is named after that promise. A withdrawn promise needs no evidence.
         if Withdrawal(checker) in self._withdrawals and verdict.cause is Cause.UNDECIDED:
             return Verdict(status="valid", checks=(checks.excused(checker, f'`without` has "{checker}"', ()),))
+
+        # Lost state is by design if durability is withdrawn under every fault of the run that restarts a server.
         is_about_lost_state = checker == Durability.name and (verdict.anomalies or verdict.cause is Cause.UNDECIDED)
         if is_about_lost_state and self._restarts and self._restarts <= self._may_lose_state():
             self._losing_faults |= self._restarts
@@ -75,8 +78,8 @@ class ByDesign:
             results.append(checks.excused(checker, why, ()))
         if len(verdict.unreported) >= MAX_UNREPORTED:
             results.append(checks.not_checked(checker, "there are too many anomalies to tell that all are by design"))
-        # This checker proves only its first anomalies. Its reasons count the other keys, which may have met no fault.
-        # In a user's workload, its name follows that of the workload.
+        # The linearizability checker proves only its first anomalies. Its reasons count the other keys, which may have
+        # met no fault. In a user's workload, the checker's name is prefixed with that of the workload.
         if checker.rpartition(".")[2] == Linearizable.name and any(withdrawal.faults for withdrawal in use_counts):
             results += [checks.not_checked(checker, f"{why}; that may not be by design") for why in verdict.reasons]
 
@@ -95,13 +98,15 @@ class ByDesign:
     def noted_in(self, summary: Summary) -> Summary:
         """Return the summary with the withdrawn promises, and a suggested `without` line for its anomalies."""
         # Durability has not held if a loss was by design.
-        lost = [Withdrawal(row.name) for row in DURABILITY if row.fault in self._losing_faults]
+        implied_withdrawals = [Withdrawal(row.name) for row in DURABILITY if row.fault in self._losing_faults]
         # The fault families under which each promise is withdrawn. An empty tuple withdraws the whole promise.
         withdrawn: dict[str, tuple[str, ...]] = {}
-        for withdrawal in (*self._withdrawals, *lost):
-            earlier = withdrawn.get(withdrawal.promise)
-            is_whole = not withdrawal.faults or earlier == ()
-            withdrawn[withdrawal.promise] = () if is_whole else tuple(sorted(withdrawal.families.union(earlier or ())))
+        for withdrawal in (*self._withdrawals, *implied_withdrawals):
+            families_so_far = withdrawn.get(withdrawal.promise)
+            is_wholly_withdrawn = not withdrawal.faults or families_so_far == ()
+            withdrawn[withdrawal.promise] = (
+                () if is_wholly_withdrawn else tuple(sorted(withdrawal.families.union(families_so_far or ())))
+            )
 
         breaches = [(promise_broken_by(anomaly, self._run).name, anomaly) for anomaly in summary.anomalies]
         notes = [advice(breaches)] if breaches else []

@@ -27,7 +27,7 @@ def commit_of(config: RunConfig) -> str:
     commit = next((line.split()[-1] for line in lines if line.startswith("# branch.oid ")), "")
     if not commit.isalnum():  # the container of a CI job may lack git
         return next((os.environ[name] for name in _OF_CI if name in os.environ), "")
-    is_clean = all(line.startswith("#") for line in lines)
+    is_clean = all(line.startswith("#") for line in lines)  # each line that is no header names a changed file
     return commit if is_clean else f"{commit}-dirty"
 
 

@@ -126,7 +126,8 @@ def _recovered_ns(fault: FaultWindow, reported: Iterable[Status], node_count: in
         if status.begin_ns < fault.end_ns:
             continue
         view[status.node] = status
-        agreed = {(status.term, status.leader) for status in view.values()}
-        if len(view) == node_count and len(agreed) == 1 and len(_leaders(view)) == 1:
+        terms_and_leaders = {(status.term, status.leader) for status in view.values()}
+        all_nodes_agree = len(view) == node_count and len(terms_and_leaders) == 1
+        if all_nodes_agree and len(_leaders(view)) == 1:
             return status.end_ns
     return NEVER_NS

@@ -25,7 +25,8 @@ def with_doubts(verdicts: Sequence[Verdict], history: History) -> list[Verdict]:
     for doubt in doubts:
         result = [_without_explained(verdict, doubt) for verdict in result]
 
-    # A doubt about old data is rarely justified, so the user hears of it only if it has explained an anomaly.
+    # Some doubts are listed as gaps even if they explain no anomaly. A doubt about old data is not, because it is
+    # rarely justified.
     shown = tuple(doubt.text for doubt in doubts if doubt.is_always_shown)
     if shown:
         gaps = tuple(checks.gap("set-up", text) for text in shown)

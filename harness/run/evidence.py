@@ -42,6 +42,7 @@ def evidence_of(
     for (promise, fault), count in counts.items():
         if promise.name in promised:
             by_fault = evidence.setdefault(promise.name, {})
+            # ALL is the total over all faults, which gets no example.
             by_fault[fault] = Evidence(count.times) if fault == ALL else _with_example(history, count)
     return evidence
 
@@ -50,6 +51,7 @@ def _pieces(run: JudgedRun) -> Iterator[Pieces]:
     """Yield the evidence for every promise. Even a promise that the service does not make may show durability."""
     single_pieces: list[EvidencePiece] = []
     for primitive in every().values():
+        # Each primitive reads the history once, for all its promises. `loaded` is the function that a Code names.
         reading = primitive.reading.loaded(run, primitive)
         if reading is None:
             continue

@@ -131,6 +131,7 @@ def judge(
     if problems and status != "invalid":
         status = "error"
     elif verdict.status == "valid" and status == "unknown" and not counts.ok:
+        # The checkers found nothing wrong, but no operation succeeded.
         why = f"none of {counts.invoke} operations has a result that the checkers can use, so there is no verdict"
         remarks = (why, *remarks)
 
@@ -138,11 +139,13 @@ def judge(
     if interrupted:
         causes.append(Cause.INTERRUPTED)
     unprovoked_errors = errors_without_fault(history) if of_run else ()
-    # Evidence rests on the checks: an answer may be wrong in a way that an unfinished one would have found.
+
+    # Evidence counts only if all checkers finished. An unfinished checker might have found an answer to be wrong.
     evidence = {}
     if promises and not any(check.cause in _UNFINISHED for check in verdict.checks):
         with without_collections():
             evidence = evidence_of(history, checkers, promises)
+
     summary = Summary(
         verdict=status,
         checks=tuple(all_checks),
@@ -177,17 +180,21 @@ def _evidence(history: History, name: str, count: int) -> dict[str, int]:
 
 
 def _run_checks(
-    history: History, problems: Sequence[Problem], early: Sequence[str], *, of_run: bool
+    history: History, problems: Sequence[Problem], early_end_reasons: Sequence[str], *, of_run: bool
 ) -> list[checks.Check]:
     """Return the checks that the run completed, that its faults took effect, and that enough operations succeeded."""
-    names = {Cause.FAULT_UNVERIFIED: "faults", Cause.FAULT_MISSED: "faults", Cause.TOO_FEW_OPERATIONS: "operations"}
+    check_by_cause = {
+        Cause.FAULT_UNVERIFIED: "faults",
+        Cause.FAULT_MISSED: "faults",
+        Cause.TOO_FEW_OPERATIONS: "operations",
+    }
     missing = [
-        checks.not_checked(names.get(problem.cause, "whole run"), problem.message, problem.cause)
+        checks.not_checked(check_by_cause.get(problem.cause, "whole run"), problem.message, problem.cause)
         for problem in problems
     ]
-    missing += [checks.not_checked("whole run", why, Cause.INTERRUPTED) for why in early]
+    missing += [checks.not_checked("whole run", why, Cause.INTERRUPTED) for why in early_end_reasons]
 
-    # Each of the three passes unless a problem has its name.
+    # Each of these checks passes, unless it is already listed as missing.
     passing = [checks.passed("operations", **_evidence(history, "successes", history.counts().ok))]
     if of_run:
         count = sum(fault.verified for fault in history.fault_outcomes())
@@ -216,7 +223,7 @@ def _with_checks(name: str, verdict: Verdict, history: History, *, of_run: bool)
     if verdict.status == "valid" and any(verdict.situations.values()):
         check = checks.passed(name, **verdict.situations)
     elif verdict.checks and checks.status_of(verdict.checks) == verdict.status:
-        return verdict
+        return verdict  # the checker's own checks already explain its status
     elif verdict.status == "invalid" or verdict.anomalies:
         check = checks.failed(name, (anomaly.kind for anomaly in verdict.anomalies))
     elif verdict.status == "valid":

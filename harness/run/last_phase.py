@@ -77,7 +77,8 @@ class _Source(Source):
 
     def next(self, context: Context) -> Call | Wait | None:
         """Return a worker's next call, how long it must wait, or None when it is done or out of time."""
-        if self._first_ns < 0:
+        is_first_request = self._first_ns < 0
+        if is_first_request:
             self._first_ns = context.time_ns
             self._begin_ns = self._first_ns
         if self._has_progressed:
@@ -92,7 +93,8 @@ class _Source(Source):
             self._busy.add(context.worker)
             if self._alone == context.worker and context.worker not in self._were_alone:
                 self._were_alone.add(context.worker)
-                # `lasts_s` extends the timeout of this one call.
+                # The server may still have a backlog, so a worker's first call after the others have paused gets a
+                # longer timeout.
                 step = replace(step, lasts_s=max(step.lasts_s, BACKLOG_S))
             self._watch_progress(step, context)
         return step
@@ -109,8 +111,12 @@ class _Source(Source):
             self._has_progressed = True
 
     def _must_wait(self, context: Context) -> bool:
-        """Decide whether this worker goes on alone, and return whether it must wait for other workers."""
-        if self._alone not in (None, context.worker):
+        """Return whether this worker must wait for other workers.
+
+        If its call is overdue, make it the only worker that sends calls, to rule out overload as the reason.
+        """
+        is_another_alone = self._alone not in (None, context.worker)
+        if is_another_alone:
             return True
 
         route = self._phase.routes[context.worker]
@@ -128,6 +134,7 @@ class _Source(Source):
         """Return the worker's next step; None once its time is up. No wait lasts beyond that time."""
         phase = self._phase
         usual_end_ns = self._begin_ns + phase.usual_ns
+        # A worker gets the longer limit while it has a failing call that it must still try on other nodes.
         is_extended = phase.routes[context.worker].is_undecided(usual_end_ns)
         end_ns = self._begin_ns + phase.longest_ns if is_extended else usual_end_ns
         if context.time_ns >= end_ns:

@@ -29,7 +29,7 @@ def problems_of(history: History, end: Op | None, errors: Sequence[Problem | str
     """
     given = (error if isinstance(error, Problem) else Problem(Cause.ENVIRONMENT_FAILED, error) for error in errors)
     failures = {problem.message: problem for problem in (*_failure(end), *given)}.values()
-    messages = (
+    messages_by_cause = (
         (Cause.FAULT_UNVERIFIED, _traces_of_faults(history)),
         (Cause.NOT_RECOVERED, _unrecovered(history)),
         (Cause.CONTRACT_BROKEN, _without_status(history)),
@@ -40,7 +40,7 @@ def problems_of(history: History, end: Op | None, errors: Sequence[Problem | str
     return [
         *failures,
         *_unverified(history),
-        *(Problem(cause, message) for cause, texts in messages for message in texts),
+        *(Problem(cause, message) for cause, texts in messages_by_cause for message in texts),
     ]
 
 
@@ -63,7 +63,7 @@ def all_faults_missed(history: History) -> list[Problem]:
 
 
 def _waits_for_failpoint(injection: object) -> bool:
-    """Return whether a fault waits for a place in a server. Those at a database wait for a query instead."""
+    """Return whether a fault waits for a failpoint in a server, and not for a query at a database."""
     if not isinstance(injection, dict):
         return False
     # Only a fault that waits has the timeout `within_s`. LOSES_SERVICE marks one that hits a shared database.

@@ -113,16 +113,16 @@ class Recorder:
         """
         time_ns = self._clock_ns() - self._start_ns
         buffer = self._buffer
-        size = len(buffer)
+        size_before = len(buffer)
         if self._has_secrets:
             key, value, observed, error = masked_json((key, value, observed, error))
         op = Op(self._index, time_ns, process, kind, f, node, key, value, observed, error, failure)
         try:
             if not (type(value) in _PLAIN and type(key) in _PLAIN and type(observed) in _PLAIN):
                 _require_json((key, value, observed))
-            self._encode_into(op, buffer, -1)
+            self._encode_into(op, buffer, -1)  # the offset -1 appends
         except (TypeError, ValueError, OverflowError, RecursionError) as reason:
-            del buffer[size:]  # the encoder may have written half of the event
+            del buffer[size_before:]  # the encoder may have written half of the event
             raise ContractError(
                 f"the {kind} event of the operation {f} (process {process}) has a value that cannot be "
                 f"stored as JSON: {reason}",

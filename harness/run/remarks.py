@@ -17,14 +17,14 @@ def remarks_of(history: History, end: Op | None) -> list[str]:
 
     `end` is the event that says what ended the run. In a completed run, an unhealed fault is an error, not a remark.
     """
-    cut_off = [] if has_completed(end) else unhealed_faults(history)
+    unhealed = [] if has_completed(end) else unhealed_faults(history)
     return [
         *stall_remarks(history),
         *exception_remarks(history),
         *missed_remarks(history),
         *_growth(history),
         *_second_heals(history),
-        *cut_off,
+        *unhealed,
     ]
 
 

@@ -61,7 +61,7 @@ class Routes:
 
     @property
     def serving(self) -> Collection[str]:
-        """The nodes that have answered a call. In the last phase only its own answers count: leaders have changed."""
+        """The nodes that have answered a call. The last phase ignores earlier answers, as leaders have changed."""
         return self.served if self.bound_ns is None else self.answering
 
     def notify(self, node: str, call: Call, *, has_succeeded: bool) -> None:
@@ -70,13 +70,14 @@ class Routes:
             self.on_answer(node, call.f, has_succeeded)
 
     def learn_from(self, node: str, call: Call, reason: BaseException | None) -> None:
-        """Note whether a failure shows that only the leader serves."""
+        """Note a failed call, and whether it shows that only the leader serves."""
         if isinstance(reason, Indefinite) and not self.is_disturbed:
             self.erred_early[node].add(call.f)
         if isinstance(reason, NotLeader):
             self.only_leader_serves = True
             self.notify(node, call, has_succeeded=False)
         elif isinstance(reason, Indefinite) and node not in self.serving:
+            # A node that has only ever returned errors may be a follower that does not say so.
             self.errors[node] += 1
             if self.errors[node] >= ERRORS_MAX:
                 self.only_leader_serves = True
@@ -86,7 +87,8 @@ class Routes:
         self.answered(node, call)
         self.done[node].add(call.f)
         self.worked[call.f] = call
-        if not self.is_disturbed and self.bound_ns is None:
+        is_before_last_phase = self.bound_ns is None
+        if not self.is_disturbed and is_before_last_phase:
             self.done_early[node].add(call.f)
 
     def answered(self, node: str, call: Call) -> None:
@@ -97,7 +99,8 @@ class Routes:
         if call.f in UNANSWERED:  # these may succeed without any answer of the node
             return
         self.served[node] += 1
-        if self.bound_ns is not None:
+        is_last_phase = self.bound_ns is not None
+        if is_last_phase:
             self.answering.add(node)
         elif not self.is_disturbed:
             self.early[node][call.f] += 1
@@ -131,6 +134,7 @@ class Route:
     def __init__(self, routes: Routes, number: int, clients: int) -> None:
         self.node = routes.nodes[number % len(routes.nodes)]
         self._routes = routes
+        # The first workers stay at one node each, even if it is a follower.
         self._is_pinned = number < min(len(routes.nodes), clients // 2)
         self._followers: set[str] = set()  # the nodes that have answered NotLeader in this search
         self._unanswered_in_a_row = 0
@@ -139,7 +143,7 @@ class Route:
     def is_overdue(self, now_ns: int) -> bool:
         """Return whether a call is still failing after the recovery time limit, and has nodes left to try."""
         bound_ns = self._routes.bound_ns or 0
-        return self.is_undecided(begun_before_ns=now_ns - bound_ns + 1)  # with a call that is just at the limit
+        return self.is_undecided(begun_before_ns=now_ns - bound_ns + 1)  # + 1 includes a call just at the limit
 
     @property
     def is_stuck(self) -> bool:
@@ -191,17 +195,19 @@ class Route:
             routes.answered(failed_node, call)
         routes.learn_from(failed_node, call, reason)
 
+        # These operations keep failing on this key, but have not failed on this node after the recovery time limit.
         untried_here = {
             f for f, streak in self._failing.items() if streak.key == call.key and failed_node not in streak.failed_late
         }
-        failed_late = self._failed_late(call, began_ns)
-        if failed_late:
+        exhausted_nodes = self._failed_late(call, began_ns)
+        if exhausted_nodes:
             # A healed node that keeps failing may be a follower that never says so. Let the other clients move, too.
             routes.only_leader_serves = True
-            # Calls that take turns must each try this node, or one of them may never reach it.
+            # If the worker alternates between failing operations, stay until each has tried this node. Otherwise one of
+            # them may never reach it.
             others_must_try = untried_here > {call.f}
             if not others_must_try:
-                self._move(reason.leader if isinstance(reason, NotLeader) else None, failed_late)
+                self._move(reason.leader if isinstance(reason, NotLeader) else None, exhausted_nodes)
         elif routes.only_leader_serves and not self.stays:
             self._look_for_leader(reason)
         return self.node != failed_node

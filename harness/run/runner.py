@@ -305,7 +305,7 @@ class Run:
         finally:
             for task in background:
                 task.cancel()
-            await asyncio.wait(background, timeout=2 * END_S)  # the user's code in a job may ignore that
+            await asyncio.wait(background, timeout=2 * END_S)  # the user's code may ignore its cancellation
             await drive.close()
 
     def _main_generator(self, faults: Nemesis | None) -> Generator:

@@ -86,8 +86,9 @@ class RunFolder:
 
     def point_latest(self, store: Path) -> None:
         """Point the symlink `store`/latest at this folder, which must be inside `store`."""
-        link = store / f".latest-{self.path.parent.name}-{self.path.name}"  # unique, even if an earlier run was killed
-        point_link(store / "latest", self.path.relative_to(store), link)
+        # The name is unique, even if an earlier run was killed and has left its link.
+        temporary_link = store / f".latest-{self.path.parent.name}-{self.path.name}"
+        point_link(store / "latest", self.path.relative_to(store), temporary_link)
 
     def write(self, name: str, data: bytes | str) -> Path:
         """Write a file of the run, and return its path.

@@ -45,7 +45,7 @@ class Withdrawal(NamedTuple):
 
     @property
     def families(self) -> frozenset[str]:
-        """The fault families that it names."""
+        """The fault families that the entry names. "restart" expands to all families that restart a server."""
         named = frozenset(self.faults)
         return (named - {RESTART}) | _RESTARTS if RESTART in named else named
 
@@ -54,9 +54,11 @@ class Withdrawal(NamedTuple):
         faults = _faults_of(anomaly)
         if self.faults and self.families.isdisjoint(faults):
             return False
-        # Durability has hardly an anomaly of its own. A workload sees a loss as a breach of another promise.
-        is_about_loss = any(row.name == self.promise and row.fault in faults for row in DURABILITY)
-        return promise == self.promise or (is_about_loss and anomaly.kind in LOSSES)
+
+        # A workload sees lost data as a breach of another promise. So an entry that withdraws durability under one of
+        # the anomaly's faults covers such losses, too.
+        withdraws_durability = any(row.name == self.promise and row.fault in faults for row in DURABILITY)
+        return promise == self.promise or (withdraws_durability and anomaly.kind in LOSSES)
 
 
 def check_entries(entries: Iterable[str], promises: Sequence[str], where: str) -> None:
@@ -75,11 +77,11 @@ def check_entries(entries: Iterable[str], promises: Sequence[str], where: str) -
 
 def advice(breaches: Iterable[tuple[str, Anomaly]]) -> str:
     """Return a sentence with the narrowest `without` that covers some anomalies, each given with its promise."""
-    by_promise = defaultdict(list)
+    faults_by_promise = defaultdict(list)
     for promise, anomaly in breaches:
-        by_promise[promise].append(_names_of(_faults_of(anomaly)))
+        faults_by_promise[promise].append(_names_of(_faults_of(anomaly)))
 
-    entries = [Withdrawal(promise, _fewest(choices)) for promise, choices in sorted(by_promise.items())]
+    entries = [Withdrawal(promise, _fewest(fault_sets)) for promise, fault_sets in sorted(faults_by_promise.items())]
     return f"if that is by design, declare it: without = [{', '.join(toml_string(str(entry)) for entry in entries)}]"
 
 
@@ -96,19 +98,19 @@ def _names_of(faults: Sequence[str]) -> set[str]:
     return names if _RESTARTS.isdisjoint(faults) else names | {RESTART}
 
 
-def _fewest(choices: list[set[str]]) -> tuple[str, ...]:
+def _fewest(fault_sets: list[set[str]]) -> tuple[str, ...]:
     """Greedily choose few fault names, at least one from each set. If a set is empty, return no names.
 
-    If the anomalies cannot tell two faults apart, both are returned.
+    Each set has the faults that would cover one anomaly. If two faults cover equally many, both are returned.
     """
-    if not all(choices):
+    if not all(fault_sets):
         return ()
     chosen: set[str] = set()
-    while choices:
-        counts = Counter(name for names in choices for name in names)
+    while fault_sets:
+        counts = Counter(name for names in fault_sets for name in names)
         most_common = {name for name, count in counts.items() if count == max(counts.values())}
         if not _RESTARTS.isdisjoint(most_common):
             most_common.discard(RESTART)  # a narrower name covers as many sets
         chosen |= most_common
-        choices = [names for names in choices if names.isdisjoint(most_common)]
+        fault_sets = [names for names in fault_sets if names.isdisjoint(most_common)]
     return tuple(sorted(chosen))

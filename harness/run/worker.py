@@ -192,7 +192,8 @@ class Worker:
         node = self._node
 
         started_ns = self._recorder.record(process, "invoke", call.f, node, call.key, call.value)
-        self._set_deadline("invoke", started_ns, call.lasts_s + LASTING_MARGIN_S if call.lasts_s else 0)
+        min_timeout_s = call.lasts_s + LASTING_MARGIN_S if call.lasts_s else 0
+        self._set_deadline("invoke", started_ns, min_timeout_s)
         result = None
         failed = None
         try:
@@ -249,7 +250,7 @@ class Worker:
         await self._back_off(failed)
 
     async def _back_off(self, failed: _Failed) -> None:
-        """Pause after failures that come at once. The clients of a dead node would use up the rate of all others."""
+        """Pause after immediate failures, so that the clients of a dead node do not use up the run's whole rate."""
         is_last_phase = self._route is not None and self._route.is_last_phase
         is_pinned = self._route is not None and self._route.stays
         self._refusals_in_a_row = self._refusals_in_a_row + 1 if failed.is_refusal else 0
@@ -276,6 +277,7 @@ class Worker:
             with contextlib.suppress(Exception):
                 await limited(CLOSE_S, client.close)
         else:
+            # The timeout for reconnecting follows from the duration of this first connection.
             self._open_s = max(OPEN_MIN_S, OPEN_FACTOR * (self._recorder.now_ns() - begin_ns) / SECOND_NS)
 
     async def close(self) -> None:
@@ -298,6 +300,7 @@ class Worker:
     async def move(self, node: str) -> None:
         """Let an idle worker go on as a new client that stays at this node."""
         await self._retire()
+        # Without a Route, no failure moves the worker to another node.
         self._route = None
         self._node = node
         self._open_s = CONNECT_S
@@ -418,6 +421,7 @@ class Drive:
             assert nemesis is not None
             # Generators recognize the workers of the nemesis by their negative numbers.
             context = Context(-number, NEMESIS, workers, concurrency)
+            # The nemesis has no route and no timeout.
             self._workers.append(Worker(context, None, lambda _: nemesis, recorder, None))
         self._changed: asyncio.Event | None = None  # set when the generator may have another answer
         self._is_over = False
@@ -544,7 +548,7 @@ class Drive:
 
             if step.f == INJECT:
                 self.routes.is_disturbed = True
-            # The generator may have asked for this call's outcome, which may change what it has for waiting workers.
+            # The generator may listen for this call's outcome. It may then have new calls, so waiting workers wake up.
             listeners = context.on_end
             if not listeners:
                 await worker.perform(step)
@@ -555,8 +559,9 @@ class Drive:
                     listener(outcome)
                 self.wake()
 
+            # Yield after two operations in a row: a client that answers at once would block all other tasks.
             if self._latest is worker:
-                await asyncio.sleep(0)  # a client that answers at once would block all other tasks
+                await asyncio.sleep(0)
             self._latest = worker
         self._unfinished -= 1
         self.wake()
@@ -570,7 +575,8 @@ class Drive:
 
         if seconds is None:
             self._blocked += 1
-        if self._blocked == self._unfinished:
+        do_all_wait_forever = self._blocked == self._unfinished
+        if do_all_wait_forever:
             raise ContractError(
                 "the workload is deadlocked: all clients are waiting for one another",
                 "fix the workload's generator: one of its phases never ends",
@@ -598,7 +604,7 @@ class Drive:
             await asyncio.sleep(TICK_S)
             now_ns = recorder.now_ns()
             if now_ns >= next_deadline_ns:
-                # No operation that begins from now on is late before this.
+                # Scan the workers again only at the earliest deadline. A new operation has at least a full timeout.
                 next_deadline_ns = now_ns + self._timeout_ns
                 for worker in self._workers:
                     if 0 < worker.deadline_ns <= now_ns:

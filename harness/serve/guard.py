@@ -58,7 +58,8 @@ class Guard:
         if self._is_token(request.query_params.get("token", "")):
             # Move the token into a cookie, and redirect to the same URL without it.
             query = urlencode([pair for pair in request.query_params.multi_items() if pair[0] != "token"])
-            response = RedirectResponse(f"/{quote(request.scope['path'].lstrip('/'))}?{query}".removesuffix("?"), 303)
+            url_without_token = f"/{quote(request.scope['path'].lstrip('/'))}?{query}".removesuffix("?")
+            response = RedirectResponse(url_without_token, 303)
             response.set_cookie(cookie_name, self._token, httponly=True, samesite="lax")
             return response
 

@@ -70,7 +70,8 @@ class Index:
     def read_more(self) -> int:
         """Read some more of the runs that `refresh` found. Return how many are still to be read."""
         with self._lock:
-            self._read([self._unread.popitem()[0] for _ in range(min(_BATCH, len(self._unread)))])
+            batch_size = min(_BATCH, len(self._unread))
+            self._read([self._unread.popitem()[0] for _ in range(batch_size)])
             return len(self._unread)
 
     def runs(self, filters: Filters, most: int, skip: int = 0) -> list[Listed]:
@@ -91,6 +92,7 @@ class Index:
             changed_ns = 0
         if self._changed_ns.get(name) == changed_ns:
             return
+        # File systems round their times, so remember a time only when no later change can get the same one.
         if time.time_ns() - changed_ns > _SETTLED_NS:
             self._changed_ns[name] = changed_ns
 
@@ -124,7 +126,7 @@ class Index:
                 return self._execute(statement, values)
 
     def _execute(self, statement: str, values: tuple[Any, ...] | list[Any]) -> list[Any]:
-        with closing(sqlite3.connect(self._file)) as database, database:
+        with closing(sqlite3.connect(self._file)) as database, database:  # the second one commits
             database.executescript(_SCHEMA)
             execute = database.executemany if isinstance(values, list) else database.execute
             return execute(statement, values).fetchall()

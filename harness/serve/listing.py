@@ -66,6 +66,7 @@ def read(folder: RunFolder) -> Listed:
         started_s = datetime.fromisoformat(started).replace(tzinfo=UTC).timestamp()
     except ValueError:
         started_s = _written_s(folder)
+    # Until its files are read, the run counts as broken, and its folder's name stands for its system.
     entry = Listed(name, started, started_s, BROKEN, words.cut(name))
 
     try:
@@ -83,7 +84,8 @@ def read(folder: RunFolder) -> Listed:
         summary = folder.summary()
     except HarnessError as error:
         why = words.cut(error.message.replace(f"{folder.path}/", ""), 160)
-        return entry._replace(verdict=NEWER if error.hint == UPGRADE else BROKEN, anomaly=why)
+        is_from_newer_release = error.hint == UPGRADE
+        return entry._replace(verdict=NEWER if is_from_newer_release else BROKEN, anomaly=why)
 
     if summary is None:
         return entry._replace(verdict=RUNNING if is_running(folder) else UNFINISHED)

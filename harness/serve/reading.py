@@ -50,7 +50,7 @@ def next_events(file: BinaryIO) -> list[tuple[int, Op]]:
 
 
 def table(folder: RunFolder) -> operations.Table:
-    """Return all operations of a run. The table of the last run is kept.
+    """Return all operations of a run. The most recently requested table is cached.
 
     Raises:
         OSError, HistoryError: the history is missing or corrupt.
@@ -111,7 +111,7 @@ def report(folder: RunFolder) -> str:
 
 
 def _is_current(report: str) -> bool:
-    """Return whether a report is complete, and begins with today's head and its Content-Security-Policy.
+    """Return whether a report is complete, and begins with this release's <head> and its Content-Security-Policy.
 
     It must have no other <meta> element, which could redirect the browser.
     """

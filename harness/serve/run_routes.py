@@ -33,6 +33,7 @@ def _investigate(request: Request) -> Response:
 
 
 def _export(request: Request) -> Response:
+    """Send a run's report as a download."""
     folder = folder_of(request)
     headers = {"Content-Disposition": f"attachment; filename={quote('-'.join(folder.path.parts[-2:]))}.html"}
     return Response(reading.report(folder), headers=headers, media_type="application/octet-stream")
@@ -56,6 +57,7 @@ def _in_pieces(data: bytes) -> Response:
 
 
 def _texts(request: Request) -> Response:
+    """Send the descriptions of the operations that the query lists, as in `?rows=3,4`."""
     rows = [number(text) for text in request.query_params.get("rows", "").split(",")]
     return JSONResponse(reading.texts(folder_of(request), rows))
 

@@ -95,6 +95,7 @@ async def _indexing(app: Starlette) -> AsyncIterator[None]:
 
 
 def _explain(_: Request, error: Exception) -> Response:
+    """Return the error page for an exception that a route has raised."""
     if isinstance(error, HTTPException):
         return page("message.html", error.status_code, title=HTTPStatus(error.status_code).phrase, text=error.detail)
     return page("message.html", 422, title="This run cannot be read", text=str(error))

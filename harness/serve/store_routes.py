@@ -34,6 +34,7 @@ def _filtered(request: Request) -> tuple[Index, dict[str, str], dict[str, Any]]:
 
 
 def _runs(request: Request) -> Response:
+    """Show one page of the runs that match the filters in the URL."""
     index, filters, form = _filtered(request)
     skip = number(request.query_params.get("skip", "0"))
     runs = index.runs(filters, RUNS_MAX, skip)
@@ -45,6 +46,7 @@ def _tests(request: Request) -> Response:
     """Show the newest runs of each test, that is, of each combination of system, workload and faults."""
     index, filters, form = _filtered(request)
     names = ("system", "workload", "faults")
+    # The index has a cell for each verdict of a test. Drop the verdict, and then the duplicates.
     tests = [*dict.fromkeys(tuple((name, cell[name]) for name in names) for cell, _ in index.cells(filters))]
     results = [runs for test in tests[:TESTS_MAX] if (runs := index.runs(dict(test), RESULTS_MAX))]
     return page("tests.html", tests=results, more=len(tests) > TESTS_MAX, **form)

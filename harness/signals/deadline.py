@@ -83,5 +83,5 @@ def limited(checkers: Sequence[Checker], time_limit_s: float | None) -> Sequence
 
 
 def unlimited(checkers: Sequence[Checker]) -> list[Checker]:
-    """Return the checkers that `limited` has wrapped."""
+    """Return the checkers without the wrappers that `limited` has added."""
     return [checker.checker if isinstance(checker, _Limited) else checker for checker in checkers]

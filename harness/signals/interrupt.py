@@ -57,7 +57,7 @@ def stopped_by_signals(stop: Stop, tell: Callable[[str], None], blocked_s: float
         signals += 1
         if signals > 1:
             task.cancel()
-        elif stop.exit_code is None:
+        elif stop.exit_code is None:  # the run has no verdict yet
             tell("stopping: healing the faults and checking the history so far (press Ctrl-C again to quit at once)")
             stop.set()
 
@@ -80,7 +80,7 @@ def alarms_end(cancel: Callable[[], object]) -> Iterator[None]:
     Without this, asyncio would swallow an exception that strikes in a callback of the event loop.
 
     Args:
-        cancel: lets the block end soon.
+        cancel: is called at the alarm, and must make the block return soon.
     """
     handler = ALARM and signal.getsignal(ALARM)
     if not ALARM or not callable(handler) or threading.current_thread() is not threading.main_thread():

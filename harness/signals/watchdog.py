@@ -94,6 +94,8 @@ class Watchdog:
         self._undelivered_signals = 0
         self._silent_ticks = 0
         self._next_cancel_s = VERDICT_S  # after a stop
+
+        # The thread gets the stop signals through the wakeup fd, so their Python handlers do nothing.
         reader, self._writer = socket.socketpair()  # Windows cannot wait for a pipe
         self._writer.setblocking(False)
         self._wakeup = signal.set_wakeup_fd(self._writer.fileno(), warn_on_full_buffer=False)
@@ -134,10 +136,12 @@ class Watchdog:
 
     def _look(self) -> None:
         """Interrupt code that blocks the loop, and end what takes too long after a stop."""
+        # Count the ticks since the loop last ran `_beat`, which resets the count.
         self._silent_ticks = 0 if is_computing() or self._excuses_import() else self._silent_ticks + 1
         self._in_loop(self._beat)
         allowed_s = self._blocked_s if self._stopped_s is None else BLOCKED_AFTER_STOP_S
-        if self._silent_ticks * TICK_S > allowed_s:  # in ticks, because this thread may have been stopped as well
+        # Ticks measure the time, and not a clock, because this thread may have been stopped as well.
+        if self._silent_ticks * TICK_S > allowed_s:
             interrupt_main(BREAK)
 
         if self._stopped_s is None:
@@ -164,6 +168,7 @@ class Watchdog:
             self._loop.call_soon_threadsafe(call)
 
     def _deliver(self) -> None:
+        """Call the callback `stopped` once for each stop signal that it has not received yet."""
         while self._undelivered_signals:
             self._undelivered_signals -= 1
             self._stopped()
@@ -179,11 +184,12 @@ class Watchdog:
             return
         blocked = Blocked(place, self._silent_ticks * TICK_S)
         self._silent_ticks = 0
-        if self._stopped_s is None and not self._only_interrupt:
+        should_fail_run = self._stopped_s is None and not self._only_interrupt
+        if should_fail_run:
             hint = f"use async libraries, or `await asyncio.to_thread(…)`. It blocked here: {place.line}"
             self._stopped_s = time.monotonic()
             self._stop.fail(ContractError(str(blocked), hint))
-        self._deliver()  # now, so that no other client blocks the loop in turn
+        self._deliver()  # deliver pending stop signals now, before another client blocks the loop
         raise blocked
 
     def _quit(self) -> None:
