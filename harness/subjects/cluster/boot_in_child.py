@@ -57,6 +57,7 @@ _tried: Final[dict[tuple[bytes, str], Booted]] = {}
 
 
 def _boot(config: bytes, folder: str, purpose: str) -> Booted:
+    """Run trial_boot.py in a child process, with a RunConfig as JSON on its stdin, and return what it found."""
     from kingslayer.clusters.processes.trees import die_with  # Windows cannot import it
 
     # Unlike `subprocess.run`, this does not kill the child after Ctrl-C, so the child can remove its containers.

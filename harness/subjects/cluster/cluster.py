@@ -127,23 +127,24 @@ class Cluster:
         Raises:
             ClusterError: a machine does not start; all are removed again.
         """
-        shared = services_of(self.system)
+        service_names = services_of(self.system)
         if isinstance(self.backend, RemoteBackend):
             project = project_of(self.system)
+            # The backend gets the user's project only if that has programs for the nodes.
             self.backend.project = project if project and project.programs else None
 
         try:
             with booting():
-                nodes = await self.backend.up([*self.names, *shared], paths, parts)
-                self.services = {node.name: node for node in nodes if node.name in shared}
+                nodes = await self.backend.up([*self.names, *service_names], paths, parts)
+                self.services = {node.name: node for node in nodes if node.name in service_names}
                 for node in nodes:
                     # A fault that resets the connections between nodes must spare those to a shared service.
-                    if shared and isinstance(node, RemoteNode):
+                    if service_names and isinstance(node, RemoteNode):
                         await node.forget_peers([service.ip for service in self.services.values()])
         except BaseException:
             await self.backend.down()
             raise
-        self.nodes = {node.name: node for node in nodes if node.name not in shared}
+        self.nodes = {node.name: node for node in nodes if node.name not in service_names}
         self.parts = parts
 
     async def up_unless(self, stop: Stop, paths: Sequence[Path], parts: Collection[str]) -> None:
@@ -246,9 +247,10 @@ class Cluster:
             ClusterError: a relay cannot listen.
         """
         # Relays listen on the servers' own ports, so each needs an address. The PID keeps parallel runs apart.
+        first_address_number = NODES_MAX * os.getpid()
         ways = {
             node.name: Way([(node.ip, port) for port in await ports_of(node)], loopback(IP_CHARS, number))
-            for number, node in enumerate(self.nodes.values(), NODES_MAX * os.getpid())
+            for number, node in enumerate(self.nodes.values(), first_address_number)
         }
         try:
             async with linked(ways) as self.relays:
@@ -290,7 +292,7 @@ class Cluster:
             raise UsageError(
                 f"{self.system.name} has no facet (group of operations) named {name!r}", f"choose one of {known}"
             )
-        if self.clients:
+        if self.clients:  # the run has client processes
             client: Facet = self._hosts.facet(name, node)
         else:
             with hook(self.system, f"facets[{name!r}]"):
@@ -319,7 +321,7 @@ class Cluster:
         starts_before = node.starts
         for log in self.system.logs:
             if (name, log) in self.log_ends:
-                # This later shows which process of the server wrote a line of the log.
+                # Note the log's size at this restart. It later shows which server process wrote a line.
                 self.log_ends[name, log][await node.size(log)] = asyncio.get_running_loop().time()
         try:
             await call(self.system, "start", node)
@@ -410,11 +412,11 @@ class Cluster:
         if not isinstance(digest, NodeDigest):
             raise ContractError(what, "return a kingslayer.NodeDigest")
         digest = NodeDigest(at=identifier(digest.at), digest=str(identifier(digest.digest)))
-        first = self._first_digests.get(name)
-        if first is not None and digest.at == first.at and digest.digest != first.digest:
+        at_boot = self._first_digests.get(name)
+        if at_boot is not None and digest.at == at_boot.at and digest.digest != at_boot.digest:
             hint = "`at` must change with the data, as a revision does, or else correct replicas would seem to differ"
             raise ContractError(
-                f"{what}, but earlier it returned {first!r}: two different digests for the same `at`", hint
+                f"{what}, but earlier it returned {at_boot!r}: two different digests for the same `at`", hint
             )
         return digest
 
@@ -475,8 +477,10 @@ class Cluster:
         why = await self._why_not_ready(name)
         may_be_follower = why == NOT_READY and self.only_leader_is_ready and name in self.nodes
         if may_be_follower:
-            others = await asyncio.gather(*(self._why_not_ready(other) for other in self.names if other != name))
-            has_one_leader = others.count("") == 1
+            reasons_of_others = await asyncio.gather(
+                *(self._why_not_ready(other) for other in self.names if other != name)
+            )
+            has_one_leader = reasons_of_others.count("") == 1
             with suppress(HarnessError):  # its machine may be gone
                 if has_one_leader and await self.nodes[name].state() == "running":
                     return ""

@@ -64,12 +64,14 @@ def configure(system: str, values: Mapping[str, Any]) -> RunConfig:
         if "workload" not in values:
             config = replace(config, workload=scenario.facts.first_choices()[0])
 
-    is_scripted = config.schedule or scenario or any(name.endswith(SUFFIX) for name in config.nemesis)
+    has_fixed_faults = config.schedule or scenario or any(name.endswith(SUFFIX) for name in config.nemesis)
     # `--upgrade-to` implies the fault `upgrade`, unless a file or a scenario dictates the faults.
-    if config.upgrade_to and not is_scripted:
+    if config.upgrade_to and not has_fixed_faults:
         config = replace(config, nemesis=tuple(dict.fromkeys((*config.nemesis, "upgrade"))))
     if "interval" not in values:
-        families_take_turns = config.nemesis and not is_scripted and config.time_limit_s >= FAULTS_MIN * FAULT_S_MIN
+        families_take_turns = (
+            config.nemesis and not has_fixed_faults and config.time_limit_s >= FAULTS_MIN * FAULT_S_MIN
+        )
         interval_s = in_turn_s(config) if families_take_turns else workloads.interval_s(config.workload)
         config = replace(config, interval_s=interval_s)
     return config
@@ -125,6 +127,6 @@ def in_turn_s(config: RunConfig) -> float:
     # N faults divide the run into N + 1 intervals. `expand` has replaced groups such as "all" by their families.
     evenly_spaced_s = round(config.time_limit_s / (faults + 1), 3)
 
-    # A family may prefer a short interval. That applies only as far as all families of the run agree.
+    # A family may prefer a short interval. The run uses the longest interval that its families prefer.
     preferred_s = [FAMILIES[name].interval_s if name in FAMILIES else math.inf for name in config.nemesis]
     return min(workloads.interval_s(config.workload), max(preferred_s, default=math.inf), evenly_spaced_s)

@@ -33,6 +33,7 @@ def playing(config: RunConfig, scripts: Sequence[Lines]) -> RunConfig:
     Raises:
         ScriptMistake: a fault is wrong.
     """
+    # All scripts of a run have the same faults.
     schedule = plan_script(scripts[0], config.node_names(), Random(config.seed))  # noqa: S311 - not secret
     time_limit_s = round(max((step.stop_s for step in schedule.steps), default=0.0) + LOAD_S, 3)
     options = config.options | as_option(scripts)
@@ -74,6 +75,7 @@ def workload_of(lines: Lines, own: Sequence[str] = ()) -> str:
     best_workload = max(operations, key=lambda name: len(used.intersection(operations[name])))
     allowed = operations[best_workload]
     if used.isdisjoint(allowed):
+        # No workload stands out, so the error below may suggest the operations of all workloads.
         allowed = [f for names in operations.values() for f in names]
     for step in parsed.steps:
         try:

@@ -25,7 +25,7 @@ async def _unreachable(node: Node) -> list[str]:
     """Ask a node on which ports it listens, and return "ip:port" for those that we cannot connect to."""
     try:
         _, output = await node.run(LISTENING)
-    except HarnessError:  # then this is not what explains it
+    except HarnessError:  # a node that cannot be asked shows nothing about its ports
         return []
     addresses = [(node.ip, port) for port in ports(output, node.ip)]
     answers = await asyncio.gather(*(_connects(*address) for address in addresses))

@@ -55,14 +55,16 @@ def find_system(name: str) -> Any:
 def find_workload(system: str, name: str) -> workloads.WorkloadFactory:
     """Return a workload that is built in, or that a system adds. Raise UsageError if there is none."""
     if name in OWN or name not in workloads.every():  # another system may have a primitive of the same name
-        find_system(system)
+        find_system(system)  # loads this system's primitives
     return workloads.find(name)
 
 
 def _class_named(name: str) -> Any:
+    """Import the class of a built-in or a user's system, or build the class for a description."""
     if name in SYSTEMS:
         return _load(SYSTEMS[name])
     if name.endswith(".toml"):
+        # Stored runs may now use this description's code, too; see findings/named_code.py.
         LOADED.add(os.path.join(os.path.realpath(Path(name).parent), Path(name).name))
         return _load(_DESCRIBED)(name)
     if ":" not in name:
@@ -153,7 +155,7 @@ def system_of(config: RunConfig) -> Any:
         )
     for key in builds:
         if key == "upgrade_to" and info_of(system_class).is_described:
-            continue  # it checks the option itself
+            continue  # a described system checks the option itself
         # Only systems with these base classes read the option. Any other would silently test its usual build.
         required_base = _UPGRADING if key == "upgrade_to" else _SHIPPED
         if not (isinstance(system_class, type) and issubclass(system_class, _load(required_base))):

@@ -53,6 +53,7 @@ class CheckedFacet:
     ) -> None:
         kind = name.partition("=")[0]
         self.close = _required_method(facet, "close", kind)
+        # `open` may return anything. It is wrapped only to convert its errors.
         self.open = _with_type_check(_required_method(facet, "open", kind), Any, "open", "", nodes)
         for method in methods(kind, has_cas=has_cas, features=features):
             result_type = _result_types(kind)[method]
@@ -117,7 +118,8 @@ def checked(
 
     `name` selects the interface, as in "lock" or "lock=recipe". For an unknown name, the client is returned unchanged.
     """
-    if name in OWN:
+    is_users_primitive = name in OWN
+    if is_users_primitive:
         return _OwnFacet(facet, nodes)
     if name.partition("=")[0] not in BUILT_IN:
         return facet
@@ -142,7 +144,7 @@ def methods(kind: str, *, has_cas: bool = True, features: Features = FULL) -> Se
 def _result_types(kind: str) -> Mapping[str, Any]:
     """Return the result type of each method of a client interface, such as "lock". None is mapped to Any.
 
-    Nobody uses the result of such a method, so a client may return whatever its library gives it.
+    Nobody uses the result of a method that is declared to return None, so a client may return anything there.
     """
     result_types = {}
     for name, method in functions_of(kind).items():

@@ -51,7 +51,8 @@ class Aim:
         for _ in range(int(FIRST_LINE_S / POLL_S)):
             if self.guess:
                 await self.guess.read_logs()
-            if not (self.is_blind and self._cluster.info.leader_lines):
+            awaits_leader_line = self.is_blind and self._cluster.info.leader_lines
+            if not awaits_leader_line:
                 return
             await asyncio.sleep(POLL_S)
         self._run.observer.warn(

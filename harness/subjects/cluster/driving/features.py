@@ -32,24 +32,26 @@ async def features_of(cluster: Cluster, config: RunConfig, workload: Workload) -
     seem to grant them twice. So unless the description declares `ends`, this function tests whether a disconnect
     releases a lock.
     """
-    name = config.facet(workload.facets[0]) if workload.facets else ""
-    features = cluster.info.features_of(name)
-    if name not in cluster.info.features:
+    facet = config.facet(workload.facets[0]) if workload.facets else ""
+    features = cluster.info.features_of(facet)
+    if facet not in cluster.info.features:
         return None
     if features.ends or not cluster.info.is_described:
         return features
-    if name == "queue":  # it only makes a client reconnect after a dequeue without an answer, which is always safe
+    if facet == "queue":
+        # Assume it without a test. It only makes a client reconnect after an unanswered dequeue, which is always safe.
         return replace(features, ends=("ttl", "connection"))
-    # Other facets have no lease to try. A queue with the whole task protocol promises that only timeouts end claims.
-    if not has_sessions(name) or (name == "tasks" and WHOLE_PROTOCOL in facts_of(name, features)):
+    # A facet without client sessions has no lease to test. A task queue with the whole protocol promises that only
+    # timeouts end claims.
+    if not has_sessions(facet) or (facet == "tasks" and WHOLE_PROTOCOL in facts_of(facet, features)):
         return features
-    if await _disconnect_frees(cluster, config, name, features):
+    if await _disconnect_frees(cluster, config, facet, features):
         return replace(features, ends=("ttl", "connection"))
     return features
 
 
 async def _disconnect_frees(cluster: Cluster, config: RunConfig, facet: str, features: Features) -> bool:
-    """Do the test of `_is_freed` with two clients of the first node that serves. Return False if none serves."""
+    """Return whether a disconnect releases a lease on the first node that serves; False if no node serves."""
     for node in cluster.names:
         with suppress(OpError, OSError):  # perhaps only another node serves
             async with AsyncExitStack() as stack, asyncio.timeout(CONNECT_S):

@@ -40,7 +40,7 @@ class KeptPlays(SpareState, Generator, Source):
         clients = [ScriptClient(context, self._drive.wake) for context in self._drive.contexts]
         self._pool = Pool(clients, nodes=1, rate=lambda: 0.0, holds_many=False)
         for holder in self._pool.holders:
-            holder.roles = 1  # so it never probes
+            holder.roles = 1  # it counts as having a role already, so it never probes
         self._stage = Stage(self._pool, kept.source.times, journal)
         self._wanted_ttls_s = (LONG_MAX_S + round(faults_s), LONG_MAX_S, *FALLBACK_TTLS_S, 0.0)
         self._waiting: Play | None = None
@@ -89,6 +89,7 @@ class KeptPlays(SpareState, Generator, Source):
         self._drive.set_timeout(CALL_S)
         for wanted_ttl_s in self._wanted_ttls_s:
             times.long_s = wanted_ttl_s
+            # After a refusal, only a shorter time to live is worth a try.
             if times.seconds(Ttl.LONG) >= refused_ttl_s:
                 continue
             await self._drive.move(holder.worker, node)
@@ -100,7 +101,7 @@ class KeptPlays(SpareState, Generator, Source):
             failed = play.answer
             self.last_error = f"{node} did not grant it"
             if failed is None or failed.is_undelivered or failed.failure is Failure.TIMEOUT:
-                return None  # that says nothing about the time to live
+                return None  # the node did not answer, so it has not refused the time to live
             refused_ttl_s = times.seconds(Ttl.LONG)
         return None
 
@@ -111,8 +112,8 @@ class KeptPlays(SpareState, Generator, Source):
         """
         steps = self._kept.after_fault
         operations = self._kept.source.by_role
-        is_rival = steps.requests[0].f == operations.take
-        if is_rival and operations.blocks:
+        tries_to_take = steps.requests[0].f == operations.take
+        if tries_to_take and operations.blocks:
             self._drive.set_timeout(max(RIVAL_S, RIVAL_FACTOR * free_grant_s))
 
         self.last_error = f"{node} did not answer `{steps.requests[0].f}`"
@@ -124,5 +125,6 @@ class KeptPlays(SpareState, Generator, Source):
             if play.answer is None:
                 return True
             if play.answer.is_ok:
+                # A read that finds no hold may be stale, so it is conclusive only after repeated misses.
                 return play.answer.value is not None or self._note_miss()
-        return is_rival  # both tries failed, which is evidence only if they tried to take the hold
+        return tries_to_take  # both tries failed, which is evidence only if they tried to take the hold

@@ -47,7 +47,7 @@ class LeaderGuess:
             return
         for line in await self._logs.read():
             is_news = (line.leader, line.term) != (self._cluster.guessed_leader, self._term)
-            # An older term is a late line, unless the node says that it leads: a server may forget its term.
+            # A line with an older term is stale, unless the node says that it leads: a server may forget its term.
             is_credible = line.term >= self._term or line.leader == line.node
             if is_news and is_credible:
                 self._term = line.term

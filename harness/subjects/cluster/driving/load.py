@@ -163,7 +163,9 @@ class Meter:
         queued_s = seconds
         if outcome != "info":
             kind = node, call.f, outcome
-            if self._disturbed_ns < 0 or outcome == "ok":  # a broken node refuses faster than an empty poll ends
+            # After a fault, only successes set the baseline: a broken node refuses faster than an empty poll ends.
+            is_before_first_fault = self._disturbed_ns < 0
+            if is_before_first_fault or outcome == "ok":
                 self._fastest_s[kind] = min(seconds, self._fastest_s.get(kind, seconds))
             queued_s = max(0.0, seconds - JITTER * self._fastest_s.get(kind, seconds))
         self._samples.append(Sample(node, seconds, outcome, queued_s))
@@ -182,8 +184,10 @@ class Meter:
                 self._disturbed_ns = self._now_ns()
         self._samples = None
 
-        remote = [sample for sample in samples if sample.seconds > LOCAL_S]
-        return LoadSample(of_fastest_node(remote or samples), self._answers / seconds, self._disturbed_ns >= begin_ns)
+        sent_to_server = [sample for sample in samples if sample.seconds > LOCAL_S]
+        was_disturbed = self._disturbed_ns >= begin_ns
+        throughput = self._answers / seconds
+        return LoadSample(of_fastest_node(sent_to_server or samples), throughput, was_disturbed)
 
 
 class Load:
@@ -248,7 +252,8 @@ class Load:
         """Measure one window. At a low rate it waits for fewer samples: half of those that WINDOW_S should bring."""
         # The rate 0 means no limit.
         count = min(SAMPLES_MIN, self._config.rate * WINDOW_S / 2 or SAMPLES_MIN)
-        if self.rate < self._config.rate:  # or a low rate would take long to rise
+        if self.rate < self._config.rate:
+            # A lowered rate would take long to rise again, if each window waited for the full count.
             count = min(count, max(SAMPLES_MIN / 2, self.rate))
         return await self._meter.measure(count)
 
@@ -256,7 +261,8 @@ class Load:
         """Let the timeout follow a measured latency, unless the user has set it."""
         if "op_timeout" in self._config.adapts:
             needed_s = min(TIMEOUT_MAX_S, TIMEOUT_FACTOR * measured_s)
-            self.timeout_s = max(self._config.op_timeout_s, round(max(needed_s, TIMEOUT_DECAY * self.timeout_s), 2))
+            slowly_falling_s = max(needed_s, TIMEOUT_DECAY * self.timeout_s)
+            self.timeout_s = max(self._config.op_timeout_s, round(slowly_falling_s, 2))
 
     def _fit_rate(self, window: LoadSample, *, may_fall: bool) -> None:
         """Lower the rate if requests queue up, and raise it if they do not, unless the user has set it."""
@@ -293,7 +299,8 @@ class Load:
         """Return whether requests wait too long, and the previous window confirms that the rate must fall."""
         if window.queued_s <= QUEUED_S:
             return False
-        if self.rate < self._config.rate:
+        is_rate_lowered = self.rate < self._config.rate
+        if is_rate_lowered:
             return window.queued_s > HEADROOM * previous.queued_s  # otherwise the queue is draining already
         return previous.queued_s > QUEUED_S  # one slow window may be a hiccup of this machine
 

@@ -203,8 +203,8 @@ class Pace:
             if new_limit_s:
                 self.config = msgspec.structs.replace(self.config, time_limit_s=new_limit_s)
             # A further fault could repair a stuck cluster, and hide the bug.
-            is_over = new_limit_s or self._may_be_stuck or self.gates.is_abandoned
-            if is_over:
+            skips_remaining_faults = new_limit_s or self._may_be_stuck or self.gates.is_abandoned
+            if skips_remaining_faults:
                 self.gates.cancel(self._steps[position:])
                 self._steps = self._steps[:position]
                 return
@@ -233,14 +233,16 @@ class Pace:
             await self._expose_last_write(step, due_s)
 
         self.gates.closed.discard(step.fault)
-        if scripts and (step.when or FAMILIES[step.kind].waits):  # its moment may need the scripts' requests
+        # A fault that waits for a moment or a failpoint may need the scripts' requests to get there, so the scripts go
+        # on at once. For any other fault, they wait for the injection.
+        if scripts and (step.when or FAMILIES[step.kind].waits):
             scripts.began()
         elif scripts:
             await until(lambda: step.fault in self.gates.injected | self.gates.over)
             scripts.began()
 
     async def read_back(self) -> None:
-        """Read back the spare state from before the last fault, unless that is done.
+        """Read back the canary or kept hold from before the last fault, unless `lead` has done so.
 
         After a restart, a correct server may grant nothing until its longest TTL has expired. A kept hold has the
         longest TTL, so this method allows for that time before liveness is judged.
@@ -286,12 +288,14 @@ class Pace:
         await self._await_healed(earlier)
         since_ns = self._run.recorder.now_ns()
         after = f"after fault {earlier[-1].fault} ({earlier[-1].kind})"
-        # Scripts delay the faults on purpose, for as long as the service's holds last.
-        if not self._scripts and self.gates.delay_s > STRETCH_S + STRETCH_FACTOR * self.config.time_limit_s:
+
+        # Scripts delay the faults on purpose, for as long as the service's holds last, so their delay has no limit.
+        delay_max_s = STRETCH_S + STRETCH_FACTOR * self.config.time_limit_s
+        if not self._scripts and self.gates.delay_s > delay_max_s:
             self._give_up("the cluster to keep up with the faults", self.gates.delay_s)
         if not self._has_given_up:
             await self._unless_certain(self._await_service(since_ns, after))
-            # Only a wait in vain suggests a stuck cluster. Giving up above means that it is slow.
+            # Only a timeout of this wait suggests a stuck cluster. A long total delay means only that it is slow.
             self._may_be_stuck = self._has_given_up
         if self._scripts and not self._has_given_up:
             await self._unless_certain(self._scripts.ended())
@@ -330,9 +334,11 @@ class Pace:
         node = self._cluster.nodes[name]
         end_s = self._now_s() + RESTART_S
         with suppress(HarnessError):
-            if self._cluster.services and await node.state() == "dead":  # it may notice a lost database late
+            # A server may notice the loss of its database late, and exit only after the heal.
+            if self._cluster.services and await node.state() == "dead":
                 await self._cluster.restart(name)
 
+        # The node's entry is put back at the end. A node without an entry is not waited for again.
         has_restarted = self._starts.pop(name) != node.starts
         if has_restarted:
             with suppress(HarnessError):  # the run notices by itself when a machine is gone
@@ -345,7 +351,7 @@ class Pace:
         self._starts[name] = node.starts
 
     async def _store_spare_before(self, due_s: float) -> None:
-        """Store the spare state that must survive the fault due at `due_s`.
+        """Store the canary or kept hold that must survive the fault due at `due_s`.
 
         If more than half of its TTL would be spent by then, store a fresh one just before the fault.
         """
@@ -377,7 +383,7 @@ class Pace:
         only_add(self._run.recorder.now_ns() + int(2 * EXPOSED_S * SECOND_NS))
         await asyncio.sleep(EXPOSED_S)
 
-        # A request that is still open would flush the last acknowledged one, too.
+        # Stop the clients, and wait for their open requests, which would flush the last acknowledged write, too.
         self.traffic.stops.add(step.kind)
         counts = self._run.recorder.clients
         end_s = self._now_s() + self.config.op_timeout_s
@@ -388,13 +394,13 @@ class Pace:
         asyncio.get_running_loop().call_later(EXPOSED_S, self.traffic.stops.discard, step.kind)
 
     async def _renew_spare(self) -> bool:
-        """Store new spare state and read the last one back. Return whether both were done."""
+        """Store a new canary or kept hold, and read the last one back. Return whether both were done."""
         if self._spare is None or self._has_given_up:
             return False
         return await self._spare.renew(self._patience_s * self._slowdown(), self._meter.node)
 
     async def _gather_evidence(self) -> None:
-        """Extend a run whose time limit is open until it has enough successes for a verdict; see OK_WANTED."""
+        """Unless the user has set a time limit, extend the run until it has enough successes; see OK_WANTED."""
         if "time_limit" not in self.config.adapts:
             return
 
@@ -411,9 +417,10 @@ class Pace:
 
     async def _finish_scripts(self, player: Player, begin_s: float) -> None:
         """Let the scripts play until the time limit. A run without faults may go on until each has been played."""
-        is_awaited = "time_limit" in self.config.adapts or player.source.mode in AWAITED
-        await asyncio.sleep(begin_s + self.config.time_limit_s + self.gates.delay_s - self._now_s())
-        if is_awaited and not self._steps and not self._scripts:
+        may_overrun = "time_limit" in self.config.adapts or player.source.mode in AWAITED
+        end_s = begin_s + self.config.time_limit_s + self.gates.delay_s
+        await asyncio.sleep(end_s - self._now_s())
+        if may_overrun and not self._steps and not self._scripts:
             await until(lambda: player.is_played or player.why_slow())
             if not player.is_played:
                 self._run.observer.phase(f"the life cycles take longer than the time limit: {player.why_slow()}")
@@ -424,17 +431,20 @@ class Pace:
         """Wait until an operation in `fs` that began after `since_ns` succeeds. An empty `fs` accepts any."""
         begin_s = self._now_s()
         succeeded_ns = self._meter.succeeded_ns
-        grace_s = self._spare.ttl_s if self._spare else 0.0  # see `read_back`
+        # After a restart, a correct server may grant nothing until its longest hold has expired.
+        grace_s = self._spare.ttl_s if self._spare else 0.0
         if self.player:
             grace_s = max(grace_s, self.player.longest_hold_s)
 
         while not (self._has_given_up or any(succeeded_ns.get(f, -1) >= since_ns for f in fs or succeeded_ns)):
             waited_s = self._now_s() - begin_s
             may_relax = not self._is_relaxed and "op_timeout" in self.config.adapts
-            if waited_s >= max(grace_s + PATIENCE_S, self._patience_s * self._slowdown()):
+            timeout_s = max(grace_s + PATIENCE_S, self._patience_s * self._slowdown())
+            if waited_s >= timeout_s:
                 self._give_up(f"a successful {' or '.join(fs) or 'operation'} {when}", waited_s)
             elif waited_s >= RELAX_S and may_relax:
-                self._is_relaxed = True  # requests that time out can keep a queue full for ever
+                # Lengthen the clients' timeout, because requests that time out can keep a queue full for ever.
+                self._is_relaxed = True
                 self._apply_load()
             await asyncio.sleep(POLL_S)
 
@@ -510,14 +520,14 @@ class _PacedSource(Source):
         if self._start_ns < 0:
             self._start_ns = now_ns
         end_ns = self._start_ns + int((config.time_limit_s + pace.gates.delay_s) * SECOND_NS)
-        # While the run is extended, its end stays just ahead, so that the clients stop soon after their release.
+        # While the run is extended, its end stays just ahead, so that the clients stop soon after the extension.
         # `gates.ahead` has the gated faults that have not begun.
         if pace.is_holding or pace.gates.ahead:
             end_ns = max(end_ns, now_ns + int(READY_POLL_S * SECOND_NS))
         is_cut_short = pace.certainty.has_ended_wait or (pace.gates.is_abandoned and not pace.is_holding)
         if now_ns >= end_ns or is_cut_short:
             return None
-        if pace.traffic.stops:
+        if pace.traffic.stops:  # a fault or a check has paused the clients
             return Wait(min(end_ns, now_ns + int(POLL_S * SECOND_NS)))
 
         rate = pace.load.rate

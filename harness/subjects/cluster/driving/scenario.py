@@ -129,11 +129,13 @@ def has_plain_replicas(system: System) -> bool:
 def workloads_of(scenario: Scenario, system: System, fitting: Collection[str]) -> list[str]:
     """Return the workloads with which the suite runs a scenario, chosen from the supported ones in `fitting`."""
     facts = scenario.facts
-    # Such a system only elects a leader. It stores nothing, so scenarios about data do not apply.
+    # A system with this workload only elects a leader. It stores nothing, so scenarios about data do not apply.
     if LEADERSHIP in fitting:
         needs_writes = any(fault.write_within for fault in scenario.faults)
         is_about_leaders = facts.failover or (facts.new_leaders and not needs_writes)
         return [LEADERSHIP] if is_about_leaders or facts.services else []
+
+    # `seeing()` ranks the workloads that can detect the scenario's bug. Unranked workloads get every scenario.
     best = [name for name in facts.seeing() if name in fitting][: facts.runs]
     more = [] if is_store(system, fitting) else ranked(facts.also)
     return [name for name in dict.fromkeys((*best, *more, *unranked())) if name in fitting]
@@ -242,8 +244,10 @@ def why_unfit(
             "it needs servers that detect damaged files; if yours do, set `detects_damage` in the "
             "system's TOML file or `info`"
         )
-    silences = any(fault.params.get("action") == "silence" for fault in scenario.faults if fault.kind == "statement")
-    if silences and info.silent_session_s is None:
+    silences_connections = any(
+        fault.params.get("action") == "silence" for fault in scenario.faults if fault.kind == "statement"
+    )
+    if silences_connections and info.silent_session_s is None:
         reasons.append("it needs replicas that give up on a silent connection; if yours do, set `silent_session_s`")
     if facts.failover and not promises_failover(system):
         reasons.append("it needs a cluster that fails over; if yours does, set `available`")
@@ -331,7 +335,7 @@ async def timed(
     # A scenario about a shared service does not depend on elections.
     measured_s = None if facts.services else await measure_failover(cluster, guess)
     no_successor_s = 0.0
-    if measured_s == math.inf:
+    if measured_s == math.inf:  # no other node took over
         measured_s = None
         survives_pauses = "pause" not in unmixed(cluster.system, {})
         if survives_pauses and promises_failover(cluster.system):
@@ -435,6 +439,8 @@ class Reached:
 
         elections = _elections(history)
         counts = {NEW_LEADERS: len(elections)} if elections else {}
+
+        # Some steps wait for an acknowledged write. A failover scenario needs all these writes. Others need half.
         planned_waits = sum(bool(step.write_within_s) for step in self.schedule.steps)
         if planned_waits:
             ended_waits = [
@@ -462,14 +468,17 @@ class Reached:
 
     def _episodes_that_count(self, facts: ScenarioSpec, history: History, elections: Sequence[int]) -> _Episodes | None:
         """Return the best evidence that the situation occurred; None if there is none."""
-        complete = self._complete(history)
+        complete_episodes = self._complete(history)
         # In these episodes the leader was unknown, so some node took its turn in the leader's place.
-        stand_ins = {op.key: op.node for op in history.non_client_events if op.f == TURN and op.key in complete}
+        stand_ins = {
+            op.key: op.node for op in history.non_client_events if op.f == TURN and op.key in complete_episodes
+        }
         # A smaller cluster has no majority without its leader, so it cannot elect another.
         leaders_wanted = facts.new_leaders if self.nodes >= NODES_FOR_FAILOVER else 0
+        # The other episodes count if they caused as many changes of leader as the scenario expects.
         aimed = [
             faults
-            for episode, faults in complete.items()
+            for episode, faults in complete_episodes.items()
             if episode not in stand_ins and _elections_during(elections, faults) >= leaders_wanted
         ]
 
@@ -515,14 +524,14 @@ class Reached:
         admin_attempts = [
             fault for fault in history.faults if fault.kind == "admin" and fault.params.get("action") in working_actions
         ]
-        windows = {window.fault: window for window in (*effective, *admin_attempts) if window.verified}
-        episodes = defaultdict(list)
+        windows_by_number = {window.fault: window for window in (*effective, *admin_attempts) if window.verified}
+        numbers_by_episode = defaultdict(list)
         for step in self.schedule.steps:
-            episodes[step.episode].append(step.fault)
+            numbers_by_episode[step.episode].append(step.fault)
         return {
-            episode: [windows[fault] for fault in faults]
-            for episode, faults in episodes.items()
-            if windows.keys() >= {*faults}
+            episode: [windows_by_number[number] for number in numbers]
+            for episode, numbers in numbers_by_episode.items()
+            if windows_by_number.keys() >= {*numbers}
         }
 
 
@@ -557,7 +566,8 @@ def _elections(history: History) -> list[int]:
         elif (op.f, op.type) == (STATUS, "ok") and isinstance(op.value, dict):
             role = op.value.get("role")
             term = op.value.get("term")
-            if role == "leader" and last_status.get(op.node) != (role, term):
+            newly_claims_to_lead = role == "leader" and last_status.get(op.node) != (role, term)
+            if newly_claims_to_lead:
                 if leader not in (None, op.node):
                     times_ns.append(op.time)
                 leader = op.node

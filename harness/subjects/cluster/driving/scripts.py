@@ -52,11 +52,11 @@ def strike_of(steps: Sequence[Step], *, is_last: bool) -> Strike:
     """Summarize for the scripts a group of faults that has no wait for recovery within it."""
     first = steps[0]
     restarting = [step for step in steps if Effect.RESTARTS in FAMILIES[step.kind].effects]
-    needs_load = bool(first.when) or FAMILIES[first.kind].waits
+    waits_for_trigger = bool(first.when) or FAMILIES[first.kind].waits
     return Strike(
         name=first.kind,
         lasts_s=max(step.stop_s for step in steps) - first.start_s,
         restarts=bool(restarting),
-        is_crash=first in restarting and not needs_load,
+        is_crash=first in restarting and not waits_for_trigger,
         is_last=is_last,
     )

@@ -59,7 +59,7 @@ class Throttle(Source):
         if type(action) is Call:
             if is_holder:
                 self._calls_left[worker] -= 1
-                self._now_serving -= 1
+                self._now_serving -= 1  # a call out of turn delays every waiting worker by one turn
             else:
                 del self._tickets[worker]
             context.on_end.append(partial(self._track_hold, worker, action.f, was_holder=is_holder))

@@ -49,7 +49,7 @@ async def _growth(cluster: Cluster, node: Node) -> dict[str, int]:
     if not await node.usage():
         return {}
     before_s, before = await measure()
-    rates = dict(RATES_MIN)
+    rates = dict(RATES_MIN)  # only its keys matter: at first, each resource may be growing
     for period_s in PERIODS_S:
         await asyncio.sleep(period_s)
         now_s, now = await measure()
@@ -79,4 +79,4 @@ async def _supervise(cluster: Cluster, node: Node) -> None:
                 while await node.state() != "dead":
                     await asyncio.sleep(POLL_S)
         except TimeoutError:
-            return
+            return  # the server has stayed up

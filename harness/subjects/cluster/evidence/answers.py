@@ -43,6 +43,7 @@ class _Duties:
         early_answers = (
             counts for other, counts in self.routes.early.items() if not self._declines(other, attempt.last)
         )
+        # Only answers to operations of the same kind as the probe's first request count.
         answered_before = sum(any(map(counts.get, self.probe.like)) for counts in early_answers)
         return answering_now > 0 and max(answering_now, answered_before) >= self.quorum
 
@@ -61,6 +62,7 @@ class _Duties:
         if not (was_active and is_its_job):
             return False
 
+        # The failure counts if some node does the operation now, and a quorum does now or did before the faults.
         succeeding_now = sum(f in other.done for other in self.first.values())
         succeeded_before = sum(f in done for done in done_early.values())
         return succeeding_now > 0 and max(succeeding_now, succeeded_before) >= self.quorum
@@ -90,6 +92,8 @@ async def require(
     if not routes.answering or len(routes.served) < quorum:  # a checker reports a dead cluster, or a lone server
         return
 
+    # Probe the nodes that answered earlier, but not in the last phase. A probe with a life cycle can also reveal a
+    # single lost operation, so it also goes to each node that had a success before the faults.
     must_serve = routes.served.keys() - routes.answering
     if probe.has_life_cycle:
         must_serve |= routes.served.keys() & routes.done_early.keys()

@@ -65,7 +65,7 @@ class Certainty:
         self._checking = asyncio.Lock()
 
     async def unless_proved(self, wait: Coroutine[Any, Any, T]) -> T | None:
-        """Return the result of a wait; None if a proof has ended it."""
+        """Return the result of a wait; None if an anomaly in the history so far has ended the wait early."""
         if self._is_virtual:
             return await wait
 
@@ -80,7 +80,7 @@ class Certainty:
         finally:
             task.cancel()
             proving.cancel()
-            await asyncio.wait([proving])  # it may have a child to end
+            await asyncio.wait([proving])  # it may have a child process to end
 
     async def watch(self, after_s: float, has_faults_left: Callable[[], bool], end_faults: Callable[[], None]) -> None:
         """Call `end_faults` once there is a proof. Look at `after_s`, and whenever the run's length has doubled."""
@@ -91,7 +91,8 @@ class Certainty:
                 self._withhold_valid("its remaining faults", 0)
                 end_faults()
                 return
-            await asyncio.sleep(self._run.recorder.now_ns() / SECOND_NS)
+            run_length_s = self._run.recorder.now_ns() / SECOND_NS
+            await asyncio.sleep(run_length_s)
 
     async def _until_verdict_is_certain(self) -> None:
         """Check the history at growing intervals. Return once it proves a crash, or after LONG_S any anomaly."""

@@ -79,7 +79,8 @@ def add_file(archive: tarfile.TarFile, name: str, data: bytes, size: int) -> Non
     """Add a sparse file to a tar archive: `data`, followed by zeros up to `size` bytes."""
     member = tarfile.TarInfo(name)
     member.size = len(data)
-    if len(data) < size:  # the format 0.1 of sparse files, which tarfile reads and does not write
+    if len(data) < size:
+        # This is GNU's sparse format 0.1, which tarfile reads but does not write. The map has (offset, length) pairs.
         sparse = {"size": f"{size}", "numblocks": "2", "map": f"0,{len(data)},{size},0"}
         member.pax_headers = {f"GNU.sparse.{key}": value for key, value in sparse.items()}
     archive.addfile(member, io.BytesIO(data))

@@ -62,7 +62,7 @@ async def fetch_logs(
     Raises:
         ContractError: a pattern is not a regular expression.
     """
-    alarms = Alarms(cluster.system)
+    alarm_finder = Alarms(cluster.system)
     for name, node in cluster.machines.items():
         for log in cluster.system.logs:
             try:
@@ -70,14 +70,14 @@ async def fetch_logs(
                 if recorder is None or name in cluster.services:  # a service is not under test
                     continue
                 borders = [offset for path, offset in sizes if path == f"{name}/{log}"]
-                kept = await _capped(search(node, log, tail.end, alarms), borders)
-                await _save_excerpts(node, log, kept, tail, folder)
+                kept_alarms = await _capped(search(node, log, tail.end, alarm_finder), borders)
+                await _save_excerpts(node, log, kept_alarms, tail, folder)
             except HarnessError as error:
                 warn(f"cannot fetch {log} of {name}: {error}")
                 if recorder is not None and name in cluster.nodes:
                     recorder.record(f"{SEARCHED}:{name}", "info", SEARCHED, name, log, None, error=error.message)
             else:
-                _record_alarms(cluster, name, log, kept, tail, recorder)
+                _record_alarms(cluster, name, log, kept_alarms, tail, recorder)
 
 
 async def _save_tail(node: Node, log: str, folder: RunFolder, recorder: Recorder | None) -> _Tail:
@@ -147,11 +147,14 @@ async def search(node: Node, log: str, size: int, alarms: Alarms) -> AsyncIterat
             data = await node.read(log)
         else:
             data = await node.read(log, offset=read_start, size=chunk_start - read_start + CHUNK_BYTES + OVERLAP_BYTES)
+
         # An alarm belongs to the chunk in which its line begins. But if a line is longer than the overlap, that chunk
         # may not have seen the match, so this one reports it.
         is_in_long_line = b"\n" not in data[: chunk_start - read_start]
         for alarm in alarms.find(data):
-            if chunk_start <= read_start + alarm.at < chunk_start + CHUNK_BYTES or (is_in_long_line and not alarm.at):
+            begins_in_chunk = chunk_start <= read_start + alarm.at < chunk_start + CHUNK_BYTES
+            is_first_line = not alarm.at
+            if begins_in_chunk or (is_in_long_line and is_first_line):
                 yield alarm._replace(at=read_start + alarm.at)
 
 
@@ -162,5 +165,5 @@ async def _capped(alarms: AsyncIterator[Alarm], borders: Sequence[int]) -> list[
         section = sum(border <= alarm.at for border in borders)
         # The kind includes all that may excuse an alarm, so that excused ones cannot displace another.
         kind = alarm._replace(line="", at=0, place="", shortage=alarm.shortage.lower())
-        groups[section, kind][LINES_MAX - 1 :] = [alarm]  # keeps the first ones, and the last
+        groups[section, kind][LINES_MAX - 1 :] = [alarm]  # appends, or replaces the last alarm of a full group
     return sorted((alarm for group in groups.values() for alarm in group), key=lambda alarm: alarm.at)

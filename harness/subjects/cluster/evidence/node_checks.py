@@ -231,17 +231,17 @@ async def watch_service(cluster: Cluster, name: str) -> None:
     """
     node = cluster.services[name]
     # Exits during the boot, such as that of an init command, are no crashes.
-    harmless_ends = len(await node.ends())
+    harmless_exit_count = len(await node.ends())
     while True:
-        ends = await node.ends()
+        exits = await node.ends()
         # An exit is harmless if the service answers all the same.
-        if len(ends) != harmless_ends and await cluster.why_silent(name):
+        if len(exits) != harmless_exit_count and await cluster.why_silent(name):
             break
-        harmless_ends = len(ends)
+        harmless_exit_count = len(exits)
         await asyncio.sleep(SERVICE_POLL_S)
 
     cluster.outage = f"the service {name} ended"
-    what = f"{cluster.outage} with the code {ends[-1].code}, and kingslayer had not ended it"
+    what = f"{cluster.outage} with the code {exits[-1].code}, and kingslayer had not ended it"
     raise ClusterError(what, await log_tail(node))
 
 
@@ -249,9 +249,9 @@ async def tell_ends(cluster: Cluster, warn: Callable[[str], None]) -> None:
     """Warn about each server that exited by itself, and quote its last log line."""
     for node in cluster.nodes.values():
         try:
-            if ends := await node.ends():
+            if exits := await node.ends():
                 tails = [await node.read(log, tail_bytes=LAST_LINE_BYTES) for log in cluster.system.logs[:1]]
                 line = b"".join(tails).decode(errors="replace").strip().rpartition("\n")[2]
-                warn(f"the server of {node.name} ended with the code {ends[-1].code}" + (f": {line}" if line else ""))
+                warn(f"the server of {node.name} ended with the code {exits[-1].code}" + (f": {line}" if line else ""))
         except HarnessError as error:  # such as a machine that cannot run this server
             warn(f"the machine of {node.name} failed: {error.message}")

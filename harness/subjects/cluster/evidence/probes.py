@@ -74,7 +74,8 @@ class _LifeCycles:
         await self._do("release", grant)
 
     async def election(self, first: Call) -> None:
-        leadership = await self._do("campaign", self.key, self.key, first.value["ttl_s"])
+        candidate = self.key
+        leadership = await self._do("campaign", self.key, candidate, first.value["ttl_s"])
         await self._do("renew", self.key, leadership)
         await self._do("resign", self.key, leadership)
 
@@ -87,7 +88,8 @@ class _LifeCycles:
         usual = msgspec.convert(first.value, Task)
         task = Task(self.key, payload=self.key, retries_max=usual.retries_max, timeout_s=usual.timeout_s)
         await self._do("submit", task)
-        claim = await self._do("claim", self.key, [], None)
+        worker = self.key
+        claim = await self._do("claim", worker, [], None)  # an open claim, without capabilities
         await self._do("heartbeat", claim)
         await self._do("complete", claim, 0)
 
@@ -160,10 +162,10 @@ class RecoveryProbe:
             await self._invoke(node, read, attempt)
 
         if self._life_cycles:
-            play, first = self._life_cycles[0]
-            attempt.last = first.f
+            life_cycle, first_call = self._life_cycles[0]
+            attempt.last = first_call.f
             async with _opened(self._facet(self._workload.facets[0], node)) as facet:
-                await play(_LifeCycles(facet, next(self._keys), self._routes.worked, attempt), first)
+                await life_cycle(_LifeCycles(facet, next(self._keys), self._routes.worked, attempt), first_call)
         elif not read:
             await self._change(node, attempt)
 

@@ -29,7 +29,8 @@ def record(cluster: Cluster, folder: RunFolder, recorder: Recorder, families: Co
     if cluster.backend.name != "docker" or project is None:
         return
 
-    # A fault of the node's own disk gives the same error, and must not excuse what it provokes.
+    # A fault of the node's own disk gives the same error, and must not excuse what it provokes. So in a run with such
+    # faults, the line must name a file of the project.
     required_path = f"{project.folder}/" if "disk" in parts_for(families, lacks=()) else ""
     logs = folder.logs()
     for name, node in cluster.nodes.items():

@@ -56,5 +56,6 @@ class Reigns:
     def _present_s(self) -> float:
         """Return how long the node that leads now has been seen to lead."""
         recent_s = self._clock() - GAP_NS / SECOND_NS
+        # Each span ends at the leader's latest status. A leader that has not answered lately does not count.
         spans = [(since_s, self._last[name][0]) for name, since_s in self._since_s.items()]
         return max((last_s - since_s for since_s, last_s in spans if last_s >= recent_s), default=0.0)

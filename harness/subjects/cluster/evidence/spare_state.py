@@ -44,12 +44,16 @@ class SpareState(ABC):
             if await self._visit(self._nodes[0]):
                 self._misses_s.clear()
                 return True
-            self._nodes.rotate(-1)
-            await asyncio.sleep(max(PAUSE_S, min(PAUSE_MAX_S, (now_s() - begin_s) / 10)))
+            self._nodes.rotate(-1)  # try the next node
+            waited_s = now_s() - begin_s
+            await asyncio.sleep(max(PAUSE_S, min(PAUSE_MAX_S, waited_s / 10)))
         return False
 
     def _note_miss(self) -> bool:
-        """Note that a read has not found the state. Return whether stale reads can no longer explain that."""
+        """Note that a read has not found the state. Return whether stale reads can no longer explain that.
+
+        That takes as many misses as there are nodes, over at least STALE_S.
+        """
         self._misses_s.append(now_s())
         return len(self._misses_s) >= len(self._nodes) and now_s() >= self._misses_s[0] + STALE_S
 

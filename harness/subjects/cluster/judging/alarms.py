@@ -162,6 +162,7 @@ class Alarms:
 
         is_by_design = is_listed or self._by_design is True
         is_excused = is_by_design or self.excuses("\n".join(lines)) or (alarm is not None and alarm.is_excused)
+        may_be_deliberate = code >= 0 or code == -signal.SIGABRT  # nobody plans a SIGSEGV
         return EndedEvent(
             time_ns=time_ns,
             code=end.code,
@@ -170,7 +171,7 @@ class Alarms:
             log=lines,
             alarm=alarm.line if alarm else "",
             shortage=shortage("\n".join((*lines, alarm.line if alarm else ""))),
-            is_excused=is_excused and (code >= 0 or code == -signal.SIGABRT),  # nobody plans a SIGSEGV
+            is_excused=is_excused and may_be_deliberate,
         )
 
     def _default_alarms(self, log: bytes) -> Iterator[Alarm]:
@@ -197,6 +198,7 @@ class Alarms:
 
     def _matches(self, name: str, pattern: str, text: bytes) -> Iterator[Alarm]:
         """Yield an alarm with the whole lines of each match of a default pattern. `text` is the padded log."""
+        # Some patterns count only directly after a source location, because ordinary lines match them too.
         location = _PRECEDED_BY.get(pattern)
         for match in re.finditer(pattern.encode(), text):
             begin = text.rfind(b"\n", 0, match.start() + 1)

@@ -52,14 +52,14 @@ def criteria(record: RunRecord, workload: workloads.Workload | None = None) -> C
         # The features that the run discovered decide which checkers the workload has.
         chosen = workload if workload and not features else workloads.make(config.workload, config.options, features)
         # This checker only lists what the run cannot test, because the system lacks the feature.
-        omitted = [Omissions(chosen.facets[0], features)] if features else []
+        omission_checkers = [Omissions(chosen.facets[0], features)] if features else []
         progress = RunProgressed(traits_of(chosen).stores, has_baseline=record.expected is not None)
         has_statements = any(step.kind == "statement" for step in record.schedule.steps)
         scripts = given_in(config.options)
         return (
             *([GivenScripts(scripts)] if scripts else []),
             *chosen.checkers(),
-            *omitted,
+            *omission_checkers,
             *_of_every_run(record, chosen),
             progress,
             *_availability(record, chosen),

@@ -45,11 +45,13 @@ def promises_of(
 
     chosen = {name: workloads.find(name)({}) for name in names}
     for name, workload in chosen.items():
-        if name in OWN:  # a whole workload has no facet of its name
+        if name in OWN:
+            # A user's whole workload has no facet of its own name, so the loop below would miss its promises.
             prerequisites |= {row.name: "" for row in OWN[name].promises}
         for position, facet in enumerate(workload.facets):
             features = info.features_of(config.facet(facet))
-            if discovered and position == 0:
+            is_main_facet = position == 0
+            if discovered and is_main_facet:
                 features = discovered
             promised = resolve(facet, features)
             for row in promised.rows:
@@ -60,15 +62,15 @@ def promises_of(
             # Durability is promised only for state that should outlive a server. A lock that ends with its connection
             # does not, and servers that only elect a leader store nothing.
             ends_with_server = facet in ("lock", "election") and features.needs_connection
-            # What must last in a user's workload is for its own promises to say.
-            is_own = name in OWN or ":" in name
-            if facet != LEADERSHIP and not (ends_with_server or is_own):
+            # A user's workload states in its own promises what must survive.
+            is_users_workload = name in OWN or ":" in name
+            if facet != LEADERSHIP and not (ends_with_server or is_users_workload):
                 has_lasting_state = True
 
-    of_cluster = Promised.among(cluster.ROWS, _facts_of(system, config.nodes, has_lasting_state=has_lasting_state))
-    for row in of_cluster.rows:
-        prerequisites[row.name] = of_cluster.prerequisite(row) or _prerequisite_of_faults(row, system, impossible)
-    if cluster.FAILOVER in of_cluster and not (is_users(system) or promises_failover(system)):
+    cluster_wide = Promised.among(cluster.ROWS, _facts_of(system, config.nodes, has_lasting_state=has_lasting_state))
+    for row in cluster_wide.rows:
+        prerequisites[row.name] = cluster_wide.prerequisite(row) or _prerequisite_of_faults(row, system, impossible)
+    if cluster.FAILOVER in cluster_wide and not (is_users(system) or promises_failover(system)):
         prerequisites[cluster.FAILOVER.name] = NOT_WITH_BUILT_IN
 
     # Stateless replicas over a database have no leader that another node could replace.

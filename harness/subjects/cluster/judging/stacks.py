@@ -33,6 +33,8 @@ def place_of(log: bytes, at: int) -> str:
     frames = list(_FRAME.finditer(after))
     if not frames or after.count("\n", 0, frames[0].start()) > GAP_LINES:
         return ""
+
+    # _FRAME has one group for each format of stack trace. `lastgroup` is the group that has matched.
     names = (frame[frame.lastgroup or 0] for frame in frames)
     name = next((name for name in names if not _RUNTIME_FRAME.match(name)), "")
 

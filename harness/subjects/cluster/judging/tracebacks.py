@@ -95,7 +95,8 @@ def _as_bug(log: bytes, traceback: _Traceback, exception: re.Match[bytes]) -> Lo
     line = exception[1]
     line_at = exception.start(1)
     frames = _FRAME.findall(log, traceback.frames_at, line_at)
-    place = b":".join(frames[-1] if frames else ()).decode(errors="replace")
+    file_and_function = frames[-1] if frames else ()
+    place = b":".join(file_and_function).decode(errors="replace")
     if _ASSERTION.match(line):
         return LoggedException(log.rfind(b"\n", 0, line_at), line, is_assertion=True, place=place)
     if traceback.uncaught and _BUG.match(line):

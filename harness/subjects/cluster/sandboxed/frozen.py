@@ -95,14 +95,14 @@ def _nodes(runs: Path) -> dict[str, _FrozenNode]:
         with contextlib.suppress(OSError):
             by_namespace[os.readlink(process / "ns/net")].append(process)
 
-    (folders,) = runs.glob("*/nodes")
+    (nodes_folder,) = runs.glob("*/nodes")
     nodes: dict[str, _FrozenNode] = {}
-    for first, *others in by_namespace.values():
+    for oldest, *others in by_namespace.values():
         # The agents start in the order of their nodes, each below a process of this name.
-        if (first / "comm").read_text().strip() == agents.NAME:
+        if (oldest / "comm").read_text().strip() == agents.NAME:
             name = f"n{len(nodes) + 1}"
             servers = [int(other.name) for other in others if f"Uid:\t{SERVER}" in (other / "status").read_text()]
-            nodes[name] = _FrozenNode(f"{first}/root{folders}/{name}", servers)
+            nodes[name] = _FrozenNode(f"{oldest}/root{nodes_folder}/{name}", servers)
     return nodes
 
 
@@ -165,10 +165,14 @@ def _unread(streams: Sequence[BinaryIO]) -> bytes:
 
 def _programs(pid: int) -> dict[str, int]:
     """Return the path of each executable and library of a process, and the address at which it begins."""
-    rows = [line.split(maxsplit=5) for line in os.fsdecode(Path(f"/proc/{pid}/maps").read_bytes()).splitlines()]
-    code = {path for _, permissions, *_, path in rows if "x" in permissions and os.path.isfile(path)}
+    mappings = [line.split(maxsplit=5) for line in os.fsdecode(Path(f"/proc/{pid}/maps").read_bytes()).splitlines()]
+    executable_paths = {path for _, permissions, *_, path in mappings if "x" in permissions and os.path.isfile(path)}
     # A file has several mappings. In reverse order, the lowest one wins.
-    return {path: int(addresses.partition("-")[0], 16) for addresses, *_, path in reversed(rows) if path in code}
+    return {
+        path: int(addresses.partition("-")[0], 16)
+        for addresses, *_, path in reversed(mappings)
+        if path in executable_paths
+    }
 
 
 def _pack(core: Path, programs: Mapping[str, int], out: Path) -> None:
@@ -180,8 +184,8 @@ def _pack(core: Path, programs: Mapping[str, int], out: Path) -> None:
     for path, address in programs.items():
         copy = shutil.copyfile(path, folder / re.sub(r"[^\w.+-]", "_", Path(path).name, flags=re.ASCII))
         with copy.open("rb") as file:
-            is_movable = file.read(len(ELF_MOVABLE) + ELF_TYPE_AT).endswith(ELF_MOVABLE)
+            is_position_independent = file.read(len(ELF_MOVABLE) + ELF_TYPE_AT).endswith(ELF_MOVABLE)
         # Only position-independent code has symbols that are relative to where it was loaded.
-        script.append(f"add-symbol-file ./{copy.name} -o {address if is_movable else 0:#x}")
+        script.append(f"add-symbol-file ./{copy.name} -o {address if is_position_independent else 0:#x}")
     (folder / "load.gdb").write_text("\n".join(script) + "\n")
     tool(["tar", "--create", "--sparse", f"--file={out / core.name}.tar", "-C", str(folder.parent), folder.name])

@@ -78,7 +78,8 @@ def main() -> None:
         inside.serve(job, GuestBackend(machine, job.config.nodes), send, wants_evidence)
         os._exit(0)
     run = Path(tempfile.gettempdir(), "kingslayer-store", "latest")
-    if _watch(child, run):
+    is_frozen = _watch(child, run)
+    if is_frozen:
         frozen.hand_out(run, runs, send)
 
 
@@ -96,15 +97,21 @@ def _make_disks() -> None:
     They need no journal: a node whose power is cut has a file system of its own, in a file on this one.
     """
     _mount("config", "/sys/kernel/config", "configfs")
-    small = ["-N", "32768", "-O", "^has_journal,^orphan_file,^metadata_csum,^resize_inode,sparse_super2"]
+    minimal_ext4_flags = ["-N", "32768", "-O", "^has_journal,^orphan_file,^metadata_csum,^resize_inode,sparse_super2"]
     for latency_us in DISKS_US:
         disk = Path(f"/sys/kernel/config/nullb/nodes{latency_us}")
         disk.mkdir()
-        by_timer = {"irqmode": 2, "completion_nsec": latency_us * 1000}
+        latency_settings = {"irqmode": 2, "completion_nsec": latency_us * 1000}
         # These are settings of the driver null_blk. "power" creates the device, so it comes last.
-        for name, value in {"size": 8192, "blocksize": BLOCK_BYTES, "memory_backed": 1, **by_timer, "power": 1}.items():
+        for name, value in {
+            "size": 8192,
+            "blocksize": BLOCK_BYTES,
+            "memory_backed": 1,
+            **latency_settings,
+            "power": 1,
+        }.items():
             (disk / name).write_text(str(value))
-        tool(["mkfs.ext4", "-qF", *small, "-E", "lazy_itable_init=1,nodiscard", f"/dev/{disk.name}"])
+        tool(["mkfs.ext4", "-qF", *minimal_ext4_flags, "-E", "lazy_itable_init=1,nodiscard", f"/dev/{disk.name}"])
 
 
 def _sleep_until_restored() -> None:
@@ -197,6 +204,8 @@ def _watch(child: int, run: Path) -> bool:
             tick += 1
         elif record := RunFolder(run).record():
             epoch_s = record.epoch_ns / 1e9
-        while pid := os.waitpid(-1, os.WNOHANG)[0]:  # orphans, too
+
+        # This is the init process, so it reaps orphans as well as its child.
+        while pid := os.waitpid(-1, os.WNOHANG)[0]:
             if pid == child:
                 return False

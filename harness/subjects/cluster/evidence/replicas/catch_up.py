@@ -77,7 +77,7 @@ class CatchUpWait:
             was_written: this wait has run before, and clients have since made the write that `nudge` could not.
         """
         begin_s = self._now_s()
-        last_attempt_s = begin_s
+        last_nudge_attempt_s = begin_s
         self._nudged_s = begin_s if was_written else None
         if not was_written:
             await self._expose_snapshot_loop()
@@ -88,7 +88,7 @@ class CatchUpWait:
             behind = [lag for lag in lags.values() if lag.at < lag.target]
 
             awaits_silent_node = len(lags) < len(self.names) and now_s < begin_s + SILENT_S
-            needs_write = bool(behind) and self._nudged_s is None and now_s > last_attempt_s + NUDGE_S
+            needs_write = bool(behind) and self._nudged_s is None and now_s > last_nudge_attempt_s + NUDGE_S
             # Without a nudge, a longer wait could prove nothing. After one, slow replicas get more time.
             has_timed_out = now_s > begin_s + self.bound_s * (1 if self._nudged_s is None else PROGRESS_FACTOR)
             # If the harness cannot nudge, the caller lets the clients write, and calls again with `was_written`.
@@ -101,8 +101,8 @@ class CatchUpWait:
 
             if needs_write and self.nudge:
                 is_written = await self.nudge()
-                last_attempt_s = self._now_s()
-                self._nudged_s = last_attempt_s if is_written else None
+                last_nudge_attempt_s = self._now_s()
+                self._nudged_s = last_nudge_attempt_s if is_written else None
             await asyncio.sleep(POLL_S)
         return []
 
@@ -147,12 +147,13 @@ class CatchUpWait:
 
         quorum = len(self.names) // 2 + 1
         if len(self._initial) >= quorum:
-            ceiling = max(self._initial.values())  # it is fixed, because an index may grow without clients
+            # The nodes' first answers cap the target, because an index may keep growing without clients.
+            ceiling = max(self._initial.values())
             on_majority = sorted((self._initial | indexes).values())[-quorum]
             self._target = max(self._target or 0, min(ceiling, on_majority))
 
     def _lag(self, name: str) -> CatchUpResult:
-        """Return a replica's lag. It is stuck if it is behind, and has not moved for `bound_s` after the nudge."""
+        """Return a replica's lag. It is stuck if it is behind, and has not moved for `bound_s` after an extra write."""
         replica = self._replicas[name]
         target = self._target or 0
         is_stuck = (
@@ -161,4 +162,5 @@ class CatchUpWait:
             and replica.answered_s >= max(replica.since_s, self._nudged_s) + self.bound_s
         )
         snapshots = self.logs.installs[name] - replica.installs
-        return CatchUpResult(replica.index, target, round(replica.answered_s - replica.since_s, 1), is_stuck, snapshots)
+        unchanged_s = round(replica.answered_s - replica.since_s, 1)
+        return CatchUpResult(replica.index, target, unchanged_s, is_stuck, snapshots)

@@ -25,7 +25,7 @@ class ReplicaRecorder:
         self.has_indexes = False
 
     def applied(self, node: str, at: Any) -> None:
-        """Record a node's applied index, for the report."""
+        """Record a node's applied index for the report, unless the recorded statuses have it already."""
         if self.has_indexes:
             return
         index = index_in(at)

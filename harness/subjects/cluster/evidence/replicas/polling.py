@@ -56,12 +56,13 @@ class DigestPoller:
             # inflates it by `slowdown`.
             cost_s = min(self._latencies_s, default=0) * len(names)
             self._latencies_s = []
-            await asyncio.sleep(min(PERIOD_MAX_S, max(PERIOD_S, cost_s / COST_SHARE / self._slowdown())))
+            affordable_pause_s = cost_s / COST_SHARE / self._slowdown()
+            await asyncio.sleep(min(PERIOD_MAX_S, max(PERIOD_S, affordable_pause_s)))
             try:
                 if self._differences < DIFFERENCES_MAX:
                     await self._compare(first)
             finally:
-                self._cluster.traffic.stops.discard(DIGEST)
+                self._cluster.traffic.stops.discard(DIGEST)  # resume the clients, if the comparison has stopped them
 
     async def ask(self, names: Iterable[str], at: Any = None) -> Digests:
         """Fetch the data checksums of the named nodes, leaving out those that do not answer in time."""

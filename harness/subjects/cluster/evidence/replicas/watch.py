@@ -100,7 +100,8 @@ class ReplicaWatch:
             initial = await self._status_indexes()
             self._evidence.has_indexes = bool(initial)
             if not (self._cluster.has_digest or self._cluster.info.is_described):
-                self._unproved_revision = max(initial.values(), default=None)  # see `_are_comparable`
+                # This system's `revision` may be any counter. `_are_comparable` later tests it against this value.
+                self._unproved_revision = max(initial.values(), default=None)
         self._has_indexes = self._evidence.has_indexes or bool(await self._indexes())
 
     async def catch_up(self) -> None:
@@ -114,6 +115,7 @@ class ReplicaWatch:
             if not (is_needed and await self._are_comparable()):
                 return
 
+            # The harness can make an extra write only as a canary or as a hold.
             nudge = self._nudge if self._canary or kept_script_of(self._workload) else None
             names = tuple(self._cluster.names)
             wait = CatchUpWait(names, self._run.recorder, self._logs, self._indexes, nudge, self._is_disturbed, bound_s)
