@@ -105,7 +105,7 @@ class ServerSystem(ABC):
             cls.options = cls.info.options
 
     def __init__(self, version: str = "", options: Mapping[str, Any] = MappingProxyType({})) -> None:
-        self._is_named = bool(version)
+        self._is_version_given = bool(version)
         self._options_given = options
         self.build = self._find_build(version, options)
         self.builds = {self.build.kind: self.build.digest} if self.build else {}
@@ -138,7 +138,7 @@ class ServerSystem(ABC):
         Raises:
             ClusterError: no version can be downloaded. The error is that of the default.
         """
-        if self._is_named or self.build or self._preferred_version():
+        if self._is_version_given or self.build or self._preferred_version():
             return self
         try:
             _ = self.installed  # fetches the server
@@ -159,13 +159,17 @@ class ServerSystem(ABC):
         return self
 
     def missing_client(self) -> UsageError | None:
-        """Return the error for a client library that is not installed. It imports nothing: grpc may start threads."""
+        """Return the error for a client library that is not installed. None if nothing is missing.
+
+        The library is not imported, because importing grpc may start threads.
+        """
         if self.extra not in CLIENTS or find_spec(module := CLIENTS[self.extra][0]):
             return None
         what = f"the client of {self.title} needs the Python package {module}, which is not installed"
         return UsageError(what, install_extra(self.extra))
 
     def _find_build(self, version: str, options: Mapping[str, Any]) -> Build | None:
+        """Return the user's build that the option `binary` or `image` names; None if neither is given."""
         binary = options.get("binary")
         image = options.get("image")
         if not (binary or image):
@@ -198,9 +202,9 @@ class ServerSystem(ABC):
         installed = self.installed_on(node)
         arguments = self.commands[node.name][len(self.installed.command) :]
         argv = [*installed.command, *arguments]
-        beside = [*installed.command, *beside_arguments] if (beside_arguments := self.beside(node)) else []
+        second_argv = [*installed.command, *second_arguments] if (second_arguments := self.beside(node)) else []
         env = {**installed.environment, **self.environment}
-        await node.start(argv, env=env, log=LOG, root=installed.root, beside=beside)
+        await node.start(argv, env=env, log=LOG, root=installed.root, beside=second_argv)
 
     def installed_on(self, node: Node) -> Installed:
         """Return the files with which a node's server starts next."""
@@ -246,7 +250,7 @@ class ServerSystem(ABC):
 
         Args:
             nodes: the nodes to wait for, at the same time.
-            reached: looks once whether a node is there. An OSError means no.
+            reached: checks once whether a node is in the state. An OSError means no.
             what: what the server is expected to do, such as "start"; for the message.
             timeout_s: how long to wait at most, in seconds.
 
@@ -258,12 +262,13 @@ class ServerSystem(ABC):
     async def _wait_for(
         self, node: Node, reached: Callable[[Node], Awaitable[bool]], what: str, timeout_s: float
     ) -> None:
-        # A simulated look costs nothing, and other pauses would change the run that a seed gives.
+        # A system that can be simulated is polled at a fixed interval. A simulated poll costs nothing, and other pauses
+        # would change the run that a seed gives.
         pause_max_s = POLL_S if "simulated" in self.backends else POLL_S_MAX
         try:
             async with asyncio.timeout(timeout_s):
                 for attempt in count(1):
-                    with suppress(OSError):  # also the TimeoutError of one question
+                    with suppress(OSError):  # includes a TimeoutError that `reached` raises
                         if await reached(node):
                             return
                     if await node.state() == "dead":
@@ -280,7 +285,7 @@ class ServerSystem(ABC):
 
     def _facet(self, facet: str, node: Node, options: Mapping[str, Any]) -> Facet:
         """Make the client of a facet for one node; see FacetFactory."""
-        module = facet.partition("=")[0]
+        module = facet.partition("=")[0]  # drops the variety: "lock=recipe" is in lock.py
         client_options = {}
         if module == "register" and "reads" in self.options:
             client_options["reads"] = choose("reads", options, self.options["reads"], self.title)

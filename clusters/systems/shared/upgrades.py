@@ -42,6 +42,7 @@ class UpgradeSystem(ServerSystem):
                     "or choose another version with --upgrade-to",
                 )
 
+        # Only releases with the same major and minor version allow a downgrade.
         self.may_go_back = bool(self.next_version) and numbers(self.next_version)[:2] == numbers(self.version)[:2]
 
     def can_upgrade_to(self, version: str) -> bool:

@@ -25,7 +25,7 @@ BARRIER: Final = Transaction([CheckVersion("/", -1)])
 
 
 def path_of(key: Any, space: str = "") -> str:
-    """Return the path of a key's node.
+    """Return the path of a key's znode.
 
     Args:
         key: any JSON.
@@ -72,13 +72,13 @@ class Connection:
         return self._session
 
     async def get(self, path: str, *before: Any) -> tuple[bytes, ZnodeStat] | None:
-        """Return a node's data and state; None if it does not exist.
+        """Return a znode's data and stat; None if it does not exist.
 
         Args:
             before: requests without effect that are sent before the read, such as BARRIER.
 
         Raises:
-            Definite: any error, because nothing of this has an effect.
+            Definite: any error, because none of these requests has an effect.
         """
         session = await self.connected()
         replies = await asyncio.gather(
@@ -97,7 +97,11 @@ class Connection:
         return read_reply[0], read_reply[1]
 
     async def reconfigure(self, version: int, *, joining: str | None = None, leaving: str | None = None) -> None:
-        """Add the member with the line `joining`, or remove the number `leaving`, if the members have this version.
+        """Add or remove a member, if the ensemble's configuration still has this version.
+
+        Args:
+            joining: the configuration line of the member to add.
+            leaving: the number of the member to remove.
 
         Raises:
             Definite, Indefinite: see ZooKeeperSession.call.

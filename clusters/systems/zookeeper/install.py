@@ -66,17 +66,19 @@ def install(version: str) -> Installed:
     files = ensure(Server("zookeeper", version, sources(version)))
     if jar := _server_jar(files, "apache-zookeeper-*/lib"):
         return _with_java(files, _class_path(jar))
+
+    # The files are Debian's package, whose libraries are installed with Java.
     server, jute = (find(files, f"usr/share/java/{name}.jar") for name in ("zookeeper", "zookeeper-jute"))
-    others = (find(ensure(_JAVA), f"usr/share/java/{name}.jar") for name in _LIBRARIES)
+    libraries = (find(ensure(_JAVA), f"usr/share/java/{name}.jar") for name in _LIBRARIES)
     # The server's manifest names jars in the host's /usr/share/java, and Java would prefer them to all that follow it.
-    return _with_java(files, [jute, *others, server])
+    return _with_java(files, [jute, *libraries, server])
 
 
 class Jars(ServerProgram):
     """A build of ZooKeeper: the server's jar with those beside it. An image brings its own Java."""
 
     def from_file(self, path: Path) -> tuple[Installed, Path]:
-        """Return the server in a jar, in a folder of _JAR_FOLDERS, or around the script bin/zkServer.sh."""
+        """Return the server in a jar, in a folder of _JAR_FOLDERS, or in the distribution of a bin/zkServer.sh."""
         top = path.resolve().parents[1] if path.suffix == ".sh" else path
         jar = path if path.suffix == ".jar" and path.is_file() else _server_jar(top, *_JAR_FOLDERS)
         if jar is None:
@@ -92,7 +94,8 @@ class Jars(ServerProgram):
                 (folder / relative_path.parent).mkdir()
                 (shutil.copytree if original.is_dir() else shutil.copyfile)(original, folder / relative_path)
 
-        files = copy_once(content_name("jars", [original for original in originals if original.is_file()]), path, fill)
+        copy_name = content_name("jars", [original for original in originals if original.is_file()])
+        files = copy_once(copy_name, path, fill)
         return _with_java(files, [files / relative_path for relative_path in relative_paths]), jar
 
     def from_image(self, image: Image) -> tuple[str, ...]:

@@ -45,13 +45,14 @@ class ZooKeeperKeyspace(Sessions):
             requests += [Delete(_path(key), -1)] if key in existing_keys else []
             if put is not None:
                 if put.ttl_s is not None:
-                    _, session = await self.begin(put.ttl_s)  # nobody renews it
+                    _, session = await self.begin(put.ttl_s)  # nobody renews this session, so the key expires
                 flags = 0 if put.ttl_s is None else EPHEMERAL
                 requests.append(Create(_path(key), encode(put.value), OPEN_ACL_UNSAFE, flags))
 
         results, revision = await session.stamped(Transaction(requests))
         if any(isinstance(result, Exception) for result in results):
             raise Definite("another transaction changed a key after this transaction had read it")
+        # The revision of the puts is known only now, so a transaction with changes computes its answers again.
         return Committed(revision, replay(parts, entries, revision)[0]) if changes else Committed(clock.mzxid, answers)
 
 
@@ -60,7 +61,7 @@ def _path(key: str) -> str:
 
 
 async def _read(session: ZooKeeperSession) -> tuple[ZnodeStat, list[Entry]]:
-    """Return the state of the clock, and then all keys. The clock is created if there is none."""
+    """Return the stat of the znode CLOCK, and all keys. CLOCK is read first, and is created if it is missing."""
     try:
         _, clock = await session.call(GetData(CLOCK, None))
     except Refused as refused:

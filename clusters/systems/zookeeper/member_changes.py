@@ -103,7 +103,8 @@ class MemberChanges(ServerSystem):
             await erase(node)
             await node.run(["sh", "-c", 'rm -f "$0"/zoo.cfg*', node.folder])
             await self.configure(node, numbers)
-            await node.run(["sh", "-c", f'cd "$0" && sync {DATA}/myid {DATA} zoo.cfg .', node.folder])  # for `power`
+            # Flush the new files, so that they survive the fault `power`.
+            await node.run(["sh", "-c", f'cd "$0" && sync {DATA}/myid {DATA} zoo.cfg .', node.folder])
         if await node.state() == "dead":
             await self.start(node)
         await self.wait([node], self.ready, "follow as a new member", JOINED_TIMEOUT_S)

@@ -105,7 +105,8 @@ class ZooKeeperSession(asyncio.Protocol):
         self.events: asyncio.Queue[ZnodeEvent | None] = asyncio.Queue()
         self._transport: asyncio.Transport | None = None
         self._buffer = bytearray()
-        self._greeting: asyncio.Future[bytes] | None = None
+        self._connect_reply: asyncio.Future[bytes] | None = None
+        # By xid: the request, the future of its reply, and whether the caller also wants the reply's zxid.
         self._pending: dict[int, tuple[Any, asyncio.Future[Any], bool]] = {}
         self._pings: list[asyncio.Future[Any]] = []
         self._xid = 0
@@ -124,16 +125,16 @@ class ZooKeeperSession(asyncio.Protocol):
         """
         host, _, port = address.rpartition(":")
         loop = asyncio.get_running_loop()
-        self._greeting = loop.create_future()
+        self._connect_reply = loop.create_future()
         try:
             async with asyncio.timeout(OPEN_TIMEOUT_S):
                 await loop.create_connection(lambda: self, host, int(port))
                 session_id, password = session or self.identity
                 connect = Connect(0, 0, round(timeout_s * 1000), session_id, password, read_only=False)
                 self._send(bytes(connect.serialize()))
-                reply, _ = Connect.deserialize(await self._greeting, 0)
+                reply, _ = Connect.deserialize(await self._connect_reply, 0)
         except BaseException as error:
-            self._greeting.cancel()
+            self._connect_reply.cancel()
             self._lose("no session was established")
             if isinstance(error, TimeoutError):
                 raise ConnectionError(
@@ -180,6 +181,7 @@ class ZooKeeperSession(asyncio.Protocol):
         body = bytes(request.serialize())
         future: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
         self._pending[self._xid] = (request, future, stamped)
+        # The length includes the 8 bytes of the xid and the type.
         self._write(_REQUEST.pack(len(body) + 8, self._xid, request.type) + body)
         return future
 
@@ -193,7 +195,7 @@ class ZooKeeperSession(asyncio.Protocol):
             raise NotSent(f"nothing was sent: {self.lost}")
         future: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
         self._pings.append(future)
-        self._write(_REQUEST.pack(8, _PING_XID, Ping.type))
+        self._write(_REQUEST.pack(8, _PING_XID, Ping.type))  # no body: only the 8 bytes of the xid and the type
         await future
 
     async def next_event(self, ping_s: float) -> ZnodeEvent:
@@ -252,8 +254,8 @@ class ZooKeeperSession(asyncio.Protocol):
 
     def _take(self, frame: bytes) -> None:
         """Pass a frame to the request or watch that it belongs to."""
-        if self._greeting is not None and not self._greeting.done():
-            self._greeting.set_result(frame)
+        if self._connect_reply is not None and not self._connect_reply.done():
+            self._connect_reply.set_result(frame)
             return
         header, offset = ReplyHeader.deserialize(frame, 0)
         if header.xid == _EVENT_XID:
@@ -285,8 +287,8 @@ class ZooKeeperSession(asyncio.Protocol):
             self.lost = why
         if self._transport is not None:
             self._transport.abort()
-        if self._greeting is not None and not self._greeting.done():
-            self._greeting.set_exception(ConnectionError(why))
+        if self._connect_reply is not None and not self._connect_reply.done():
+            self._connect_reply.set_exception(ConnectionError(why))
         waiting = [future for _, future, _ in self._pending.values()] + self._pings
         self._pending.clear()
         self._pings.clear()

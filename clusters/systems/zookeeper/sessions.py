@@ -47,7 +47,7 @@ class Sessions(Connection):
         """Begin a session. Its id tells its time to live, which is longer if `ttl_s` is below the server's minimum.
 
         Raises:
-            Definite: there is none, or ZooKeeper chose a shorter time. Nothing will ever depend on that session.
+            Definite: no session began, or ZooKeeper chose a shorter time. Nothing will ever depend on that session.
         """
         session = ZooKeeperSession()
         try:
@@ -55,7 +55,7 @@ class Sessions(Connection):
         except OSError as error:
             raise Definite(f"cannot create a session: {error}") from None
         number, password = session.identity
-        if session.timeout_s < ttl_s - 0.001:
+        if session.timeout_s < ttl_s - 0.001:  # the protocol rounds to milliseconds
             session.abort()
             raise Definite(
                 f"ZooKeeper lets a session live for only {session.timeout_s:g} s, not the requested {ttl_s:g} s"
@@ -64,15 +64,15 @@ class Sessions(Connection):
         return {"session": number, "password": password.hex(), "ttl_s": session.timeout_s}, session
 
     async def take(self, path: str, data: bytes, ttl_s: float, *, wait: bool) -> tuple[Id, int]:
-        """Create an ephemeral node in a new session; return the session and the id of the creating transaction.
+        """Create an ephemeral znode in a new session; return the session and the id of the creating transaction.
 
         Args:
             data: its value.
             ttl_s: time to live of the session, in seconds.
-            wait: wait until the node can be created.
+            wait: wait until the znode can be created.
 
         Raises:
-            LockTaken: the node exists, and `wait` is false.
+            LockTaken: the znode exists, and `wait` is false.
         """
         id_, session = await self.begin(ttl_s)
         try:
@@ -118,9 +118,9 @@ class Sessions(Connection):
         return session
 
     async def end(self, id_: Id) -> bool:
-        """End a session and remove its nodes; False: it had ended already.
+        """End a session and remove its znodes; False: it had ended already.
 
-        It is resumed first. This tells a session that has ended from a connection that was lost.
+        The session is resumed first. This distinguishes a session that has ended from a connection that was lost.
 
         Raises:
             Indefinite: the session may or may not have ended.
@@ -162,7 +162,8 @@ class Sessions(Connection):
             try:
                 await session.open(self._address, ttl_s, (session_id, bytes.fromhex(id_["password"])))
             except SessionExpired:
-                if not attempt:
+                is_first_attempt = not attempt
+                if is_first_attempt:
                     await self._catch_up()
                 continue
             except OSError as error:
@@ -190,7 +191,7 @@ class Sessions(Connection):
 
 
 async def _until_removed(session: ZooKeeperSession, path: str, ping_s: float) -> None:
-    """Wait until a node may have been removed, and keep the waiting session alive.
+    """Wait until a znode may have been removed, and keep the waiting session alive.
 
     Raises:
         Definite: the connection was lost. Nothing that has an effect was sent.

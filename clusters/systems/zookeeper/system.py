@@ -72,7 +72,7 @@ class ZooKeeper(MemberChanges, UpgradeSystem):
     def __init__(self, version: str = "", options: Mapping[str, Any] = {}) -> None:
         super().__init__(version, options)
         if not self.is_at_least(3, 9):
-            # Its events do not name their transactions. Without those, no event can be checked.
+            # Before 3.9, a watch event has no transaction id, so the event cannot be checked.
             del self.facets["watch"]
 
     def _install(self) -> Installed:
@@ -110,13 +110,13 @@ class ZooKeeper(MemberChanges, UpgradeSystem):
         epoch = await _epoch(node)
         for _ in range(STATUS_TRIES_MAX):
             reply = await _ask(node.ip, "srvr")
-            after = await _epoch(node)
-            if after == epoch:
+            epoch_after = await _epoch(node)
+            if epoch_after == epoch:
                 mode = _mode(reply)
                 role = "candidate" if mode is None else _ROLES[mode]
                 leader = node.name if role == "leader" else None
                 return NodeStatus(role, epoch, leader, _last_transaction(reply), atomic=True)
-            epoch = after
+            epoch = epoch_after
         raise OSError(f"{node.name}: its epoch changed during each of {STATUS_TRIES_MAX} attempts to read it")
 
     async def running_version(self, node: Node) -> str:
@@ -135,11 +135,11 @@ class ZooKeeper(MemberChanges, UpgradeSystem):
         Raises:
             OSError: the server does not answer, or has no digest of that transaction.
         """
-        stored = dict(line.split(": ") for line in (await _ask(node.ip, "hash")).splitlines() if ": " in line)
-        zxid = at["zxid"] if at is not None else next(reversed(stored), None)
-        if zxid not in stored:
+        digest_by_zxid = dict(line.split(": ") for line in (await _ask(node.ip, "hash")).splitlines() if ": " in line)
+        zxid = at["zxid"] if at is not None else next(reversed(digest_by_zxid), None)
+        if zxid not in digest_by_zxid:
             raise OSError(f"{node.name} has no digest of its data tree for transaction {zxid}")
-        return NodeDigest(at={"zxid": zxid}, digest=stored[zxid])
+        return NodeDigest(at={"zxid": zxid}, digest=digest_by_zxid[zxid])
 
     async def ensemble(self, node: Node) -> Ensemble:
         """See MemberChanges."""

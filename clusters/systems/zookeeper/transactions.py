@@ -21,6 +21,7 @@ class ZooKeeperTransactions(Connection):
     async def transact(self, parts: Sequence[Any]) -> Sequence[Any]:
         """Commit all parts atomically in a `multi`. It is sent even without writes, to validate the reads."""
         session = await self.connected()
+        # Each znode is its (data, stat), or None if it does not exist.
         znodes = {key: await self.get(path_of(key, _SPACE)) for key in dict.fromkeys(key for _, key, _ in parts)}
         old_values = {key: None if znode is None else decode(znode[0]) for key, znode in znodes.items()}
         answers, changes = replay(parts, old_values)

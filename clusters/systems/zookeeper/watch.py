@@ -95,11 +95,11 @@ class ZooKeeperWatch(Connection):
         """Return the id of a new transaction without effect. It is greater than the ids of all changes before."""
         session = await self.connected()
         try:
-            agreed, zxid = await session.stamped(BARRIER)
+            reply, zxid = await session.stamped(BARRIER)
         except OpError as error:
             raise Definite(error.error) from None
-        if agreed != [True]:
-            raise Definite(f"a quorum did not confirm the empty transaction that serves as a barrier: {agreed}")
+        if reply != [True]:
+            raise Definite(f"a quorum did not confirm the empty transaction that serves as a barrier: {reply}")
         return zxid
 
     async def compact(self, revision: int) -> None:
@@ -156,7 +156,7 @@ class ZooKeeperWatch(Connection):
 
     async def _begin(self, folder: str) -> ZooKeeperSession:
         """Watch a folder. The session of the last watch is used again if that watch was cancelled."""
-        if self._watching.lost or self._watched:
+        if self._watching.lost or self._watched:  # `cancel` clears `_watched`
             self._watching.abort()
             self._watching = ZooKeeperSession()
             try:
@@ -175,8 +175,8 @@ async def _make_folders(session: ZooKeeperSession, path: str) -> None:
     """Create the folders of a key's node, all at once. This changes no key, so any error is definite."""
     parts = path.split("/")[1:-1]
     folders = ["/" + "/".join(parts[:count]) for count in range(1, len(parts) + 1)]
-    asked = [session.send(Create(folder, b"", OPEN_ACL_UNSAFE, 0)) for folder in folders]
-    for reply in await asyncio.gather(*asked, return_exceptions=True):
+    pending_replies = [session.send(Create(folder, b"", OPEN_ACL_UNSAFE, 0)) for folder in folders]
+    for reply in await asyncio.gather(*pending_replies, return_exceptions=True):
         if isinstance(reply, BaseException) and getattr(reply, "code", None) != NODE_EXISTS:
             raise Definite(f"the parent znodes of the key could not be created: {reply}")
 
@@ -193,7 +193,10 @@ def key_path(key: str) -> str:
 
 
 def _key(path: str) -> str | None:
-    """Return the key of a node; None for a folder. A node that is not ours gets its path as the key."""
+    """Return the key of a znode: "/watched/in-a/key-b" gives "a/b".
+
+    A folder gives None. A znode outside ROOT gets its path as the key.
+    """
     if path != ROOT and not path.startswith(f"{ROOT}/"):
         return path
     *folders, last = path.removeprefix(ROOT).split("/")
