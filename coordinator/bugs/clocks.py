@@ -11,7 +11,7 @@ from kingslayer.coordinator.raft.contract import RaftRole
 
 
 def time_of_day_us() -> int:
-    """Anybody can set this clock. Reported for logcabin (issue 90) and nats-server."""
+    """Return the wall clock, which anybody can set. Reported for logcabin (issue 90) and nats-server."""
     return time.time_ns() // 1000
 
 
@@ -32,6 +32,7 @@ class EndsLeasesItself(Replica):
     _led = False
 
     def turn(self, now_us: Callable[[], int]) -> StepOutput:
+        # The bug: the node acts on its role in the previous turn, although another node may lead by now.
         if self._led:
             time = self._clock.advance(now_us())
             for lease in [lease for lease, record in self.state.leases.all.items() if record.end <= time]:
@@ -46,5 +47,6 @@ class OwnTime(LeaderClock):
     _zero = 0
 
     def start(self, now: int, last_stamp: int) -> None:
+        # The bug: the time counts from when this node first led, and does not continue from `last_stamp`.
         self._zero = self._zero or now
         super().start(now, now - self._zero)

@@ -12,6 +12,7 @@ class TailKept(RaftLog):
     """Reported for mofa (pull request 1151)."""
 
     def replace(self, entries: Sequence[LogEntry]) -> None:
+        # The bug: old entries after the replaced ones stay in the log.
         self._entries[entries[0].index - 1 : entries[-1].index] = entries
         self.last = self.base + len(self._entries)
 
@@ -20,6 +21,7 @@ class AppendTruncates(RaftLog):
     """Reported for raftos (issue 26)."""
 
     def merge(self, entries: Sequence[LogEntry]) -> Sequence[LogEntry]:
+        # The bug: matching entries are replaced too, so a delayed append cuts off newer entries.
         if entries:
             self.replace(entries)
         return entries

@@ -32,6 +32,7 @@ class SnapshotWithoutMembers(Configurations):
         super().__init__(me, first, saved)
 
     def install(self, snapshot: Snapshot) -> None:
+        # The bug: the node falls back to the first configuration, instead of taking the snapshot's.
         self._know([(snapshot.index, self._first)])
 
 

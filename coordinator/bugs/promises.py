@@ -10,12 +10,18 @@ from kingslayer.coordinator.raft.messages import AppendReply, Message, VoteReply
 
 
 def votes_at_once(effects: Effects) -> tuple[Messages, Messages]:
-    """After a restart the node votes again in the same term. Reported for PySyncObj (issues 84 and 202)."""
+    """Send votes before fsync, so that a restarted node can vote again in the same term.
+
+    Reported for PySyncObj (issues 84 and 202).
+    """
     return _at_once(effects, VoteReply)
 
 
 def entries_at_once(effects: Effects) -> tuple[Messages, Messages]:
-    """A power cut takes what was acknowledged. Reported for tikv (issue 994) and yugabyte-db (issue 32875)."""
+    """Acknowledge entries before fsync, so that a power cut loses acknowledged entries.
+
+    Reported for tikv (issue 994) and yugabyte-db (issue 32875).
+    """
     return _at_once(effects, AppendReply)
 
 
@@ -36,6 +42,7 @@ class ForwardedTwice(Writes):
     """A new leader gets what the old one did not answer, and may have both. Reported for curvine (issue 676)."""
 
     def take(self, term: int) -> WriteBatch | None:
-        for number in [number for number, (sent_term, _) in self._sent.items() if sent_term < term]:
+        sent_in_earlier_terms = [number for number, (sent_term, _) in self._sent.items() if sent_term < term]
+        for number in sent_in_earlier_terms:
             self._new[number] = self._sent.pop(number)[1]
         return super().take(term)

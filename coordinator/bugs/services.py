@@ -13,7 +13,8 @@ class NeverLeft(Queues):
     def take_ended(self, now: int) -> list[tuple[Waiter, str]]:
         ended = super().take_ended(now)
         for waiter, key in ended:
-            self.add(key, waiter._replace(end=1 << 62))
+            never = 1 << 62
+            self.add(key, waiter._replace(end=never))
         return ended
 
 

@@ -24,7 +24,7 @@ class LeaderClock:
 
         Args:
             now: this machine's monotonic clock, in microseconds. It may have any zero.
-            last_stamp: the last one in the log.
+            last_stamp: the newest cluster time in the log.
         """
         self.time = last_stamp
         self._now = now

@@ -52,10 +52,10 @@ class KeyTable:
         self.revision = 0
         self.first = 1
         self._values: dict[str, StoredValue] = {}
-        self._sorted: list[str] | None = None  # the index for ranges, from the first range on
+        self._sorted: list[str] | None = None  # the sorted keys; built for the first range query
         self._changes: list[KeyChange] = []
         self._new: list[KeyChange] = []
-        self._together_since: int | None = None
+        self._revision_before_block: int | None = None
 
     def dump(self) -> Any:
         """Return everything as JSON."""
@@ -84,9 +84,9 @@ class KeyTable:
     @contextmanager
     def together(self) -> Iterator[None]:
         """Give all changes in the block the same revision."""
-        self._together_since = self.revision
+        self._revision_before_block = self.revision
         yield
-        self._together_since = None
+        self._revision_before_block = None
 
     def set(self, key: str, text: str, lease: int = 0) -> KeyChange:
         """Set a value."""
@@ -110,6 +110,7 @@ class KeyTable:
 
     def has_expired(self) -> bool:
         """Return whether all changes before `first` are old enough to be dropped without a compaction."""
+        # While `first` is 1, no change has been dropped at all.
         return 1 < self.first <= self.revision - CHANGES_KEPT
 
     def take_new(self) -> list[KeyChange]:
@@ -125,7 +126,7 @@ class KeyTable:
 
     def _change(self, key: str, text: str | None) -> KeyChange:
         """Record a change for the watches. Within `together`, only the first change starts a new revision."""
-        starts_revision = self._together_since in (None, self.revision)
+        starts_revision = self._revision_before_block in (None, self.revision)
         self.revision += starts_revision
         change = KeyChange(self.revision, key, text)
         self._changes.append(change)

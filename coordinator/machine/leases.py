@@ -31,7 +31,7 @@ class LeaseTable:
     def load(self, dumped: Any) -> None:
         """Take over what `dump` returned."""
         for lease, ttl, end, keys in dumped:
-            self.grant(lease, ttl, end - ttl)
+            self.grant(lease, ttl, end - ttl)  # as if granted at its last renewal
             self.all[lease].keys = dict.fromkeys(keys)
 
     def get(self, lease: int) -> StoredLease | None:
@@ -67,4 +67,5 @@ class LeaseTable:
     def next_ended(self, now: int) -> int | None:
         """Return the id of a lease whose time is over; None if there is none."""
         end = self.next_end
+        # `next_end` has left the (end, id) of the earliest lease at the top of the heap.
         return self._ends[0][1] if end is not None and end <= now else None

@@ -35,6 +35,7 @@ class MemberTable:
 
     def ask(self, number: int, change: Change) -> RequestOutcome | None:
         """Take a request. Return its outcome if the change is not possible; None if it has to wait."""
+        # A change that waits behind other changes is checked later, by `configure`.
         if not self._wanted and (refusal := self._refusal(change)) is not None:
             return refusal
         self._wanted.append((number, change))
@@ -47,8 +48,8 @@ class MemberTable:
         results: list[tuple[int, RequestOutcome | None]] = []
         # If the new configuration is the result of the oldest request, that request is done.
         if self._wanted and new != before and new == before.after(self._wanted[0][1]):
-            number, (name, *arguments) = self._wanted.pop(0)
-            results.append((number, outcome(DONE, id=new.last_id if name == "add" else arguments[0])))
+            request_number, (action, *arguments) = self._wanted.pop(0)
+            results.append((request_number, outcome(DONE, id=new.last_id if action == "add" else arguments[0])))
         # Refuse the following requests, up to the first one that is possible.
         while self._wanted and (refusal := self._refusal(self._wanted[0][1])) is not None:
             results.append((self._wanted.pop(0)[0], refusal))
@@ -56,10 +57,11 @@ class MemberTable:
 
     def _refusal(self, change: Change) -> RequestOutcome | None:
         """Say why a change is not possible; None if it is."""
-        if self.now.after(change) != self.now:
+        has_effect = self.now.after(change) != self.now
+        if has_effect:
             return None
-        name, address_or_id, *_ = change
-        if name == "add":
+        action, address_or_id, *_ = change
+        if action == "add":
             owner = next(number for number, member in self.now.members.items() if member.address == address_or_id)
             return outcome(REFUSED, error=f"member {owner} has this address; to replace it, remove it first", id=owner)
         if address_or_id in self.now.members:

@@ -110,6 +110,7 @@ class ReplicatedState:
         self._results = []
         self.time = time
         self._end_what_is_due()
+        # The loop sets `self._number`, so that a command can queue its request under that number.
         for self._number, name, *arguments in requests:
             try:
                 self._results.append((self._number, self._commands[name](*arguments)))
@@ -131,7 +132,7 @@ class ReplicatedState:
         return True
 
     def configure(self, configuration: Configuration) -> Results:
-        """Apply the next entry of the log if it says who the members are. Return the outcomes of requests."""
+        """Apply the next entry of the log, which lists the members. Return the outcomes of requests."""
         self.index += 1
         self._note(f"members {list(configuration.members)}")
         self._digests.append(self.digest)
@@ -139,7 +140,7 @@ class ReplicatedState:
 
     @property
     def next_end(self) -> int | None:
-        """When something ends by itself; None if nothing does."""
+        """When the next lease, waiting request or claim times out; None if there is none."""
         ends = (self.leases.next_end, self.queues.next_end, self.tasks.next_end(self.time))
         return None if ends == (None, None, None) else min([end for end in ends if end is not None])
 
@@ -151,7 +152,7 @@ class ReplicatedState:
     # Commands
 
     def _set(self, key: str, text: str, lease: int, expected: str | None) -> RequestOutcome:
-        """Set a value, if the present one is `expected`. Without a lease (0), the key stays for good."""
+        """Set a value, if `expected` is None or equals the present value. With lease 0, the key never expires."""
         before = self.keys.get(key)
         if expected is not None and expected != (before.text if before else ABSENT):
             return RequestOutcome(
@@ -178,6 +179,7 @@ class ReplicatedState:
             if f == "append":
                 if values[key] != ABSENT and values[key][0] != "[":
                     return outcome(REFUSED, error=f"the value of {key} is not a list")
+                # Values are stored as JSON text, so the element goes before the list's closing bracket.
                 text = f"[{text}]" if values[key] in (ABSENT, "[]") else f"{values[key][:-1]},{text}]"
             if f != "r":
                 values[key] = text
@@ -197,7 +199,7 @@ class ReplicatedState:
     def _commit(self, parts: Sequence[Sequence[Any]]) -> RequestOutcome:
         """Do the parts at one revision: ["put", key, text, lease], ["range", first, end] or ["delete", first, end].
 
-        Before that, each ["if", key, revision] must hold.
+        Nothing happens unless each ["if", key, revision] holds, and the lease of each put still exists.
         """
         for name, key, *arguments in parts:
             before = self.keys.get(key)
@@ -222,7 +224,7 @@ class ReplicatedState:
 
         result = RequestOutcome(DONE, f'{{"revision": {self.keys.revision}, "seen": [{", ".join(ranges_json)}]}}')
         for key in removed:
-            if self.keys.get(key) is None:
+            if self.keys.get(key) is None:  # a later part may have put the key again
                 self._give_to_next(key)
         return result
 
@@ -275,7 +277,10 @@ class ReplicatedState:
         return outcome(DONE, lease=lease)
 
     def _take(self, key: str, text: str, ttl: int, wait: int) -> RequestOutcome | None:
-        """Set a key with a lease of its own, as soon as there is no such key. Wait for that, but not for ever."""
+        """Set a key with a lease of its own, as soon as the key is absent.
+
+        Return None if the request is queued. It waits for at most `wait` microseconds.
+        """
         if self.keys.get(key) is None:
             return self._occupy(key, text, ttl)
         if wait == 0:
@@ -324,11 +329,11 @@ class ReplicatedState:
 
     # Tasks
 
-    def _submit(self, name: str, wanted: Mapping[str, Any], last: int | None) -> RequestOutcome:
+    def _submit(self, name: str, spec: Mapping[str, Any], deadline: int | None) -> RequestOutcome:
         """Add a task."""
         if name in self.tasks.all:
             return outcome(REFUSED, error="there is a task with this id")
-        self.tasks.submit(name, wanted, last)
+        self.tasks.submit(name, spec, deadline)
         self._note(f"submit {name}")
         return outcome(DONE, task=name)
 
@@ -358,7 +363,7 @@ class ReplicatedState:
         return outcome(DONE, task=name)
 
     def _pass(self, name: str, epoch: int, worker: str, capabilities: Sequence[str] | None) -> RequestOutcome:
-        """Give a claimed task to another worker: one with these capabilities, or one that is known to have enough."""
+        """Give a claimed task to another worker. If `capabilities` is None, the worker is trusted to have enough."""
         task = self.tasks.held(name, epoch, self.time)
         if task is None:
             return outcome(REFUSED, error="the claim has ended")

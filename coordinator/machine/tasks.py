@@ -121,6 +121,7 @@ class TaskTable:
 
     def _drop_ended(self, now: int) -> None:
         """Pop claims that have ended from the heap, until the first claim is valid."""
+        # An item of the heap is (end, task id, epoch).
         while self._ends and self.held(*self._ends[0][1:], now) is None:
             heappop(self._ends)
 
@@ -134,8 +135,8 @@ class TaskTable:
     def next(self, worker: str, capabilities: Collection[str], now: int, clients_now: int) -> StoredTask | None:
         """Return the best task that a worker can claim; None if there is none.
 
-        The greatest priority comes first, then the worker's preferred tasks, then those that belong to its earlier
-        ones, then the oldest.
+        The greatest priority comes first, then the worker's preferred tasks, then the tasks whose `affinity` this
+        worker had last, then the oldest.
         """
         self._drop_failed(now, clients_now)
         free = (task for task in self.open() if task.can_be_claimed(now, clients_now))
@@ -144,14 +145,16 @@ class TaskTable:
 
     def _drop_failed(self, now: int, clients_now: int) -> None:
         """Move failed tasks out of `_open`, so that they do not slow down the search. This changes no answer."""
-        if self._past_deadline and clients_now < self._past_deadline[-1][0]:  # this client's clock is behind
+        # A client whose clock is behind the deadline of a dropped task can still claim it, so the tasks come back.
+        if self._past_deadline and clients_now < self._past_deadline[-1][0]:
             self._open = {name: task for name, task in self.all.items() if task.state != COMPLETED}
             self._past_deadline.clear()
 
         failed = [task for task in self._open.values() if task.status(now, clients_now - _CLOCK_SKEW_US) == FAILED]
         for task in failed:
             del self._open[task.id]
-            if task.last is not None and task.claims <= task.wanted["retries_max"]:
+            failed_only_by_deadline = task.last is not None and task.claims <= task.wanted["retries_max"]
+            if failed_only_by_deadline:
                 insort(self._past_deadline, (task.last, task.id))
 
     def open(self) -> Iterable[StoredTask]:

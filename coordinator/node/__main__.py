@@ -97,7 +97,7 @@ async def serve(words: Sequence[str], environment: Mapping[str, str], log: Log) 
 
 
 def _unhandled(log: Log, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-    """Log an error of a task or a callback, after which the node goes on."""
+    """Log an unhandled error of an asyncio task or callback. The node keeps running."""
     if isinstance(error := context.get("exception"), Exception):
         _unexpected(log, error)
     loop.default_exception_handler(context)
@@ -185,6 +185,7 @@ async def _serve(arguments: argparse.Namespace, log: Log) -> None:
     parts = bug.parts
     address = _text(arguments.address)
     founders = [_text(member) for member in arguments.members.values()]
+    # The node's number comes from --node, else from its existing data, else from the cluster that it joins.
     number = arguments.node or owner(arguments.data) or await join(arguments.join, address, arguments.secret)
 
     disk = parts.disk(arguments.data, arguments.cluster, number)
@@ -202,7 +203,7 @@ async def _serve(arguments: argparse.Namespace, log: Log) -> None:
     node = RunningNode(replica, disk, identity, arguments.secret, log)
 
     gc.collect()
-    gc.freeze()  # what was read lives as long as the process
+    gc.freeze()  # later collections skip the recovered data, which lives as long as the process
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, lambda: asyncio.ensure_future(node.end()))

@@ -67,12 +67,14 @@ def handle(replica: Replica, client: Hashable, method: str, target: str, body: b
     kind, _, name = path.removeprefix("/").partition("/")
     route = _ROUTES.get(kind, {}).get(method)
     if route is None:
+        # Suggest the methods of this path, or else all paths.
         known = _ROUTES.get(kind) or [f"/{route}" for route in (*_ROUTES, "changes")]
         raise BadRequestError(f"{method} {path}: there is no such request; use one of {', '.join(known)}", NOT_ALLOWED)
     if query and method != "GET":
         raise BadRequestError(f"{method} takes its fields in the JSON body, not in the query string")
     if name and method == "POST" and kind not in ("keys", "tasks", "claims"):
         raise BadRequestError(f"POST /{kind} takes no name in its path: send the request to /{kind} itself")
+
     fields: Mapping[str, Any]
     if method == "GET":
         fields = _query(query)
@@ -185,10 +187,10 @@ def _get_lease(replica: Replica, client: Hashable, name: str, fields: Mapping[st
     lease = whole(name, "the lease's id")
 
     def query(state: ReplicatedState) -> RequestOutcome:
-        found = state.leases.get(lease)
-        if found is None:
+        stored_lease = state.leases.get(lease)
+        if stored_lease is None:
             return outcome(NO_SUCH_KEY, error="the lease has ended")
-        return outcome(DONE, lease=lease, keys=list(found.keys))
+        return outcome(DONE, lease=lease, keys=list(stored_lease.keys))
 
     replica.read(client, query)
 

@@ -72,7 +72,8 @@ class NodeFile:
             os.ftruncate(self._file, found.end)  # else torn data could reappear after new records
             system.flush(self._file)
         self._space = os.fstat(self._file).st_size
-        # After a failed flush, the memory may have what the disk lacks. So it is written again.
+        # After a failed flush, the page cache may have records that the disk lacks. So the records beyond the flushed
+        # length are written again.
         self._end = min(found.flushed, found.end)
         self._append(buffer[self._end : found.end])
 
@@ -194,7 +195,7 @@ def _records(batch: Sequence[DiskWrite], place: int) -> bytearray:
 
 
 def _own(folder: Path) -> int | None:
-    """Create a folder where it is missing, and return it open and locked."""
+    """Create a folder where it is missing, and return the descriptor that locks it."""
     for missing in reversed([place for place in (folder, *folder.parents) if not place.exists()]):
         missing.mkdir(exist_ok=True)
         system.flush_names(missing.parent)

@@ -32,7 +32,7 @@ class MembersHealth:
         self.requests = 0
 
     def tick(self) -> int | None:
-        """Let time pass. Return this node's load if the others should get it now: requests of clients per second."""
+        """Count one tick. Every GREETING_TICKS ticks, return this node's load, in client requests per second."""
         self._tick += 1
         if self._tick % GREETING_TICKS:
             return None

@@ -58,7 +58,7 @@ def take_request(received: bytearray, admits: Callable[[str], bool]) -> Incoming
         admits: says whether a client with this header `Authorization` may ask.
 
     Raises:
-        BadRequestError: this is not a request, or one that may not be made. Nobody knows where the next one begins.
+        BadRequestError: the request is malformed or not allowed. The start of the next request is then unknown.
     """
     head_end = received.find(_HEAD_END, 0, HEAD_BYTES_MAX)
     if head_end < 0:
@@ -143,7 +143,7 @@ class HttpServer:
             connection.tell(changes)
 
     def end_watches(self) -> None:
-        """End all watches: they would miss changes."""
+        """End all watches. This is needed after a snapshot has skipped changes, which the watches would miss."""
         for connection in list(self.watching):
             connection.end()
 
@@ -158,8 +158,8 @@ class AcceptedConnection(asyncio.Protocol):
         self._received = bytearray()
         self._is_busy = False  # a request is under way
         self._is_last = False  # the connection ends with its answer
-        self._is_over = False
-        self._is_full = False  # the client has to read first
+        self._is_over = False  # the last answer was sent
+        self._is_full = False  # the write buffer is full, so the client has to read first
         self._watch: ClientWatch | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -188,7 +188,8 @@ class AcceptedConnection(asyncio.Protocol):
         """Send the answer to the request under way, if the client is still there."""
         if self._transport.is_closing():
             return
-        if self._watch is not None and result.status == DONE:
+        starts_watch = self._watch is not None and result.status == DONE
+        if starts_watch:
             head = "HTTP/1.1 200 OK\r\nContent-Type: application/x-ndjson\r\nConnection: close\r\n\r\n"
             self._transport.write((head + result.body).encode())
             self._server.watching[self] = None  # until the client closes the connection
@@ -200,7 +201,7 @@ class AcceptedConnection(asyncio.Protocol):
         self._go_on()
 
     def tell(self, changes: Sequence[KeyChange]) -> None:
-        """Send changes to this client's watch, as far as it reads them. It gets the others later."""
+        """Send changes to this client's watch until the write buffer is full. `resume_writing` sends the rest."""
         assert self._watch is not None
         while not self._is_full and (lines := self._watch.tell(changes)):
             self._transport.write(lines.encode())

@@ -25,7 +25,7 @@ async def join(member: tuple[str, int], address: str, secret: str) -> int:
         address: where other nodes will reach this node, as "ip:port".
 
     Raises:
-        NotAddedError: it is not possible, or nobody knows whether it happened.
+        NotAddedError: the cluster refused, or it is unknown whether the node was added.
     """
     loop = asyncio.get_running_loop()
     end = loop.time() + JOIN_TIMEOUT_S
@@ -47,7 +47,7 @@ async def join(member: tuple[str, int], address: str, secret: str) -> int:
 
 
 async def _ask(member: tuple[str, int], body: str, secret: str) -> tuple[int, Any]:
-    """Send the request once; return the status and the body of the answer."""
+    """Send the join request once; return the status and the body of the answer."""
     head = f"POST /members HTTP/1.0\r\nAuthorization: Bearer {secret}\r\nContent-Length: {len(body)}\r\n\r\n"
     async with asyncio.timeout(ANSWER_S):
         reader, writer = await asyncio.open_connection(*member)
@@ -56,4 +56,5 @@ async def _ask(member: tuple[str, int], body: str, secret: str) -> tuple[int, An
             answer = await reader.read()
         finally:
             writer.close()
-    return int(answer.split(b" ")[1]), json.loads(answer.partition(b"\r\n\r\n")[2])
+    status_code = int(answer.split(b" ")[1])
+    return status_code, json.loads(answer.partition(b"\r\n\r\n")[2])

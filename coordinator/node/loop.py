@@ -81,7 +81,7 @@ class RunningNode:
             await self._over
 
     async def end(self) -> None:
-        """End. If this node leads, another one takes over first."""
+        """Stop this node. A leader first waits up to HAND_OVER_S for another node to take over."""
         raft = self._replica.raft
         raft.hand_over()
         self._wake()
@@ -119,7 +119,7 @@ class RunningNode:
             for client, result in turn.answers:
                 if isinstance(client, AcceptedConnection):
                     client.answer(result)
-            if turn.changes is None:
+            if turn.changes is None:  # a snapshot has skipped changes
                 self._clients.end_watches()
             elif turn.changes:
                 self._clients.tell(turn.changes)
@@ -143,8 +143,9 @@ class RunningNode:
         if replica.difference is not self._difference:
             self._tell_difference()
         members = raft.members.now
+        # A joining node first reads configurations from before it joined. Their members may be gone, so it skips them.
         if members is not self._members and replica.me in members.members:
-            self._members = members  # a node that joins reads older ones first, whose members may be gone
+            self._members = members
             self._peers.configure(members.members)
         if replica.is_removed:
             self._finish(RemovedError())
@@ -156,18 +157,18 @@ class RunningNode:
                 self._receive(target, Refusal(message.term, message.first, message.last))
 
     def _flush(self) -> None:
-        """Write what waits, in a thread: the disk may be slow, and heartbeats must go on."""
+        """Write the unwritten turns to the disk, in a thread: the disk may be slow, and heartbeats must go on."""
         if self._is_flushing:
             return
         self._is_flushing = True
-        writing = self._writing
+        turns = self._writing
         self._writing = []
-        batch = [DiskWrite(turn.vote, turn.entries, turn.snapshot) for turn in writing if turn.vote or turn.entries]
+        batch = [DiskWrite(turn.vote, turn.entries, turn.snapshot) for turn in turns if turn.vote or turn.entries]
         if not batch:
-            self._flushed(writing)
+            self._flushed(turns)
             return
         future = self._loop.run_in_executor(self._thread, self._disk.write, batch)
-        future.add_done_callback(partial(self._written, writing))
+        future.add_done_callback(partial(self._written, turns))
 
     def _written(self, written: list[StepOutput], done: asyncio.Future[None]) -> None:
         """Handle the end of a disk write. If the write failed, the node ends."""

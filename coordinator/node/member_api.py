@@ -58,7 +58,10 @@ def _remove(replica: Replica, client: Hashable, name: str, fields: Fields) -> No
 
 
 def _health(replica: Replica, client: Hashable, name: str, fields: Fields) -> RequestOutcome:
-    """List the applied members, and those of the newest entry: after a start without a majority, nothing is applied."""
+    """Return the health of the members in the applied state, and of those in the log's newest configuration.
+
+    Both are listed, because a node that starts without a majority applies nothing.
+    """
     health = replica.health.of
     return outcome(DONE, members=health(replica.state.members.now), newest=health(replica.raft.members.now))
 

@@ -23,8 +23,8 @@ def force_new_cluster(disk: NodeFile, me: int, address: str, first: Configuratio
     saved = disk.recovered.saved
     before = Configurations(me, first, saved).now
     alone = replace(before, last_id=max(before.last_id, me), members={me: RaftMember(address)})
-    last = (saved.snapshot.index if saved.snapshot else 0) + len(saved.entries)
+    last_index = (saved.snapshot.index if saved.snapshot else 0) + len(saved.entries)
     vote = Vote(saved.vote.term + 1, me)
-    entry = LogEntry(vote.term, last + 1, alone.encode())
+    entry = LogEntry(vote.term, last_index + 1, alone.encode())
     disk.write([DiskWrite(vote, [entry])])
     return Saved(vote, [*saved.entries, entry], saved.snapshot)

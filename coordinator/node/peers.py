@@ -114,7 +114,7 @@ class _Sender(asyncio.Protocol):
     def send(self, what: PeerMessage) -> bool:
         """Send a message; return False if that is not possible now. Nothing overtakes a snapshot."""
         transport = self._transport
-        if self._pieces or transport.is_closing():
+        if self._pieces or transport.is_closing():  # `_pieces` is set while a snapshot is being sent
             return False
         if self._is_full and transport.get_write_buffer_size() > WAITING_BYTES_MAX:
             return False
@@ -172,7 +172,7 @@ class _Link:
             self.connected = sender
             await sender.lost.wait()
         except OSError:
-            pass  # it is down, or cannot be reached
+            pass  # the node is down, or cannot be reached
         self.connected = None
 
 
@@ -198,6 +198,7 @@ class Peers:
 
     def send(self, target: int, what: PeerMessage) -> bool:
         """Send a message, once at most. Return False if it was certainly not sent."""
+        # Large messages have a connection of their own, so that heartbeats and votes do not wait behind them.
         is_large = bool(what.entries) if type(what) is AppendEntries else type(what) in (ForwardedWrites, Install)
         link = self._links.get((target, is_large))
         return link is not None and link.connected is not None and link.connected.send(what)
@@ -209,7 +210,7 @@ class Peers:
             self.meet(node, member.address)
 
     def meet(self, node: int, address: str) -> None:
-        """Connect to a node, if this has not happened yet."""
+        """Open both connections to a node, for small and for large messages, unless they exist."""
         if node in self._met:
             return
         self._met.add(node)

@@ -47,11 +47,14 @@ class Reads:
         self._new.append(_Read(client, deadline, query))
 
     def is_overdue(self, tick: int) -> bool:
-        """Say whether a question has waited so long for its answer that it must be asked again."""
+        """Say whether the request for the leader's read index has waited so long that it must be sent again."""
         return self._asked is not None and tick >= self._asked.tick + ASK_AGAIN_TICKS
 
     def question(self, tick: int) -> int | None:
-        """Return the number of a question to be sent to the leader now; None if there is none."""
+        """Return the number of a read-index request to send to the leader now; None if none is needed.
+
+        One request is under way at a time. The reads of an overdue request move to the new request.
+        """
         if self._asked is not None:
             if not self.is_overdue(tick):
                 return None

@@ -41,11 +41,12 @@ def encode(kind: int, first: int, second: int, data: bytes = b"", *, place: int 
 
 def decode(buffer: bytes, offset: int, *, place: int = 0) -> Record:
     """Return the record at an offset; NO_RECORD if there is no whole and undamaged one."""
-    begin = offset + HEADER.size
-    if begin > len(buffer):
+    data_start = offset + HEADER.size
+    if data_start > len(buffer):
         return NO_RECORD
     length, checksum, kind, first, second = HEADER.unpack_from(buffer, offset)
-    end = begin + length
+    end = data_start + length
     if kind == 0 or end > len(buffer) or crc32(buffer[offset + _START.size : end], place) != checksum:
         return NO_RECORD
-    return kind, first, second, buffer[begin:end], end + -length % 8
+    padding_bytes = -length % 8
+    return kind, first, second, buffer[data_start:end], end + padding_bytes

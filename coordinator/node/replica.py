@@ -116,8 +116,8 @@ class Replica:
         self._last_equal_index = self.state.index
         self._got_farewell = False
         self._led_term = 0
-        self._stamped = 0
-        self._forwarded: list[bytes] = []
+        self._newest_stamp = 0
+        self._unproposed_writes: list[bytes] = []
         self._now: list[tuple[int, Message | RequestMessage]] = []
         self._answers: list[ClientAnswer] = []
 
@@ -152,7 +152,7 @@ class Replica:
             self.raft.step(source, message)
         elif isinstance(message, ForwardedWrites):
             if self._leads(message.term):
-                self._forwarded.append(message.data)
+                self._unproposed_writes.append(message.data)
             else:
                 self._now.append((source, Refusal(message.term, message.first, message.last)))
         elif isinstance(message, Refusal):
@@ -177,6 +177,7 @@ class Replica:
     def only_follows(self) -> bool:
         """Whether a turn after `tick` or `stored` would do nothing: a follower acts on messages and requests."""
         is_follower = self.raft.role is RaftRole.FOLLOWER and self.raft.leader is not None
+        # Unsent messages, undelivered answers and an overdue read-index request each need a turn.
         return is_follower and not (self._now or self._answers or self._reads.is_overdue(self._ticks))
 
     def stored(self, turn: StepOutput) -> None:
@@ -198,11 +199,11 @@ class Replica:
             self._lead(now_us(), term)
         elif leader is not None and (batch := self._writes.take(term)):
             self._now.append((leader, ForwardedWrites(term, *batch)))
-        if leader is not None and (number := self._reads.question(self._ticks)) is not None:
+        if leader is not None and (read_number := self._reads.question(self._ticks)) is not None:
             if leader == self.me:
-                self.raft.read((self.me, number))
+                self.raft.read((self.me, read_number))
             else:
-                self._now.append((leader, ReadRequest(term, number)))
+                self._now.append((leader, ReadRequest(term, read_number)))
         return self._finish(self.raft.take())
 
     def _leads(self, term: int) -> bool:
@@ -210,29 +211,33 @@ class Replica:
 
     def _lead(self, now: int, term: int) -> None:
         """Put requests into the log. Those that come while the disk is busy go together into the next entry."""
-        if self._led_term != term:
+        is_new_term = self._led_term != term
+        if is_new_term:
             self._led_term = term
-            self._stamped = self._last_stamp()
-            self._clock.start(now, self._stamped)
-            self._forwarded.clear()
+            self._newest_stamp = self._last_stamp()
+            self._clock.start(now, self._newest_stamp)
+            self._unproposed_writes.clear()
+
+        # All committed entries must be applied first. An older state may still wait for a change that is done.
         if (change := self.state.members.next_change) is not None and self.state.index == self.raft.commit:
-            self.raft.change_members(change)  # an older state may still wait for a change that is done
+            self.raft.change_members(change)
 
         time = self._clock.advance(now)
         if not self.raft.takes_proposals:
             return
         if batch := self._writes.take(term):
-            self._forwarded.append(batch.data)
-        if self._forwarded or self.something_ends(time):
+            self._unproposed_writes.append(batch.data)
+        if self._unproposed_writes or self.something_ends(time):
+            # An entry is the JSON list [stamp, applied index, digest at that index, *writes].
             head = b"[%d,%d,%d" % (time, self.state.index, self.state.digest)
-            self.raft.propose(b",".join([head, *self._forwarded]) + b"]")
-            self._stamped = time
-            self._forwarded = []
+            self.raft.propose(b",".join([head, *self._unproposed_writes]) + b"]")
+            self._newest_stamp = time
+            self._unproposed_writes = []
 
     def something_ends(self, time: int) -> bool:
         """Say whether an entry with this stamp is needed, because a lease, a claim or a wait ends by it."""
         next_end = self.state.next_end
-        return next_end is not None and self._stamped < next_end <= time
+        return next_end is not None and self._newest_stamp < next_end <= time
 
     def _last_stamp(self) -> int:
         """Return the stamp of the newest entry that is no configuration, or else the time of the applied state."""
@@ -262,6 +267,7 @@ class Replica:
             else:
                 self._now.append((source, ReadReply(self.raft.term, number, index)))
         self._answers += self._reads.ready(self.state)
+
         now: Sequence[tuple[int, Message | RequestMessage]]
         now, promises = self.parts.order(effects)
         if self._now:
@@ -273,17 +279,18 @@ class Replica:
 
     def _install(self, snapshot: Snapshot) -> Sequence[KeyChange] | None:
         """Take over another node's state. Return the changes that were skipped; None if they are not all known."""
-        start = self.state.keys.revision + 1
+        first_skipped = self.state.keys.revision + 1
         self.state = self.empty_state()
         self._load(snapshot)
         self.difference = None
         self._last_equal_index = snapshot.index
         self.installed = snapshot.index
         self._answers += self._writes.lost()  # the snapshot may contain these writes
-        return self.state.keys.changes(start) if self.state.keys.first <= start else None
+        has_all_skipped_changes = self.state.keys.first <= first_skipped
+        return self.state.keys.changes(first_skipped) if has_all_skipped_changes else None
 
     def empty_state(self) -> ReplicatedState:
-        """Return the state that a snapshot is loaded into. What the snapshot lacks was removed."""
+        """Return the state that a snapshot is loaded into. It is empty, so that removed keys do not come back."""
         return self.parts.state()
 
     def _load(self, snapshot: Snapshot) -> None:
@@ -296,14 +303,14 @@ class Replica:
             results = self.state.configure(configuration)
             self._answers += self._writes.outlived(entry.term)
         else:
-            time, index, digest, *requests = _JSON.raw_decode(entry.data.decode())[0]
-            self._compare(index, digest, entry.term)
+            time, leader_index, leader_digest, *requests = _JSON.raw_decode(entry.data.decode())[0]
+            self._compare(leader_index, leader_digest, entry.term)
             results = self.state.apply(time, requests)
         for number, result in results:
             self._answers += self._writes.applied(number, result)
 
     def _compare(self, index: int, leader_digest: int, term: int) -> None:
-        """Compare this node's state after an entry with what the leader of a term had then."""
+        """Compare this node's digest at an index with that of the leader of `term`, and note the first difference."""
         own_digest = self.state.digest_at(index)
         if own_digest == leader_digest:
             self._last_equal_index = index

@@ -60,7 +60,7 @@ def canonical(value: Any) -> str:
 
 
 def microseconds(value: Any, name: str, least_s: float = 1e-6) -> int:
-    """Return a time that was given in seconds.
+    """Convert the field `name` from seconds to whole microseconds.
 
     Raises:
         BadRequestError: it is not a time, or less than `least_s`.

@@ -40,13 +40,14 @@ def write_at(file: int, data: bytes | bytearray | memoryview, offset: int) -> in
 def flush(file: int, *, data_only: bool = False) -> None:
     """Return when a file is on the disk. On macOS, fsync alone leaves it in the disk's cache."""
     getattr(os, "fdatasync" if data_only else "fsync", os.fsync)(file)
-    if hasattr(_FCNTL, "F_FULLFSYNC") and os.fsync.__module__ == "posix":  # a simulated disk has no such cache
+    # In a simulation, `os.fsync` is replaced, and the disk has no such cache.
+    if hasattr(_FCNTL, "F_FULLFSYNC") and os.fsync.__module__ == "posix":
         _FCNTL.fcntl(file, _FCNTL.F_FULLFSYNC)
 
 
 def flush_names(folder: Path) -> None:
     """Return when the names of a folder's files are on the disk."""
-    if _FCNTL:
+    if _FCNTL:  # Windows has no fcntl
         opened = os.open(folder, os.O_RDONLY | _OS.O_DIRECTORY)
         try:
             flush(opened)
@@ -60,7 +61,7 @@ def lock(folder: Path) -> int | None:
     Raises:
         OSError: another process has locked it.
     """
-    if not _FCNTL:
+    if not _FCNTL:  # Windows
         return None
     opened = os.open(folder, os.O_RDONLY | _OS.O_DIRECTORY)
     try:

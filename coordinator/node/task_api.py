@@ -36,7 +36,7 @@ def _submit(replica: Replica, client: Hashable, name: str, fields: Fields) -> No
     priority = fields.get("priority", 0)
     if type(priority) is not int or abs(priority) >= 1 << 53:
         raise BadRequestError('"priority" must be an integer between -2^53 and 2^53')
-    wanted: dict[str, Any] = {
+    spec: dict[str, Any] = {
         "type": text(fields["type"], "type") if fields.get("type", "") != "" else "",
         "priority": priority,
         "payload": fields.get("payload"),
@@ -47,8 +47,8 @@ def _submit(replica: Replica, client: Hashable, name: str, fields: Fields) -> No
         "retries_max": whole(fields.get("retries_max", 0), "retries_max"),
         "timeout": microseconds(fields.get("timeout_s", 1), "timeout_s"),
     }
-    last = None if fields.get("last") is None else whole(fields["last"], "last")
-    replica.write(client, ["submit", text(name, "the task's id"), wanted, last])
+    deadline = None if fields.get("last") is None else whole(fields["last"], "last")
+    replica.write(client, ["submit", text(name, "the task's id"), spec, deadline])
 
 
 def _status(replica: Replica, client: Hashable, name: str, fields: Fields) -> None:

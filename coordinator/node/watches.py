@@ -30,12 +30,12 @@ class ClientWatch:
         self.next = 0
 
     def begin(self, state: ReplicatedState) -> RequestOutcome:
-        """Return a line that names the first revision that will be told."""
+        """Start the watch, and return a line with its first revision. Refuse if that revision was dropped."""
         start = self.first(state)
-        kept = state.keys.first
-        if start < kept:
-            why = {"expired": True} if state.keys.has_expired() else {}
-            return outcome(DROPPED, error=f"the changes before revision {kept} are dropped", first=kept, **why)
+        oldest = state.keys.first
+        if start < oldest:
+            cause = {"expired": True} if state.keys.has_expired() else {}
+            return outcome(DROPPED, error=f"the changes before revision {oldest} are dropped", first=oldest, **cause)
         self.next = start
         return RequestOutcome(DONE, f'{{"from": {start}}}\n')
 

@@ -78,6 +78,7 @@ def frame(message: PeerMessage | SnapshotPiece) -> bytes:
 
 def pieces(snapshot: Install) -> Iterator[bytes]:
     """Yield the frames of a snapshot, each with at most PIECE_BYTES of it (§5.1)."""
+    # The last piece travels in the Install message itself, which an empty snapshot needs too.
     *starts, last = range(0, len(snapshot.data) or 1, PIECE_BYTES)
     for start in starts:
         yield frame(SnapshotPiece(snapshot.data[start : start + PIECE_BYTES]))
@@ -95,10 +96,12 @@ def take_message(received: bytearray) -> PeerMessage | SnapshotPiece | None:
     kind_number: int
     length, kind_number = _HEAD.unpack_from(received)
     end = _LENGTH_BYTES + length
+    # The frame must have a known kind, and be long enough for the header of that kind.
     if length > FRAME_BYTES_MAX or kind_number >= len(_READERS) or end < _READERS[kind_number][1].size:
         raise MalformedError("the peer sent data that is not a valid Raft message")
     if len(received) < end:
         return None
+
     kind, header, has_data = _READERS[kind_number]
     fields = header.unpack_from(received)
     if kind is AppendEntries:

@@ -66,7 +66,10 @@ class Writes:
         return WriteBatch(min(new), max(new), ",".join(texts).encode())
 
     def applied(self, number: int, result: RequestOutcome | None) -> list[ClientAnswer]:
-        """Return the answer to an applied write, if its client waits here. Without a result, it keeps waiting."""
+        """Return the answer to an applied write, if its client waits on this node.
+
+        A `result` of None means that a later entry brings the outcome, so the write keeps waiting.
+        """
         write = self._sent.pop(number)[1] if number in self._sent else self._waiting.pop(number, None)
         if write is None:
             return []
