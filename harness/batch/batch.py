@@ -85,6 +85,7 @@ class Batch:
         if (journal.folder / TRIED).exists():
             stored = read_json(journal.folder / TRIED, _File)
             self.tried = stored.tried
+            # Earlier shrinking has also used up time, which the journal's last run does not show.
             journal.start_s -= max(0.0, stored.elapsed_s - journal.elapsed_s)
 
         self.sightings: list[BugSighting] = []
@@ -101,16 +102,17 @@ class Batch:
 
     def notice_case(self, repetition: Repetition) -> None:
         """Add the anomalies of a regression case. The case's own bug counts as known only if the case is open."""
-        mark = repetition.case.as_known() if repetition.case.known else None
+        known_entry = repetition.case.as_known() if repetition.case.known else None
         self.repetitions.append(repetition)
-        self.sightings += [hit._replace(known=mark) for hit in repetition.hits] + repetition.others
+        self.sightings += [hit._replace(known=known_entry) for hit in repetition.hits] + repetition.others
 
     def _unshrunk(self) -> list[SightedBug]:
         """Return the new bugs that no shrunk case reproduces, the most frequent first."""
         sightings = self.sightings
         for repetition in self.repetitions:
             case = repetition.case
-            if repetition.hits and (case.found.shrunk or case.script):
+            is_reproduced_by_minimal_case = repetition.hits and (case.found.shrunk or case.script)
+            if is_reproduced_by_minimal_case:
                 entry = case.as_known()
                 sightings = [seen for seen in sightings if not (entry.is_about(seen.config) and seen.shows(case.bug))]
 
@@ -118,8 +120,8 @@ class Batch:
         bugs = []
         for system in dict.fromkeys(seen.config.system for seen in sightings):
             of_system = [seen for seen in sightings if seen.config.system == system]
-            foreign_runs = {seen.summary.store for seen in sightings} - {seen.summary.store for seen in of_system}
-            bugs += groups(of_system, [result for result in self.tried if result.store not in foreign_runs])
+            other_stores = {seen.summary.store for seen in sightings} - {seen.summary.store for seen in of_system}
+            bugs += groups(of_system, [result for result in self.tried if result.store not in other_stores])
         return bugs
 
     def left_s(self) -> float:
@@ -138,6 +140,7 @@ class Batch:
         """Return the time that is reserved for shrinking the bugs so far."""
         if not self._owes_case and self.share_s < self._shrink_s_min():
             return 0.0
+        # The bugs are counted again only after new sightings.
         if self._counted_sightings != len(self.sightings):
             self._counted_sightings = len(self.sightings)
             self._bug_count = len(self._unshrunk())
@@ -147,7 +150,8 @@ class Batch:
         """Return whether another run of this length would cut into the reserved time."""
         if self.seconds == math.inf:
             return False
-        return bool(self.tried) or self.left_s() <= self.shrinking_s() + self.cases_s + run_s
+        has_begun_shrinking = bool(self.tried)
+        return has_begun_shrinking or self.left_s() <= self.shrinking_s() + self.cases_s + run_s
 
     def shrink(self, to: Path | None = None) -> bool:
         """Shrink each new bug to a case while time remains. Return False if interrupted.

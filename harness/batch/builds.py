@@ -32,8 +32,8 @@ def fingerprint(configs: Iterable[RunConfig]) -> str:
     images: set[str] = set()
     configs = list(configs)
     for config in configs:
-        named = (config.binary, config.upgrade_to, config.schedule, *config.nemesis, config.workload_file())
-        files.update(Path(name) for name in named if os.path.isfile(name))
+        possible_paths = (config.binary, config.upgrade_to, config.schedule, *config.nemesis, config.workload_file())
+        files.update(Path(name) for name in possible_paths if os.path.isfile(name))
         images.update(filter(None, [config.image]))
     by_custom_system = {config.system: config for config in configs if config.system not in SYSTEMS}
     for config in by_custom_system.values():
@@ -66,8 +66,9 @@ def is_written_test(path: Path) -> bool:
 
 def _system_files(config: RunConfig) -> Iterator[Path]:
     """Yield the files of a user-defined system: its definition, the files that this mentions, and nearby code."""
-    if config.subject == CLUSTER and not config.system.endswith(".toml"):
-        find_system(config.system)
+    is_python_system = config.subject == CLUSTER and not config.system.endswith(".toml")
+    if is_python_system:
+        find_system(config.system)  # imports its module
         source = Path(sys.modules[config.system.partition(":")[0]].__file__ or "").absolute()
     else:
         source = Path(config.system.partition("::")[0]).absolute()
@@ -78,6 +79,7 @@ def _system_files(config: RunConfig) -> Iterator[Path]:
 
     words = {*WORD.findall(source.read_text(errors="replace"))} if source.is_file() else ()
     for word in words:
+        # A placeholder in braces becomes a wildcard.
         pattern = re.sub(r"\{\w+\}", "*", word.removeprefix("{here}/"))
         with suppress(OSError, ValueError, NotImplementedError):  # most words are not paths
             may_be_program = source.suffix == ".toml" or "/" in word
@@ -92,7 +94,10 @@ def _system_files(config: RunConfig) -> Iterator[Path]:
 
 
 def code_below(top: Path) -> Iterator[Path]:
-    """Yield scripts, libraries and executables. Hidden folders and virtual environments are left out."""
+    """Yield the scripts, libraries and executables among the first FILES_MAX files below a folder.
+
+    Hidden folders, virtual environments and the folders of runs are left out.
+    """
     count = 0
     for folder, folders, names in os.walk(top):
         if "pyvenv.cfg" in names or "history.jsonl" in names or (count := count + len(names)) > FILES_MAX:

@@ -64,10 +64,11 @@ class Child:
         self._config = config
         self._files = ExitStack()
         folder, scratch_fds = (str(store), ()) if store else self._files.enter_context(scratch_folder())
-        words = config.words()[1:]
+        words = config.words()[1:]  # COMMAND replaces the program's name
         options_end = words.index("--") if "--" in words else len(words)  # what follows belongs to another program
         adapt = ["--adapt", ",".join(config.adapts)] if config.adapts else []
         argv = [*COMMAND, *words[:options_end], *adapt, "--store", folder, "--json", *words[options_end:]]
+
         stderr = None if shows_progress else subprocess.PIPE
         self.process = _Timed(
             argv,
@@ -93,8 +94,8 @@ class Child:
             summary = msgspec.json.decode(output, type=Summary)
         except msgspec.DecodeError:
             error_lines = (errors or b"").decode(errors="replace").strip().splitlines()
-            last = (error_lines or ["it printed nothing"])[-1]
-            return Outcome.of_error(self._config, f"the run's process ended with code {code}: {last}")
+            last_line = (error_lines or ["it printed nothing"])[-1]
+            return Outcome.of_error(self._config, f"the run's process ended with code {code}: {last_line}")
         return Outcome(
             self._config, summary, is_refused=code == UsageError.exit_code, processor_s=self.process.processor_s
         )

@@ -73,7 +73,7 @@ class DaskExecutor:
                     return Outcome.of_error(config, f"{losses} workers died during this run")
                 continue
             except BaseException:
-                self._free(worker)  # later pools of the batch need it
+                self._free(worker)  # later pools of the batch need this worker's thread
                 raise
 
             with self._fleet.changed:
@@ -93,10 +93,10 @@ class DaskExecutor:
         return done.stored(self._store) if self._store else done.outcome
 
     def _reserve(self, attempts: Attempts) -> DaskWorker | None:
-        """Wait for a worker that may try a run. Return None if the run's error stands, or after `stop`."""
+        """Wait for a worker that may try a run. Return None if no worker may retry it, or after `stop`."""
         with self._fleet.changed:
             while not self.is_stopped:
-                self.slots()
+                self.slots()  # refreshes the workers, and gives up if there has been none for too long
                 if worker := self._fleet.roster.reserve(attempts):
                     return worker
                 if self._fleet.roster.usable() and not self._fleet.roster.candidates(attempts):
@@ -113,9 +113,9 @@ class DaskExecutor:
     def _attempt(self, worker: DaskWorker, config: RunConfig) -> Done | Mismatch:
         """Execute a run on one worker. The worker gets the build first, unless it has it."""
         snapshot = self._fleet.snapshots.of(config)
-        names = [config.schedule] if config.schedule else [name for name in config.nemesis if name.endswith(SUFFIX)]
-        faults = b"".join(Path(name).read_bytes() for name in names)
-        request = msgspec.json.encode(RunRequest(config, faults, snapshot.expected, self._keeps_valid))
+        paths = [config.schedule] if config.schedule else [name for name in config.nemesis if name.endswith(SUFFIX)]
+        schedule_bytes = b"".join(Path(name).read_bytes() for name in paths)
+        request = msgspec.json.encode(RunRequest(config, schedule_bytes, snapshot.expected, self._keeps_valid))
         limit_s = 2 * hard_timeout_s(config)  # the thread may still be busy with a run of another driver
 
         try:
@@ -124,7 +124,8 @@ class DaskExecutor:
                 if reply := self._call(worker, remote.execute, snapshot.name, request, limit_s):
                     decoded: Done | Mismatch = msgspec.json.decode(reply, type=Done | Mismatch)
                     return decoded
-                self._fleet.installed.discard((worker, snapshot.name))  # the worker has restarted, or was idle for long
+                # Without a reply, the worker has lost the build: it has restarted, or was idle for long.
+                self._fleet.installed.discard((worker, snapshot.name))
         except msgspec.DecodeError as error:
             return Mismatch(f"its kingslayer gave a reply that this one cannot read: {error}")
         except _TaskFailed as error:

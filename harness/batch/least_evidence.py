@@ -73,6 +73,7 @@ class LeastEvidence:
                 misses[cell] = 0 if gained[cell] else misses.get(cell, 0) + 1
 
     def _next_test(self) -> str:
+        """Return a walk if one is due, else the test with the least evidence or, at times, with the fewest runs."""
         walk_runs = sum(self._runs[test] for test in self._walks)
         other_runs = self._runs.total() - walk_runs
         is_walk_due = not self._others or walk_runs < WALKS_PER_OTHER * (other_runs + 1)
@@ -85,8 +86,9 @@ class LeastEvidence:
     def _weakest_cell(self, test: str) -> float:
         """Return the logarithm of the least evidence in a cell that a test may fill.
 
-        Each miss counts as if it had doubled the cell's evidence, so a cell that can get none takes only a few runs.
-        So does each run under way, or all free workers would get the same test.
+        Each recent run that added nothing to a cell counts as if it had doubled the cell's evidence. So a cell that can
+        get no evidence takes only a few runs. Each run under way also counts as a doubling.
+        Otherwise all free workers would get the same test.
         """
         cells = [math.log2(1 + self._evidence[cell]) + misses for cell, misses in self._misses[test].items()]
         return min(cells, default=math.inf) + sum(run.test == test for run in self._under_way)

@@ -111,6 +111,7 @@ class LocalExecutor:
         if launch == "command" and not self._reuses:
             with closing(Child(config, self._store, shows_progress=self._shows_progress)) as child:
                 return self._await(config, child)
+
         warm = self._warm(machines_for(config, self._usual_parts))
         warm.start(config, self._store, self._usual_parts)
         outcome = self._await(config, warm)
@@ -139,7 +140,7 @@ class LocalExecutor:
         limit_s = hard_timeout_s(config)
         self._busy[runner.process] = config
         try:
-            if self.is_stopped:  # since the check in `run`
+            if self.is_stopped:  # `stop` came after the check in `run`, and may have missed this process
                 runner.process.send_signal(signal.SIGINT)
             outcome = self._outcome(config, runner, start_s + limit_s)
         except TimeoutError:

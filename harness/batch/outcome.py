@@ -131,6 +131,6 @@ def files_of(folder: Path) -> dict[str, bytes]:
 
 def combination(config: RunConfig, variant: str = "") -> tuple[str, str, str]:
     """Return the (system, workload, faults) labels under which a run appears in a campaign's results."""
-    if not config.workload:
+    if not config.workload:  # a user's whole test, which chooses its own faults
         return config.system, "test", "its own"
     return config.system_and_version(), f"{config.workload} {variant}".strip(), ",".join(config.nemesis) or "none"

@@ -72,7 +72,7 @@ class ExecutorConfig(NamedTuple):
         if self.scheduler:
             fleet = self.fleet or DaskFleet(self.scheduler, log)
             for config in planned:
-                fleet.snapshots.of(config)
+                fleet.snapshots.of(config)  # takes the snapshot now
             return DaskExecutor(store, fleet, keeps_valid=keeps_valid, owns_fleet=self.fleet is None)
         return LocalExecutor(store, slots or self.jobs, reuses=reuses, usual_parts=usual_parts, keeps_valid=keeps_valid)
 

@@ -76,10 +76,10 @@ def run_batch(plan: Plan, store: Path, executor: ExecutorConfig, log: Callable[[
         UsageError: a file is wrong, or a run is not possible.
         ClusterError: no backend works, the scheduler has gone away, or the store cannot be written.
     """
-    folders = [cases.FOLDER, plan.known_file.parent / cases.FOLDER, *filter(None, [plan.to])]
-    known = cases.known_bugs(plan.known_file, log, *folders)
-    with executor.connected(log) as connected, ExitStack() as searching:
-        pool = searching.enter_context(plan.pool(connected, store, log))
+    case_folders = [cases.FOLDER, plan.known_file.parent / cases.FOLDER, *filter(None, [plan.to])]
+    known = cases.known_bugs(plan.known_file, log, *case_folders)
+    with executor.connected(log) as connected, ExitStack() as pool_stack:
+        pool = pool_stack.enter_context(plan.pool(connected, store, log))
         with open_journal(store, plan.identity, plan.seed, fingerprint(plan.configs())) as journal:
             log(journal.greeting())
             batch = Batch(
@@ -91,14 +91,14 @@ def run_batch(plan: Plan, store: Path, executor: ExecutorConfig, log: Callable[[
                 knows_published=plan.knows_published,
                 owes_case=bool(plan.to),
             )
-            repetitions = [*_repetitions(plan, batch, folders)]
+            repetitions = [*_repetitions(plan, batch, case_folders)]
             batch.cases_s = min(batch.share_s, CASE_S * len(repetitions))
 
             is_finished = False
             try:
                 plan.search(batch, pool)
                 if not pool.is_stopped:
-                    searching.close()
+                    pool_stack.close()
                     is_finished = _follow_up(plan, batch, repetitions, store)
             finally:
                 results = _results(plan, batch, is_finished=is_finished)
@@ -119,6 +119,7 @@ def _follow_up(plan: Plan, batch: Batch, repetitions: Sequence[Repetition], stor
     appeared = {seen.known.source for seen in batch.sightings if seen.known}
     repetitions = [repetition for repetition in repetitions if repetition.case.as_known().source not in appeared]
     if repetitions:
+        # A resumed batch that has begun shrinking starts no runs. It only counts those in its journal.
         until_s = -math.inf if batch.tried else time.monotonic() + batch.left_s() - batch.shrinking_s()
         with batch.executor.pool(store, batch.log) as pool:
             try:
@@ -163,8 +164,8 @@ def _on_build_of(case: RunConfig, tested: RunConfig) -> RunConfig:
     case = replace(case, system=tested.system, version=tested.version)
     if is_simulated(case):
         return case
-    fields = [option.field for key, option in OPTIONS.items() if option.of_cluster and key != "nodes"]
-    build = {field: getattr(tested, field) for field in fields if getattr(tested, field)}
+    cluster_fields = [option.field for key, option in OPTIONS.items() if option.of_cluster and key != "nodes"]
+    build = {field: getattr(tested, field) for field in cluster_fields if getattr(tested, field)}
     case = on_build(case, build | {"version": tested.version, "backend": tested.backend})
     return replace(case, options=tested.options | case.options)
 
@@ -173,13 +174,13 @@ def _results(plan: Plan, batch: Batch, *, is_finished: bool) -> Results:
     """Return the results so far."""
     journal = batch.journal
     outcomes = journal.outcomes
-    of_cases = [outcome for repetition in batch.repetitions for outcome in repetition.outcomes]
+    case_outcomes = [outcome for repetition in batch.repetitions for outcome in repetition.outcomes]
     crashed = {
         " ".join(run.combination)
-        for run in outcomes + of_cases
+        for run in outcomes + case_outcomes
         if any(summary.has_crashed for summary in (run.summary, *run.others))
     }
-    # As under pytest, a case fails if its runs say nothing. If the time ended first, it is only reported.
+    # As under pytest, a case fails if its runs cannot be judged. If the time ended first, it is only reported.
     unjudged_cases = {
         formats.case_row(repetition.case.as_known())
         for repetition in batch.repetitions
@@ -195,6 +196,6 @@ def _results(plan: Plan, batch: Batch, *, is_finished: bool) -> Results:
         untested=plan.untested(outcomes, is_finished=is_finished) | crashed | unjudged_cases,
         replayed=[*map(Replayed.of, batch.repetitions)],
         tried=batch.tried,
-        uncounted=of_cases,
+        uncounted=case_outcomes,
         known_file=os.path.relpath(plan.known_file.resolve(), journal.folder.resolve()),
     )

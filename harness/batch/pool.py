@@ -60,7 +60,8 @@ class RunPool:
 
     def __enter__(self) -> Self:
         if threading.current_thread() is threading.main_thread():
-            hangup = () if signal.getsignal(signal.SIGHUP) == signal.SIG_IGN else (signal.SIGHUP,)  # as under nohup
+            # SIGHUP stays ignored if it is ignored now, as under nohup.
+            hangup = () if signal.getsignal(signal.SIGHUP) == signal.SIG_IGN else (signal.SIGHUP,)
             for number in (signal.SIGINT, signal.SIGTERM, *hangup):
                 before = signal.signal(number, lambda number, _: self._executor.stop(number))
                 self._exit.callback(signal.signal, number, before)
@@ -104,20 +105,20 @@ class RunPool:
         """Execute runs, and yield (position in `configs`, outcome) as each ends. Exclusive runs never overlap."""
         waiting = enumerate(configs)
         running: dict[Future[Outcome | None], int] = {}
-        exclusive: Future[Outcome | None] | None = None
-        pending: tuple[int, RunConfig] | None = None
+        exclusive_run: Future[Outcome | None] | None = None
+        pending: tuple[int, RunConfig] | None = None  # the next (position, config), while it cannot start
         while True:
             may_start = time.monotonic() < until_s and not self.is_stopped
             slots = self._executor.slots() if may_start else 0
             while len(running) < slots and (pending := pending or next(waiting, None)):
-                if (is_exclusive := kind_of(pending[1]).is_exclusive(pending[1])) and exclusive in running:
+                if (is_exclusive := kind_of(pending[1]).is_exclusive(pending[1])) and exclusive_run in running:
                     break
                 running[future := self._threads.submit(self._executor.run, pending[1])] = pending[0]
-                exclusive = future if is_exclusive else exclusive
+                exclusive_run = future if is_exclusive else exclusive_run
                 pending = None
 
             if not running:
-                if slots or not may_start:
+                if slots or not may_start:  # a slot stays free only if no config is left
                     return
                 time.sleep(POLL_S)
 

@@ -112,14 +112,16 @@ class Repetition:
             return False
         if len(self.outcomes) + len(self.running) >= self.runs_max:
             return False
-        if judged >= UNJUDGED_LEAD and not self.rate.tries:
+        has_only_runs_without_tries = judged >= UNJUDGED_LEAD and not self.rate.tries
+        if has_only_runs_without_tries:
             return False
         if not judged:  # the first run usually decides if the bug is still there, or if the build is broken
             return not self.running
 
         # Assume that each run under way stays clean, and has the average number of tries.
         runs = judged + len(self.running)
-        return runs < len(self.unjudged) or not self._would_suffice(runs, self.rate.tries * runs // judged)
+        would_stay_unjudged = runs < len(self.unjudged)
+        return would_stay_unjudged or not self._would_suffice(runs, self.rate.tries * runs // judged)
 
     @property
     def _tested_bug(self) -> Bug:
@@ -163,7 +165,10 @@ class Repetition:
             self.rate = self.rate.plus(Rate(0, self._clean_tries(outcome)))
 
     def _hits_among(self, sightings: Sequence[BugSighting], outcome: Outcome) -> list[BugSighting]:
-        """Return the sightings of the case's bug. One in the case's own script counts even if another mark fits it."""
+        """Return the sightings of the case's bug.
+
+        A sighting in the case's own script counts even if it also matches another known bug.
+        """
         bug = self.case.bug
         fitting = [sighting for sighting in sightings if bug.explains(sighting.traits)]
         in_own_script = self._in_own_script(fitting, outcome)
@@ -178,7 +183,10 @@ class Repetition:
         return [sighting for sighting in of_run if sighting.anomaly.key in keys]
 
     def _clean_tries(self, outcome: Outcome) -> int:
-        """Count the tries of a clean run in which the promise was put to the test under each fault family."""
+        """Count the tries of a clean run that had evidence under every fault family that the bug needs.
+
+        A try is an episode or the whole run, depending on the case's unit.
+        """
         if not outcome.summary.faults:
             return 1
         history = _history_of(outcome)
@@ -199,7 +207,7 @@ class Repetition:
             return "the run was stopped early"
         if summary.verdict not in ("valid", "invalid"):
             return outcome.why() or summary.verdict
-        if summary.error or summary.has_crashed:  # another anomaly has made such a run invalid
+        if summary.error or summary.has_crashed:  # an unrelated anomaly makes a run invalid even if it had an error
             return summary.error or "a checker crashed"
         if unplayed := [check for check in summary.checks if check.name == GivenScripts.name and check.is_missing]:
             return unplayed[0].why
@@ -226,6 +234,7 @@ def _holds_at_fault(lines: Lines) -> bool:
     for step in script(*lines).steps:
         if step.is_fault and holders - {ANY}:
             return True
+        # Any request may take a hold. An actor stops holding when it ends its own grant.
         holders |= {request.actor for request in step.requests}
         holders -= {request.actor for request in step.requests if request.f in ends and not request.grant}
     return False
@@ -246,6 +255,7 @@ def episode_rate(history: History, hits: Sequence[BugSighting]) -> Rate:
         return Rate(0, len(episodes))
 
     first_episode = min(episodes, default=0)
+    # A hit belongs to the episode of its likeliest fault.
     suspects = (onset(sighting.anomaly, history).faults for sighting in hits)
     hit_episodes = {faults[0].params.get("episode", 0) if faults else first_episode for faults in suspects}
     up_to_last_hit = {episode for episode in episodes if episode <= max(hit_episodes)}
@@ -277,12 +287,12 @@ def repeat(
         until_s: no run begins after this value of `time.monotonic`.
         journal: records the runs. Those that it has already are counted first, and not yielded.
     """
-    keys = {}
+    journal_keys = {}
     if journal:
         for repetition in repetitions:
-            keys[id(repetition)] = repetition.key()
-            for outcome in journal.of_cases.get(keys[id(repetition)], ()):
-                repetition.running.append(outcome.config)
+            journal_keys[id(repetition)] = repetition.key()
+            for outcome in journal.of_cases.get(journal_keys[id(repetition)], ()):
+                repetition.running.append(outcome.config)  # `add` removes it again
                 repetition.add(outcome)
 
     def case_of(outcome: Outcome) -> Repetition:
@@ -290,7 +300,7 @@ def repeat(
 
     def record(outcome: Outcome) -> None:
         if journal:
-            journal.add(outcome, case=keys[id(case_of(outcome))])
+            journal.add(outcome, case=journal_keys[id(case_of(outcome))])
 
     for outcome in drive(pool, _Wanted(repetitions), record, until_s=until_s, yields_unrecorded=True):
         case_of(outcome).add(outcome)

@@ -33,7 +33,7 @@ class Rerun:
         self._scratch, scratch_fds = self._files.enter_context(scratch_folder())
         self._output = self._files.enter_context(tempfile.TemporaryFile())  # noqa: SIM115 - `close` closes it
         variables = {SEED: str(config.seed), STORE: self._scratch}
-        if config.workload:  # one check of the test
+        if config.workload:  # the config names one check of the test, not the whole test
             variables = {VARIATION: msgspec.json.encode(Variation.of(config, self._scratch)).decode()}
         self.process = subprocess.Popen(  # noqa: S603
             [sys.executable, *python_arguments(config)],
@@ -65,13 +65,14 @@ class Rerun:
                 for folder in others
                 if summaries[folder].anomalies or summaries[folder].has_crashed
             )
-            if self._config.workload or not code or summaries[worst].verdict != "valid":  # else the test failed itself
+            # A whole test that failed although all its runs are valid has an error of its own, which is reported below.
+            if self._config.workload or not code or summaries[worst].verdict != "valid":
                 return self._kept(Outcome(self._config, summaries[worst], others=other_failures), worst)
 
         self._output.seek(0)
         output_lines = self._output.read().decode(errors="replace").strip().splitlines()
-        last = (output_lines or ["it printed nothing"])[-1]
-        return Outcome.of_error(self._config, f"the test ended with code {code}, but reported no anomaly: {last}")
+        last_line = (output_lines or ["it printed nothing"])[-1]
+        return Outcome.of_error(self._config, f"the test ended with code {code}, but reported no anomaly: {last_line}")
 
     def _verdicts(self) -> list[Path]:
         """Return the verdict files that the test has written, the newest first."""

@@ -44,8 +44,9 @@ def new_findings(folder: Path) -> list[FoundBug]:
     if (folder / RUN).exists():
         sightings = _sightings_in(folder, ())
         outcomes = [Outcome(sighting.config, sighting.summary) for sighting in sightings[:1]]
-        return sort_findings(outcomes, sightings, ())[0]
+        return sort_findings(outcomes, sightings, ())[0]  # the new bugs
 
+    # A night or a hunt: its stored paths must follow the folder to its present place.
     def moved(name: str) -> str:
         return str(stored_paths.run_in(folder.resolve().parent, name)) if name else ""
 
@@ -58,7 +59,7 @@ def new_findings(folder: Path) -> list[FoundBug]:
 
 
 def file_without_case(finding: FoundBug, folder: Path) -> Path | None:
-    """Return the known.toml for a bug whose runs are gone, so that it can have no case; otherwise None.
+    """Return the known.toml in which to list a bug whose runs are gone; None if a run is left to make a case from.
 
     Raises:
         UsageError: the results in `folder` name a file that `triage` must not change.
@@ -118,17 +119,20 @@ def _unexcused(finding: FoundBug, known: Sequence[Known]) -> list[BugSighting]:
 
 
 def _closed_cases_of(finding: FoundBug, to: Path) -> list[RegressionCase]:
-    """Return the cases in a folder that fail because of a bug. Each needs its own mark."""
+    """Return the cases in a folder that fail because of a bug. Each needs its own line `known`."""
     sightings = _unexcused(finding, ())
     closed = [case for case in map(cases.read_case, cases.case_files([to])) if not case.known]
     return [case for case in closed if any(_is_case_of(case, sighting) for sighting in sightings)]
 
 
 def _is_case_of(case: RegressionCase, sighting: BugSighting) -> bool:
-    """Return whether a sighting is the bug of a case. One that was written by hand may stand for any anomaly."""
+    """Return whether a sighting is the bug of a case. A case without promises matches only its own runs.
+
+    Such a case was written by hand, and may stand for any anomaly.
+    """
     is_own_run = Path(sighting.config.schedule).name == case.path.name
-    is_about_it = bool(case.bug.promises) and case.as_known().is_about(sighting.config)
-    return (is_own_run or is_about_it) and case.bug.explains(sighting.traits)
+    is_about_system = bool(case.bug.promises) and case.as_known().is_about(sighting.config)
+    return (is_own_run or is_about_system) and case.bug.explains(sighting.traits)
 
 
 def accept(finding: FoundBug, to: Path, ticket: str, log: Callable[[str], None]) -> Iterator[Path]:
@@ -147,7 +151,7 @@ def accept(finding: FoundBug, to: Path, ticket: str, log: Callable[[str], None])
             yield adopted
             continue
 
-        # The mark comes first, so that an interrupted search loses nothing. The shrunk case takes its place.
+        # The unshrunk case is written first, so that an interrupted search loses nothing. The shrunk case replaces it.
         path = _write_unshrunk(group, finding.runs, to, ticket)
         _shrink_script(group, to, log)
         yield path
@@ -173,6 +177,7 @@ def _shrink_script(group: SightedBug, to: Path, log: Callable[[str], None]) -> N
     of_scripts = [sighting for sighting in group.sightings if is_of_cycle(sighting.anomaly.key)]
     if not of_scripts:
         return
+    # Prefer a script that is no race, reuse or crowd.
     without_luck = [sighting for sighting in of_scripts if not trigger_of(sighting.anomaly.key)]
     folder = Path(SightedBug(group.bug, without_luck or of_scripts).example.summary.store or "")
     try:

@@ -60,7 +60,8 @@ class Warm:
         self.machines = machines
         self._connection, child_end = Pipe()
         argv = [sys.executable, "-c", _CODE, str(child_end.fileno()), str(os.getpid()), *map(str, sys.path)]
-        old_mask = signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGINT])  # or its imports could print a traceback
+        # The child starts with SIGINT blocked, so that Ctrl-C during its imports prints no traceback.
+        old_mask = signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGINT])
         try:
             with child_end:
                 self.process = subprocess.Popen(  # noqa: S603
@@ -98,7 +99,7 @@ class Warm:
         with self.process:
             self._connection.close()
             with suppress(subprocess.TimeoutExpired):
-                self.process.wait(CLOSE_S if self.machines else 0)
+                self.process.wait(CLOSE_S if self.machines else 0)  # simulated runs have no machines
             self.process.kill()
 
 
@@ -108,14 +109,15 @@ def serve(descriptor: int, parent_pid: int) -> None:
     runs = _Runs()
 
     def end(*_: object) -> NoReturn:
-        for number in _SIGNALS:  # a parent that dies sends one for each of its threads
+        for number in _SIGNALS:  # ignore further signals: a parent that dies sends one for each of its threads
             signal.signal(number, lambda *_: None)
         try:
             runs.close()
         finally:
             os._exit(0)
 
-    for number in _SIGNALS:  # a run has handlers of its own. Around it, a KeyboardInterrupt could hang the event loop
+    # A run installs its own handlers. Between runs, a KeyboardInterrupt could hang the event loop.
+    for number in _SIGNALS:
         signal.signal(number, end)
     connection = Connection(descriptor)
     with suppress(EOFError, OSError, KeyboardInterrupt):
@@ -124,6 +126,7 @@ def serve(descriptor: int, parent_pid: int) -> None:
         cpu_before_s = 0.0
         while True:
             summary, is_refused = runs.run(*connection.recv())
+            # With a real cluster, the CPU time includes that of the descendant processes.
             cpu_now_s = sum(map(processor_s, family("", os.getpid()))) if runs.cluster else time.process_time()
             warnings = () if summary.store else tuple(runs.warnings)
             connection.send((summary, is_refused, warnings, cpu_now_s - cpu_before_s))

@@ -101,20 +101,22 @@ class Chooser:
         with executor.checking():
             self._session = session.Session.find(config)
 
-        self._varied = [key for key in SETTINGS if key not in self._given]
-        if config.hosts or node_count(config.system):
-            self._varied = [key for key in self._varied if key != "nodes"]
-        self._offered = self._info.options if config.system in SYSTEMS else {}
+        self._drawn_settings = [key for key in SETTINGS if key not in self._given]
+        has_fixed_nodes = config.hosts or node_count(config.system)
+        if has_fixed_nodes:
+            self._drawn_settings = [key for key in self._drawn_settings if key != "nodes"]
+        self._system_options = self._info.options if config.system in SYSTEMS else {}
 
         workload_names = hunt.workloads or session.workloads_for_bug(system, config.options.get("bug")) or ["register"]
-        if not hunt.workloads:  # each of these has the name of its facet
+        if not hunt.workloads:  # a workload of ON_REQUEST has the name of the facet that it needs
             workload_names = [*workload_names, *(name for name in workloads.ON_REQUEST if name in system.facets)]
         self.workloads = self._possible(
             workload_names, lambda name: self._without_faults(config, name), is_named=bool(hunt.workloads)
         )
 
         self.base = replace(self._without_faults(config, self.workloads[0]), version=system.version)
-        for name in swarm().promising.keys() & self._offered.keys():
+        # Set the options without which the system would promise less, such as fsync=on. The user's values prevail.
+        for name in swarm().promising.keys() & self._system_options.keys():
             promising = replace(self.base, options={name: swarm().promising[name]} | self.base.options)
             with suppress(UsageError):  # this version does not support the option
                 system_of(promising)
@@ -142,7 +144,8 @@ class Chooser:
                 f"a hunt chooses its own faults, and cannot use {files[0]}",
                 "name fault families or scenarios, or use `kingslayer campaign`",
             )
-        if self._hunt.faults and not given:
+        has_only_scenarios = self._hunt.faults and not given
+        if has_only_scenarios:
             return []
 
         usual = [
@@ -151,6 +154,8 @@ class Chooser:
             if self.base.upgrade_to or not fault_family.needs_next_version
         ]
         usual = [name for name in usual if Effect.DAMAGES_DATA not in family(name).effects and name != IDLE]
+
+        # A family is implied by one of the user's groups, or because the user has named no faults at all.
         in_groups = expand(name for name in given if name in GROUPS)
         implied = [name for name in usual if name not in named and (name in in_groups or not self._hunt.faults)]
         implied = [name for name in implied if not self._refusal(self._base_with_fault(name))]
@@ -162,13 +167,14 @@ class Chooser:
 
     def _scenarios(self, named: dict[str, scenarios.Scenario]) -> dict[str, scenarios.Scenario]:
         """Return the scripted fault scenarios to draw from: the user's, and the built-in ones that apply."""
-        usual_nodes = max(self.base.nodes, NODES_WITH_PEERS) if "nodes" in self._varied else self.base.nodes
+        usual_nodes = max(self.base.nodes, NODES_WITH_PEERS) if "nodes" in self._drawn_settings else self.base.nodes
         impossible = self._session.impossible(replace(self.base, nodes=usual_nodes)) if self._session else {}
         fitting = {}
         candidates = {name: scenarios.shipped(name) for name in scenarios.FILES} | named
         for name, full_scenario in candidates.items():
             scenario = full_scenario.without(unmixed(self._system, impossible))
-            nodes = scenario.facts.nodes_near(usual_nodes) if "nodes" in self._varied else usual_nodes
+            nodes = scenario.facts.nodes_near(usual_nodes) if "nodes" in self._drawn_settings else usual_nodes
+            # A scenario that the user has not named may use only the hunt's fault families.
             if name in named or {*scenario.families()} <= {*self.families, IDLE}:
                 why = why_unfit(scenario, self._system, nodes, scenario.facts.first_choices(), {})
                 refusal = UsageError(f"the scenario {name} does not fit: {why}") if why else None
@@ -214,7 +220,7 @@ class Chooser:
         Some families detect that only once the server runs.
 
         Raises:
-            UsageError: the user has named that family.
+            UsageError: the user has named that family, or no fault is left.
         """
         refused = {
             problem.family for problem in outcome.summary.problems if problem.cause is Cause.REFUSED and problem.family
@@ -244,7 +250,7 @@ class Chooser:
         main, recipe = in_rounds(self._turns(), f"faults-{first_seed}", number)
         workload = in_rounds(_weighted(self.workloads), f"workloads-{first_seed}", number)
         if workload not in recipe.workloads and (best := [name for name in recipe.workloads if name in self.workloads]):
-            workload = random.choice([best[0], *best])
+            workload = random.choice([best[0], *best])  # the recipe's first workload is twice as likely
 
         last_refusal: UsageError | None = None
         for draw in range(DRAWS_MAX):
@@ -257,7 +263,7 @@ class Chooser:
                     raise refusal
             except UsageError as error:
                 last_refusal = error
-            if draw >= DRAWS_MAX // 2:  # it is not the settings that make this turn impossible
+            if draw >= DRAWS_MAX // 2:  # other settings did not help, so draw the fault and the workload again
                 main, recipe = random.choice(self._turns())
                 workload = random.choice(self.workloads)
         raise last_refusal or UsageError(
@@ -292,12 +298,14 @@ class Chooser:
 
         Remove the fault triggers that the system does not support. Add longer fault intervals if its failover is slow.
         """
-        works = ("work", "start", *actions_of(self._system))
-        recipe = replace(recipe, during=tuple(work for work in recipe.during if work in works))
+        activities = ("work", "start", *actions_of(self._system))
+        recipe = replace(recipe, during=tuple(activity for activity in recipe.during if activity in activities))
         if not isinstance(self._system, HasStatus):
             recipe = replace(recipe, waits=(False,), strikes=(False,))
-        if not recipe.bugs and (long_s := self._info.failover_s / STAY_MIN) > max(recipe.interval):
-            recipe = replace(recipe, interval=recipe.interval + (long_s,) * len(recipe.interval))
+        # A fault lasts at least STAY_MIN of its interval. Half of the draws get an interval in which that covers a
+        # failover. A recipe for a published bug keeps its intervals.
+        if not recipe.bugs and (long_interval_s := self._info.failover_s / STAY_MIN) > max(recipe.interval):
+            recipe = replace(recipe, interval=recipe.interval + (long_interval_s,) * len(recipe.interval))
         return recipe
 
     def _is_promised(self, config: RunConfig, main: str) -> bool:
@@ -312,32 +320,38 @@ class Chooser:
         if not facets_with(Trait.EXPIRING).isdisjoint(workload_instance.facets):
             recipe = recipe.but(swarm().expiring)
 
-        values: dict[str, Any] = {key: random.choice(getattr(recipe, key)) for key in self._varied} | self._given
+        values: dict[str, Any] = {
+            key: random.choice(getattr(recipe, key)) for key in self._drawn_settings
+        } | self._given
         if self.base.exact:
-            values |= {key: min(values[key], maximum) for key, maximum in EXACT.items() if key in self._varied}
-        if "nodes" in self._varied:
+            values |= {key: min(values[key], maximum) for key, maximum in EXACT.items() if key in self._drawn_settings}
+        if "nodes" in self._drawn_settings:
             values["nodes"] = max(
                 values["nodes"], self._info.nodes_min, NODES_WITH_PEERS if self._info.needs_peers else 1
             )
-        if "time_limit" in self._varied:
+        if "time_limit" in self._drawn_settings:
             values["time_limit"] = max(values["time_limit"], 1.25 * values["interval"])
-        elif "interval" in self._varied:
+        elif "interval" in self._drawn_settings:
             values["interval"] = min(values["interval"], round(values["time_limit"] / INTERVALS_MIN, 3))
         if main in self.scenarios:
             set_by_scenario = ["op_timeout"] if self.scenarios[main].facts.op_timeout else []
             values = {key: value for key, value in values.items() if key not in set_by_scenario or key in self._given}
             values["nemesis"] = (main,)
 
-        offered = {**workload_instance.options, **self._offered}
+        offered = {**workload_instance.options, **self._system_options}
         # The first value, which is the default, is half as likely as each other value.
         options = {
             name: random.choice((*offered[name], *offered[name][1:])) for name in recipe.varied if name in offered
         }
         options |= self._info.small if random.choice(recipe.small) else {}
         options |= {name: value for name, value in recipe.options.items() if name in offered}
+
+        # The varieties are shuffled, and the last one of each facet wins.
         varieties = [name.split("=") for name in self._system.facets if "=" in name]
         facets = {
-            name: kind for name, kind in random.sample(varieties, len(varieties)) if name in workload_instance.facets
+            name: variety
+            for name, variety in random.sample(varieties, len(varieties))
+            if name in workload_instance.facets
         }
         values |= {"options": options | values.get("options", {}), "facets": facets | values.get("facets", {})}
 

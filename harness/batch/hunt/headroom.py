@@ -63,7 +63,8 @@ def can_look() -> bool:
 
 def look() -> MachineLoad:
     """Sample the machine's CPU time and available memory."""
-    if 0 < _quota() < cpu_count():
+    is_limited_by_quota = 0 < _quota() < cpu_count()
+    if is_limited_by_quota:
         busy_s = _number(_CGROUP / "cpu.stat", "usage_usec") / 1e6
     else:
         names = {f"cpu{number}" for number in os.sched_getaffinity(0)}
@@ -73,6 +74,7 @@ def look() -> MachineLoad:
 
     free_bytes = 1024 * _number(Path("/proc/meminfo"), "MemAvailable:")
     with suppress(OSError, ValueError):
+        # A cgroup may allow less. Its inactive page cache counts as free.
         limit, used = (int((_CGROUP / name).read_text()) for name in ("memory.max", "memory.current"))
         free_bytes = min(free_bytes, limit - used + _number(_CGROUP / "memory.stat", "inactive_file"))
     return MachineLoad(time.monotonic(), busy_s, free_bytes)
@@ -101,7 +103,10 @@ class Headroom:
         self._calm_s = -math.inf
 
     def slots(self) -> int:
-        """Sample the load, and return the number of runs that may execute concurrently."""
+        """Sample the load, and return the number of runs that may execute concurrently.
+
+        The number does not grow for CALM_S after a stall.
+        """
         now = self._look()
         last = self._last
         if now.time_s - last.time_s >= LOOK_S:

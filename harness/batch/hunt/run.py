@@ -76,8 +76,8 @@ def run_hunt(
 
 
 def _log_choices(chooser: Chooser, log: Callable[[str], None]) -> None:
-    sorts = {"workloads": chooser.workloads, "scenarios": [*chooser.scenarios], "faults": chooser.families}
-    for title, names in sorts.items():
+    choices = {"workloads": chooser.workloads, "scenarios": [*chooser.scenarios], "faults": chooser.families}
+    for title, names in choices.items():
         if names:
             log(f"{title}: {', '.join(names)}")
     for why in dict.fromkeys(chooser.left_out.values()):

@@ -40,7 +40,8 @@ def search(
 
     def configs() -> Iterator[RunConfig]:
         for number in itertools.count():
-            if (journal.outcomes or main_fault_by_seed) and is_over():
+            has_started_a_run = journal.outcomes or main_fault_by_seed
+            if has_started_a_run and is_over():
                 return
             if journal.seed + number not in finished_seeds:
                 config, main_fault_by_seed[journal.seed + number] = chooser.choose(journal.seed, number, journal.folder)
@@ -48,7 +49,8 @@ def search(
 
     def accept(outcome: Outcome) -> Outcome | None:
         outcome = replace(outcome, faults=main_fault_by_seed.pop(outcome.config.seed))
-        if chooser.learn(outcome):
+        has_unsupported_family = chooser.learn(outcome)
+        if has_unsupported_family:
             log("  " + (outcome.summary.error or "").partition("\n")[0])
             return None
         if stalled and outcome.had_stall():

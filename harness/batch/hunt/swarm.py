@@ -113,13 +113,14 @@ def draw_faults(recipe: Recipe, main: str, bag: Sequence[str], config: RunConfig
     weights = {name: random.randint(1, 3) for name in others} | {main: 3}
     overlap = random.choice(recipe.overlap)
     nodes = config.node_names()
-    strikes = _strikes(bag, config, random) if random.choice(recipe.strikes) and config.nodes > 1 else []
-    planned = plan([Phase(0.0, config.time_limit_s, config.interval_s, weights, overlap)], strikes, nodes, random)
+    election_faults = _strikes(bag, config, random) if random.choice(recipe.strikes) and config.nodes > 1 else []
+    whole_run = Phase(0.0, config.time_limit_s, config.interval_s, weights, overlap)
+    planned = plan([whole_run], election_faults, nodes, random)
 
     params = {"during": random.choice(recipe.during), **recipe.params}
     steps = [_with_params(step, params, nodes) for step in planned.steps]
     only_restarts = all(Effect.RESTARTS in family(name).effects for name in weights)
-    if random.choice(recipe.waits) and only_restarts and overlap == 1 and not strikes:
+    if random.choice(recipe.waits) and only_restarts and overlap == 1 and not election_faults:
         steps = _when_settled(steps, config.time_limit_s)
     return Schedule(tuple(steps))
 
@@ -157,6 +158,7 @@ def _with_params(step: Step, params: Mapping[str, Any], nodes: Sequence[str]) ->
 def _when_settled(steps: Sequence[Step], limit_s: float) -> list[Step]:
     """Make each fault wait until all nodes respond and one leads, so that a slow system can serve between faults."""
     slot_s = limit_s / (len(steps) + 1)
+    # Each fault gets an equal slot. It begins a fifth of a slot after the cluster has settled, and lasts half a slot.
     when = When(moment=SETTLED, delay_ms=round(200 * slot_s), lasts_s=round(slot_s / 2, 3))
     return [
         replace(step, start_s=round((slot + 0.5) * slot_s, 3), stop_s=round((slot + 1.5) * slot_s, 3), when=when)

@@ -49,7 +49,7 @@ def write(folder: Path, results: Results, outcomes: Sequence[Outcome]) -> None:
 
 def write_campaign_page(store: Path, results: Results, outcomes: Sequence[Outcome]) -> Path:
     """Write a campaign's page once more at the top of the store, where scripts look for it. Return its path."""
-    name = f"campaign-{datetime.now(UTC):%Y%m%dT%H%M%S.%f}"[:-3]
+    name = f"campaign-{datetime.now(UTC):%Y%m%dT%H%M%S.%f}"[:-3]  # cut to milliseconds
     return RunFolder(store).write(f"{name}.html", page_of(store, results, outcomes).html())
 
 
@@ -103,10 +103,10 @@ def case_lines(results: Results) -> list[str]:
 def listed(sorts: Mapping[str, Sequence[str]], items_max: int | None) -> list[str]:
     """Return a "category: item" line for each item, at most `items_max` per category, and then "category: N more"."""
     lines = []
-    for name, items in sorts.items():
-        lines += [f"{name}: {item}" for item in items[:items_max]]
+    for category, items in sorts.items():
+        lines += [f"{category}: {item}" for item in items[:items_max]]
         if more := len(items) - len(items[:items_max]):
-            lines.append(f"{name}: {more} more")
+            lines.append(f"{category}: {more} more")
     return lines
 
 
@@ -165,7 +165,8 @@ def junit(results: Results, outcomes: Sequence[Outcome]) -> str:
     suite = Element("testsuite", name="kingslayer")
     groups = {" ".join(row): group for row, group in campaign.by_row(outcomes).items()}
     case_rows = {case_row(replayed.entry) for replayed in results.replayed}
-    for row, group in (dict.fromkeys(results.untested, ()) | groups).items():
+    groups_with_untested = dict.fromkeys(results.untested, ()) | groups
+    for row, group in groups_with_untested.items():
         system, _, name = visible(row).partition(" ")
         seconds = sum(outcome.seconds for outcome in group)
         case = SubElement(suite, "testcase", classname=system, name=name, time=f"{seconds:.1f}")
@@ -199,13 +200,14 @@ def page_of(folder: Path, results: Results, outcomes: Sequence[Outcome]) -> Resu
     for row, group in sorted(campaign.by_row(outcomes).items()):
         states = [_state(results, outcome) for outcome in group]
         for state in sorted(set(states)):
-            link = campaign.report_link(folder, group[states.index(state)].summary.store)
+            first_run = group[states.index(state)]
+            link = campaign.report_link(folder, first_run.summary.store)
             entries.append(
                 CellEntry(*row, "invalid" if state == "new" else state, f"{states.count(state)} {state}", link)
             )
     gaps = gaps_of((*(("combination", _TOO_FEW, name) for name in results.untested), *missing_checks(outcomes)))
     unfinished = [_UNFINISHED] if results.new and not results.is_finished else []
-    runs = [(outcome, _state(results, outcome) == "known") for outcome in outcomes]
+    outcomes_with_is_known = [(outcome, _state(results, outcome) == "known") for outcome in outcomes]
 
     status = results.status()
     labels = {
@@ -226,4 +228,4 @@ def page_of(folder: Path, results: Results, outcomes: Sequence[Outcome]) -> Resu
     )
     legend = "For each system, a row is a workload and a column is a choice of faults. Each entry opens its first run."
     frame = ResultsPage(title="Night", banner=banner, legend=legend, grids=grids(entries), gaps=gaps)
-    return results_page(folder, results, outcomes, promises.standings_of(runs, {}), frame)
+    return results_page(folder, results, outcomes, promises.standings_of(outcomes_with_is_known, {}), frame)

@@ -124,7 +124,7 @@ def open_journal(
         ClusterError: the store cannot be written.
     """
     name = f"{prefix}{datetime.now(UTC):%Y%m%dT%H%M%S.%f}"
-    new_folder = store / (name[:-3] if prefix == NIGHT else name)
+    new_folder = store / (name[:-3] if prefix == NIGHT else name)  # a night's name ends in milliseconds
     folder = new_folder
     try:
         with ExitStack() as stack:
@@ -134,11 +134,11 @@ def open_journal(
                 except (UsageError, OSError):
                     if prefix == NIGHT:
                         raise
-                    continue  # equal sessions may share a store
+                    continue  # another pytest session with the same settings may be using this folder
                 if (folder / UNFINISHED).exists():  # it may have finished before we got the lock
                     seed = earlier_seed
                     break
-            else:
+            else:  # no batch can be resumed
                 folder = new_folder
                 RunFolder(folder).write(".write-test", "").unlink()
                 # The lock comes first. Otherwise another session could take this one for an interrupted one.

@@ -70,6 +70,7 @@ class Night(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     keep_valid: bool = True
 
     def __post_init__(self) -> None:
+        # Reading `seconds` also checks that `for` is a valid duration.
         if self.seconds and self.budget and self.minutes:
             raise ValueError("`for` and `minutes` both set the campaign's time budget: give only one of them")
 
@@ -170,6 +171,7 @@ def _as_typed(option: Option, value: Any, folder: Path) -> Any:
     """Convert a TOML value to its command-line form. Paths are relative to `folder`."""
     if option.kind is dict:
         return {name: str(item) for name, item in msgspec.convert(value, dict[str, str | int | float]).items()}
+    # A value counts as a path only if it exists, and as a folder only if it also has a slash.
     if (
         option.is_path
         and isinstance(value, str)
@@ -192,8 +194,9 @@ def in_order(series: Sequence[SeedSeries], seed: int) -> Iterator[RunConfig]:
     """
 
     def turns(entry: SeedSeries) -> Iterator[tuple[float, RunConfig]]:
+        """Yield the runs of one series, each with its position in the merged order."""
         for number in itertools.islice(itertools.count(), entry.seeds):
             yield number / entry.weight, with_seed(entry.config, seed + number)
 
-    mixed = Random(seed).sample(series, len(series))  # noqa: S311 (so that heavy systems do not all run at once)
-    return (config for _, config in heapq.merge(*map(turns, mixed), key=lambda turn: turn[0]))
+    shuffled = Random(seed).sample(series, len(series))  # noqa: S311 (so that heavy systems do not all run at once)
+    return (config for _, config in heapq.merge(*map(turns, shuffled), key=lambda turn: turn[0]))

@@ -39,6 +39,7 @@ def _grid(folder: Path, standings: Sequence[Standing]) -> PromiseGrid:
 
 
 def _rows(folder: Path, group: Sequence[Standing], faults: Sequence[str]) -> Iterator[PromiseRow]:
+    """Yield the rows for the promises of one primitive: broken, not tested, withdrawn, and then held."""
     for standing in in_state(group, PromiseState.BROKEN):
         label = _proof(folder, standing.breaches)
         yield PromiseRow(label, [standing.promise.sentence], how_broken(standing), _cells(folder, standing, faults))
@@ -63,7 +64,8 @@ def _cells(folder: Path, standing: Standing, faults: Sequence[str]) -> list[Prom
         cell = standing.cells.get(fault, Cell())
         is_about_another_fault = standing.promise.fault not in ("", fault)
         if is_about_another_fault and not cell.breaches:
-            cells.append(PromiseCell(ReportLink("", "", ""), "Does not apply"))
+            empty_label = ReportLink("", "", "")
+            cells.append(PromiseCell(empty_label, "Does not apply"))
         else:
             cells.append(_cell(folder, cell, fault))
     return cells

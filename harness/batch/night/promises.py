@@ -65,6 +65,7 @@ def lines(found: Standings) -> list[tuple[PromiseState, str]]:
         texts += [(PromiseState.WITHDRAWN, line) for line in map(_withdrawal, of_system) if line]
         obstacles = {standing.obstacle for standing in of_system}
         for change, sentences in by_change(of_system).items():
+            # Many promises that need the same change share one line, unless no run could test them.
             if len(sentences) > _ALIKE_MAX and change not in obstacles:
                 sentences = [f"{sentences[0]}, and {len(sentences) - 1} more"]
             texts += [(PromiseState.NOT_TESTED, f"{sentence}: {change}") for sentence in sentences]
@@ -134,19 +135,21 @@ def _change(standing: Standing) -> str:
 def how_often_held(standing: Standing, faults_max: int | None) -> str:
     """Return how often a promise held, and under which faults."""
     how_often = f"{amount(standing.times, 'time')} in {amount(standing.runs, 'run')}"
-    if standing.promise.fault:
+    if standing.promise.fault:  # the promise is about one fault
         return how_often
     if not standing.faults:
         return f"{how_often}, without faults"
 
     tried = [run.summary for run in standing.tried]
-    is_counted = standing.promise.count or any(own_situations(standing.promise, summary) for summary in tried)
-    if is_counted or all(summary.evidence is UNSET for summary in tried):
-        # Nothing says that these faults met the situations that were counted.
+    is_counted_per_run = standing.promise.count or any(own_situations(standing.promise, summary) for summary in tried)
+    if is_counted_per_run or all(summary.evidence is UNSET for summary in tried):
+        # The situations were not counted by fault, so the phrase says "with" these faults, not "under" them.
         return f"{how_often} with {families(standing.faults, faults_max)}"
-    under = Counter({fault: cell.times for fault, cell in standing.cells.items() if cell.state is PromiseState.HELD})
-    del under[NO_FAULT]
-    return f"{how_often}, under {families(under, faults_max) or 'no fault'}"
+    times_by_fault = Counter(
+        {fault: cell.times for fault, cell in standing.cells.items() if cell.state is PromiseState.HELD}
+    )
+    del times_by_fault[NO_FAULT]
+    return f"{how_often}, under {families(times_by_fault, faults_max) or 'no fault'}"
 
 
 def families(faults: Counter[str], faults_max: int | None) -> str:

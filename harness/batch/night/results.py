@@ -75,7 +75,7 @@ class FoundBug(Known, frozen=True, kw_only=True):
 
     @property
     def title(self) -> str:
-        """As for a known bug, but with the system's own name."""
+        """The title of `Known`, with the system's `name` in place of its file, if it has a name."""
         return super().title.replace(self.system, self.name or self.system, 1)
 
     @property
@@ -84,7 +84,7 @@ class FoundBug(Known, frozen=True, kw_only=True):
         return resemblance(self.bug.published) if self.bug and self.bug.published else ""
 
     def line(self) -> str:
-        """Return its title, its rate, and how much its mark has excused."""
+        """Return the bug's title, its rate, and how many anomalies were excused because the bug is known."""
         excused = f" (anomalies excused: {self.excused:,})" if self.excused else ""
         return f"{self.title}, in {self.hits} of {amount(self.runs, 'run')}{excused}"
 
@@ -214,7 +214,10 @@ def results_of(
 
 
 def _unrefuted(replayed: Sequence[Replayed], appeared: Sequence[FoundBug]) -> list[Replayed]:
-    """Drop the results of the open cases whose bugs any run has seen. A case seems fixed on all builds or on none."""
+    """Return the results of the regression cases, without those that other runs contradict.
+
+    An open case is dropped if any run has seen its bug. "Seems fixed" is dropped unless it holds on all builds.
+    """
     seen_cases = {finding.source for finding in appeared}
     unfixed_on_some_build = {result.entry.source for result in replayed if not result.seems_fixed}
     unseen = [result for result in replayed if result.entry.source not in seen_cases]
@@ -226,7 +229,8 @@ def _shrunk_case(finding: FoundBug, tried: Sequence[Tried]) -> str:
     for result in tried:
         if not (result.test and result.bug and finding.bug and result.store in finding.stores):
             continue
-        if result.bug.place == finding.bug.place and {*result.bug.promises} & {*finding.bug.promises}:
+        is_same_bug = result.bug.place == finding.bug.place and {*result.bug.promises} & {*finding.bug.promises}
+        if is_same_bug:
             return result.test
     return ""
 
@@ -252,13 +256,13 @@ def sort_findings(
     outcomes: Sequence[Outcome], sightings: Sequence[BugSighting], known: Sequence[Known]
 ) -> tuple[list[FoundBug], list[FoundBug], list[FoundBug]]:
     """Group anomalies into bugs, and return (new bugs, known bugs that appeared, known bugs that did not)."""
-    by_version_and_mark = defaultdict(list)
+    by_known_bug = defaultdict(list)
     for sighting in sightings:
-        by_version_and_mark[sighting.config.system, sighting.config.version, repr(sighting.known)].append(sighting)
+        by_known_bug[sighting.config.system, sighting.config.version, repr(sighting.known)].append(sighting)
 
     new = []
     appeared = []
-    for (system, version, _), alike in sorted(by_version_and_mark.items()):
+    for (system, version, _), alike in sorted(by_known_bug.items()):
         entry = alike[0].known
         if entry is None:
             new += [_finding(Known(system, version), group, outcomes) for group in grouped(alike)]

@@ -92,7 +92,8 @@ class ListedRuns(Plan):
 
         def remaining_runs() -> Iterator[RunConfig]:
             for run in in_order(series, journal.seed):
-                if run.seed != journal.seed and batch.is_search_over():
+                is_further_seed = run.seed != journal.seed
+                if is_further_seed and batch.is_search_over():
                     return
                 if (combination(run, variants[_row_of(run)]), run.seed) not in done:
                     yield run

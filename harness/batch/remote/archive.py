@@ -71,10 +71,10 @@ class _Tree:
 
 
 def pack(paths: Iterable[Path], shipment: Shipment | None = None) -> bytes:
-    """Return an archive of these files and folders. The shipment chooses among the entries of the folders.
+    """Return an archive of these files and folders. `shipment` decides which entries of a folder are included.
 
     Raises:
-        CannotSend: they are too large, or work only in their place.
+        CannotSend: they are too large, or include a program of a virtual environment.
         OSError: a file cannot be read.
     """
     tree = _Tree(shipment or Shipment(Project(Path.cwd())))

@@ -35,8 +35,9 @@ def of_kingslayer() -> str:
 
 
 def of_unsent(inputs: BuildInputs, *, is_sent: bool) -> frozenset[Fingerprint]:
-    """Return the fingerprints of the images and the fixed files; of all files if the build is not sent.
+    """Return the fingerprints of the parts of a build that a dask worker must have itself.
 
+    These are the images and `inputs.fixed`, and all other files if the build is not sent.
     In a folder, only the code counts. Whatever this machine lacks is left out.
     """
     fingerprints = set()
@@ -60,7 +61,7 @@ def _digest(path: str) -> str:
 
 @functools.cache
 def _read_digest(path: str, _state: tuple[int, ...]) -> str:
-    """Return the hash of a file. It is read again only if its state has changed."""
+    """Return the hash of a file. `_state` is only part of the cache key, so that a changed file is read again."""
     with open(path, "rb") as file:
         first_line = file.readline(4096)
         # pip writes the path of the machine's own Python into the first line of a script.

@@ -56,7 +56,7 @@ class DaskFleet:
             ) from None
         for name in ("distributed", "distributed.client"):
             logging.getLogger(name).setLevel(logging.CRITICAL)  # they log each lost connection with a traceback
-        warnings.filterwarnings("ignore", "Sending large graph")  # that is the build
+        warnings.filterwarnings("ignore", "Sending large graph")  # the graph contains the build
 
         self.address = address
         self._log = log
@@ -105,7 +105,7 @@ class DaskFleet:
             try:
                 with self.asking():
                     threads = self.client.sync(self.client.scheduler.ncores, callback_timeout=3 * CONNECT_S)
-            finally:  # or each waiting thread would sit out the timeout in turn
+            finally:  # also after a failure, or else each waiting thread would sit out the timeout in turn
                 self._refreshed_s = time.monotonic()
 
             self.roster.update(threads)
@@ -120,6 +120,7 @@ class DaskFleet:
         """Raise ClusterError if there has been no usable worker for too long."""
         with self.changed:
             left_out = [worker for worker in self.roster.workers.values() if worker.left_out]
+        # If no run has worked yet, the workers were left out from the start, and the wait is short.
         patience_s = ALL_REFUSED_S if left_out and not self.roster.has_worked else NO_WORKER_S
         if time.monotonic() - self._had_worker_s <= patience_s:
             return

@@ -81,7 +81,7 @@ class BuildInputs:
             if "/" in value or os.path.isfile(value):
                 self._add_word(value, Path.cwd())
 
-        if config.workload_file():  # it may import its neighbours
+        if config.workload_file():  # a user's workload may import the modules beside it
             self.paths.add(Path.cwd())
 
         if config.subject == "maelstrom":
@@ -121,6 +121,7 @@ class BuildInputs:
             self._add_word(word, Path.cwd())
 
     def _add_test(self, config: RunConfig) -> None:
+        """Add a user's test file, the files that it names, and the folders from which it can import."""
         argument = next(word for word in python_arguments(config) if word.startswith("./"))
         source = Path(argument.partition("::")[0]).absolute()
         self.paths.update((Path.cwd(), source.parent))
@@ -135,12 +136,12 @@ class BuildInputs:
 
         system = system_of(config)
         self.project = system.project
-        described = {*self.paths}
+        before_compose = {*self.paths}
         for file in system.compose_files():
             self.paths.add(file.parent)
             self._add_source(file)
         # Only the description can send a hidden file, also if a compose file names it as `env_file`.
-        self.paths -= {path for path in self.paths - described if path.name.startswith(".") and path.is_file()}
+        self.paths -= {path for path in self.paths - before_compose if path.name.startswith(".") and path.is_file()}
         self.images.update(system.image_names())
 
     def _add_module(self, system: str) -> None:
@@ -151,6 +152,7 @@ class BuildInputs:
         if source.is_relative_to(PACKAGE):
             return
 
+        # The module a.b is in ROOT/a/b.py, or one level deeper in ROOT/a/b/__init__.py.
         depth = name.count(".") + (source.stem == "__init__")
         import_root = source.parents[depth]
         # This process may have imported another project's module of that name. A run prefers the current folder.
@@ -160,7 +162,8 @@ class BuildInputs:
             import_root = Path.cwd()
 
         if _is_installed(import_root):
-            self.paths.add(import_root / source.relative_to(import_root).parts[0])
+            top_level_package = source.relative_to(import_root).parts[0]
+            self.paths.add(import_root / top_level_package)
         else:
             self.paths.add(Path.cwd() if import_root.is_relative_to(Path.cwd()) else import_root)
         if import_root != Path.cwd():
@@ -196,7 +199,8 @@ class BuildInputs:
         for key, value in _strings("", tomllib.loads(text)):
             for position, word in enumerate(WORD.findall(value)):
                 self._add_word(word, source.parent)
-                self._add_program(word, is_server=key == "start" and position == 0)
+                is_server_program = key == "start" and position == 0
+                self._add_program(word, is_server=is_server_program)
 
     def _add_program(self, word: str, *, is_server: bool) -> None:
         """Add the program that a word names, by an absolute path or on the PATH, to the fixed files."""
@@ -212,7 +216,8 @@ class BuildInputs:
     def _add_word(self, word: str, folder: Path) -> None:
         """Add the files that a word may name. A placeholder, such as {version}, stands for any text."""
         pattern = _PLACEHOLDER.sub("*", word.removeprefix("{here}/"))
-        if not re.match(r"[./]*\w", pattern) or _OF_THE_MACHINE.match(pattern):
+        looks_like_path = re.match(r"[./]*\w", pattern)
+        if not looks_like_path or _OF_THE_MACHINE.match(pattern):
             return
 
         with suppress(OSError, ValueError):  # most words are not paths
@@ -257,7 +262,8 @@ def _own_packages() -> Iterator[Path]:
         for name in (distribution.read_text("top_level.txt") or "").split():  # an editable install lists no source
             spec = find_spec(name) if name.isidentifier() else None
             if spec and spec.origin:
-                yield Path(spec.origin).parent if spec.submodule_search_locations else Path(spec.origin)
+                is_package = spec.submodule_search_locations
+                yield Path(spec.origin).parent if is_package else Path(spec.origin)
 
 
 def _is_installed(root: Path) -> bool:
@@ -266,7 +272,10 @@ def _is_installed(root: Path) -> bool:
 
 
 def _strings(key: str, value: object) -> Iterator[tuple[str, str]]:
-    """Yield each string of a TOML value with its key. In a list, only the first item has the key."""
+    """Yield each string of a TOML value with its key. In a list, only the first item has the key.
+
+    The strings in `local_files` are skipped.
+    """
     if isinstance(value, str):
         yield key, value
     elif isinstance(value, dict):

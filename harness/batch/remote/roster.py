@@ -101,13 +101,14 @@ class DaskRoster:
         if not run.failures:
             return self.usable()
 
-        witnesses = [worker for worker in run.failures if run.setup in worker.worked and not worker.left_out]
-        if len(witnesses) >= WITNESSES:
+        # A failure counts against the build if other runs of this setup have worked on that worker.
+        trusted_failures = [worker for worker in run.failures if run.setup in worker.worked and not worker.left_out]
+        if len(trusted_failures) >= WITNESSES:
             return []
 
         # A broken worker fails fast and is always free. So the run waits for a worker that has not only failed.
-        others = [worker for worker in self.usable() if worker not in run.failures]
-        hopeful = [worker for worker in others if run.setup in worker.worked or run.setup not in worker.failed]
+        untried = [worker for worker in self.usable() if worker not in run.failures]
+        hopeful = [worker for worker in untried if run.setup in worker.worked or run.setup not in worker.failed]
         return [worker for worker in hopeful if run.setup not in worker.failed] or hopeful
 
     def reserve(self, run: Attempts) -> DaskWorker | None:
@@ -135,6 +136,7 @@ class DaskRoster:
         for other, error in run.failures.items():
             self._log(f"a run failed on the worker {other.address}, but worked on {worker.address}: {error}")
             other.strikes += 1
+            # The last usable worker is never left out for its strikes.
             if other.strikes >= STRIKES_MAX and self.usable() != [other]:
                 self.leave_out(other, f"{other.strikes} runs in a row failed only there, the last one with: {error}")
 

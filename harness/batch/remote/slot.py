@@ -69,7 +69,8 @@ class Done(msgspec.Struct, frozen=True, tag=True):
     def stored(self, store: Path) -> Outcome:
         """Write the files into a store, and return the outcome with its new folders."""
         summaries = [self.outcome.summary, *self.outcome.others]
-        for number, packed in reversed(list(enumerate(self.folders))):  # so store/latest is the worst run
+        # The worst run comes first. It is stored last, so that store/latest points to it.
+        for number, packed in reversed(list(enumerate(self.folders))):
             if packed:
                 summaries[number] = _stored(replace(self.outcome, summary=summaries[number]), packed, store)
         return replace(self.outcome, summary=summaries[0], others=tuple(summaries[1:]))
@@ -153,9 +154,9 @@ def _with_local_paths(request: RunRequest, folder: RunFolder, root: str) -> RunC
     """Return the run with the paths that its files have on this machine. Its schedule is written into `folder`."""
     config = request.config
     changes: dict[str, Any] = {}
-    if root:
+    if root:  # the build was sent
         changes = {key: str(below(Path(root), path)) for key, path in request.expected.absolute.items()}
-    if "bin" in changes:
+    if "bin" in changes:  # the program of a Maelstrom test
         changes["subject_options"] = config.subject_options | {"bin": changes.pop("bin")}
 
     if config.schedule:

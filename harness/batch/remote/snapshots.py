@@ -80,7 +80,10 @@ class Snapshots:
             return self._taken[key]
 
     def _key(self, config: RunConfig) -> str:
-        """Return the settings that choose a build. An option can do that as a placeholder, or as a path."""
+        """Return a key made of the settings that determine a run's build.
+
+        An option counts if the description has a placeholder for it, or if its value is an existing path.
+        """
         description = os.path.abspath(config.system)
         if description not in self._descriptions:
             is_described = description.endswith(".toml") and os.path.isfile(description)
@@ -102,7 +105,7 @@ class Snapshots:
             if not image_id(image):
                 self._log(f"this machine has no image {image}, so it cannot be compared with the workers' images")
 
-        # A stored run or a case names its version and its paths in other words. It must get the same files.
+        # A stored run or a case may spell the same version and paths differently. It must still get the same files.
         project = inputs.project
         paths = sorted(map(os.path.abspath, inputs.paths))
         files = repr((os.getcwd(), paths, inputs.import_roots, project.folder, project.listed, project.local))

@@ -49,10 +49,10 @@ class _Slot:
     """The handle of a process that executes one run at a time."""
 
     def __init__(self, workspace: _Workspace) -> None:
-        self._connection, theirs = Pipe()
+        self._connection, child_end = Pipe()
         self._errors = tempfile.TemporaryFile()  # noqa: SIM115 - `close` closes it
-        arguments = [str(theirs.fileno()), str(os.getpid()), workspace.scratch.path, workspace.root]
-        with theirs:
+        arguments = [str(child_end.fileno()), str(os.getpid()), workspace.scratch.path, workspace.root]
+        with child_end:
             self._process = subprocess.Popen(  # noqa: S603
                 [sys.executable, "-P", "-c", _SERVE, *arguments],
                 cwd=workspace.folder,
@@ -60,7 +60,7 @@ class _Slot:
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,
                 stderr=self._errors,
-                pass_fds=[theirs.fileno(), *workspace.scratch.holds],
+                pass_fds=[child_end.fileno(), *workspace.scratch.holds],
                 start_new_session=True,
             )
 
@@ -107,6 +107,7 @@ class _Workspace:
             self._files = files.pop_all()
 
     def _unpack(self, archive: bytes, delivery: BuildDelivery) -> None:
+        """Unpack the build, and point the working folder and PYTHONPATH of later runs at the copy."""
         # Servers may run as another user. They can pass through the folder, but nobody can list it.
         os.chmod(self.scratch.path, 0o711)  # noqa: S103
         root = Path(self.scratch.path, secrets.token_hex(8)).resolve()
@@ -121,8 +122,8 @@ class _Workspace:
         self.environment["PYTHONPATH"] = os.pathsep.join(roots)
 
     def is_over(self) -> bool:
-        is_forgotten = time.monotonic() - self.used_s > IDLE_S
-        return not self.active and (self.is_released or is_forgotten)
+        is_idle_too_long = time.monotonic() - self.used_s > IDLE_S
+        return not self.active and (self.is_released or is_idle_too_long)
 
     def close(self) -> None:
         with self._files:

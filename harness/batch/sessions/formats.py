@@ -72,11 +72,11 @@ def page_of(folder: Path, overview: Overview) -> ResultsPage:
     frame = ResultsPage(
         title="pytest",
         banner=banner,
-        failures={cause: [_row(folder, case) for case in cases] for cause, cases in overview.failures.items()},
+        failures={cause: [_row(folder, test) for test in tests] for cause, tests in overview.failures.items()},
         legend=_LEGEND,
         row_title="injected",
         grids=grids(_entries(folder, overview)),
-        tests=[_row(folder, case) for case in overview.cases if case.runs or case.state not in ("skipped", "not run")],
+        tests=[_row(folder, test) for test in overview.cases if test.runs or test.state not in ("skipped", "not run")],
         gaps=overview.gaps,
         additions=[
             *dict.fromkeys(astuple(addition) for record in overview.records for addition in record.scope.additions)
@@ -99,7 +99,7 @@ def lines(overview: Overview, *, is_short: bool = False) -> list[str]:
     results = overview.results
     by_category = {
         "found": [finding.line() for finding in results.new],
-        "failed": [f"{amount(len(cases), 'test')}: {cause}" for cause, cases in overview.failures.items()],
+        "failed": [f"{amount(len(tests), 'test')}: {cause}" for cause, tests in overview.failures.items()],
         "known": [finding.line() for finding in results.known],
         "known, but absent": [finding.line() for finding in results.merely_absent],
         "note": [*(finding.resemblance for finding in results.new if finding.resemblance), *overview.remarks()],
@@ -107,8 +107,9 @@ def lines(overview: Overview, *, is_short: bool = False) -> list[str]:
         "changes of leader": [overview.leaders()] if overview.leaders() and not is_short else [],
         "excused": [results.excused] if results.excused else [],
     }
+    status_label = overview.status[0]
     summary = [
-        f"{overview.status[0].capitalize()}. {overview.headline()}",
+        f"{status_label.capitalize()}. {overview.headline()}",
         *night.listed(by_category, night.CHAT_ITEMS_MAX),
     ]
     advice = [*(replayed.advice() for replayed in overview.results.replayed), overview.by_design]
@@ -124,13 +125,14 @@ def markdown(overview: Overview) -> str:
 
 
 def _is_listed(outcome: Outcome) -> bool:
+    """Return False for a valid run whose files were deleted."""
     return bool(outcome.summary.store) or outcome.summary.verdict != "valid"
 
 
-def _row(folder: Path, case: RecordedTest) -> CaseRow:
-    states = [(run.outcome, state_of(case, run)) for run in case.runs if _is_listed(run.outcome)]
+def _row(folder: Path, test: RecordedTest) -> CaseRow:
+    states = [(run.outcome, state_of(test, run)) for run in test.runs if _is_listed(run.outcome)]
     runs = [link_to(folder, outcome, state, state) for outcome, state in states]
-    return CaseRow(short_id(case), case.state, case.why, runs, deleted=len(case.runs) - len(runs))
+    return CaseRow(short_id(test), test.state, test.why, runs, deleted=len(test.runs) - len(runs))
 
 
 def _cells(overview: Overview) -> Iterator[tuple[tuple[str, str, str, str], Outcome, int]]:
@@ -144,11 +146,12 @@ def _cells(overview: Overview) -> Iterator[tuple[tuple[str, str, str, str], Outc
     runs_needing_faults = {
         store for finding in new if faultless_runs.isdisjoint(finding.stores) for store in finding.stores
     }
-    for case, run in overview.runs:
+    for test, run in overview.runs:
         outcome = run.outcome
-        state = label_of(case, run)
+        state = label_of(test, run)
         faults = verified(run.outcome)
-        if faults and state == "invalid" and outcome.summary.store and outcome.summary.store not in runs_needing_faults:
+        has_only_faultless_bugs = outcome.summary.store and outcome.summary.store not in runs_needing_faults
+        if faults and state == "invalid" and has_only_faultless_bugs:
             state = _ANYWAY
 
         system, workload, nemesis = outcome.combination
@@ -157,6 +160,7 @@ def _cells(overview: Overview) -> Iterator[tuple[tuple[str, str, str, str], Outc
             for family, count in (faults or {"no verified fault": 0}).items():
                 yield (f"Faults: {system}", family, workload, state), outcome, count
         if run.is_scenario:
+            # A valid run has this check only if the scenario's effect could not be observed.
             if state == "valid" and any(check.name == SITUATION for check in outcome.summary.checks):
                 state = "unconfirmed"
             yield (f"Scenarios: {system}", nemesis, workload, state), outcome, faults.total()
@@ -167,6 +171,8 @@ def _entries(folder: Path, overview: Overview) -> Iterator[CellEntry]:
     cells = defaultdict(list)
     for key, outcome, faults in _cells(overview):
         cells[key].append((outcome, faults))
+
+    # A key begins with (grid, row).
     entries_per_row = Counter(key[:2] for key in cells)
     for key in sorted(cells, key=lambda key: (key[0], -entries_per_row[key[:2]], key[1])):
         grid, row, column, state = key

@@ -57,61 +57,67 @@ class Overview:
 
     def __init__(self, records: Sequence[SessionRecord]) -> None:
         self.records = records
-        cases = [((record.system, case.id), case) for record in records for case in record.cases]
-        ran = {key for key, case in cases if case.state != "not run"}
-        self.cases = [case for key, case in cases if case.state != "not run" or (case.runs and key in ran)]
+        tests = [((record.system, test.id), test) for record in records for test in record.cases]
+        ran = {key for key, test in tests if test.state != "not run"}
+        self.cases = [test for key, test in tests if test.state != "not run" or (test.runs and key in ran)]
         # A test that no shard has finished appears once, from the shard in which it had the most runs.
-        self.cases += {key: case for key, case in sorted(cases, key=_run_count) if key not in ran}.values()
-        self.runs = [(case, run) for case in self.cases for run in case.runs]
+        self.cases += {key: test for key, test in sorted(tests, key=_run_count) if key not in ran}.values()
+        self.runs = [(test, run) for test in self.cases for run in test.runs]
         self.outcomes = [run.outcome for _, run in self.runs]
         self.judged = [*filter(is_judged, self.outcomes)]
 
         known = [*{repr(entry): entry for record in records for entry in record.known}.values()]
-        sightings = [sighting for case, run in self.runs for sighting in _sightings(case, run, known)]
+        sightings = [sighting for test, run in self.runs for sighting in _sightings(test, run, known)]
         self._marked = {name for entry in known if entry.bug for name in entry.bug.promises}
+        # Only a user's system can withdraw promises with `without`.
         declarable = [seen for seen in sightings if not seen.known and seen.summary.withdrawn is not UNSET]
         self.by_design = advice((seen.traits.promise, seen.anomaly) for seen in declarable) if declarable else ""
 
-        has_tested = self.judged or any(case.state == "passed" for case in self.cases)
+        has_tested = self.judged or any(test.state == "passed" for test in self.cases)
         results = results_of(
             self.outcomes,
             sightings,
             known,
-            verdicts=(state_of(case, run) for case, run in self.runs),
+            verdicts=(state_of(test, run) for test, run in self.runs),
             seconds=max(record.seconds for record in records),
             is_finished=not any(record.stopped or record.exit_code in (None, _INTERRUPTED) for record in records),
             untested=() if has_tested else {record.system for record in records},
-            replayed=[case.replayed for case in self.cases if case.replayed],
+            replayed=[test.replayed for test in self.cases if test.replayed],
             tried=[tried for record in records for tried in record.tried],
         )
         new = sorted(map(self._with_case, results.new), key=lambda finding: -finding.hits)
         self.results = replace(results, new=new)
 
         self.failures: dict[str, list[RecordedTest]] = {}
-        for case in self.cases:
-            if case.state == "failed" and not _is_explained(case):
-                self.failures.setdefault(_cause(case), []).append(case)
+        for test in self.cases:
+            if test.state == "failed" and not _is_explained(test):
+                self.failures.setdefault(_cause(test), []).append(test)
         self.gaps = gaps_of((*self._skipped_tests(), *self._missing_parts(), *missing_checks(self.outcomes)))
         self.standings = standings_of(
-            [(run.outcome, state_of(case, run) != "invalid") for case, run in self.runs],
+            [(run.outcome, state_of(test, run) != "invalid") for test, run in self.runs],
             {record.system: record.promises for record in records},
             {name: sentence for record in records for name, sentence in record.own_promises.items()},
         )
 
     def _with_case(self, finding: FoundBug) -> FoundBug:
         """Return a new bug with the file of the closed case that has shown it, if there is one."""
-        for case, run in self.runs:
-            entry = case.replayed.entry if case.replayed and case.replayed.answer == "back" else None
+        for test, run in self.runs:
+            entry = test.replayed.entry if test.replayed and test.replayed.answer == "back" else None
+            # Only an open case has a note.
             if entry is None or entry.note or run.outcome.summary.store not in finding.stores:
                 continue
+            # A case that lists no promises matches any promise.
             if entry.bug and finding.bug and finding.bug.promises[0] in (entry.bug.promises or finding.bug.promises):
                 return replace(finding, source=entry.source)
         return finding
 
     def evaded(self) -> list[Standing]:
-        """Return the promises that a whole suite had to test, and whose situation the server kept from arising."""
-        whole = dict.fromkeys(record.system for record in self.records if record.is_whole)
-        standings = (standing for system in whole for standing in self.standings[system])
+        """Return the promises whose situation the server kept from arising, although a whole suite had to test them.
+
+        Promises with a known bug are left out.
+        """
+        systems = dict.fromkeys(record.system for record in self.records if record.is_whole)
+        standings = (standing for system in systems for standing in self.standings[system])
         return [
             standing for standing in standings if _is_evaded(standing) and standing.promise.name not in self._marked
         ]
@@ -120,14 +126,14 @@ class Overview:
     def status(self) -> tuple[str, str]:
         """The overall result as (label, verdict), such as ("failed", "invalid"). The verdict selects the colour."""
         status = self.results.status(
-            has_failed_test=any(case.state == "failed" for case in self.cases),
+            has_failed_test=any(test.state == "failed" for test in self.cases),
             has_failed_exit=any(record.exit_code for record in self.records),
         )
         return _LABELS[status], self.results.colour(status)
 
     def headline(self) -> str:
         """Return a line that counts the tests and the runs by outcome."""
-        states = Counter(case.state for case in self.cases)
+        states = Counter(test.state for test in self.cases)
         tests = counted({state: states[state] for state in get_args(PytestOutcome) if states[state]})
         runs = dict(Counter(label_of(*pair) for pair in self.runs).most_common())
         return f"Tests: {tests}. Runs in {self.results.minutes:g} min: {counted(runs)}."
@@ -175,7 +181,7 @@ class Overview:
         for record in self.records:
             if record.exit_code is None or record.stopped:
                 remarks.append(f"The session ended early: {record.stopped}" if record.stopped else _UNFINISHED)
-            elif record.exit_code and not evaded and not any(case.state == "failed" for case in record.cases):
+            elif record.exit_code and not evaded and not any(test.state == "failed" for test in record.cases):
                 remarks.append(f"No test failed, but pytest ended with exit code {record.exit_code}. See its output.")
 
         # The run with the most kinds of errors speaks for its workload.
@@ -185,7 +191,7 @@ class Overview:
         return [*dict.fromkeys(remarks)]
 
     def _skipped_tests(self) -> Iterator[Missing]:
-        return (("test", case.why, short_id(case)) for case in self.cases if case.state in ("skipped", "not run"))
+        return (("test", test.why, short_id(test)) for test in self.cases if test.state in ("skipped", "not run"))
 
     def _missing_parts(self) -> Iterator[Missing]:
         """Yield the fault families and scenarios that no judged run had, except scenarios listed as skipped tests."""
@@ -253,36 +259,39 @@ def _reached_scenarios(runs: Iterable[RecordedRun]) -> set[str]:
     """Return the names of the scenarios that produced their intended cluster state in at least one judged run."""
     judged = (run.outcome for run in runs if run.is_scenario and is_judged(run.outcome))
     return {
-        outcome.combination[2]
+        outcome.combination[2]  # the label of the faults, which is the scenario's name
         for outcome in judged
         if not any(check.cause is Cause.FAULT_MISSED for check in outcome.summary.checks)
     }
 
 
-def _sightings(case: RecordedTest, run: RecordedRun, known: Sequence[Known]) -> list[BugSighting]:
+def _sightings(test: RecordedTest, run: RecordedRun, known: Sequence[Known]) -> list[BugSighting]:
     """Return the anomalies of a run, each with what excused it in its test."""
     config = run.outcome.config
     sightings = run.outcome.sightings(known, with_published=True)
-    if case.replayed and (bug := case.replayed.entry.bug):
-        case_mark = case.replayed.entry if case.replayed.known_line else None
-        return [sighting._replace(known=case_mark) if sighting.shows(bug) else sighting for sighting in sightings]
+    if test.replayed and (bug := test.replayed.entry.bug):
+        open_case = test.replayed.entry if test.replayed.known_line else None
+        return [sighting._replace(known=open_case) if sighting.shows(bug) else sighting for sighting in sightings]
 
-    state = state_of(case, run)
+    state = state_of(test, run)
     if state != "invalid":
-        note = f"expected by {case.id}" if state == "expected" else case.why
-        by_test = Known(config.system, config.version, note=note)
-        return [sighting._replace(known=sighting.known or by_test) for sighting in sightings]
-    if all(sighting.known for sighting in sightings):  # the test accepts no such excuse
+        note = f"expected by {test.id}" if state == "expected" else test.why
+        test_excuse = Known(config.system, config.version, note=note)
+        return [sighting._replace(known=sighting.known or test_excuse) for sighting in sightings]
+    if all(sighting.known for sighting in sightings):  # the run counts as invalid, so its test excuses none
         return [sighting._replace(known=None) for sighting in sightings]
     return sightings
 
 
-def _is_explained(case: RecordedTest) -> bool:
-    """Return whether the first line of a test's failure names an anomaly of one of its runs that are not known."""
-    anomalies = (anomaly for run in case.runs if not run.is_known for anomaly in run.outcome.summary.anomalies)
-    return any(anomaly.kind in case.why.partition("\n")[0] for anomaly in anomalies)
+def _is_explained(test: RecordedTest) -> bool:
+    """Return whether the first line of a test's failure names an anomaly of its runs.
+
+    Runs that have only known bugs do not count.
+    """
+    anomalies = (anomaly for run in test.runs if not run.is_known for anomaly in run.outcome.summary.anomalies)
+    return any(anomaly.kind in test.why.partition("\n")[0] for anomaly in anomalies)
 
 
-def _cause(case: RecordedTest) -> str:
-    cause = case.runs[-1].outcome.summary.cause if case.runs else None
-    return f"no verdict: {cause}" if cause else case.why.partition("\n")[0]
+def _cause(test: RecordedTest) -> str:
+    cause = test.runs[-1].outcome.summary.cause if test.runs else None
+    return f"no verdict: {cause}" if cause else test.why.partition("\n")[0]

@@ -60,11 +60,11 @@ class Replayed(msgspec.Struct, frozen=True):
 
     @property
     def seems_fixed(self) -> bool:
-        """Whether it is open, and has stayed clean for enough tries."""
+        """Whether the case is open, and has stayed clean for enough tries."""
         return self.answer == "gone" and self.known_line > 0
 
     def advice(self) -> str:
-        """Return a line about a case that has passed, if the user should know more than that."""
+        """Return what to do about a case that seems fixed, or that may have passed by luck; otherwise ""."""
         what = f"{self.entry.bug} ({self.counts})"
         if self.seems_fixed:
             return f"seems fixed: {what}. Remove line {self.known_line} (`known = …`) of {self.entry.source}"

@@ -164,10 +164,10 @@ class Case(NamedTuple):
         if len(nodes) >= self.config.nodes:
             return "all nodes" if len(nodes) > 1 else ""
 
-        names = {LEADER: "the holder" if kind_of(self.config).has_workers else "the leader", MOMENT: "that node"}
-        if self._has_ranks:  # the episode's first fault may have deposed it
-            names["n1"] = "the old leader" if step.start_s else "the leader"
-        return listed(names.get(node, node) for node in nodes) if nodes else ""
+        role_names = {LEADER: "the holder" if kind_of(self.config).has_workers else "the leader", MOMENT: "that node"}
+        if self._has_ranks:  # the episode's first fault may have deposed the leader
+            role_names["n1"] = "the old leader" if step.start_s else "the leader"
+        return listed(role_names.get(node, node) for node in nodes) if nodes else ""
 
 
 def length_s(step: Step) -> float:

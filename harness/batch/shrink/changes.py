@@ -104,7 +104,7 @@ def on_leader(case: Case) -> Case:
     def aimed(step: Step) -> Step:
         if "order" in step.params and step.kind == "partition":  # the shape "one" isolates the first node
             return replace(step, params=step.params | {"shape": "one", "order": _names(case.config)})
-        if step.when or step.params.get("target") in (None, LEADER):  # its event or its family chooses the node
+        if step.when or step.params.get("target") in (None, LEADER):  # its moment or its family chooses the node
             return step
         if kind.has_workers:
             return _retargeted(step, target=LEADER, nodes=[LEADER], otherwise=first)
@@ -141,7 +141,7 @@ def _stretched(case: Case, factor: float) -> Case:
 
 
 def _lasting(step: Step, seconds: float) -> Step:
-    """Return a fault with another duration. One that waits for an event has its duration in `when`."""
+    """Return a fault with another duration. A fault that waits for a moment has its duration in `when`."""
     when = replace(step.when, lasts_s=seconds) if step.when else None
     return replace(at(step, step.start_s, step.stop_s + seconds - length_s(step)), when=when)
 
@@ -216,12 +216,15 @@ def shortened(case: Case, quiet_s: float = QUIET_S) -> Case:
 
 
 def _fewer_seconds(case: Case) -> Iterator[Reduction]:
-    """Yield shorter runs, the shortest first: with smaller gaps between the faults, or else a part of the time."""
+    """Yield shorter runs, the shortest first.
+
+    The pauses between the faults shrink. A case without faults gets a quarter and half of its time limit.
+    """
     limit_s = case.config.time_limit_s
     if case.steps:
         shorter = [shortened(case, 1.0), shortened(case)]
     else:
-        shorter = [case.changed(time_limit_s=max(SECONDS_MIN, limit_s // parts)) for parts in (4, 2)]
+        shorter = [case.changed(time_limit_s=max(SECONDS_MIN, limit_s // divisor)) for divisor in (4, 2)]
     for candidate in shorter:
         if candidate.config.time_limit_s < limit_s:
             yield Reduction(f"in {candidate.config.time_limit_s:g} s", candidate)
@@ -256,13 +259,13 @@ def _on_fewer_nodes(case: Case, config: RunConfig) -> Case:
     new = _names(config)
     # In an episode, the first name stands for the leader.
     followers = new[1:] or new
-    names = dict(zip(old, chain(new, cycle(followers)), strict=False))
+    new_name_of = dict(zip(old, chain(new, cycle(followers)), strict=False))
     minority = max(1, (config.nodes - 1) // 2)
 
     def renamed(value: Any) -> Any:
         if isinstance(value, list) and all(isinstance(item, str) for item in value):
             return [*dict.fromkeys(map(renamed, value))]
-        return names.get(value, value) if isinstance(value, str) else value
+        return new_name_of.get(value, value) if isinstance(value, str) else value
 
     def moved(step: Step) -> Step:
         params = {name: renamed(value) for name, value in step.params.items()}
@@ -279,8 +282,8 @@ def _on_fewer_nodes(case: Case, config: RunConfig) -> Case:
 
 def _fewer_clients(case: Case) -> Iterator[Reduction]:
     """Yield the case with a quarter and with half of its clients, but at least one per node."""
-    for parts in (4, 2):
-        count = max(case.config.nodes, case.config.concurrency // parts)
+    for divisor in (4, 2):
+        count = max(case.config.nodes, case.config.concurrency // divisor)
         if count < case.config.concurrency:
             yield Reduction(f"with {amount(count, 'client')}", case.changed(concurrency=count))
 
@@ -291,9 +294,9 @@ def _fewer_settings(case: Case) -> Iterator[Reduction]:
     workload = find_workload(case.config.system, case.config.workload)(options)
     key_counts = workload.options.get("keys")  # the default, and then fewer
     if key_counts:
-        following = key_counts.index(options.get("keys", key_counts[0])) + 1
-        if following < len(key_counts):
-            count = key_counts[following]
+        next_index = key_counts.index(options.get("keys", key_counts[0])) + 1
+        if next_index < len(key_counts):
+            count = key_counts[next_index]
             yield Reduction(f"with {amount(int(count), 'key')}", case.changed(options=options | {"keys": count}))
 
     # `varied` has the tuning options that `kingslayer hunt` sets at random, and `bug` plants a deliberate bug.

@@ -54,24 +54,26 @@ def find(
     """
     path = path.resolve()
     failure = read_failure(path, kind, log)
-    cases = _possible(failure.guesses, RunFolder(store.absolute() / EPISODES), executor)
-    if not executor.scheduler:  # otherwise the first runs would build it silently, and use up the search's time
+    configs_and_cases = _possible(failure.guesses, RunFolder(store.absolute() / EPISODES), executor)
+    if not executor.scheduler:  # otherwise the first runs would silently use up the time to build the guest
         with progress.shown():
             _build_guest()
 
     until_s = time.monotonic() + (seconds or math.inf)
-    jobs = executor.jobs or usual_jobs([cases[0][0]])
+    jobs = executor.jobs or usual_jobs([configs_and_cases[0][0]])
     log(f"searching in the guest: {failure.goal.bug}")
     log("each line is a run: how many of its tries showed the anomaly, and with which faults and options")
     progress.begin(f"searching in the guest: {failure.goal.bug}")
 
     reproductions: list[Path] = []
-    turns = takewhile(lambda _: not reproductions, in_turn([config for config, _ in cases]))
+    configs = takewhile(lambda _: not reproductions, in_turn([config for config, _ in configs_and_cases]))
     with progress.shown(seconds), executor._replace(jobs=jobs).pool(store, log) as pool:
-        for number, outcome in enumerate(drive(pool, turns, until_s=until_s, is_search=True), 1):
+        for number, outcome in enumerate(drive(pool, configs, until_s=until_s, is_search=True), 1):
             config = outcome.config
             summary = outcome.summary
-            case = next(case for case_config, case in cases if replace(case_config, seed=config.seed) == config)
+            case = next(
+                case for case_config, case in configs_and_cases if replace(case_config, seed=config.seed) == config
+            )
             tally = tally_of(case, failure.goal, outcome)
             log(f"{number:>4}  {line_of(case, tally, summary)}; seed {config.seed}")
             if summary.store and tally.runs.hits:

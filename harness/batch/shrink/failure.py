@@ -65,7 +65,7 @@ def read_failure(path: Path, kind: Choice, warn: Callable[[str], None], *, runs_
         runs_here: the cases get another backend if that of the run does not work on this machine.
 
     Raises:
-        UsageError: it is not an invalid run, lacks that bug, or needs code that nothing else names.
+        UsageError: it is not an invalid run, lacks that bug, or would load code that only the run names.
     """
     record = read_record(path)
     require_named(record.config, path)
@@ -112,7 +112,7 @@ def _chosen(sightings: Sequence[BugSighting], choice: Choice) -> Bug | None:
 
 def _with_played_faults(record: RunRecord, history: History) -> Case:
     """Return a stored run as a case with explicit faults and a fixed time limit, which shrinking can change."""
-    # A run may change the options in `adapts` to suit the cluster.
+    # A run may change the options in `adapts` to suit the cluster. The time limit must not be among them.
     adapts = tuple(key for key in record.config.adapts if key != "time_limit")
     case = Case(replace(record.config, nemesis=(), schedule="", adapts=adapts), record.schedule.steps)
     # With `waits`, each fault waited for the cluster to recover, so it may have come later than planned.

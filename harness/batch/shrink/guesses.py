@@ -123,11 +123,11 @@ class _EpisodeBuilder:
 
     def each_family_on_all(self, since_ns: int) -> list[Case]:
         """Return a single-fault case for each family injected since `since_ns`, aimed at all nodes if possible."""
-        firsts: dict[str, FaultWindow] = {}
+        first_of_family: dict[str, FaultWindow] = {}
         for fault in self.faults:
             if fault.inject_ns >= since_ns:
-                firsts.setdefault(fault.kind, fault)
-        cases = [self.episode([fault]) for fault in firsts.values()]
+                first_of_family.setdefault(fault.kind, fault)
+        cases = [self.episode([fault]) for fault in first_of_family.values()]
         return [next(on_all(case), case) for case in cases]
 
     def episode(self, faults: Sequence[FaultWindow]) -> Case:
@@ -162,7 +162,7 @@ class _EpisodeBuilder:
         start_s, stop_s = (
             round((time_ns - zero_ns) / SECOND_NS, 1) for time_ns in (fault.inject_ns, self._heal_ns(fault))
         )
-        # Each episode begins in a settled cluster, so that event is needed only if it chooses the target.
+        # Each episode begins in a settled cluster, so the moment SETTLED is needed only if it chooses the target.
         if step.when and (step.when.moment != SETTLED or MOMENT in _named_nodes(step)):
             return at(step, max(0.0, start_s - WAIT_S), start_s + WAIT_S + step.when.lasts_s + step.when.delay_ms / 1e3)
         return replace(at(step, start_s, max(stop_s, start_s + FAULT_S_MIN)), when=None)

@@ -29,8 +29,8 @@ LINES_MAX: Final = 6
 
 
 def lasting(case: Case, tally: TrialResults) -> Case:
-    """Return a case as it is stored, so that it also fails on other machines."""
-    if is_simulated(case.config):  # the first seed is one that failed; the following ones are for changed code
+    """Return the case to store, with a seed or a time limit that makes it fail on other machines too."""
+    if is_simulated(case.config):  # start with a seed that failed; later seeds serve for changed code
         return case if tally.seed is None else case.changed(seed=tally.seed)
     if case.steps or case.config.options.get(CYCLES) in AWAITED:  # such a run waits for its faults or life cycles
         return case
@@ -40,7 +40,10 @@ def lasting(case: Case, tally: TrialResults) -> Case:
 
 
 def measured(case: Case, tally: TrialResults, commit: str) -> Found:
-    """Return a case's rate. Episodes count as tries only if a later one has failed: a bug may need a fresh cluster."""
+    """Return how often a case has reproduced its bug.
+
+    Episodes count as tries only if the bug has appeared after a run's first episode: a bug may need a fresh cluster.
+    """
     if case.is_repeated and tally.came_later:
         return Found(commit=commit, hits=tally.tries.hits, tries=tally.tries.tries, unit="episode", shrunk=True)
     return Found(commit=commit, hits=tally.runs.hits, tries=tally.runs.tries, shrunk=True)
@@ -48,7 +51,7 @@ def measured(case: Case, tally: TrialResults, commit: str) -> Found:
 
 def with_needed_faults(bug: Bug, tally: TrialResults) -> Bug:
     """Return a bug with the fault families that came before each of its reproductions in the shrunk case."""
-    return replace(bug.narrowed([*tally.anomalies]), requests=())  # only a shrunk script confirms those
+    return replace(bug.narrowed([*tally.anomalies]), requests=())  # only a shrunk script confirms the requests
 
 
 def evidence(shrinker: Shrinker, case: Case) -> TrialResults:

@@ -111,8 +111,8 @@ def shrink(
             if minutes:
                 # The other half of the time is for the faults, in case no script reproduces the bug alone.
                 until_s = budget.start_s + budget.seconds / 2
-                starts = _scripts_of(failure, earlier, is_named=isinstance(kind, int))
-                if shrunk := _shrink_scripts(failure, starts, pool, until_s, to, log):
+                scripts = _scripts_of(failure, earlier, is_named=isinstance(kind, int))
+                if shrunk := _shrink_scripts(failure, scripts, pool, until_s, to, log):
                     return shrunk
                 shrinker.shrink(failure.guesses)
             else:
@@ -130,9 +130,9 @@ def shrink(
     bug = with_needed_faults(failure.bug, shrinker.tally(case))
     file = cases.unused_path(to, failure.record.name, bug)
     # `lasting` adjusts the seed or the time limit, so that the case also fails on other machines.
-    new = RegressionCase(file, bug, lasting(case, tally).config, measured(case, tally, _commit(failure)))
-    new = _in_place_of_unshrunk(new, failure, earlier)
-    test = cases.write_case(new, case.schedule(), [f"{failure.record.name}: {bug}.", *lines])
+    new_case = RegressionCase(file, bug, lasting(case, tally).config, measured(case, tally, _commit(failure)))
+    new_case = _in_place_of_unshrunk(new_case, failure, earlier)
+    test = cases.write_case(new_case, case.schedule(), [f"{failure.record.name}: {bug}.", *lines])
     return Shrunk(lines, test, is_stopped, [*map(case.name_of, case.steps)], bug)
 
 
@@ -154,12 +154,13 @@ def shrink_script(
         return None
     failure = read_failure(path, bug, log, runs_here=True)
     config = failure.case.config
-    starts = _scripts_of(failure, _earlier_cases(to), is_named=False)
-    quick = [start for start in starts if start.seconds <= QUICK_S or is_simulated(config)]
+    scripts = _scripts_of(failure, _earlier_cases(to), is_named=False)
+    quick = [script for script in scripts if script.seconds <= QUICK_S or is_simulated(config)]
     if not quick or config.exact:
         return None
 
-    executor = _executor(failure, 1 if is_simulated(config) else QUICK_JOBS)
+    jobs = 1 if is_simulated(config) else QUICK_JOBS
+    executor = _executor(failure, jobs)
     log(f"shrinking: {bug}")
     with scratch_folder(GRACE_S) as scratch, executor.pool(Path(scratch.path, "store"), log) as pool:
         return _shrink_scripts(failure, quick, pool, until_s, to, log, seen)
@@ -185,7 +186,7 @@ def _commit(failure: FailedRun) -> str:
 
 
 def _scripts_of(failure: FailedRun, earlier: Sequence[RegressionCase], *, is_named: bool) -> list[ScriptSighting]:
-    """Return the different scripts that have shown a bug, the best start first.
+    """Return the different scripts that have shown a bug, the best one to shrink first.
 
     Args:
         is_named: the user has chosen the failure's anomaly by its number.
@@ -203,7 +204,7 @@ def _scripts_of(failure: FailedRun, earlier: Sequence[RegressionCase], *, is_nam
 
 def _shrink_scripts(
     failure: FailedRun,
-    starts: Sequence[ScriptSighting],
+    scripts: Sequence[ScriptSighting],
     pool: RunPool,
     until_s: float,
     to: Path,
@@ -211,10 +212,10 @@ def _shrink_scripts(
     seen: Sequence[AnomalyTraits] = (),
 ) -> Shrunk | None:
     """Write the case of the first script that reproduces the bug alone, with the fewest steps."""
-    for start in starts[:SCRIPTS_MAX]:
-        log(f"shrinking its script: {'; '.join(start.lines)}")
+    for script in scripts[:SCRIPTS_MAX]:
+        log(f"shrinking its script: {'; '.join(script.lines)}")
         search = ScriptSearch(pool, failure.record, failure.case.config, failure.goal.bug, log)
-        if result := search.shrunk(start, until_s):
+        if result := search.shrunk(script, until_s):
             bug = failure.bug.narrowed([*result.reproductions, *seen])
             return _write_script(failure, bug, result, to, is_minimal=search.is_minimal)
         if time.monotonic() > until_s:
@@ -229,9 +230,9 @@ def _write_script(failure: FailedRun, bug: Bug, result: Measured, to: Path, *, i
 
     found = Found(commit=_commit(failure), hits=result.rate.hits, tries=result.rate.tries, shrunk=True)
     file = cases.unused_path(to, failure.record.name, bug)
-    new = RegressionCase(file, bug, result.config, found, script=result.lines)
-    new = _in_place_of_unshrunk(new, failure, _earlier_cases(to))
-    test = cases.write_case(new, "", [f"{failure.record.name}: {bug}.", *remarks])
+    new_case = RegressionCase(file, bug, result.config, found, script=result.lines)
+    new_case = _in_place_of_unshrunk(new_case, failure, _earlier_cases(to))
+    test = cases.write_case(new_case, "", [f"{failure.record.name}: {bug}.", *remarks])
 
     title = f"The trigger is a script of {amount(len(result.lines), 'step')}:"
     steps = [f"- {line}" for line in result.lines]
@@ -239,13 +240,13 @@ def _write_script(failure: FailedRun, bug: Bug, result: Measured, to: Path, *, i
 
 
 def _in_place_of_unshrunk(new: RegressionCase, failure: FailedRun, earlier: Sequence[RegressionCase]) -> RegressionCase:
-    """Return a case with the file and the ticket of the one that `triage` wrote for its bug, if there is one."""
+    """Return the new case with the path and the ticket of an unshrunk case of the same bug, if `triage` wrote one."""
     for old in earlier:
         is_of_triage = not (old.found.shrunk or old.script)
         if not is_of_triage or not (old.bug.promises and old.as_known().is_about(new.config)):
             continue
         if old.bug.explains(failure.sighting.traits):
-            # A case that marks further promises must stay.
+            # An old case that lists other promises keeps its file.
             path = Path(os.path.relpath(old.path)) if old.bug.promises == new.bug.promises else new.path
             return new._replace(path=path, known=old.known)
     return new

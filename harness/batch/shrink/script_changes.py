@@ -29,9 +29,10 @@ def playable(lines: Lines, source: ScriptSource) -> Lines:
             given_script(lines, source)
         except ScriptMistake as mistake:
             position = mistake.position
-            # Only a task's fields are ignored where they are missing. Any other request is not sent at all.
-            plain = re.sub(r" (priority|deadline|retries)=\w+", "", lines[position])
-            kept = () if plain == lines[position] else (plain,)
+            # A service that lacks a task's field ignores it, so only the field goes. Any other unsupported step is
+            # never sent, so the whole line goes.
+            without_fields = re.sub(r" (priority|deadline|retries)=\w+", "", lines[position])
+            kept = () if without_fields == lines[position] else (without_fields,)
             lines = lines[:position] + kept + lines[position + 1 :]
         except UsageError:
             return ()
@@ -56,9 +57,10 @@ def smaller(lines: Lines, source: ScriptSource) -> list[Lines]:
 
 
 def outlasting(lines: Lines) -> Lines:
-    """Return a script whose short holds outlast its first fault instead.
+    """Return a script with medium instead of short TTLs before its first fault, so that the holds outlast the fault.
 
     A bug may need a hold that is valid at the recovery. A short one would miss it once the server recovers more slowly.
+    A script that waits for an expiry before the fault stays as it is.
     """
     first_fault = next((position for position, line in enumerate(lines) if is_fault(line)), 0)
     before_fault = script(*lines[:first_fault])
@@ -90,13 +92,13 @@ def _without_a_part(lines: Lines) -> Iterator[Lines]:
 
 
 def _is_worth_playing(lines: Lines, source: ScriptSource) -> bool:
-    """Return whether a script is valid, ends with an answer, and does not wait for a long hold to expire."""
+    """Return whether a script is valid, ends with a request, and does not wait for a long hold to expire."""
     try:
         steps = given_script(lines, source).steps
     except UsageError:
         return False
-    awaited = [Script(steps[:position]).last_ttl for position, step in enumerate(steps) if step.awaits(*OF_EXPIRY)]
-    return bool(steps[-1].requests) and Ttl.LONG not in awaited
+    awaited_ttls = [Script(steps[:position]).last_ttl for position, step in enumerate(steps) if step.awaits(*OF_EXPIRY)]
+    return bool(steps[-1].requests) and Ttl.LONG not in awaited_ttls
 
 
 def _relies_on_outage(candidate: Script, whole: Script) -> bool:
@@ -112,5 +114,6 @@ def _relies_on_outage(candidate: Script, whole: Script) -> bool:
 
 
 def _has_lasting_hold(played: Script) -> bool:
+    """Return whether a script requests one of the LASTING TTLs before its first fault."""
     before_fault = Script(tuple(itertools.takewhile(lambda step: not step.is_fault, played.steps)))
     return any(request.ttl in LASTING for request in before_fault.requests)

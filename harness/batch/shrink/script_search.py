@@ -101,7 +101,7 @@ class ScriptSearch:
             reproductions = [sighting for _, sightings in self._play(batches) for sighting in sightings]
             # A script that leaves the deciding request to the usual load would not test a fixed server.
             failed = [sighting.played for sighting in reproductions if sighting.is_own_answer or not seen.is_own_answer]
-            # A script with a gap could never pass, unless it is the bug that keeps it from its end.
+            # A script that was not played to its end (`gap`) could never pass, unless the bug is what stopped it.
             hits = [played.lines for played in failed if not played.gap]
             if seen.played.gap and not hits:
                 hits = [played.lines for played in failed]
@@ -123,7 +123,10 @@ class ScriptSearch:
         return max(results, key=lambda result: result.rate.hits, default=None)
 
     def _has_valid_faults(self, lines: Lines) -> bool:
-        """Return False if a line cannot express a fault of the run, such as one whose pattern has a space."""
+        """Return whether a script survives being written into a run's options and read back.
+
+        It does not if a line cannot express a fault of the run, such as a fault whose pattern has a space.
+        """
         try:
             return given_in(playing(self._config, [lines]).options) == [lines]
         except UsageError:
@@ -133,9 +136,11 @@ class ScriptSearch:
         """Play a script alone in MEASURED_RUNS runs, and return its rate; None if no run had the bug."""
         self._log(f"measuring: {'; '.join(lines)}")
         runs = [*self._play([[lines]] * MEASURED_RUNS)]
-        failed = [config for config, sightings in runs if sightings]
+        hit_configs = [config for config, sightings in runs if sightings]
         reproductions = [sighting.traits for _, sightings in runs for sighting in sightings]
-        return Measured(lines, failed[0], Rate(len(failed), len(runs)), reproductions) if failed else None
+        return (
+            Measured(lines, hit_configs[0], Rate(len(hit_configs), len(runs)), reproductions) if hit_configs else None
+        )
 
     def _play(self, batches: Sequence[Sequence[Lines]]) -> Iterator[tuple[RunConfig, list[ScriptSighting]]]:
         """Do one run for each batch of scripts, and yield it with the bug's anomalies on their keys."""
@@ -165,7 +170,10 @@ class ScriptSearch:
 
 
 def _for_scripts(config: RunConfig) -> RunConfig:
-    """Return a stored run without the options that chose its own scripts."""
+    """Return the settings of a stored run for playing candidate scripts.
+
+    Unless the bug was found under load, the options that chose the run's own scripts go, and the rate is capped.
+    """
     if config.options.get(CYCLES) == Mode.FAULTS_UNDER_LOAD:
         return replace(config, adapts=())
     options = {name: value for name, value in config.options.items() if name not in (CYCLES, ONLY_CYCLE)}
@@ -173,7 +181,10 @@ def _for_scripts(config: RunConfig) -> RunConfig:
 
 
 def _batches(candidates: Sequence[Lines]) -> list[list[Lines]]:
-    """Return the scripts for each run of a round. Each group that can share a run gets at least one."""
+    """Return the scripts for each run of a round.
+
+    Only scripts with the same faults can share a run. Each such group gets at least one run.
+    """
     groups: dict[Lines, list[Lines]] = defaultdict(list)
     for lines in candidates:
         groups[_shared_steps(lines)].append(lines)

@@ -62,6 +62,7 @@ def _on_script(sighting: BugSighting, played: Played, record: RunRecord, history
     """Relate an anomaly to the script that was played on its key."""
     anomaly = sighting.anomaly
     line_count = _lines_in_proof(played, anomaly)
+    # `bounds` has the event at which each line began, and then the event at which the script ended.
     took_ns = history.events[played.bounds[line_count]].time - history.events[played.bounds[0]].time
 
     circumstances = sighting.traits.circumstances
@@ -101,7 +102,7 @@ def _lines_in_proof(played: Played, anomaly: Anomaly) -> int:
     return len(line_starts)
 
 
-def _with_faults(played: Played, count: int, record: RunRecord, history: History) -> Lines:
+def _with_faults(played: Played, line_count: int, record: RunRecord, history: History) -> Lines:
     """Return the first lines of a script, with the run's faults in place of those that stand for any fault."""
     steps = {step.fault: step for step in record.schedule.steps}
 
@@ -111,9 +112,9 @@ def _with_faults(played: Played, count: int, record: RunRecord, history: History
 
     began_in_fault = FAULT_ENDS in played.lines and FAULT_BEGINS not in played.lines and not faults_in(played.lines)
     lines = fault_at(0) if began_in_fault else []
-    for position, line in enumerate(played.lines[:count]):
+    for position, line in enumerate(played.lines[:line_count]):
         lines += fault_at(position) if line in (ANY_FAULT, FAULT_BEGINS) else [line]
-    # Without this line, the steps after a fault would wait for its end.
-    if any(FAULT_ENDS in line for line in played.lines[count:]):
+    # If FAULT_ENDS was cut off, it is added again. Otherwise the steps after a fault would wait for its end.
+    if any(FAULT_ENDS in line for line in played.lines[line_count:]):
         lines.append(FAULT_ENDS)
     return tuple(lines)

@@ -141,6 +141,7 @@ class Shrinker:
             self.measure()
 
     def _has_time(self, share: float) -> bool:
+        """Return whether less than this fraction of the time budget is spent."""
         return self._trials.used() < share
 
     def _announce(self, step: str, share: float) -> None:
@@ -162,16 +163,15 @@ class Shrinker:
             self.kept = [max(self._cases_with_hits, key=self._merit)] if self._cases_with_hits else []
 
     def _merit(self, case: Case) -> tuple[bool, bool, bool, float]:
-        """Return a sort key that prefers small cases, then those without problems, a lone life cycle, and fast ones.
+        """Return a sort key by which the best case is the greatest.
 
+        It prefers, in this order: a small case; a case without problems; a case that plays a single life cycle, which
+        then names the trigger; and the most hits per second. Runs without a verdict count as lost time.
         REST_S is added to each attempt's duration, so that cutting the cluster's recovery time gains little.
-
-        A life cycle that is played alone names the trigger. "Fast" means many hits per second, where runs without a
-        verdict count as lost time.
         """
         tally = self.tally(case)
-        judged = tally.runs.tries / tally.total
-        hits_per_s = judged * tally.tries.cautious / (case.try_s + REST_S)
+        judged_share = tally.runs.tries / tally.total
+        hits_per_s = judged_share * tally.tries.cautious / (case.try_s + REST_S)
         return is_small(case), not tally.has_problems, ONLY_CYCLE in case.config.options, hits_per_s
 
     def _possible(self, cases: Iterable[Case], runs_max: int = 1) -> Iterator[Case]:
@@ -247,7 +247,10 @@ class Shrinker:
         self.is_minimal = True
 
     def _decide_about(self, changes: Sequence[Reduction]) -> None:
-        """Drop the bad changes, and accept the first good one. The others were made for the case that it replaces."""
+        """Drop the bad changes, and accept the first good one.
+
+        Further good changes are not accepted, because they were derived from the case that is now replaced.
+        """
         good = []
         for change in changes:
             is_good = self._is_good(change.case)
@@ -308,7 +311,8 @@ class Shrinker:
 
         is_last = tally.total >= RUNS_MAX
         has_lost_episodes = best.is_repeated and not case.steps
-        if has_lost_episodes and not tally.runs.hits:  # each run had the time of several episodes
+        # A run without faults is as long as `best.tries` episodes, so it counts as that many misses.
+        if has_lost_episodes and not tally.runs.hits:
             return decide(Rate(0, tally.runs.tries * best.tries), self._wanted_per_episode, is_last=is_last)
         return decide(tally.tries, self._wanted_rate(case), is_last=is_last)
 

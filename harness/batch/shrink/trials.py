@@ -78,9 +78,9 @@ def tally_of(case: Case, goal: Goal, outcome: Outcome) -> TrialResults:
         return TrialResults(tries=tries, runs=Rate(0, 1))
 
     # The faults just before the first hit suggest smaller cases. A case that is small already needs none.
-    first = min((onset(sighting.anomaly, history) for sighting in hits), key=lambda began: began.wrong_ns)
+    first_onset = min((onset(sighting.anomaly, history) for sighting in hits), key=lambda began: began.wrong_ns)
     record = None if is_small(case) else folder.record()
-    smaller_cases = guesses(Case(case.config, record.schedule.steps), history, first) if record else ()
+    smaller_cases = guesses(Case(case.config, record.schedule.steps), history, first_onset) if record else ()
     has_problems = summary.ops.ok < goal.ok_min or bool(summary.problems)
     return TrialResults(
         tries=tries,
