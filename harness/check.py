@@ -134,7 +134,7 @@ def check(
 
 
 def _existing(paths: Sequence[Path]) -> list[Path]:
-    """Return the folder of one run, or history files."""
+    """Check that the paths exist and are one folder or only files. Return the run's folder, or the history files."""
     for path in paths:
         if not path.exists() and path != STANDARD_INPUT:
             raise UsageError(f"{path}: no such file or folder", "give the folder of a run, or a history file")
@@ -144,10 +144,12 @@ def _existing(paths: Sequence[Path]) -> list[Path]:
 
 
 def _settled(summary: Summary, source: Imported, choices: detect.FormatChoices) -> Summary:
-    """Return a verdict that rests on no open question about its file, with the file's own names for clients.
+    """Weaken the verdict of an imported file where it depends on a doubt or a guess about how to read the file.
+
+    The result calls the clients by the names that the file gives them.
 
     Raises:
-        HistoryError: the answer to such a question may explain all anomalies.
+        HistoryError: such a doubt may explain all anomalies.
     """
     if source.ambiguity and summary.verdict != "valid" and not summary.interrupted:
         raise source.ambiguity
@@ -155,7 +157,7 @@ def _settled(summary: Summary, source: Imported, choices: detect.FormatChoices) 
     notes = [*source.gaps]
     name_clients = source.history.with_names
 
-    # Keep only the anomalies that no doubt about the file could explain.
+    # Keep only the anomalies that no doubt about the file could explain. `doubt(False)` ignores doubts about timing.
     if anomalies and (doubt := source.doubt(True)):
         doubt_beyond_timing = source.doubt(False)
         doubt, certain_kinds = (
@@ -191,7 +193,7 @@ def _settled(summary: Summary, source: Imported, choices: detect.FormatChoices) 
 
 
 def _unproved(summary: Summary, why: str, reasons: tuple[str, ...]) -> Summary:
-    """Return the verdict of a file that is no evidence, whatever the checkers made of it."""
+    """Return the summary with the verdict "unknown" and no anomalies, because the file proves nothing."""
     checks = (not_checked("history", why),)
     return msgspec.structs.replace(
         summary, verdict="unknown", anomalies=(), proved=(), reasons=reasons, checks=checks, cause=Cause.UNDECIDED
@@ -199,7 +201,7 @@ def _unproved(summary: Summary, why: str, reasons: tuple[str, ...]) -> Summary:
 
 
 def _has_no_values(history: History) -> bool:
-    """Return whether clients only give and read values, and each of these is null or empty."""
+    """Return whether clients only write and read values, and each of these is null or empty."""
     columns = history.columns
     value_operations = {*GIVES, *ANSWERS, "echo", "broadcast", FINAL_READ} - {"submit", "poll"}
     if not {*columns.fs} <= value_operations:
@@ -211,11 +213,12 @@ def _has_no_values(history: History) -> bool:
 
 def _of_file(summary: Summary, source: Imported, model: str, has_initial: bool) -> Summary:
     """Return the verdict of a file: unknown if it is not evidence, and with a hint if one may help."""
-    if model in OPERATIONS:  # their checkers weigh the evidence themselves
+    if model in OPERATIONS:  # the checkers of holds, such as locks, weigh the evidence themselves
         return summary
     if summary.verdict in ("valid", "invalid") and _has_no_values(source.history):
         reason = "no operation has a value, so the history proves nothing. Is a column missing or empty?"
         return _unproved(summary, reason, (reason, *source.remarks))
+    # A failed cas that saw another value counts as a read, and so does a register's read of nil.
     has_evidence = source.comparing or (source.nil_reads and model in _REGISTERS)
     if summary.verdict == "valid" and not has_evidence and (reason := unread(source.history)):
         return _unproved(summary, reason, (reason, *summary.reasons))
@@ -228,7 +231,7 @@ def _of_file(summary: Summary, source: Imported, model: str, has_initial: bool) 
 
 
 def _for_files(
-    model: str, choices: detect.FormatChoices, limits: dict[str, Any]
+    model: str, choices: detect.FormatChoices, checker_args: dict[str, Any]
 ) -> tuple[detect.FormatChoices, dict[str, Any]]:
     """Return how to read a file for a model, and the arguments of its checker."""
     if model in checkers.TRANSACTIONS:
@@ -236,10 +239,10 @@ def _for_files(
     if model in ("set-full", "set-final", *CONVERGENT):
         choices = replace(choices, nil_is_a_value=True)
     if model in WITH_INITIAL and choices.initial is not UNSET:
-        return replace(choices, initial=UNSET), limits | {"initial": choices.initial}
-    if model == "bank":  # as in Jepsen; the workload of runs overdraws accounts
-        return choices, {"allow_negative_balances": False} | limits
-    return choices, limits
+        return replace(choices, initial=UNSET), checker_args | {"initial": choices.initial}
+    if model == "bank":  # Jepsen forbids negative balances by default, unlike kingslayer's own workload
+        return choices, {"allow_negative_balances": False} | checker_args
+    return choices, checker_args
 
 
 def _watched(chosen_checkers: Sequence[Checker], history: History, time_limit_s: float | None) -> Sequence[Checker]:
@@ -272,8 +275,8 @@ def _limits(model: str, time_limit_s: float | None, consistency: str) -> dict[st
     """Return the arguments of a model's checker."""
     if consistency and model not in checkers.TRANSACTIONS:
         raise UsageError("--consistency applies only to transactions", "add --model list-append or rw-register")
-    limits: dict[str, Any] = {} if time_limit_s is None else {"time_limit_s": time_limit_s}
-    return limits | {"consistency": consistency} if consistency else limits
+    checker_args: dict[str, Any] = {} if time_limit_s is None else {"time_limit_s": time_limit_s}
+    return checker_args | {"consistency": consistency} if consistency else checker_args
 
 
 def together(found: Mapping[str, Summary]) -> Summary:
@@ -420,7 +423,8 @@ def load_run(path: Path, warn: Callable[[str], None]) -> Imported:
     """
     with _warnings_to(warn):
         history = RunFolder(path).history()
-    if history.events[0].index or history.events[-1].index != len(history.events) - 1:  # indexes always increase
+    # Indexes always increase, so no event is missing if the first index is 0 and the last one fits the length.
+    if history.events[0].index or history.events[-1].index != len(history.events) - 1:
         row, index = next((row, event.index) for row, event in enumerate(history.events) if event.index != row)
         message = (
             f"{path / HISTORY}:{row + 1}: events are missing: this line has the index {index}, but {row} was expected"

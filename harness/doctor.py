@@ -84,7 +84,8 @@ def _on_linux() -> Iterator[Ability]:
             working[backend.name] = backend
         has_docker |= not lacking and backend.name == "docker"
         has_disks |= not lacking and "disk" not in backend.lacks
-        yield Ability(f"backend {backend.name}", *(lacking or [backend.describe()]))
+        detail_and_remedy = lacking or [backend.describe()]
+        yield Ability(f"backend {backend.name}", *detail_and_remedy)
     yield _either("backend ssh", shutil.which("ssh"), "ssh is not installed", install_command("openssh-client"))
     if working:
         yield Ability("default backend", _default_backend(working))
@@ -126,12 +127,12 @@ def _exact() -> Iterator[Ability]:
     if lacking := tools.lack():
         yield Ability("--exact", lacking, "use such a machine")
         return
-    with contextlib.suppress(ClusterError):  # the line about the cache tells it
-        count, size = images.usage()
+    with contextlib.suppress(ClusterError):  # `_sources` reports a cache that cannot be used
+        cached_images, size = images.usage()
         qemu = f"QEMU {tools.QEMU.version} and Linux {tools.KERNEL.version} from Debian"
-        is_obtainable = count or find_mirror() or isinstance(engine.look(), str)
-        found = is_obtainable and f"{qemu}; {size // 10**6:,} MB of images"
-        yield _either("--exact", found, f"it needs {qemu}, and there is no apt for that", install_command("docker"))
+        is_obtainable = cached_images or find_mirror() or isinstance(engine.look(), str)
+        detail = is_obtainable and f"{qemu}; {size // 10**6:,} MB of images"
+        yield _either("--exact", detail, f"it needs {qemu}, and there is no apt for that", install_command("docker"))
 
 
 def _in_engine() -> str:

@@ -142,6 +142,7 @@ def check(
     paths = (*dict.fromkeys(paths),)
     has_tolerance = choices["tolerance_s"] is not None
     is_one_history = has_tolerance or are_server_logs(paths, form, FormatChoices(**choices, model=model))
+    # Each history is a list of files. Within one history, a file that is named by two paths counts once.
     histories = (
         [[*{os.path.realpath(path): path for path in paths}.values()]] if is_one_history else [[path] for path in paths]
     )
@@ -234,7 +235,7 @@ def export(path: Path, to: str, target: Path | None, form: str, renames: tuple[s
     if to == "exact":
         from kingslayer.harness.replays import export as exact
 
-        output.Console()  # shows what it waits for
+        output.Console()  # creating it prints log messages from now on
         say(one_line(str(exact.export(path, target))))
         return
     from kingslayer.formats.detect import FormatChoices

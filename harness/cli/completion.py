@@ -15,7 +15,7 @@ VARIABLE: Final = "_KINGSLAYER_COMPLETE"
 
 
 def how_to_enable() -> str:
-    """Return the file of the user's shell, and on a second line what must stand in it."""
+    """Return the configuration file of the user's shell, and below it the line that enables completion."""
     shell = Path(os.environ.get("SHELL", "")).name
     if shell == "fish":
         return f"~/.config/fish/completions/kingslayer.fish:\n    {VARIABLE}=fish_source kingslayer | source"

@@ -70,9 +70,11 @@ def shrink(
     """
     from kingslayer.harness.batch.shrink import run
 
-    minutes = options.either(seconds, "minutes", minutes, 1 / 60)
+    minutes_per_second = 1 / 60
+    minutes = options.either(seconds, "minutes", minutes, minutes_per_second)
     log = partial(say, err=True)
-    if options.is_typed("to" if exact else "store"):
+    inapplicable_flag = "to" if exact else "store"
+    if options.is_typed(inapplicable_flag):
         raise click.UsageError("--store works only with --exact, and --to only without it")
     anomaly_number = where.pop("anomaly", None)
     if kind and anomaly_number:
@@ -96,8 +98,8 @@ def _shrink_exact(folder: Path, store: Path, kind: str | int, seconds: float, jo
     from kingslayer.harness.batch.shrink import exact_search as search
     from kingslayer.harness.exact.choice import replay_command
 
-    executor = ExecutorConfig(jobs if options.is_typed("jobs") else 0, scheduler)
-    output.Console()  # shows what it waits for
+    executor = ExecutorConfig(jobs if options.is_typed("jobs") else 0, scheduler)  # with 0, the search chooses
+    output.Console()  # creating it prints log messages from now on
     exact_run = search.find(folder, store, partial(say, err=True), kind=kind, seconds=seconds, executor=executor)
     if exact_run is None:
         say("The anomaly did not appear in the emulator. The stored run still proves it. Try a longer time with --for.")

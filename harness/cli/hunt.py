@@ -89,7 +89,7 @@ def hunt(system: str | None, seconds: float, store: Path, as_json: bool, **flags
     faults = flags.pop("nemesis")
     values = read_options({key: flags[key] for key in OPTIONS if key in flags}, lambda option: option.flag)
     fault_names = split_names(faults)
-    if faults and not fault_names:
+    if faults and not fault_names:  # such as --nemesis none; an empty tuple would mean all faults
         fault_names = (NONE,)
     settings = Hunt(system or default_system(), split_names(workloads), fault_names, values)
 

@@ -33,8 +33,8 @@ class _Commands(UserDict[str, Any]):
     """The commands by their names. Each is given as "module:function", and imported when click asks for it."""
 
     def __getitem__(self, name: str) -> Any:
-        if isinstance(home := self.data[name], str):
-            module, _, function = home.partition(":")
+        if isinstance(import_path := self.data[name], str):
+            module, _, function = import_path.partition(":")
             self.data[name] = getattr(import_module(module, __package__), function)
         return self.data[name]
 
@@ -97,12 +97,15 @@ def main() -> None:
         cli.main(complete_var=completion.VARIABLE)  # click answers the shell, and exits
     code = run_command()
 
-    others = [thread for thread in threading.enumerate() if not thread.daemon and thread is not threading.main_thread()]
-    for thread in others:
-        thread.join(THREAD_S / len(others))
+    threads = [
+        thread for thread in threading.enumerate() if not thread.daemon and thread is not threading.main_thread()
+    ]
+    for thread in threads:
+        thread.join(THREAD_S / len(threads))
     # A command that has not imported this module cannot have left tasks behind.
     interrupt = sys.modules.get("kingslayer.harness.signals.interrupt")
-    if any(thread.is_alive() for thread in others) or (interrupt is not None and interrupt.left):
+    has_stuck_tasks = interrupt is not None and interrupt.left
+    if any(thread.is_alive() for thread in threads) or has_stuck_tasks:
         with contextlib.suppress(OSError):
             sys.stdout.flush()
         os._exit(code)

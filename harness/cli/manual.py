@@ -42,7 +42,8 @@ def docs(page: str | None) -> None:
 
     by_name = pages()
     if page is None:
-        for name, path in ({FIRST_PAGE: by_name[FIRST_PAGE]} | by_name).items():
+        first_page_first = {FIRST_PAGE: by_name[FIRST_PAGE]} | by_name
+        for name, path in first_page_first.items():
             if "/" not in name or path.stem == "README":
                 title = path.read_text("utf-8").splitlines()[0].lstrip("# ")
                 say(f"{name:26}{title}")

@@ -50,7 +50,7 @@ def system(name: str, toml: bool, kind: str | None = None, program: bool = False
 
     shipped = resources.files("kingslayer.harness") / "templates"
     templates = {template.name: template for template in (shipped / folder).iterdir()}
-    if program:  # it keeps the stand-in server, and replaces the description
+    if program:  # these templates keep the stand-in server, and replace the description
         templates |= {template.name: template for template in (shipped / f"{kind}_program").iterdir()}
     try:
         Path(name).mkdir()

@@ -43,6 +43,7 @@ STORE = click.option(
 
 
 def _load(context: click.Context, _option: click.Parameter, names: tuple[str, ...]) -> None:
+    """Load the code that --load names, unless the shell only asks for completions."""
     if not names or context.resilient_parsing:
         return
     from kingslayer.harness.findings.named_code import load_named
@@ -107,7 +108,13 @@ def is_typed(name: str) -> bool:
 
 
 def either(seconds: float | None, name: str, value: T, per_second: float = 1.0) -> float | T:
-    """Return the budget of --for in the unit of an older flag that means the same, or else that flag's value."""
+    """Return a time limit that either --for or the older flag `name` can set, in the unit of the older flag.
+
+    Args:
+        seconds: the value of --for.
+        value: the value of the older flag.
+        per_second: the older flag's units in one second, such as 1 / 60 for minutes.
+    """
     if seconds is not None and is_typed("seconds") and is_typed(name):
         raise click.UsageError(f"--for and --{name.replace('_', '-')} set the same time limit: give only one of them")
     return value if seconds is None or is_typed(name) else seconds * per_second

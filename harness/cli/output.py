@@ -47,7 +47,10 @@ class Console(logging.Handler):
         say(wrapped(text, sys.stderr), err=True)
 
     def emit(self, record: logging.LogRecord) -> None:
-        """Print a log record. On a terminal, one that says that a step still goes on takes no line of its own."""
+        """Print a log record.
+
+        A record with `since_s` only says that a step still goes on. On a terminal, it takes no line of its own.
+        """
         since_s = getattr(record, "since_s", None)
         if since_s is None or not still(record.getMessage(), since_s):
             self.phase(record.getMessage())
@@ -129,7 +132,7 @@ def result(summary: Summary, history: History, *, title: str = "", command: str 
         has_report = command or report.is_file()  # after a run, it is written next
         how_to_write = f"To write a report, type: kingslayer report {command_line([summary.store])}"
         say(f"\nreport: {one_line(str(report))}" if has_report else f"\n{how_to_write}")
-    if command or summary.anomalies:  # the first line may have left the window
+    if command or summary.anomalies:  # repeat the verdict, which may have scrolled out of the window
         print_verdict()
     if command:
         say(f"replay: {command}")

@@ -157,12 +157,15 @@ def _replay(request: _Request, scratch: Path) -> int:
 
 
 def _bisect(request: _Request, scratch: Path) -> int:
-    """Return the exit code for one commit. No error may look like a bad commit, which is any code below 128 but 125."""
+    """Return the exit code of `git bisect run` for one commit.
+
+    git takes any code from 1 to 127 but SKIP for a bad commit, so an error returns SKIP or ABORT.
+    """
     from kingslayer.harness.findings.cases import read_case
     from kingslayer.harness.replays.bisecting import CaseMistake, as_before_bisecting
     from kingslayer.harness.signals.interrupt import Interrupted
 
-    case = None
+    case = None  # stays None if the case itself is unusable, which aborts the bisection
     try:
         loaded = None if request.path.is_dir() else read_case(as_before_bisecting(request.path, scratch, _log))
         if loaded is None or not loaded.found.hits:
@@ -189,7 +192,8 @@ def _repeat(case: RegressionCase, request: _Request, bisecting_in: Path | None =
 
     case = case._replace(config=on_build(case.config, request.build))
     search_folders = [Path()] if request.path.is_dir() else [Path(), request.path.parent]
-    if request.path.resolve().is_relative_to(Path.cwd()):  # a repository may have a description in each folder
+    # A repository may have a description in each folder, so the folder of a case inside it is searched first.
+    if request.path.resolve().is_relative_to(Path.cwd()):
         search_folders.reverse()
     repeat = partial(repeating.until_decided, store=request.store, jobs=request.jobs, seconds=request.seconds, log=_log)
     project = (

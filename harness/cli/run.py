@@ -73,14 +73,16 @@ def run(system: str | None, store: Path, as_json: bool, seeds: int | None, secon
     gc.enable()
     if describes_workers(file := DESCRIPTION if system is None else system):
         return _run_workers(file, store, as_json, seconds, flags)
+
     if seeds is None:
         flags["time_limit"] = options.either(seconds, "time_limit", flags["time_limit"])
     if not options.is_typed("workload"):
         del flags["workload"]  # the default depends on the system and the scenario
     chosen = config(system, flags)
     console = output.Console(as_json=as_json)
-    left_open = [key for key in _untyped() if key != "time_limit" or seconds is None]
-    chosen = replace(chosen, adapts=(*left_open, *split_names(flags["adapt"] or "")))
+    adaptable = [key for key in _untyped() if key != "time_limit" or seconds is None]
+    chosen = replace(chosen, adapts=(*adaptable, *split_names(flags["adapt"] or "")))
+
     if seeds is None:
         return session.run(chosen, store, console).summary.exit_code
     result, tried = search.search_within(chosen, seeds, seconds or math.inf, store, console)
@@ -126,7 +128,10 @@ def config(system: str | None, flags: dict[str, Any]) -> RunConfig:
 
 
 def _untyped() -> tuple[str, ...]:
-    """Return the options that may adapt. Click gives the command their defaults as if the user had typed them."""
+    """Return the options that may adapt, because the user has not typed them.
+
+    The values do not show that, since click fills in the defaults.
+    """
     return tuple(key for key in ADAPTABLE if not options.is_typed(key))
 
 
@@ -230,7 +235,7 @@ def campaign(
 
 
 def _is_night(word: str) -> bool:
-    """Return whether a word names the file of a night. That of a described system has a table [server]."""
+    """Return whether a word names the file of a night. A TOML file with [server] is a description instead."""
     from kingslayer.options.settings_files import read_toml
 
     return word.endswith(".toml") and not (Path(word).is_file() and "server" in read_toml(Path(word), dict[str, Any]))
@@ -286,7 +291,7 @@ def clean(hosts: str) -> None:
         from kingslayer.clusters.backends.leftovers import clean
         from kingslayer.harness.exact import images
 
-        output.Console()  # shows what it waits for
+        output.Console()  # creating it prints log messages from now on
         removed, kept = clean()
         removed = [*removed, *images.clean()]
     for name in removed:

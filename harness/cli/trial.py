@@ -78,9 +78,9 @@ def describe(calls: TrialCalls) -> Sequence[str]:
 
 def _promise_lines(promised: Mapping[Promise, str]) -> list[str]:
     lines = ["promises that the suite tests (`kingslayer docs promises` says how to withdraw one)"]
-    for promise, change in promised.items():
-        if change:
-            lines += _wrapped("-", f"{promise.sentence}. Not tested: {change}")
+    for promise, obstacle in promised.items():
+        if obstacle:
+            lines += _wrapped("-", f"{promise.sentence}. Not tested: {obstacle}")
         elif promise.is_discovered:
             lines += _wrapped("", f"{promise.sentence} (where it applies)")
         else:

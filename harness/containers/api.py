@@ -107,7 +107,7 @@ class Chosen:
 
     def _on_links(self, name: str, others: Chosen | None, effects: PacketEffects) -> ContainerFault:
         these = self._containers
-        if others is None:
+        if others is None:  # the links among these containers, or all links of a single one
             return self._fault(name, link_fault(these, these if len(these) > 1 else [], effects))
         if not isinstance(others, Chosen):
             raise UsageError(
@@ -137,7 +137,8 @@ class ContainerFault:
         self._thread = threading.Thread(target=lambda: asyncio.run(self._hold()), daemon=True)
 
     def __enter__(self) -> dict[str, Any]:
-        if self._thread.ident is not None:
+        was_entered = self._thread.ident is not None
+        if was_entered:
             raise UsageError(
                 "a fault can be used in only one `with` block",
                 f"call {self._name}() again to get a new fault for each block",
@@ -151,12 +152,13 @@ class ContainerFault:
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
         self._leave()
-        if kind is not KeyboardInterrupt:  # with another error in its place, pytest would go on
+        if kind is not KeyboardInterrupt:  # if a heal's error replaced Ctrl-C, pytest would go on
             _briefly(self._healed.result)
 
     def close(self) -> None:
         """Heal the fault if it is still active. Raise UsageError if it never was: the test has proved nothing."""
-        if self._thread.ident is None:
+        was_never_entered = self._thread.ident is None
+        if was_never_entered:
             raise UsageError(
                 f"{self._name}() was never injected, because it was not used in a `with` statement",
                 f"write `with containers(…).{self._name}():`",
@@ -198,7 +200,7 @@ def name_of(given: Any) -> str:
     if hasattr(given, "get_wrapped_container"):
         try:
             wrapped = given.get_wrapped_container()
-        except Exception:  # its class depends on the version of testcontainers
+        except Exception:  # the exception's class depends on the version of testcontainers
             wrapped = None
     container_id = getattr(wrapped, "id", None) or getattr(wrapped, "ID", None)  # ID: from DockerCompose.get_container
     if not isinstance(container_id, str):

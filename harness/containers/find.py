@@ -67,12 +67,12 @@ class Container:
         )
 
     def is_called(self, word: str) -> bool:
-        """Return whether this is its name or its id."""
+        """Return whether a word is the container's name, or at least the first SHORT_ID characters of its id."""
         return word == self.name or (len(word) >= SHORT_ID and self.id.startswith(word))
 
 
 def look(**filters: list[str]) -> list[Container]:
-    """Return the containers that pass these filters of the engine, by name. Without filters, those that are up."""
+    """Return the containers that pass these Docker filters, sorted by name. Without filters, those that are up."""
     from docker.errors import NotFound
 
     found = []
@@ -95,13 +95,13 @@ def running_now(names: Sequence[str], project: str = "", label: str = "") -> lis
     Raises:
         ClusterError: the Docker engine cannot be used.
     """
-    if not isinstance(probe := engine.look(), str):
+    if not isinstance(probe := engine.look(), str):  # a string means that the engine works
         raise ClusterError(probe.reason, probe.remedy)
     return choose(look(), names, project, label)
 
 
 def choose(up: Sequence[Container], names: Sequence[str], project: str, label: str) -> list[Container]:
-    """Return the containers that have one of the names, the project and the label. What is empty does not matter.
+    """Return the containers that have one of the names, the project and the label. An empty argument matches all.
 
     Raises:
         UsageError: nothing is given, nothing fits, or a name has several meanings.
@@ -110,6 +110,8 @@ def choose(up: Sequence[Container], names: Sequence[str], project: str, label: s
         raise UsageError(
             "containers() needs a name, a project or a label", 'write, for example, containers("db", "api")'
         )
+
+    # kingslayer's own containers are never chosen.
     up = [container for container in up if engine_runs.LABEL not in container.labels]
     labels = filter(None, [project and f"{PROJECT}={project}", label])
     fitting = up

@@ -32,7 +32,7 @@ async def helper(name: str, options: Sequence[str], parts: Sequence[str]) -> Asy
     try:
         agent = await AgentConnection.open(argv, f"the helper of {name}")
     except AgentGone as error:
-        if "is already in use" in error.message:
+        if "is already in use" in error.message:  # another helper has this container name
             hint = (
                 "end the active fault first: a container can have only one network fault and one clock fault at a time"
             )
@@ -55,7 +55,8 @@ async def helper_of(target: Container, what: Literal["links", "clock"]) -> Async
         parts = ["foreign_links", "probes"]
     else:
         options += [f"--pid=container:{target.id}", "--cap-add=SYS_PTRACE", "--network=none"]
-        options += ["--security-opt=apparmor=unconfined"]  # Docker's profile may trace only processes that have it, too
+        # Under Docker's AppArmor profile, a helper could trace only processes with the same profile.
+        options += ["--security-opt=apparmor=unconfined"]
         parts = ["foreign_server", "clock"]
     helper_died = False
     try:

@@ -93,9 +93,9 @@ def links_between(these: Sequence[Container], those: Sequence[Container]) -> dic
         UsageError: there are none; or both groups are the same, and one of its containers has none.
     """
     links: dict[str, set[Link]] = {}
-    for near, other in ((near, other) for near in these for other in those if near.id != other.id):
-        for network in near.addresses.keys() & other.addresses.keys():
-            links.setdefault(network, set()).update([(near.name, other.name), (other.name, near.name)])
+    for one, other in ((one, other) for one in these for other in those if one.id != other.id):
+        for network in one.addresses.keys() & other.addresses.keys():
+            links.setdefault(network, set()).update([(one.name, other.name), (other.name, one.name)])
     if not links:
         names = ", ".join(dict.fromkeys(container.name for container in (*these, *those)))
         raise UsageError(
@@ -171,11 +171,11 @@ async def _between(
 
 async def _around(stack: AsyncExitStack, target: Container) -> tuple[Sources, list[ContainerNetwork]]:
     """Start a helper for the container, and one on each of its networks as the other end for test packets."""
-    others = (helper(f"network {name}", [f"--network={name}"], ["probes"]) for name in target.addresses)
-    node, *outside = await enter_all(stack, [helper_of(target, "links"), *others])
+    probe_helpers = (helper(f"network {name}", [f"--network={name}"], ["probes"]) for name in target.addresses)
+    node, *peers = await enter_all(stack, [helper_of(target, "links"), *probe_helpers])
     networks = []
-    for (network, ip), other in zip(target.addresses.items(), outside, strict=True):
-        other_ip = await other.agent.call("guest.source", target=ip)
-        ends = {node.name: ContainerEndpoint(ip, node.probes), other.name: ContainerEndpoint(other_ip, other.probes)}
-        networks.append(ContainerNetwork(network, [(node.name, other.name), (other.name, node.name)], ends))
+    for (network, ip), peer in zip(target.addresses.items(), peers, strict=True):
+        peer_ip = await peer.agent.call("guest.source", target=ip)
+        ends = {node.name: ContainerEndpoint(ip, node.probes), peer.name: ContainerEndpoint(peer_ip, peer.probes)}
+        networks.append(ContainerNetwork(network, [(node.name, peer.name), (peer.name, node.name)], ends))
     return {node: None}, networks

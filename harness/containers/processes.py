@@ -67,7 +67,8 @@ def check_kill(target: Container, up: Sequence[Container]) -> None:
             target.is_called(mode.partition("container:")[2]) for mode in (other.network_mode, other.pid_mode)
         )
         if shares_namespace:
-            if engine_runs.LABEL in other.labels:
+            is_fault_helper = engine_runs.LABEL in other.labels
+            if is_fault_helper:
                 raise UsageError(
                     f"killing {target.name} would also end the other fault that is active on this container",
                     "end the other fault first, or use pause() instead of kill()",
@@ -82,7 +83,8 @@ def check_kill(target: Container, up: Sequence[Container]) -> None:
 async def _stopped(targets: Sequence[Container], inject: str, state: str, heal: str) -> AsyncIterator[dict[str, Any]]:
     """Keep containers in a state. `inject` and `heal` are commands of `docker`."""
     for target in targets:
-        if target.id[:SHORT_ID] == socket.gethostname():
+        is_own_container = target.id[:SHORT_ID] == socket.gethostname()
+        if is_own_container:
             raise UsageError(
                 f"this test itself runs in the container {target.name}, so the fault would stop the test, "
                 "and nothing could heal it",
@@ -98,7 +100,7 @@ async def _stopped(targets: Sequence[Container], inject: str, state: str, heal: 
         await until(lambda: not_in_state(wanted), what, guard.last_words().partition("\n")[0] or "see `docker logs`")
 
     try:
-        await guard.readline()
+        await guard.readline()  # the script prints "injected"
         await wait_for(state, f"the {inject} did not take effect")
         yield {target.name: state for target in targets}
         if wrong := await not_in_state(state):

@@ -28,10 +28,10 @@ class ForkedAgent:
     """
 
     def __init__(self) -> None:
-        self._socket, theirs = socket.socketpair()
-        with theirs:
+        self._socket, agent_end = socket.socketpair()
+        with agent_end:
             if not (pid := os.fork()):
-                _become_node(theirs.fileno())
+                _become_node(agent_end.fileno())
         self.pid = pid
 
     async def connect(self) -> None:
@@ -46,7 +46,7 @@ class ForkedAgent:
         return await self._reader.readline()
 
     async def close(self, timeout_s: float) -> None:
-        """End the agent's input. Its output ends when it has healed its faults, or is killed after `timeout_s`."""
+        """Close the agent's input, so that it heals its faults and ends. It is killed after `timeout_s`."""
         self._writer.write_eof()
         asyncio.get_running_loop().call_later(timeout_s, os.kill, self.pid, signal.SIGKILL)
 

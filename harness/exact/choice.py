@@ -44,7 +44,10 @@ def replay_command(run: str | Path) -> str:
 
 
 def guests_max() -> int:
-    """Return how many guests fit into this host's free memory. It is at least 1: that run then reports the lack."""
+    """Return how many guests fit into this host's free memory. Return at least 1.
+
+    If not even one guest is possible, its run reports why.
+    """
     from kingslayer.harness.exact import tools
 
     if tools.lack():

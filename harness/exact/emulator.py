@@ -80,6 +80,7 @@ def identity() -> str:
     """Return the version of QEMU, and a hash of its program, its firmware and its options."""
     files = tools.files_of(tools.QEMU)
     program = tools.command("qemu-system-x86_64")
+    # The output begins with "QEMU emulator version X".
     version = tools.call([*program, "--version"], "QEMU's version string").split()[3]
     sums = [sha256(Path(program[-1])), sha256(find(files, "usr/share/seabios/bios-256k.bin")), *_OPTIONS]
     return f"{version} ({hashlib.sha256(' '.join(sums).encode()).hexdigest()[:12]})"
@@ -120,14 +121,15 @@ class EmulatedMachine:
         for name, copy in ((parts.kernel, kernel), (parts.initramfs, initramfs)):
             with images.opened(name) as image:
                 copy.write(image.read(images.size_of(name)))
-        layer_names = msgspec.structs.astuple(parts)[2:]
+        layer_names = msgspec.structs.astuple(parts)[2:]  # all but the kernel and the initramfs
         layers = [stack.enter_context(images.opened(name)) for name in layer_names]
         # A base has only two of the four layers. Empty disks stand in for the others.
         layers += [_unnamed(stack, SLOT_BYTES) for _ in range(4 - len(layers))]
         ram = stack.enter_context(memory.open("rb"))
         ours, theirs = map(stack.enter_context, socket.socketpair())
 
-        sharing = "share=off,readonly=on,rom=off" if isinstance(parts, GuestImages) else "share=on"
+        is_restored = isinstance(parts, GuestImages)
+        sharing = "share=off,readonly=on,rom=off" if is_restored else "share=on"
         firmware = tools.files_of(tools.QEMU) / "usr/share"
         argv = [
             *tools.command("qemu-system-x86_64"), *_OPTIONS, "-L", f"{firmware}/qemu", "-L", f"{firmware}/seabios",
@@ -214,9 +216,10 @@ class EmulatedMachine:
         return 0.0
 
     def _failure(self, what: str) -> ClusterError:
-        """Return an error with the last words of QEMU, or those of the guest before its kernel gave up."""
+        """Return an error with QEMU's last line of output, or else the guest's last line before a kernel panic."""
         errors, console = (os.pread(file.fileno(), CONSOLE_BYTES, 0) for file in (self._errors, self._console))
         lines = (errors or console.partition(b"Kernel panic")[0]).decode(errors="replace").strip().splitlines()
+        # Lines that begin with "[" are the kernel's own log.
         last = next((f": {line.strip()}" for line in reversed(lines) if not line.startswith("[")), "")
         return ClusterError(what + last, "the system under test is not to blame; try again, or leave out --exact")
 
@@ -282,6 +285,7 @@ def _disks(layers: Sequence[IO[bytes]], box: IO[bytes]) -> Iterator[str]:
 
 
 def _unnamed(stack: contextlib.ExitStack, size: int = 0) -> IO[bytes]:
+    """Return a temporary file of this size in the cache. It has no name, so `kill -9` leaves nothing."""
     file = stack.enter_context(tempfile.TemporaryFile(buffering=0, dir=images.folder()))  # noqa: SIM115
     file.truncate(size)
     return file

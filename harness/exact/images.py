@@ -86,13 +86,13 @@ def keep(path: Path, expected: str = "") -> str:
     size = path.stat().st_size
     if expected not in ("", f"{digest}-{size}"):
         raise ValueError(f"the content of the disk image {expected[:12]} does not match its checksum")
-    os.truncate(path, max(size, SLOT_BYTES))
+    os.truncate(path, max(size, SLOT_BYTES))  # pads the file with a hole, to the size of a guest's disk
     path.rename(folder() / f"{digest}-{size}")
     return f"{digest}-{size}"
 
 
 def size_of(name: str) -> int:
-    """Return the number of bytes of an image without its hole."""
+    """Return the number of bytes of an image without the padding that `keep` adds."""
     return int(name.rpartition("-")[2])
 
 
@@ -106,13 +106,13 @@ def once(what: str, sources: Files, build: Callable[[Path], Path]) -> str:
     link = folder() / f"{LINK}{_fingerprint(what, sources)}"
     if not link.exists():
         with building(what) as partial:
-            if not link.exists():
+            if not link.exists():  # another process may have built it while this one waited for the lock
                 _remove(KEEP_S)
                 with progress(f"building {what}"):
                     name = keep(build(partial))
                 link.unlink(missing_ok=True)
                 link.symlink_to(name)
-    os.utime(link)
+    os.utime(link)  # marks the image as used
     return os.readlink(link)
 
 
@@ -193,8 +193,8 @@ def clean() -> list[str]:
     """Remove all images, and return what was removed. A guest that runs has its images open, and keeps them."""
     count, size = usage()
     if count:
-        with building("nothing"):
-            _remove(-1)
+        with building("nothing"):  # only for its lock
+            _remove(-1)  # however recently they were used
     return [f"{count} images of exact runs ({size // 10**6:,} MB)"] if count else []
 
 

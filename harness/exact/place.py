@@ -46,7 +46,7 @@ def base() -> Base:
     names = {}
     builders = (system_files.kernel, system_files.initramfs, system_files.system, system_files.own)
     with progress.steps(len(packages) + len(builders) + 1) as advance:
-        for part in packages:  # always all: the job records what was asked for
+        for part in packages:  # even if the images are cached, because the job records which packages were asked for
             tools.files_of(part)
             advance()
         for name, build in zip(Base.__struct_fields__, builders, strict=True):
@@ -77,7 +77,8 @@ class Exact(Sandbox):
 
     @asynccontextmanager
     async def started(self, job: SandboxJob) -> AsyncIterator[GuestProgram]:
-        if not (job.user_files or job.config.binary):  # else the folder's name would change the history
+        # A run without files of the user's needs no folder, and the folder's name must not change its history.
+        if not (job.user_files or job.config.binary):
             job = msgspec.structs.replace(job, folder="/")
         parts = await asyncio.to_thread(parts_of, job, self._base)
         line = msgspec.json.encode(job).decode()
@@ -130,6 +131,7 @@ class GuestProgram:
                     raise Interrupted("the run was stopped within its first second, so there is no history to check")
                 return messages.encode(messages.Recorded(is_stopped=True, failure=None))
             if not self._read():
+                # KEEP asks for the nodes' data. The guest gets that request once it stands still.
                 if self._is_keep_pending and not self._guest.is_running():
                     self._is_keep_pending = False
                     os.pwrite(self._guest.box.fileno(), box.SET, box.KEEP_AT)
@@ -139,7 +141,10 @@ class GuestProgram:
         return self._lines.popleft()
 
     def _read(self) -> bool:
-        """Take what is new in the box, and return whether there was any. The box has zeros where nothing is yet."""
+        """Queue the guest's new messages from the shared file, and return whether there were new bytes.
+
+        The file has zeros where the guest has not written yet.
+        """
         descriptor = self._guest.box.fileno()
         if os.pread(descriptor, 1, self._at) in (b"\0", b""):
             return False

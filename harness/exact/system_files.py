@@ -77,7 +77,7 @@ def initramfs() -> str:
     busybox = find(files, "usr/bin/busybox")
 
     def build(partial: Path) -> Path:
-        modules = {f"modules/{at:02}.ko": data for at, data in enumerate(_modules(files))}
+        modules = {f"modules/{position:02}.ko": data for position, data in enumerate(_modules(files))}
         programs = {"init": init, "busybox": busybox.read_bytes(), **modules}
         with (partial / "initramfs").open("wb") as file:
             file.write(_cpio("modules", stat.S_IFDIR))
@@ -94,6 +94,7 @@ def system() -> str:
     python = _python()
 
     def more() -> Files:
+        # Of usr/share, only iproute2 is kept.
         programs = tree(debian, "", lambda path: path.parent == debian / "usr/share" and path.name != "iproute2")
         host_libraries = libraries_of(path for path in python.values() if isinstance(path, Path) and _is_program(path))
         has_newer_libc = tuple(map(int, platform.libc_ver()[1].split(".")[:2])) > tools.LIBC
@@ -125,16 +126,16 @@ def own() -> str:
 def installed(names: Iterable[str]) -> dict[str, Path]:
     """Return the files of Python distributions and of those that they require. What is not installed is left out."""
     files: dict[str, Path] = {}
-    waiting = list(names)
+    pending_names = list(names)
     seen = {"kingslayer"}
-    while waiting:
-        if (name := re.sub(r"[-_.]+", "-", waiting.pop()).lower()) in seen:
+    while pending_names:
+        if (name := re.sub(r"[-_.]+", "-", pending_names.pop()).lower()) in seen:
             continue
         seen.add(name)
         with contextlib.suppress(metadata.PackageNotFoundError):
             distribution = metadata.distribution(name)
-            waiting += [
-                re.split(r"[^\w.-]", requirement)[0]
+            pending_names += [
+                re.split(r"[^\w.-]", requirement)[0]  # the name, without a version
                 for requirement in distribution.requires or ()
                 if "extra" not in requirement
             ]

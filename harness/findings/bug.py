@@ -68,7 +68,7 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
 
     @classmethod
     def of(cls, anomaly: AnomalyTraits) -> Bug:
-        """Return all that one anomaly proves about its bug."""
+        """Return the bug of one anomaly, without conditions on requests or faults, which only shrinking confirms."""
         return cls(
             promises=(anomaly.promise,),
             kinds=(anomaly.kind,),
@@ -116,7 +116,7 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
             requests &= _with_plain_requests(anomaly.circumstances.requests)
             faults &= with_plain_families(anomaly.circumstances.earlier_faults)
 
-        # Beside a late request, the others are only one of several ways to end the hold.
+        # If there are late requests, only they count. The other requests are just one of several ways to end the hold.
         late_requests = [name for name in requests if name.startswith(LATE)]
         # A family that another one implies is dropped, such as `kill` beside `power`.
         return replace(
@@ -147,10 +147,11 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
         return bool(self.kinds) and not self.any_kind
 
     def _meets_released_conditions(self, anomaly: AnomalyTraits) -> bool:
-        """Apply the further conditions of a case of release 0.6.0, so that its mark excuses no more than it did."""
+        """Apply the further conditions of a case of release 0.6.0, so that the case excuses no more than it did."""
         seen = anomaly.circumstances
         if self.faults and with_plain_families(seen.faults or seen.earlier_faults).isdisjoint(self.faults):
             return False
+        # For a bug with a trigger, all kinds that show a hold ending too early count as one kind.
         is_early_end = anomaly.kind in _EARLY_ENDS and not _EARLY_ENDS.isdisjoint(self.kinds)
         return anomaly.kind in self.kinds or (bool(self.trigger) and is_early_end)
 
@@ -163,18 +164,18 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
 
 
 def _with_plain_requests(requests: Sequence[str]) -> set[str]:
-    """Return these requests, and for each late one also its plain name."""
+    """Return these requests, and their names without the prefix: "late release" adds "release"."""
     return {*requests, *(name.removeprefix(LATE) for name in requests)}
 
 
 def with_plain_families(families: Iterable[str]) -> set[str]:
-    """Return these fault families, and the plain ones whose effects they include."""
-    found = set(families)
-    for name in found & FAMILIES.keys():
+    """Return these fault families, and the simpler families whose effects they include: `power` adds `kill`."""
+    expanded = set(families)
+    for name in expanded & FAMILIES.keys():
         effects = FAMILIES[name].effects
         if Effect.LOSES_SERVICE not in effects:  # such a fault hits the database, and not the nodes
-            found.update(plain for effect, plain in _PLAIN_FAMILIES.items() if effect in effects)
-    return found
+            expanded.update(plain for effect, plain in _PLAIN_FAMILIES.items() if effect in effects)
+    return expanded
 
 
 def normalized(line: str) -> str:

@@ -72,7 +72,7 @@ def located(path: Path, lines: Lines) -> Iterator[None]:
 
 def line_number(path: Path, key: str, phrases: Sequence[str] = ()) -> int:
     """Return the line of a TOML key, or of the last of some phrases that follow the key in this order."""
-    text = re.sub("#.*", "", read_text(path, ""))
+    text = re.sub("#.*", "", read_text(path, ""))  # without comments
     patterns = [
         rf"""\b{re.escape(key)}["']?\s*=""",
         *(r"\s+".join(map(re.escape, phrase.split())) for phrase in phrases),

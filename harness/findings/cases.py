@@ -179,7 +179,7 @@ def read_case(path: Path, near: Path | None = None) -> RegressionCase:
 
     path = path.resolve()
     if not config.nemesis:
-        config = replace(config, schedule=str(path))
+        config = replace(config, schedule=str(path))  # the case's file is also its schedule
     elif config.subject == CLUSTER:
         config = as_stored(config)
     return RegressionCase(path, file.bug, config, file.found, file.known)
@@ -232,7 +232,10 @@ def _with_script(path: Path, file: _File, config: RunConfig, script: Lines) -> R
 
 
 def _fewest_nodes(path: Path, config: RunConfig, script: Lines) -> int:
-    """Return the smallest cluster size for a script. Several nodes without replication would show false anomalies."""
+    """Return the smallest cluster size for a script.
+
+    No more nodes than needed are used, because several nodes without replication would show false anomalies.
+    """
     nodes = NODES_FOR_FAILOVER if tells_nodes_apart(script) else 1
     # The run itself reports a description that is missing or wrong.
     with suppress(HarnessError), chdir(project_of(config, path.parent)):
@@ -250,7 +253,7 @@ def _config_of(run: dict[str, Any]) -> RunConfig:
     """Return the configuration that a [run] table describes. Its keys are options, or the fields in `_FIELDS`."""
     fields = {name: value for name, value in run.items() if name in _FIELDS}
     options = {key: value for key, value in run.items() if key not in _FIELDS}
-    if fields.get("subject", CLUSTER) == CLUSTER:  # the limits of the options are those of a cluster
+    if fields.get("subject", CLUSTER) == CLUSTER:  # `read_values` checks limits that hold only for a cluster
         options = read_values(OPTIONS, options, any_time=True)
         fields.pop("replay", None)
     fields |= {OPTIONS[key].field: value for key, value in options.items() if key in OPTIONS}
@@ -273,6 +276,8 @@ def write_case(case: RegressionCase, faults: str, remarks: Sequence[str]) -> Pat
     config = portable(case.config)
     if config.subject != CLUSTER or config.version == own_default_version(config.system):
         config = replace(config, version="")  # the case then follows the project's own version
+
+    # Keys with the value None are not written.
     run = {name: getattr(config, name) or None for name in _FIELDS}
     run |= config.given() | {"schedule": None, "nemesis": config.nemesis or None}
     if config.subject == CLUSTER:
