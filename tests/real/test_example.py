@@ -61,7 +61,7 @@ def test_the_demo_runs_on_five_nodes_of_real_etcd(tmp_path: Path) -> None:
     if summary.cause in CAUSES:
         raise Unlucky(done.stdout + done.stderr, summary.cause)
     assert done.returncode == 0, done.stdout + done.stderr
-    assert "results.html" in done.stdout.splitlines()[-2]
+    assert "results.html" in done.stdout.splitlines()[-1]
     assert all("leader" in str(fault.params) for fault in latest(tmp_path).history().faults)
     if {fault.kind for fault in summary.faults if fault.verified} != {"partition", "pause", "kill", "clock"}:
         raise Unlucky(done.stdout, Cause.FAULT_MISSED)
