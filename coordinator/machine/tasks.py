@@ -145,16 +145,14 @@ class TaskTable:
 
     def _drop_failed(self, now: int, clients_now: int) -> None:
         """Move failed tasks out of `_open`, so that they do not slow down the search. This changes no answer."""
-        # A client whose clock is behind the deadline of a dropped task can still claim it, so the tasks come back.
-        if self._past_deadline and clients_now < self._past_deadline[-1][0]:
+        if self._past_deadline and clients_now < self._past_deadline[-1][0]:  # this client's clock is behind
             self._open = {name: task for name, task in self.all.items() if task.state != COMPLETED}
             self._past_deadline.clear()
 
         failed = [task for task in self._open.values() if task.status(now, clients_now - _CLOCK_SKEW_US) == FAILED]
         for task in failed:
             del self._open[task.id]
-            failed_only_by_deadline = task.last is not None and task.claims <= task.wanted["retries_max"]
-            if failed_only_by_deadline:
+            if task.last is not None and task.claims <= task.wanted["retries_max"]:
                 insort(self._past_deadline, (task.last, task.id))
 
     def open(self) -> Iterable[StoredTask]:

@@ -113,8 +113,7 @@ class StatusFetcher:
         self._nodes = nodes
         await asyncio.gather(*(channel.close() for channel in idle.values()))
         self._names_by_id = {}
-        is_id_a_template = self._table.id is not None and "id" not in self._paths
-        if is_id_a_template:
+        if self._table.id is not None and "id" not in self._paths:  # the id is a template
             self._names_by_id = {templates.fill(self._table.id, self._values(node)): node.name for node in nodes}
 
         loop = asyncio.get_running_loop()
