@@ -71,7 +71,10 @@ class JobLedger:
         self.ready.add(worker)
 
     def stopped(self, job: str, *, at_end: bool) -> None:
-        """Note that a job's run is over, at its end or earlier. The time between finished probes counts as idle."""
+        """Note that a job has finished (`at_end`) or was cut short.
+
+        A regular job resets the idle time. A finished probe adds the time since the previous probe to it.
+        """
         if job in self._ended:
             return
         if not self.is_probe(job):
@@ -79,14 +82,15 @@ class JobLedger:
         elif at_end:
             now_s = self.now_s()
             since_last_probe_s = now_s - (self._probed_s or now_s)
-            self._idle_s += min(since_last_probe_s, self.patience_s / 10)  # as the checker counts
+            # As in the checker AtLeastOnce, one probe counts for at most a tenth of the wait.
+            self._idle_s += min(since_last_probe_s, self.patience_s / 10)
             self._probed_s = now_s
         if at_end:
             self._ended.add(job)
             self.missing.discard(job)
 
     def disturbed(self, workers: Collection[str]) -> None:
-        """Note that workers may be starting again."""
+        """Note that these workers may be restarting: they are not ready until they begin another job."""
         self.ready -= {*workers}
         self._reset_idle_time()
 
@@ -104,8 +108,12 @@ class JobLedger:
         """
         while (self.missing or for_repeats) and self.now_s() < until_s:
             if len(self.ready) < len(self.workers):
-                yield from self._submit(PROBE, len(self.workers))  # a queue may prefer a worker while that is idle
-            elif self._idle_s < 1.2 * self.patience_s + 1:  # longer than the checker needs, which leaves out a few
+                # Some worker has not begun a job yet. Keep one probe waiting for each worker, because a queue may give
+                # every single probe to the same idle worker.
+                yield from self._submit(PROBE, len(self.workers))
+            elif self._idle_s < 1.2 * self.patience_s + 1:
+                # The checker AtLeastOnce needs probes that span `patience_s` of idle time. The margin is for the few
+                # probes that it does not count.
                 yield from self._submit(PROBE, 1)
                 yield self.patience_s / 20
             else:

@@ -27,6 +27,7 @@ class Schedulers(QueueSubject):
         job = self._ledger.register()
         client = self.client(CLIENT)
         record = self._run.recorder.record
+        # A fault that waits for a worker to be inside a job may have to wait one period longer.
         self._runs.workers.reach_s += self.settings.period
         await client.open()
         try:
@@ -47,7 +48,8 @@ class Schedulers(QueueSubject):
             what = f"no worker called run_job within {wait_s:g} s{self._last_words(self.settings.workers[0])}"
             raise ContractError(what, "make your submit function register a periodic job that calls kingslayer.run_job")
         if self._served:
-            self._served.require_used(min(self._ledger.ready))
+            ready_worker = min(self._ledger.ready)
+            self._served.require_used(ready_worker)
 
     async def _await_firings(self, times: int, within_s: float) -> bool:
         """Wait until the job has fired this many more times, and return whether it did."""
@@ -66,7 +68,7 @@ class Schedulers(QueueSubject):
         return self._of_client(wait)
 
     async def finish(self, run: Run, drive: Drive) -> None:
-        """Give the schedulers time to take over after the last fault, and to show that they go on."""
+        """Wait for two more firings, which show that a scheduler took over after the last fault and keeps going."""
         timeout_s = 1.1 * self.settings.patience + 3 * self.settings.period + 1
         await self._await_firings(2, timeout_s)
         run.recorder.record(RUN, "info", WATCHED, None, None, None)

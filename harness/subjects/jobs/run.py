@@ -88,6 +88,7 @@ class JobQueue:
         return checks.complete(lambda: self._schedulers(period, promises or PROMISES[:2]), depth=1)
 
     def _schedulers(self, period: float, promises: Sequence[Promise]) -> tuple[QueueSubject, Path]:
+        """Validate the arguments of `check_periodic`, and return the run's subject and its store."""
         if type(period) not in (int, float) or not 0 < PERIODS * period <= RUN_S_MAX:
             raise UsageError(
                 f"period={period!r} is not valid: give the time between two runs of the job, in seconds; it must be "
@@ -122,12 +123,14 @@ class JobQueue:
         config, store = varied(given_config, self.store)
 
         workers = tuple(f"w{number + 1}" for number in range(config.concurrency))
-        longest_s = min(self.longest_job, period / 4 or self.longest_job)  # schedulers may skip a job that still runs
+        # A periodic job lasts at most a quarter of its period, because schedulers may skip a job that still runs.
+        longest_s = min(self.longest_job, period / 4 or self.longest_job)
         settings = Settings(tuple(promises), workers, float(self.patience), float(longest_s), period)
         server = None if self.server is None else Server.of(self.server)
-        may_go_on = self.time_limit is None and config is given_config
+        is_unchanged_by_environment = config is given_config
+        may_extend_time_limit = self.time_limit is None and is_unchanged_by_environment
         subject_class = Schedulers if period else QueueSubject
-        return subject_class(self.submit, command, config, settings, server, may_go_on), Path(store)
+        return subject_class(self.submit, command, config, settings, server, may_extend_time_limit), Path(store)
 
     def _command(self) -> list[str]:
         words = words_of(self.worker, "the worker's command")

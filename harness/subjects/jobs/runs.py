@@ -64,13 +64,13 @@ class JobRuns:
         return f"{job}-{self._suffix}"
 
     async def warmed_up(self, count: int) -> None:
-        """Wait until this many of the first jobs have begun."""
+        """Wait until this many warm-up jobs have begun."""
         while self._warm_ups < count:
             await asyncio.sleep(ASK_S)
 
     @asynccontextmanager
     async def listening(self) -> AsyncIterator[None]:
-        """Serve jobs inside the block. A run that lasts beyond it has no completion."""
+        """Accept the connections of jobs inside the block. A job that outlasts the block gets no completion event."""
         server = await asyncio.start_server(self._connected, HOST, 0)
         self._suffix = f"{secrets.token_hex(3)}-{server.sockets[0].getsockname()[1]}"
         try:
@@ -96,16 +96,16 @@ class JobRuns:
         name, _, worker = line.decode(errors="replace").strip().partition(" ")
         worker, _, due = worker.partition(" ")
         job, _, suffix = name.partition("-")
-        if suffix != self._suffix:  # of an earlier run that had the same port
+        if suffix != self._suffix:  # the job belongs to an earlier run that had the same port
             return
         with self._run.stop.on_error():
             self._require_known(job, worker)
             if job.startswith(WARM_UP):
                 self._warm_ups += 1
                 self._ledger.ready.add(worker)
-                await asyncio.sleep(2 * ASK_S)  # or the fastest worker might get all
+                await asyncio.sleep(2 * ASK_S)  # otherwise the fastest worker might get all warm-up jobs
                 return
-            await self._accompany(job, job + self._due_suffix(due), worker, reader, writer)
+            await self._record_execution(job, job + self._due_suffix(due), worker, reader, writer)
 
     def _due_suffix(self, due: str) -> str:
         """Validate the due time that a job reported. Return it as a suffix for a periodic job's name, or else ""."""
@@ -130,13 +130,18 @@ class JobRuns:
                 "that your submit function received"
             )
 
-    async def _accompany(
-        self, job: str, name: str, worker: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    async def _record_execution(
+        self, job: str, history_key: str, worker: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
-        """Record one run. The job returns when its connection is closed, so only after its end was recorded."""
+        """Record one execution of a job, and keep the job running for a random time.
+
+        The job returns when its connection is closed, so only after its end was recorded.
+        """
         recorder = self._run.recorder
         process = next(self._processes)
-        end_ns = recorder.record(process, "invoke", RUN, worker, name, name) + int(self._length_s(job) * 1e9)
+        end_ns = recorder.record(process, "invoke", RUN, worker, history_key, history_key) + int(
+            self._length_s(job) * 1e9
+        )
         self._ledger.began(job, worker)
         self._latest = worker
         await self._reached(worker, job, "take")
@@ -156,7 +161,7 @@ class JobRuns:
         at_end = answers_after_end == 2
         observed = UNSET if alive_ns is None else {ALIVE: alive_ns}
         error = None if at_end else "the job was cut short"
-        recorder.record(process, "ok" if at_end else "fail", RUN, worker, name, name, observed, error)
+        recorder.record(process, "ok" if at_end else "fail", RUN, worker, history_key, history_key, observed, error)
         self._ledger.stopped(job, at_end=at_end)
         if at_end:
             with suppress(OSError):
@@ -165,8 +170,8 @@ class JobRuns:
 
     async def _reached(self, worker: str, job: str, side: Side) -> None:
         """Trigger the fault, if any, whose breakpoint is at this side of a job: its beginning or its end."""
-        if (stop := self.workers.breakpoint) is not None and stop.point.call == side:
-            await stop.reached(worker, f"the job {job}", PLACES[side])
+        if (armed := self.workers.breakpoint) is not None and armed.point.call == side:
+            await armed.reached(worker, f"the job {job}", PLACES[side])
 
     def _length_s(self, job: str) -> float:
         """Draw how long this run of a job lasts. A probe takes no time once all workers are ready."""

@@ -106,7 +106,8 @@ class QueueSubject(Subject):
                 workers.relays = self._served.relays
                 self._ledger.traffic = traffic_of(self.schedule, self._served.relays)
 
-            daemons = await stack.enter_async_context(AsyncExitStack())  # they end when no job is recorded any more
+            # The stack unwinds in reverse, so the workers are stopped only after the recording of jobs has ended.
+            daemons = await stack.enter_async_context(AsyncExitStack())
             await stack.enter_async_context(self._runs.listening())
             await unless(run.stop, self._begin())
             for name in names:
@@ -125,6 +126,7 @@ class QueueSubject(Subject):
             )
 
     def _plan(self, slots: Sequence[str], fault_duration_s: float) -> None:
+        """Plan the faults, and set `config` and `schedule`. An empty reason marks a fault family as possible."""
         why_impossible = worker_faults(in_processes=True, is_async=False) | server_faults(self.server)
         why_impossible |= {
             STOP_WORKER: "",
@@ -136,10 +138,14 @@ class QueueSubject(Subject):
         )
 
     def _path(self) -> str:
-        """Return the PATH of the workers. It begins with the programs of this Python, as if that were activated."""
+        """Return the workers' PATH, and check that their program exists.
+
+        The PATH begins with the folder of this Python, as in an activated virtual environment.
+        """
         path = os.pathsep.join((str(Path(sys.executable).parent), os.environ.get("PATH", os.defpath)))
         program = self.command[0]
-        if not shutil.which(Path(self.cwd or "").absolute() / program if "/" in program else program, path=path):
+        executable = Path(self.cwd or "").absolute() / program if "/" in program else program
+        if not shutil.which(executable, path=path):
             raise UsageError(f"the workers cannot start: there is no program {program!r}")
         return path
 
@@ -159,6 +165,7 @@ class QueueSubject(Subject):
         return self._run.folder.path / NODES / name / "worker.log"
 
     async def _keep(self, worker: WorkerProcess) -> None:
+        """Keep a worker running. An error in doing so ends the run."""
         with self._run.stop.on_error():
             await worker.keep(self._ended)
 
@@ -215,6 +222,7 @@ class QueueSubject(Subject):
                 self._served.require_used(slot)
 
     async def _submit_first(self, client: Submitter, job: str) -> None:
+        """Submit a job before any fault. A failure is then a mistake in the user's function, and ends the run."""
         try:
             await limited(START_S, client.invoke, Call(SUBMIT, job, job))
         except Exception as error:
@@ -222,7 +230,7 @@ class QueueSubject(Subject):
             raise ContractError(f"before any fault was injected, your submit function {what}") from error
 
     async def prepare(self, run: Run) -> Sequence[Job]:
-        """Return the job that notices a crash of the server."""
+        """Return the background coroutine that ends the run if the server crashes."""
         return [self._served.lost()] if self._served else []
 
     def client(self, node: str) -> Submitter:
@@ -234,7 +242,7 @@ class QueueSubject(Subject):
         return self._of_client(partial(self._ledger.work, self.config.time_limit_s))
 
     async def finish(self, run: Run, drive: Drive) -> None:
-        """Give the queue time to hand out again what it still has."""
+        """Submit probe jobs while the queue gets time to redeliver its unfinished jobs."""
         if run.stop.is_set():
             return
         self._ledger.disturbed(self.settings.workers if self.schedule.steps else ())
@@ -244,7 +252,7 @@ class QueueSubject(Subject):
         await drive.run(clients(probes) if self.schedule.steps else probes, run.random, run.stop)
 
     def _of_client(self, steps: Callable[[], Script]) -> Generator:
-        """Return a script for the first of the run's clients. The others stand for the workers, which act alone."""
+        """Return a generator that runs `steps` on the submitting client. The queue's workers get no steps."""
 
         def steps_of(slot: str, _: object) -> Script:
             yield from steps() if slot == CLIENT else ()

@@ -29,7 +29,7 @@ class Submitter:
     async def invoke(self, call: Call) -> Any:
         """Submit the job that is the call's key. After an exception, the outcome is unknown.
 
-        That includes an AttributeError: the function has worked before the first fault, so the library raised it.
+        Even an AttributeError counts as the library's error, because the user's function worked before the first fault.
         """
         await self._caller.call(partial(self._submit, *self._arguments(call.key)))
         return call.value

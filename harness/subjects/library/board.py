@@ -78,6 +78,7 @@ class ScriptBoard:
         self.holder = slot
         self.is_free = False
         self.grants = self.grants + 1
+        # Faults stop avoiding the spared worker once the lock has passed on from a dead holder.
         self.spared = None if self.has_died_since else self.spared
 
     def release_refused(self, slot: str) -> None:
@@ -87,7 +88,8 @@ class ScriptBoard:
 
     def loss_of(self, slot: str) -> Callable[[], bool]:
         """Return a function that says whether another worker has taken over the slot's current or pending hold."""
-        if not self.claims:
+        is_lock_or_leadership = not self.claims
+        if is_lock_or_leadership:
             grants_before = self.grants
             return lambda: self.grants > grants_before and self.holder != slot
         tasks = [self.held[slot]] if slot in self.held else self.waiting

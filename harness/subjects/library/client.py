@@ -81,7 +81,7 @@ class FunctionClient:
         self._keeps_object = False
         self._alive_ns = 0
         self._asked_ns = 0
-        self._carried_bytes = 0
+        self._carried_bytes_at_open = 0
         self._releases = 0
         self._called: set[str] = set()
         self._last_term = ("", 0)
@@ -89,7 +89,7 @@ class FunctionClient:
         self._unanswered: tuple[int, int] | None = None  # the last request's time, and `link.delivered` then
 
     async def open(self) -> None:
-        """Make the object of a new worker, unless the last one stays in use."""
+        """Start a new worker and create its instance of the user's class, unless the previous worker was kept."""
         if self._worker is not None:
             return
         slot = self._slot
@@ -103,9 +103,9 @@ class FunctionClient:
         self._name = self._board.new_name(slot.name)
         self._born_ns = self._shared.recorder.now_ns()
         self._alive_ns = self._born_ns
-        self._usage = server.relays[slot.name].usage() if server else None
+        self._usage_at_open = server.relays[slot.name].usage() if server else None
         self._undelivered_ns: list[int] = []
-        self._broken = self._link.broken if self._link else 0
+        self._broken_at_open = self._link.broken if self._link else 0
         self._unanswered = None
 
         if isinstance(worker, LibraryProcess):
@@ -113,10 +113,13 @@ class FunctionClient:
         await worker.open(self._name, *filter(None, [slot.address]))
         self._board.present.add(slot.name)
         if server:
-            self._carried_bytes = server.relays[slot.name].carried_bytes
+            self._carried_bytes_at_open = server.relays[slot.name].carried_bytes
 
     async def close(self, is_polite: bool = True) -> None:
-        """Close the object, and kill its process if it has one. An object that stays in use is only put aside."""
+        """End the worker, and kill its process if it has one. With `is_polite`, first call the user's `close`.
+
+        A worker whose object stays in use is only put aside for the slot's next client.
+        """
         if self._keeps_object:
             self._keeps_object = False
             self._shared.kept[self._slot.name] = self
@@ -127,6 +130,8 @@ class FunctionClient:
             return
         try:
             with suppress(OpError):
+                # A worker in this process is gone once none of its calls still runs. A worker process reports its own
+                # end, through `on_end`.
                 if is_polite and await worker.close() and isinstance(worker, Instance):
                     self._gone(self._born_ns, is_on_purpose=True)
         finally:
@@ -139,10 +144,13 @@ class FunctionClient:
                 if not self._slot.is_hit:
                     await self._replace()
             except Indefinite:
-                if not self._is_dead:  # or else the next fault has killed the new worker, before this call was sent
+                # If the next fault has already killed the new worker, this call was still not sent.
+                if not self._is_dead:
                     raise
             raise NotSent("not sent: the worker was dead")
         self._unreported = None
+
+        # An object that was kept after an unknown outcome gets a limited number of further requests.
         if self._calls_left is not None and call.f in GRANTS:
             self._calls_left -= 1
             if self._calls_left < 0:
@@ -166,7 +174,9 @@ class FunctionClient:
                 self._shared.traffic.mark(call.key)
                 await self._call("submit", call.key)
             case "die":
-                await self._replace(is_polite=isinstance(self._worker, Instance) or not self._shared.timeout_s)
+                # Only a process can be killed outright, and only a hold that expires is freed after that.
+                needs_close = isinstance(self._worker, Instance) or not self._shared.timeout_s
+                await self._replace(is_polite=needs_close)
             case _:
                 await self._call(call.f, *filter(None, [call.key]))
                 self._board.is_free |= self._board.holder == self._slot.name
@@ -181,6 +191,7 @@ class FunctionClient:
         await self.open()
 
     async def _acquire(self, method: str) -> None:
+        """Ask for the lock, and raise Definite if it is refused. At the first grant, look for a POSIX record lock."""
         try:
             if not await self._call(method):
                 raise Definite("the lock is taken", None)
@@ -197,7 +208,8 @@ class FunctionClient:
         try:
             await self._call("release", is_retry=is_retry)
         except Definite:
-            if self._shared.timeout_s and self._shared.faults.has_begun and not is_retry:
+            may_have_expired_in_fault = self._shared.timeout_s and self._shared.faults.has_begun
+            if may_have_expired_in_fault and not is_retry:
                 self._board.release_refused(self._slot.name)
             raise
         except ContractError:
@@ -211,16 +223,17 @@ class FunctionClient:
         self._board.is_free |= self._board.holder == self._slot.name
 
     def _took_over(self, traffic_mark: str | None) -> None:
-        """Note a grant. A new holder must have heard from the server since the traffic was last marked."""
+        """If the holder has changed, note whether the grant came through the new holder's relay; see WorkerTraffic."""
         if self._board.holder != self._slot.name:
             self._shared.traffic.told(self._slot.name, traffic_mark)
             self._shared.traffic.mark(traffic_mark)
 
     async def _claim(self) -> str:
+        """Claim a task and return it. Count a claim of unknown outcome if it may have reached the server."""
         try:
             task: str | None = await self._call("claim")
         except BaseException as error:
-            had_no_effect = isinstance(error, Definite) or self._is_unheard() or self._is_undelivered()
+            had_no_effect = isinstance(error, Definite) or self._was_always_refused() or self._is_undelivered()
             self._board.doubts += not had_no_effect
             raise
         if task is None:
@@ -241,7 +254,9 @@ class FunctionClient:
             await self._replace()
         if term <= 0:
             raise Definite("not the leader", None)
-        if self._last_term != (self._name, term):  # an old leader that has not been told yet has had no news
+        # A deposed leader may repeat its old term without any traffic, so only a new term counts as a grant.
+        is_new_term = self._last_term != (self._name, term)
+        if is_new_term:
             self._took_over(None)
         self._last_term = (self._name, term)
         return term
@@ -255,20 +270,23 @@ class FunctionClient:
         is_request = method not in ("leader", CAMPAIGN)  # a library may answer these from its memory
         self._note_undelivered()
         self._unanswered = None
-        sent = (sent_ns, self._link.delivered) if self._link and is_request else None
+        request_mark = (sent_ns, self._link.delivered) if self._link and is_request else None
         try:
-            answer = await self._send(method, args, None if is_spared else self._shared.workers.breakpoint)
+            armed_breakpoint = None if is_spared else self._shared.workers.breakpoint
+            answer = await self._send(method, args, armed_breakpoint)
         except Indefinite as reason:
+            # `_reached` has set the full number of calls if the object is to stay in use after this cancellation.
             self._keeps_object = self._calls_left == CALLS_AFTER_CANCEL and reason.error.startswith(CANCELLED)
-            is_cut_short = self._is_dead or reason.error.startswith(CANCELLED)  # the relay may not have read it yet
-            self._unanswered = None if is_cut_short else sent
+            # The relay may not yet have read a request that was cut short, so its silence proves nothing.
+            is_cut_short = self._is_dead or reason.error.startswith(CANCELLED)
+            self._unanswered = None if is_cut_short else request_mark
             raise
         except ContractError as mistake:
             if faults.has_begun or is_retry:  # a library with a broken connection may raise anything
                 raise ClientError(mistake.message) from mistake
             raise
         except (Exception, asyncio.CancelledError) as error:
-            self._unanswered = None if isinstance(error, Definite) else sent
+            self._unanswered = None if isinstance(error, Definite) else request_mark
             raise
 
         self._alive_ns = sent_ns
@@ -279,7 +297,7 @@ class FunctionClient:
         return answer
 
     def _require_link(self, method: str, answer: Any) -> None:
-        """Raise ContractError if the worker got something, and has not talked to the server through its link."""
+        """Raise ContractError if the worker got a grant without talking to the server through its relay."""
         if method == CAMPAIGN:
             is_grant = answer > 0
         elif method == "leader":
@@ -288,7 +306,7 @@ class FunctionClient:
             is_grant = answer
         if is_grant and (server := self._shared.server):
             # A task or a leadership may have come while the object was made. A lock comes only when it is asked for.
-            server.require_used(self._slot.name, self._carried_bytes if method == "acquire" else 0)
+            server.require_used(self._slot.name, self._carried_bytes_at_open if method == "acquire" else 0)
 
     async def _send(self, method: str, args: tuple[str, ...], stop: Breakpoint | None) -> Any:
         """Call a method, and pause the call at the breakpoint `stop` if that applies to the call.
@@ -299,13 +317,17 @@ class FunctionClient:
         assert self._worker is not None
         if method not in self._shared.watched:
             return await self._worker.call(method, args, None)
+
         aim = self._aim(stop, method) if stop else CallAim()
         turn = self._shared.turn
+        # `methods` says whether a method is async.
         stops_at_await = self._shared.methods[method] and (aim.request or aim.location.startswith(AWAIT))
         needs_likely_winner = stop and stop.needs_winner and not stop.is_rare
         must_go_first = needs_likely_winner and stops_at_await and method in ANSWERS
         if not must_go_first or is_handover(aim.location):
             return await self._watch(method, args, stop, aim)
+
+        # An empty CallAim lets the call run without stopping.
         try:
             await asyncio.wait_for(turn.acquire(), TURN_S)
         except TimeoutError:
@@ -319,7 +341,9 @@ class FunctionClient:
 
     def _aim(self, stop: Breakpoint, method: str) -> CallAim:
         """Return where a call should pause for the breakpoint `stop`. An empty CallAim means nowhere."""
+        # Do not spend the fault on an object's first call if it wants a rare site, nor otherwise on a late call.
         is_wasted = method not in self._called if stop.is_rare else self._is_late(method)
+        # Only an async method can be cancelled.
         if is_wasted or (stop.cancels and not self._shared.methods[method]):
             return CallAim()
         return stop.aim(method, "take" if method in ANSWERS else "give")
@@ -334,6 +358,7 @@ class FunctionClient:
         has_succeeded = False
         try:
             answer = await self._worker.call(method, args, trap)
+            # The methods in ANSWERS succeed if they get a grant. Any other method succeeds by returning.
             has_succeeded = answer == self._name if method == "leader" else bool(answer) or method not in ANSWERS
             return answer
         finally:
@@ -343,7 +368,7 @@ class FunctionClient:
             self._called.add(method)
 
     def _is_late(self, method: str) -> bool:
-        """Return whether a call ends a hold that may have expired. It has too little to do for a breakpoint."""
+        """Return whether a call ends a hold that may have expired. A late call does too little to be worth a fault."""
         timeout_s = self._shared.timeout_s
         age_s = (self._shared.recorder.now_ns() - self._asked_ns) / 1e9
         return method not in (*ANSWERS, "submit") and timeout_s is not None and age_s > timeout_s
@@ -365,7 +390,7 @@ class FunctionClient:
             self._unreported = None
         if not is_on_purpose:
             recorder.exception("run", slot, ClientError("the worker's process exited unexpectedly"))
-        unheard = {"is_unheard": True} if born_ns == self._born_ns and self._is_unheard() else {}
+        unheard = {"is_unheard": True} if born_ns == self._born_ns and self._was_always_refused() else {}
         self._note_undelivered()
         if born_ns == self._born_ns and self._undelivered_ns:
             life["undelivered_ns"] = self._undelivered_ns
@@ -377,18 +402,21 @@ class FunctionClient:
         The library might resend the request until the next call or the object's end, so this is known only then.
         """
         if self._unanswered and self._is_undelivered():
-            self._undelivered_ns.append(self._unanswered[0])
+            sent_ns = self._unanswered[0]
+            self._undelivered_ns.append(sent_ns)
 
     def _is_undelivered(self) -> bool:
         """Return whether this object's connection broke, and no byte of its last request has reached the server."""
         link = self._link
-        sent = self._unanswered
-        return bool(link and sent and link.broken > self._broken and link.is_silent_since(sent[1]))
+        request_mark = self._unanswered  # (time, `link.delivered`) when the request was sent
+        return bool(
+            link and request_mark and link.broken > self._broken_at_open and link.is_silent_since(request_mark[1])
+        )
 
-    def _is_unheard(self) -> bool:
+    def _was_always_refused(self) -> bool:
         """Return whether the server has refused every connection of this object."""
         server = self._shared.server
-        before = self._usage
+        before = self._usage_at_open
         return bool(server and before and server.relays[self._slot.name].usage().was_only_refused(before))
 
 

@@ -115,6 +115,7 @@ class _Worker:
 
 
 async def _work(channel: socket.socket) -> None:
+    """Run a worker process: send its PID to the harness, and then serve the harness's requests."""
     reader, writer = await asyncio.open_connection(sock=channel)
     writer.write(encode(os.getpid()))
     callee = Callee(reader, writer)
@@ -123,7 +124,7 @@ async def _work(channel: socket.socket) -> None:
 
 
 def _fork(channel: int) -> None:
-    """Start a worker in a session of its own."""
+    """Fork a worker that talks over the socket `channel`, in a POSIX session of its own."""
     if os.fork():
         os.close(channel)
         return

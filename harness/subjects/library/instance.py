@@ -85,11 +85,12 @@ class Campaign:
         """Return the number of the worker's current term, from 1; 0 if it does not lead; or OVER.
 
         Raises:
-            Exception: what the campaign raised. Whoever runs it then knows that it does not lead.
+            Exception: the campaign's own exception, which tells its worker that it does not lead.
         """
         if self.task.done():
             self.task.result()
-            if self._blocks or (self._terms and not self._leads):
+            has_lost_leadership = self._terms and not self._leads
+            if self._blocks or has_lost_leadership:
                 return OVER
         # A campaign that still runs while it leads is the blocking kind, so it is over when it returns.
         self._blocks |= self._leads and not self.task.done()
@@ -127,7 +128,7 @@ class Instance:
         }
 
     async def call(self, method: str, args: tuple[str, ...], trap: CallBreakpoint | None) -> Any:
-        """Return the answer of a method that gets something, the term for `campaign`, and None for the others.
+        """Call a user's method. Return its answer if it asks for a grant, the term for `campaign`, and else None.
 
         Raises:
             Definite: the method refused.
@@ -138,7 +139,7 @@ class Instance:
                 self._campaign = self._campaign or Campaign(self._functions.campaign, self._caller())
                 return self._campaign.term()
             answer = await self._answer(method, args, trap)
-        except NotLeader as refusal:  # a worker keeps its slot
+        except NotLeader as refusal:  # a plain Definite keeps the worker from being sent to another node
             raise Definite(refusal.error) from None
         except Exception as error:
             if method != CAMPAIGN and not isinstance(error, OpError) and self._recipe.is_refusal(error):
@@ -146,6 +147,8 @@ class Instance:
             if isinstance(error, MISTAKES):
                 raise self._wrong(method, f"raised {describe(error)}") from error
             raise
+
+        # The methods in ANSWERS succeed if they get a grant. Any other method succeeds by returning.
         has_succeeded = answer == self._name if method == "leader" else answer or method not in ANSWERS
         if has_succeeded and trap is not None and trap.aim.includes(END):
             await trap.reached(END)
@@ -169,7 +172,7 @@ class Instance:
         """Close the object if it can be closed, and end its campaign. Return whether none of its calls still runs."""
         try:
             if callable(close := getattr(self._functions, "close", None)):
-                with suppress(Exception):  # as for all clients: it changes nothing of what was recorded
+                with suppress(Exception):  # as for all clients, a failed close does not affect the history
                     await self._caller().call(close)
         finally:
             self._functions = None

@@ -35,13 +35,13 @@ class Outages:
     _turn: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     async def watch(self) -> None:
-        """Look at the server again and again. This is a job for the run."""
+        """Poll the server until this is cancelled."""
         while True:
             await self.look()
             await asyncio.sleep(LOOK_S)
 
     async def look(self) -> None:
-        """Look at the server once. An outage lasts until a look shows that it is over."""
+        """Poll the server once, and record a change. An outage lasts until the first poll that succeeds."""
         async with self._turn:
             serves = await self.serves()
             if not (serves and self._has_served):

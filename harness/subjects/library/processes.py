@@ -174,6 +174,7 @@ class ForkServer:
                 self._control.send(b"%d" % process.pid)
 
     async def _fork(self) -> _Forked:
+        """Send the fork server one end of a new socket. The new worker answers on that socket with its PID."""
         ours, theirs = socket.socketpair()
         reader, writer = await asyncio.open_connection(sock=ours)
         try:
@@ -231,8 +232,10 @@ def _own_modules() -> Modules:
         attributes = getattr(module, "__dict__", {})
         file = attributes.get("__file__")
         folders = attributes.get("__path__")
+        # Installed libraries are in site-packages or dist-packages.
         if name.partition(".")[0] not in sys.stdlib_module_names and "-packages" not in str(file):
             locations[name] = (file if isinstance(file, str) else None, folders if isinstance(folders, list) else None)
+
     with_file = [name for name, (file, _) in locations.items() if file]
     with_parent_packages = {
         name.rsplit(".", levels_up)[0] for name in with_file for levels_up in range(name.count(".") + 1)

@@ -82,7 +82,7 @@ class WorkerCommand:
 
     @property
     def methods(self) -> dict[str, bool]:
-        """The methods of a class that does the same, each with whether it is async."""
+        """The methods that an equivalent Python class would have, each with False for "not async"."""
         return dict.fromkeys([CAMPAIGN] if self.elects else ["acquire", "release"], False)
 
 
@@ -119,7 +119,7 @@ class _Running(LineProgram, LibraryProcess):
         """Return the error for a program whose `ready` takes too long."""
 
     async def close(self) -> bool:
-        """Do nothing. The program is killed without a goodbye, which could release a lock behind the history's back."""
+        """Do nothing, since the program is killed. A clean shutdown could release a lock without a record of it."""
         return True
 
     def signal(self, number: int) -> None:
@@ -152,6 +152,7 @@ class _Running(LineProgram, LibraryProcess):
         self._break(f"printed a line of more than {LINE_BYTES_MAX >> 10} KiB", "print logs to stderr")
 
     def _on_exit(self, code: int | None) -> None:
+        """Fail the run if the program exits at start-up or only closes stdout. Otherwise note its end."""
         if self.has_ended:
             return
         if code is None:
@@ -160,7 +161,7 @@ class _Running(LineProgram, LibraryProcess):
             self._break(f"{how_ended(code)} at its start{self._last_words()}", f"its stderr is in {self._log}")
         else:
             self._launcher.crashed.add(self._slot)
-            self._end(is_killed=self._may_exit())
+            self._end(is_killed=self._may_exit())  # like a kill, an allowed exit is not reported as an error
 
     def _may_exit(self) -> bool:
         """Return whether the protocol allows the program to exit now."""
@@ -179,7 +180,7 @@ class _Running(LineProgram, LibraryProcess):
         return ContractError(f"{self._launcher.program.source} {what}", hint)
 
     def _break(self, what: str, hint: str) -> None:
-        """End the run at once: what the program says from now on proves nothing."""
+        """Fail the run for a protocol violation, and kill the program, whose further output would prove nothing."""
         if not self.has_ended:
             self._launcher.fail(self._error(what, hint))
             self.kill()
@@ -213,13 +214,14 @@ class _Elector(_Running):
             what = f"printed {excerpt(line)!r}, which is neither {LEADING.decode()!r} nor {STOPPED.decode()!r}"
             self._break(what, "print everything else to stderr")
             return
-        self._terms += line == LEADING and not self.leads
+        begins_term = line == LEADING and not self.leads
+        self._terms += begins_term
         self.leads = line == LEADING
         if self.leads:
             self._launcher.has_led.set()
 
     def _may_exit(self) -> bool:
-        """Many electors exit when they lose the leadership, and let their supervisor start them again."""
+        """Return whether it has ever led. Many electors exit when deposed, and let their supervisor restart them."""
         return self._terms > 0
 
 
@@ -251,8 +253,10 @@ class _Lock(_Running):
         if not self._is_open:
             servers = self._address.nodes if self._address else []
             nodes = {f"n{number}": server.host for number, server in enumerate(servers, 1)}
-            where = {"node": "n1", "ip": nodes["n1"], "nodes": nodes, "address": str(self._address)} if nodes else {}
-            await self._result("open", {**where, "worker": self._name})
+            server_fields = (
+                {"node": "n1", "ip": nodes["n1"], "nodes": nodes, "address": str(self._address)} if nodes else {}
+            )
+            await self._result("open", {**server_fields, "worker": self._name})
             self._is_open = True
         return self._launcher.program.methods
 
@@ -269,6 +273,7 @@ class _Lock(_Running):
                 return False
             raise Definite("refused") from None
         except asyncio.CancelledError:
+            # The call timed out. If no program has ever answered this method, the program is at fault.
             if method not in self._launcher.answered:
                 self._break(f"did not answer its first {method}{self._last_words()}", _UNANSWERED)
             raise
@@ -297,13 +302,13 @@ class _Lock(_Running):
         return link.gated(may_pass)
 
     async def _take_lock(self) -> dict[str, Any]:
-        """Return the grant, with its key as in the protocol of client programs."""
+        """Ask for the lock. Return the grant plus its key and TTL, as in the protocol of client programs."""
         request = {"key": self._launcher.key, "ttl_s": self._launcher.promises.timeout or FOR_EVER_S}
         grant = await self._result(self._acquire, request)
         return request | (grant if isinstance(grant, dict) else {})
 
     async def _result(self, method: str, arguments: Mapping[str, Any]) -> Any:
-        """Send a request, and return the value of its answer.
+        """Send a request, and return the value of its answer. If `acquire` is unsupported, switch to `try_acquire`.
 
         Raises:
             OpError: the answer is not ok, or the program has ended.
@@ -317,7 +322,7 @@ class _Lock(_Running):
             if (value := result_of(answer)) is not False:
                 return value
             self._break(f"answered {method} with ok and the value false", 'answer {"type": "no"} for a refusal')
-        except NotLeader as refusal:  # a worker keeps its slot
+        except NotLeader as refusal:  # a plain Definite keeps the worker from being sent to another node
             raise Definite(refusal.error) from None
         except Unsupported:
             if method == "acquire":

@@ -39,27 +39,31 @@ class Promises(msgspec.Struct, frozen=True, omit_defaults=True):
 
     @property
     def tested_timeout_s(self) -> float | None:
-        """The timeout, if the run is long enough to let holds expire. A run of electors always waits for that."""
-        is_long_enough = self.deadline is not None or TIMEOUTS_MIN * (self.timeout or 0) <= self.time_limit
+        """The timeout if the run lets holds expire, or else None. A run of electors always waits for expiry."""
+        is_elector = self.deadline is not None
+        is_long_enough = is_elector or TIMEOUTS_MIN * (self.timeout or 0) <= self.time_limit
         return self.timeout if is_long_enough else None
 
     @property
     def wait_s(self) -> float:
-        """How long workers may have to ask for something that is free."""
+        """How long workers may have to keep asking until a free or abandoned lock, leadership or task is granted."""
         return self.patience + (self.tested_timeout_s or 0)
 
     @property
     def longest_hold_s(self) -> float:
-        """How long a worker keeps something at most while it is sure to have it. Others may wait in a call."""
+        """The longest ordinary hold. It fits into the run, into the call of a waiting worker, and into the lease."""
         return min(0.45 * self.time_limit, self.patience / 3, 0.8 * (self.timeout or self.time_limit))
 
     @property
     def overtime_s(self) -> float:
-        """How much longer than its timeout a lease is waited for, since the timeout is only its shortest length."""
+        """How long to wait for a lease to expire beyond its timeout, which is only the lease's minimum length."""
         return min(self.patience, self.tested_timeout_s + ROUNDING_S) if self.tested_timeout_s else 0.0
 
     @property
     def loss_s(self) -> float:
-        """How long a worker must be cut off until it has lost what it had, and a second holder would show."""
+        """How long a worker must be cut off until it has lost its hold, and a second holder would show.
+
+        An elector, which has a `deadline`, may overlap with its successor for that long, and so needs longer.
+        """
         timeout_s = self.timeout or 0
         return 1.3 * timeout_s if self.deadline is None else 1.7 * timeout_s + self.deadline + OVERLAP_S

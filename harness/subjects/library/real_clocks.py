@@ -34,9 +34,12 @@ def _is_users(frame: FrameType) -> bool:
 
 
 def _executor_error(frame: FrameType) -> ContractError:
-    """Return the error for a call of run_in_executor. A task that is only `to_thread` has no frame of the user's."""
-    loop_frames = takewhile(lambda entry: entry[0].f_code.co_name != "run_forever", walk_stack(frame))
-    place = next((f" at {caller.f_code.co_filename}:{line}" for caller, line in loop_frames if _is_users(caller)), "")
+    """Return the error for a call of run_in_executor, with the user's line if the stack has one.
+
+    The stack has none if `to_thread` runs as a task of its own.
+    """
+    task_frames = takewhile(lambda frame_and_line: frame_and_line[0].f_code.co_name != "run_forever", walk_stack(frame))
+    place = next((f" at {caller.f_code.co_filename}:{line}" for caller, line in task_frames if _is_users(caller)), "")
     what = f"asyncio.to_thread or run_in_executor{place} runs a thread in real time, but this run uses virtual time"
     return ContractError(what, "call the function directly if it does not block, or leave out virtual_time")
 

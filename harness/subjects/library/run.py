@@ -171,8 +171,9 @@ class Workers:
         )
         server = None if self.server is None else Server.of(self.server)
         recipe = WorkerRecipe(self.connect, self._refusals, values["virtual_time"])
-        may_go_on = self.time_limit is None and config is given_config
-        return Library(recipe, kind, config, promises, self.processes, server, may_go_on), Path(store)
+        is_unchanged_by_environment = config is given_config
+        may_extend_time_limit = self.time_limit is None and is_unchanged_by_environment
+        return Library(recipe, kind, config, promises, self.processes, server, may_extend_time_limit), Path(store)
 
     def _require_usable(self) -> None:
         if not callable(self.connect):
@@ -182,9 +183,10 @@ class Workers:
                 "virtual_time=True cannot be used with processes or a server, because they run in real time"
             )
         for refusal in self._refusals:
-            if not (
+            is_valid = (
                 issubclass(refusal, Exception) if isinstance(refusal, type) else isinstance(refusal, str) and refusal
-            ):
+            )
+            if not is_valid:
                 raise UsageError(
                     f"{refusal!r} is not valid in refusals: give exception classes, or parts of their messages"
                 )

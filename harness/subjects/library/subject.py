@@ -124,7 +124,7 @@ class Library(Subject):
         """Start the slots, find out which methods the class has, and plan the faults."""
         names = [f"w{number + 1}" for number in range(self.config.concurrency)]
         board = ScriptBoard(str(self.config.seed) if self.recipe.is_virtual else secrets.token_hex(3))
-        async with AsyncExitStack() as stack:  # what it enters first ends last
+        async with AsyncExitStack() as stack:  # it unwinds in reverse, so the server outlives the workers
             workers = WorkerGroup[Slot](lambda: board.holder, spared=lambda: board.spared)
             server = None
             if self.recipe.is_virtual:
@@ -135,7 +135,8 @@ class Library(Subject):
                 workers.relays = server.relays
 
             starter = await stack.enter_async_context(self._starting(run, server))
-            handovers = None if server else Handovers()  # a server hands over by a message, as it answers any request
+            # Only workers without a server pass a lock on directly. A server's handover is an ordinary answer.
+            handovers = None if server else Handovers()
             for name in names:
                 workers.nodes[name] = Slot(
                     name, server.address(name) if server else None, self.recipe, starter, handovers
@@ -145,6 +146,7 @@ class Library(Subject):
             available_methods = await unless(run.stop, self._await_methods(workers.nodes[names[0]], board))
             methods = self._accept(available_methods)
             self._plan(workers, methods)
+            # An elector has lost its leadership as soon as another slot is the holder.
             workers.loss_of = (
                 board.loss_of if self.checked is not ELECTOR else lambda slot: lambda: board.holder != slot
             )
@@ -153,11 +155,21 @@ class Library(Subject):
             run.recorder.methods = {"lead": self.checked.required[0]}  # the first use of the recorder starts the clock
             faults = nemesis_of(workers, server)
             timeout_s = self.promises.tested_timeout_s
-            keeps = cycle(run.random.sample([False, True], 2))
+            keeps_after_cancel = cycle(run.random.sample([False, True], 2))
             traffic = traffic_of(self.schedule, server.relays if server else {})
             watched = self._watched(methods)
             self._shared = Shared(
-                workers, server, board, faults, self.schedule, run.recorder, methods, timeout_s, keeps, traffic, watched
+                workers,
+                server,
+                board,
+                faults,
+                self.schedule,
+                run.recorder,
+                methods,
+                timeout_s,
+                keeps_after_cancel,
+                traffic,
+                watched,
             )
             yield Started(
                 dict.fromkeys(names, "a worker"),
@@ -173,7 +185,10 @@ class Library(Subject):
         return forking(self.config.system, self.recipe) if self.in_processes else nullcontext()
 
     async def _await_methods(self, slot: Slot, board: ScriptBoard) -> Mapping[str, bool]:
-        """Return the methods. A server that was just started may listen, and still refuse its clients for a while."""
+        """Return the methods of the user's class, each with whether it is async.
+
+        Retry if this run has started the server, which may listen and still refuse its clients for a while.
+        """
         if isinstance(self.recipe.connect, WorkerCommand):
             return self.recipe.connect.methods
         end_s = time.monotonic() + (self.promises.patience if self.server and self.server.command else 0)
@@ -213,7 +228,9 @@ class Library(Subject):
         name = self.config.system
         promises = self.promises
         if self.checked is LEADER and CAMPAIGN in available and "leader" not in available:
-            if not (available[CAMPAIGN] or "close" in available or self.in_processes):
+            is_async = available[CAMPAIGN]
+            can_be_stopped = is_async or "close" in available or self.in_processes
+            if not can_be_stopped:
                 raise UsageError(
                     f"kingslayer cannot stop {name}.campaign while it blocks a thread: pass processes=True, or add a "
                     "close() method that makes it return"
@@ -277,7 +294,7 @@ class Library(Subject):
         ]
 
     async def prepare(self, run: Run) -> Sequence[Job]:
-        """Return the jobs that notice a crash of the server, and its outages."""
+        """Return the background coroutines that notice a crash of the server, and its outages."""
         if (server := self._shared.server) is None:
             return []
         self._outages = Outages(server.serves, self._shared.board, run.recorder)
@@ -310,7 +327,7 @@ class Library(Subject):
         return ScriptPerWorker(slots, partial(work.start, self.checked.steps))
 
     async def finish(self, run: Run, drive: Drive) -> None:
-        """Look at the server once more, record which places the faults have hit, and close the objects put aside."""
+        """Poll the server once more, record the sites that no fault has hit, and close the kept objects."""
         if self._shared.server and not run.stop.is_set():
             await self._outages.look()
         self.schedule = self._shared.faults.followed(self.schedule)

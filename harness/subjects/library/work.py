@@ -123,7 +123,7 @@ class WorkerScripts:
     awaits_rare_site: Callable[[], object] = lambda: None
     leads: Callable[[str], bool] | None = None
     has_links: bool = False
-    _believers: set[str] = field(default_factory=set)
+    _leading_slots: set[str] = field(default_factory=set)
     _terms: int = 0
     _brief_term: int = 0
     _progress_s: float = 0.0
@@ -132,13 +132,13 @@ class WorkerScripts:
     _lull_end_s: float = 0.0
     _asked_s: float = 0.0
     _stalled_s: float = 0.0
-    _outlasted_s: float = 0.0
+    _ignore_kills_until_s: float = 0.0
     _grants: int = 0
     _is_handed_over: bool = False
     _resigns: bool = False
     _provoked_breakpoint: object = None
     _grants_by_is_read: Counter[bool] = field(default_factory=Counter)
-    _overdue: int = 0
+    _overdue_holders: int = 0
     _overtime_max_s: float = math.inf
     _lapses: list[bool] = field(default_factory=list)
     _is_in_long_hold: bool = False
@@ -154,9 +154,13 @@ class WorkerScripts:
         self._filling = Filling(self.board, permits, attempt_s, self.now_s, self._keeps_waiting)
 
     def start(self, steps: Callable[[WorkerScripts, str, Random], Script], slot: str, random: Random) -> Script:
-        """Return the script of a new worker. If a fault made its predecessor hang, the wait begins again."""
+        """Return the script of a new worker.
+
+        If a fault may have made the slot's previous worker hang, restart the wait for progress.
+        """
         self.board.held.pop(slot, None)
-        if self.now_s() < self._calm_s + self.promises.patience + 1:
+        is_soon_after_fault = self.now_s() < self._calm_s + self.promises.patience + 1
+        if is_soon_after_fault:
             self._progress_s = self.now_s()
         return steps(self, slot, random)
 
@@ -165,18 +169,20 @@ class WorkerScripts:
         board = self.board
         has_won = False
         yield from self._arrive(slot)
-        while (submits := self._running() or len(board.claims) < GRANTS_MIN or self._renews()) or self._is_left():
-            if not (self._running() or self._keeps_waiting()):
+        while (
+            wants_tasks := self._in_main_phase() or len(board.claims) < GRANTS_MIN or self._needs_long_holds()
+        ) or self._is_left():
+            if not (self._in_main_phase() or self._keeps_waiting()):
                 return
 
             # Submit a task: for the backlog before a kill, as the probe, or at random while few tasks wait.
             if self._is_kill_near() and len(board.waiting) < BACKLOG * len(board.present):
                 if (yield from self._submit(board.new_name("t"))):
                     continue
-            elif not (self._probe or submits) and self._needs_probe():
+            elif not (self._probe or wants_tasks) and self._needs_probe():
                 self._probe = board.new_name("t")
                 yield from self._submit(self._probe)
-            elif submits and random.random() < (1 if self._is_rush() else 1 / 2) / (1 + len(board.waiting) / 2):
+            elif wants_tasks and random.random() < (1 if self._is_rush() else 1 / 2) / (1 + len(board.waiting) / 2):
                 yield from self._submit(board.new_name("t"))
 
             yield self._next_round_s(has_won)
@@ -241,7 +247,7 @@ class WorkerScripts:
         has_ended_last_term = False
         while leads_since_s is not None or self._needs_grant():
             if leads_since_s is None:
-                self._believers.discard(slot)
+                self._leading_slots.discard(slot)
             yield from self._await_poll(slot)
             if (yield Call("lead")) != "ok":
                 leads_since_s = None
@@ -254,10 +260,10 @@ class WorkerScripts:
                 yield Call("die")
                 continue
 
-            self._believers.add(slot)
+            self._leading_slots.add(slot)
             self._terms += leads_since_s is None
             self._last_led_s[slot] = self.now_s()
-            if len(self._last_led_s) == 1:  # the others wait for as long as the first term lasts
+            if len(self._last_led_s) == 1:  # only this slot has ever led, and the others must wait out its term
                 self._progress_s = self.now_s()
             if leads_since_s is None:
                 leads_since_s = self.now_s()
@@ -271,7 +277,7 @@ class WorkerScripts:
                     if not self._needs_grant():
                         return
                 if not self._is_handed_over:
-                    self._believers.discard(slot)
+                    self._leading_slots.discard(slot)
                     yield Call("die")
                 leads_since_s = None
                 self._progress_s = self.now_s()
@@ -282,13 +288,14 @@ class WorkerScripts:
 
         The kill must not hide a second leader, or leave the next fault without a leader to hit.
         """
-        if self.leads is None or not self._terms or self._believers or self._is_handed_over:
+        # Only programs (which have `leads`) are killed, after the first term and before the final handover.
+        if self.leads is None or not self._terms or self._leading_slots or self._is_handed_over:
             return False
-        is_turn = not self._brief_term or (self._running() and self._terms >= self._brief_term + BRIEF_TERM_EVERY)
+        is_turn = not self._brief_term or (self._in_main_phase() and self._terms >= self._brief_term + BRIEF_TERM_EVERY)
         return is_turn and self.next_fault_s() - self.now_s() > 1.5 * (self.promises.timeout or 0) + OVERLAP_S / 2
 
     def _await_poll(self, slot: str) -> Script:
-        """Wait until an elector is asked again, or until it begins a term that is to be brief."""
+        """Wait until an elector's next poll. Return early if a program begins a term in which it is to be killed."""
         if self.leads is None:
             yield self._until_next(POLL_S)
             return
@@ -299,25 +306,28 @@ class WorkerScripts:
                 return
 
     def _mode(self, random: Random) -> dict[str, str] | None:
-        """Return what to ask a read-write lock for. At the end only writers ask, so that a stuck reader shows."""
-        if self.promises.permits is not None:
+        """Draw READ or WRITE for a read-write lock. At the end only writers ask, so that a stuck reader shows."""
+        is_plain_lock_or_semaphore = self.promises.permits is not None
+        if is_plain_lock_or_semaphore:
             return None
-        read_share = (
-            READERS[int(self.now_s() / READERS_S) % len(READERS)] if self._running() or self._lacks_modes() else 0
-        )
+
+        # Periods with mostly readers and with mostly writers alternate.
+        allows_readers = self._in_main_phase() or self._lacks_modes()
+        read_share = READERS[int(self.now_s() / READERS_S) % len(READERS)] if allows_readers else 0
         return READ if random.random() < read_share else WRITE
 
     def _lacks_modes(self) -> bool:
         """Return whether a read-write lock has had too few readers or writers, and there is still time for more."""
         is_in_time = self.now_s() < max(self.promises.time_limit, self._calm_s) + self.promises.patience
+        is_read_write_lock = self.promises.permits is None
         return (
-            self.promises.permits is None
+            is_read_write_lock
             and min(self._grants_by_is_read[True], self._grants_by_is_read[False]) < GRANTS_MIN
             and is_in_time
         )
 
     def _until_next(self, period_s: float) -> float:
-        """Return the time until the next multiple of a period. Rounded to 0, it would stop virtual time."""
+        """Return the time until the next multiple of a period, but never 0, which would stop virtual time."""
         return max(period_s - self.now_s() % period_s, period_s / 100)
 
     def _await_successor(self, slot: str) -> Script:
@@ -339,11 +349,15 @@ class WorkerScripts:
 
         has_rival = any(other != slot and now_s - at_s < OVERLAP_S / 3 for other, at_s in self._last_led_s.items())
         if has_rival:
-            return not self._running() and now_s > self._progress_s + 2 * overlap_s
+            # Another slot has just led, too. Keep both until the overlap is long enough to be proven.
+            return not self._in_main_phase() and now_s > self._progress_s + 2 * overlap_s
 
         term_s = 1.5 * timeout_s + OVERLAP_S / 2
-        if not self._running() and len(self._last_led_s) > 1:  # the first leader must show that it renews
-            return now_s - since_s > OVERLAP_S / 2 and now_s - self._calm_s > term_s  # leases from before a heal end
+        # In the last phase a term may be short, once the leases from before the last heal have ended. The first leader
+        # always gets a full term, to show that it renews.
+        if not self._in_main_phase() and len(self._last_led_s) > 1:
+            return now_s - since_s > OVERLAP_S / 2 and now_s - self._calm_s > term_s
+        # This leader has had a full term, and its successor can have one before the next fault.
         return min(now_s - since_s, self.next_fault_s() - now_s) > term_s
 
     def _arrive(self, slot: str) -> Script:
@@ -356,7 +370,12 @@ class WorkerScripts:
     def _granted(self, slot: str, least: int = GRANTS_MIN) -> bool:
         """Note a grant of the lock or the leadership. Return whether it is this worker's last one."""
         self._grants += not self._is_rush()
-        is_last = not self._running() and self._grants >= least and not (self._renews() or self._lacks_modes())
+        is_last = (
+            not self._in_main_phase()
+            and self._grants >= least
+            and not (self._needs_long_holds() or self._lacks_modes())
+        )
+        # While another worker is spared, the lock must still pass on from a dead holder.
         is_last &= self.board.spared in (None, slot)
         self._is_handed_over |= is_last and self.board.holder not in (None, slot)
         self.board.granted(slot)
@@ -366,9 +385,10 @@ class WorkerScripts:
     def _submit(self, task: str) -> Steps[Call, EventType | None, bool]:
         """Submit a task, and return whether that has succeeded."""
         self.board.claims[task] = 0
-        if (is_done := (yield Call("submit", task)) == "ok") and not self.board.claims[task]:
+        # Another worker may claim the task before the submission returns.
+        if (is_submitted := (yield Call("submit", task)) == "ok") and not self.board.claims[task]:
             self.board.waiting.add(task)
-        return is_done
+        return is_submitted
 
     def _is_left(self) -> bool:
         """Return whether a task must still be handed out, or a long hold needs workers that ask for its task."""
@@ -378,6 +398,7 @@ class WorkerScripts:
         """Return whether a kill of the server is about to come, or only waits for the end of an earlier fault."""
         next_fault_s = self.next_fault_s()
         near_kills_s = (at_s for at_s in self.kills_s if next_fault_s <= at_s < self.now_s() + BACKLOG_S)
+        # If the kill itself is the earliest unfinished fault, an active fault means that it has already begun.
         return any(at_s > next_fault_s or not self.is_cut_off() for at_s in near_kills_s)
 
     def _needs_probe(self) -> bool:
@@ -389,10 +410,14 @@ class WorkerScripts:
         board = self.board
         if not timeout_s or self.now_s() < max(self._calm_s, self._progress_s) + timeout_s + SETTLE_S:
             return False
+        # Claims of unknown outcome could have taken each missing task, but less often than the probe can be delivered.
         return len(board.waiting) <= board.doubts < len(board.waiting) * (DELIVERIES_MAX - 1)
 
     def _needs_delivery(self) -> bool:
-        """Return whether the probe must come back once more, so that claims in doubt cannot explain what is missing."""
+        """Return whether the probe task must be abandoned and delivered once more.
+
+        It must, while claims of unknown outcome could have taken each missing task as often as the probe has come back.
+        """
         deliveries = self.board.claims[self._probe]
         missing = len(self.board.waiting)
         return missing > 0 and missing * (deliveries - 1) <= self.board.doubts and deliveries < DELIVERIES_MAX
@@ -419,14 +444,16 @@ class WorkerScripts:
             if self.promises.timeout or board.holder != slot or not is_fault_near:
                 break
 
+        # A new refusal shows that the lock is still taken. If the library never refuses, it is enough that nobody else
+        # got the lock while no fault was active.
         is_taken = board.holder == slot and (
             board.refusals > refusals_before or not (refusals_before or self.is_cut_off())
         )
         if self.promises.checks_owner or (is_taken and not self.promises.is_shared):
             yield Call("release", None, AGAIN)
 
-    def _renews(self) -> bool:
-        """Return whether long holds must still show that leases are renewed, or that they are not."""
+    def _needs_long_holds(self) -> bool:
+        """Return whether renewal is promised, and too few long holds have either lapsed or lasted to judge it."""
         return self.promises.renews and max(map(self._lapses.count, (True, False))) < LAPSES_MIN
 
     def _hold_long(self, slot: str) -> Script:
@@ -446,14 +473,14 @@ class WorkerScripts:
         is_lost = self.board.loss_of(slot)
         until_s = self.now_s() + timeout_s
         until_s += min(self._overtime_max_s, self.promises.overtime_s, self.promises.patience / 3)
-        self._overdue += 1
+        self._overdue_holders += 1
         yield timeout_s
         while not is_lost() and self.now_s() < until_s:
             yield ROUND_S / 2
         # If nobody took over during the overtime, later slow holders do not wait beyond the timeout.
         self._overtime_max_s = self._overtime_max_s if is_lost() else 0.0
         yield random.uniform(0, ROUND_S)
-        self._overdue -= 1
+        self._overdue_holders -= 1
 
     def _dying(self, task: str | None) -> Call:
         """Return the call by which a holder dies without ending its hold. Note its task, if any, as abandoned."""
@@ -462,7 +489,7 @@ class WorkerScripts:
         return Call("die", task)
 
     def _hold(self, slot: str, ending: Call, random: Random) -> Script:
-        """Keep what the worker got for a while, and end the hold."""
+        """Keep a hold for a while, and then end it with the call `ending`, or by dying."""
         timeout_s = self.promises.tested_timeout_s
         rare_breakpoint = self.awaits_rare_site()
         is_calm = self.now_s() > self._calm_s + CALM_TIMEOUTS * (self.promises.timeout or 0) + SETTLE_S
@@ -477,7 +504,7 @@ class WorkerScripts:
             # Rarely run code often cleans up after dead holders, so die once for each such breakpoint.
             self._provoked_breakpoint = rare_breakpoint
             yield self._dying(ending.key)
-        elif self._renews() and not (self._is_in_long_hold or self._running()) and is_calm:
+        elif self._needs_long_holds() and not (self._is_in_long_hold or self._in_main_phase()) and is_calm:
             yield from self._hold_long(slot)
             yield ending
             yield ROUND_S
@@ -486,27 +513,28 @@ class WorkerScripts:
         self.board.held.pop(slot, None)
 
     def _behave(self, slot: str, ending: Call, random: Random) -> Script:
-        """Hold something as the next fault needs it, or else in one of the usual ways."""
+        """Keep and end a hold as a fault or a rush requires, or else with one of the BEHAVIOURS."""
         if (length_s := self._hold_before_kill_s()) is not None:
             yield length_s
             yield ending
             yield ROUND_S
             return
 
-        if ending.key is None and self.promises.tested_timeout_s and self._has_delayed_worker():
+        is_lock_or_leadership = ending.key is None
+        if is_lock_or_leadership and self.promises.tested_timeout_s and self._has_delayed_worker():
             yield from self._outlast(self._has_delayed_worker)
             yield ending
             yield ROUND_S
             return
 
         if self._is_rush() and ending.f != "die":
-            yield 0.001 if random.random() < 0.1 else 0.0  # even so, the answers of others are read first
+            yield 0.001 if random.random() < 0.1 else 0.0  # even a wait of 0 lets other workers' answers be read
             yield ending
             return
 
         timeout_s = self.promises.tested_timeout_s
         longest_s = self.promises.longest_hold_s
-        drawn = random.choices([*BEHAVIOURS], [*BEHAVIOURS.values()])[0] if self._running() else "brief"
+        drawn = random.choices([*BEHAVIOURS], [*BEHAVIOURS.values()])[0] if self._in_main_phase() else "brief"
         match next(self._behaviours, drawn):
             case "await newcomer" if self.absent:
                 newcomer = self.absent.pop()
@@ -515,7 +543,7 @@ class WorkerScripts:
                 self._begin_lull(ending, LULL * longest_s)
                 yield longest_s
             case "any length":
-                length_s = longest_s * 30 ** -random.random()
+                length_s = longest_s * 30 ** -random.random()  # log-uniform, from 1/30 of the longest hold
                 self._begin_lull(ending, LULL * length_s)
                 yield length_s
             case "dies" if timeout_s:
@@ -532,7 +560,7 @@ class WorkerScripts:
 
     def _has_delayed_worker(self) -> bool:
         """Return whether a worker is paused or holds for too long. Its next call should meet another holder."""
-        return self._overdue > 0 or self.is_paused()
+        return self._overdue_holders > 0 or self.is_paused()
 
     def _hold_before_kill_s(self) -> float | None:
         """Return the length of a hold that begins shortly before a kill of the server; None if no kill is near.
@@ -542,16 +570,17 @@ class WorkerScripts:
         now_s = self.now_s()
         longest_s = min(self.promises.longest_hold_s, KILL_HOLD_S)
         until_kill_s = min(
-            (at_s - now_s for at_s in self.kills_s if at_s >= max(now_s, self._outlasted_s)), default=math.inf
+            (at_s - now_s for at_s in self.kills_s if at_s >= max(now_s, self._ignore_kills_until_s)), default=math.inf
         )
         if until_kill_s >= longest_s / 4:
             return ROUND_S if until_kill_s < 1.5 * longest_s else None
-        self._outlasted_s = now_s + 2 * longest_s  # others need a turn, too
+        self._ignore_kills_until_s = now_s + 2 * longest_s  # others need a turn, too
         return longest_s
 
     def _begin_lull(self, ending: Call, length_s: float) -> None:
         """Let nobody ask for the lock or the leadership for a while, unless a fault needs their requests."""
-        if ending.key is None and (end_s := self.now_s() + length_s) < self.next_fault_s():
+        is_lock_or_leadership = ending.key is None
+        if is_lock_or_leadership and (end_s := self.now_s() + length_s) < self.next_fault_s():
             self._lull_end_s = end_s
 
     def _outlast(self, goes_on: Callable[[], bool]) -> Script:
@@ -562,8 +591,8 @@ class WorkerScripts:
             yield ROUND_S
         yield min(4 * ROUND_S, longest_s)
 
-    def _running(self) -> bool:
-        """Return whether the time limit or a heal is still to come."""
+    def _in_main_phase(self) -> bool:
+        """Return whether the time limit or a heal is still to come. Until the last heal, move `_calm_s` up to now."""
         if self.next_fault_s() < math.inf:
             self._calm_s = self.now_s()
             return True
@@ -572,11 +601,11 @@ class WorkerScripts:
     def _is_rush(self) -> bool:
         """Return whether it is the time of a rush. A worker that waits in a call may get nothing until its end."""
         length_s = min(RUSH_S, self.promises.patience / 3)
-        return self.now_s() % CYCLE_S > CYCLE_S - length_s and self._running()
+        return self.now_s() % CYCLE_S > CYCLE_S - length_s and self._in_main_phase()
 
     def _needs_grant(self) -> bool:
         """Return whether to go on asking. A new holder after the time limit shows that nothing is stuck."""
-        return self._running() or (not self._is_handed_over and self._keeps_waiting())
+        return self._in_main_phase() or (not self._is_handed_over and self._keeps_waiting())
 
     def _keeps_waiting(self) -> bool:
         """Return whether to go on waiting for progress after the time limit.
