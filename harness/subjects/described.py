@@ -113,6 +113,7 @@ class Described:
         server = None if document.server is None else table(document.server, _ServerTable, f"{file}: [server]", PAGE)
 
         is_cluster = bool(server and server.system)
+        # Map the run's options to arguments. Without a cluster, --nodes gives the number of workers.
         argument_by_option = ({} if is_cluster else {"nodes": "count"}) | _ARGUMENTS
         unsupported = values.keys() - {*argument_by_option, *(_CLUSTER_OPTIONS if is_cluster else ()), "schedule"}
         for key in sorted(unsupported):
@@ -237,16 +238,16 @@ class Described:
     def _subject(self, store: Path) -> tuple[Library | QueueSubject, Path]:
         """Return the run's subject and its store. The subject's replay line is `kingslayer run FILE …`."""
         subject: Library | QueueSubject
-        common = self._arguments | {"server": self._server, "store": store}
+        common_arguments = self._arguments | {"server": self._server, "store": store}
         if self.check == "jobs":
-            queue = JobQueue(self._submit_job, self._program, **common)
+            queue = JobQueue(self._submit_job, self._program, **common_arguments)
             subject, store = queue_of(queue, self._table.promises, self._name, self._folder)
         else:
             elects = self.check == "leader"
             source = f"{self._file}: [workers] program"
             program = WorkerCommand(self._name, self._program, elects, self._folder, source)
             subject, store = library_of(
-                Workers(program, processes=True, **common), _KINDS[self.check], self._table.permits
+                Workers(program, processes=True, **common_arguments), _KINDS[self.check], self._table.permits
             )
 
         values = self._values | {"seed": subject.config.seed}
@@ -258,6 +259,7 @@ class Described:
         return subject, store
 
     async def _submit_job(self, job: str, address: Address | None = None) -> None:
+        """Run the description's `submit` command for one job. If the command fails, the outcome is unknown."""
         words = [word.replace("{job}", job) for word in self._submit]
         env = os.environ | ({SERVER: address} if address else {})
         try:

@@ -230,14 +230,15 @@ class Session:
 
     def plan(self, config: RunConfig, observer: Observer) -> Schedule:
         """Plan and validate a run's fault schedule, and report it to the observer. Raises as `prepare` does."""
-        missing = self.left_out(config)
+        why_left_out = self.left_out(config)
         is_scenario = scenario_in(config.nemesis) is not None
         # A scenario may use families that `all` omits. It drops only optional faults that are impossible here, or that
         # the system does not claim to survive.
-        schedule = plan_run(config, unmixed(self.system, self.impossible(config)) if is_scenario else missing)
+        omitted_faults = unmixed(self.system, self.impossible(config)) if is_scenario else why_left_out
+        schedule = plan_run(config, omitted_faults)
         self._check_scenario(config, observer)
         check_possible(schedule, config, self.backend, self.system)
-        _announce_faults(config, schedule, missing, self.system, observer)
+        _announce_faults(config, schedule, why_left_out, self.system, observer)
         return schedule
 
     def _check_scenario(self, config: RunConfig, observer: Observer) -> None:
@@ -249,7 +250,8 @@ class Session:
         impossible_faults = impossible(config, self.backend, self.system)
         if why := why_unplayable(scenario, self.system, config.nodes, impossible_faults):
             raise UsageError(f"the scenario {name} cannot run on {self.system.name}: {why}")
-        # `seeing` lists the workloads that can detect the bug. `workloads_of` adds that of servers that only elect.
+        # `seeing` lists the workloads that can detect the bug. For servers that only elect a leader,
+        # `workloads_of` adds their workload.
         if config.workload not in (*scenario.facts.seeing(), *workloads_of(scenario, self.system, [config.workload])):
             seeing = ", ".join(scenario.facts.seeing())
             observer.warn(
@@ -261,9 +263,10 @@ class Session:
         return parts_for(families_of(prepared.schedule), self.backend.lacks)
 
     def usual_parts(self, families: Collection[str]) -> frozenset[str]:
-        """Return the parts of nodes that serve many runs with these faults. Tests may use some without any fault.
+        """Return the instrumentation for nodes that serve many runs with these fault families.
 
-        So the UNPRIVILEGED parts, which need no root, are always included if the backend has them.
+        It includes all UNPRIVILEGED parts that the backend has: they need no root, and a test may use them without
+        any fault.
         """
         return parts_for(families, self.backend.lacks) | UNPRIVILEGED - self.backend.lacks.keys()
 
@@ -325,7 +328,7 @@ def _workload(config: RunConfig, *, has_cas: bool = True) -> workloads.Workload:
 
 
 def _check_info(config: RunConfig, system: System) -> None:
-    """Reject a cluster that is too small for the system, and a TOML file that names an unknown fault family."""
+    """Check the system's declarations: its minimum size, its primitives' facets, `without`, and names of faults."""
     info = info_of(system)
     if config.nodes < info.nodes_min:
         what = f"{system.name} needs at least {info.nodes_min} nodes, but the run has {config.nodes}"
@@ -446,17 +449,20 @@ def check_options(config: RunConfig, workload: workloads.Workload | None = None)
     Raises:
         UsageError: an option or a value is unknown.
     """
-    known = {**info_of(find_system(config.system)).options, **(workload.options if workload else {})}
+    choices_by_option = {**info_of(find_system(config.system)).options, **(workload.options if workload else {})}
     for name, value in config.options.items():
-        if name not in known:
+        if name not in choices_by_option:
             what = f"{config.system} has no option {name!r}"
             if workload is not None:
                 what = f"neither {config.system} nor the workload {config.workload} has an option {name!r}"
             raise UsageError(
-                what, f"choose one of {', '.join(known)}" if known else "remove the option: none can be set here"
+                what,
+                f"choose one of {', '.join(choices_by_option)}"
+                if choices_by_option
+                else "remove the option: none can be set here",
             )
-        if known[name] and value not in known[name]:
-            raise UsageError(f"{name}={value} is not valid", f"choose one of {', '.join(known[name])}")
+        if choices_by_option[name] and value not in choices_by_option[name]:
+            raise UsageError(f"{name}={value} is not valid", f"choose one of {', '.join(choices_by_option[name])}")
 
 
 def _check_client_processes(config: RunConfig, schedule: Schedule) -> None:
@@ -538,12 +544,12 @@ def workloads_for_bug(system: System, bug: object) -> list[str]:
 def _can_detect(workload: str, system: System, bug: object) -> bool:
     """Return whether a workload uses a facet that a planted bug may affect."""
     bug_facets = info_of(system).bug_facets
-    affected = bug_facets.get(str(bug))
+    affected_facets = bug_facets.get(str(bug))
     facets = workloads.find(workload)({}).facets
     # A subclass inherits `bug_facets`, and may build the facets that it adds from any others.
-    listed = {facet for of_bug in bug_facets.values() for facet in of_bug}
-    is_unlisted = any(facet in OWN and not OWN[facet].extends and facet not in listed for facet in facets)
-    return not affected or is_unlisted or any(facet in affected for facet in facets)
+    listed = {facet for facets_of_bug in bug_facets.values() for facet in facets_of_bug}
+    uses_added_facet = any(facet in OWN and not OWN[facet].extends and facet not in listed for facet in facets)
+    return not affected_facets or uses_added_facet or any(facet in affected_facets for facet in facets)
 
 
 def check_bug(config: RunConfig, system: System) -> None:
@@ -589,7 +595,7 @@ def run(
     if observer is None:
         observer = Quiet(_log.warning)
     plan_run(config)  # report a mistake before anything is installed
-    _workload(config)
+    _workload(config)  # validates the options
     # A sandbox cannot ask this host's Docker or look for its programs. It gets the answers that are recorded here.
     with answers.recorded() as answered:
         testbed = Session.open(config, observer, is_local=False, needs_client=True)

@@ -139,7 +139,7 @@ class ClusterSubject(Subject):
         self._failover_s = cluster.info.failover_s
         self._no_successor_s = 0.0
         self._length_if_aimed: _Length | None = None
-        self._open_walk: Walk | None = None
+        self._open_ended_walk: Walk | None = None
 
     def name(self) -> str:
         """Return "system-version-workload", with the system's declared name rather than its file or class name."""
@@ -244,7 +244,9 @@ class ClusterSubject(Subject):
         If the faults target the leader and it is unknown, repeat them once for each node.
         """
         # A walk without a fixed length may end early; see `_shorten`.
-        self._open_walk = scenario.walk if "time_limit" in self.config.adapts and not self.config.schedule else None
+        self._open_ended_walk = (
+            scenario.walk if "time_limit" in self.config.adapts and not self.config.schedule else None
+        )
         planned = timed(self.config, self.schedule, scenario.facts, self._cluster, self._aim.guess)
         self.config, self.schedule, failover_s, self._no_successor_s = await unless(run.stop, planned)
         if self._may_exit_after_measurement(scenario):
@@ -260,22 +262,22 @@ class ClusterSubject(Subject):
         if self._aim.is_blind and scenario.aims_at_leader():
             self._length_if_aimed = _Length(self.config.time_limit_s, len(self.schedule.steps))
             self.config, self.schedule = for_each_node(self.config, self.schedule, failover_s)
-        # Such a scenario waits for a write while the leader is dead. It must wait long enough to prove an outage.
+        # A failover scenario waits for a write while the leader is dead, for long enough to prove an outage.
         if scenario.facts.failover:
             self.schedule = with_patience(self.schedule, self._failover_s, self._workload)
 
     def _may_exit_after_measurement(self, scenario: Scenario) -> bool:
-        """Return whether the pause that measured a failover may leave traces, which the history could not explain.
+        """Return whether a server may exit because it was paused to measure the failover time.
 
-        Many electors exit when they find that they have lost the leadership.
+        Many electors exit when they find that they have lost the leadership. The history could not explain that exit.
         """
         cluster = self._cluster
         was_paused = not scenario.facts.services and len(cluster.names) >= NODES_FOR_FAILOVER
         may_exit = self.config.workload == LEADERSHIP or (cluster.info.stops_by_design and is_users(cluster.system))
         return was_paused and bool(may_exit) and not recovery.is_virtual(self.config)
 
-    def _shorten(self, run: Run, done: int) -> float | None:
-        """Return the run's new time limit if the faults after the first `done` should be skipped, and otherwise None.
+    def _shorten(self, run: Run, faults_done: int) -> float | None:
+        """Return the run's new time limit if the remaining faults should be skipped, and otherwise None.
 
         They are skipped if a replica is stuck, if they were only added to hit an unknown leader that is now known, or
         if a walk has gone far enough.
@@ -283,15 +285,19 @@ class ClusterSubject(Subject):
         # A further fault could repair the stuck replica. The run keeps its time limit.
         if self._replicas and self._replicas.has_found:
             return self.config.time_limit_s
-        past = self.schedule.steps[:done]
-        if self._open_walk and past and has_walked_enough(self._open_walk, past[-1].episode, self._watcher):
-            limit_s = round(max(step.stop_s for step in past) + END_MARGIN_S, 1)
-        elif self._length_if_aimed and self._length_if_aimed.faults == done and not self._aim.has_taken_turns:
+        past_steps = self.schedule.steps[:faults_done]
+        if (
+            self._open_ended_walk
+            and past_steps
+            and has_walked_enough(self._open_ended_walk, past_steps[-1].episode, self._watcher)
+        ):
+            limit_s = round(max(step.stop_s for step in past_steps) + END_MARGIN_S, 1)
+        elif self._length_if_aimed and self._length_if_aimed.faults == faults_done and not self._aim.has_taken_turns:
             limit_s = self._length_if_aimed.time_limit_s
         else:
             return None
         self.config = replace(self.config, time_limit_s=limit_s)
-        self.schedule = replace(self.schedule, steps=past)
+        self.schedule = replace(self.schedule, steps=past_steps)
         run.update_record()
         return self.config.time_limit_s
 
@@ -359,7 +365,8 @@ class ClusterSubject(Subject):
         run.observer.phase(f"booting {config.system} {config.version} on {amount(config.nodes, 'node')}")
         replaces_nodes = self._may_have(Effect.REPLACES_NODE)
         try:
-            if {*config.trial_facets} - {*self._workload.facets}:  # facets may share keys, so the run needs a new boot
+            trial_only_facets = {*config.trial_facets} - {*self._workload.facets}
+            if trial_only_facets:  # facets may share keys, so the run needs a new boot
                 await unless(run.stop, self._cluster.boot(facets=config.trial_facets))
             boot = self._cluster.boot(
                 replaces_nodes=replaces_nodes,
@@ -429,14 +436,14 @@ class ClusterSubject(Subject):
         """
         cluster = self._cluster
         config = self.config
-        kept = self._make_kept_plays(run, drive)
+        kept_plays = self._make_kept_plays(run, drive)
         self._pace = Pace(
             run,
             cluster,
             config,
             self._workload,
             self.schedule,
-            kept or self._make_canaries(run.recorder),
+            kept_plays or self._make_canaries(run.recorder),
             self._player,
             self._boot_s,
             self._watcher.acknowledged,
@@ -445,14 +452,14 @@ class ClusterSubject(Subject):
         self.gates = self._pace.gates
         if self._player:
             self._watcher.while_serving = partial(take_fresh_hold, self._player)
-        jobs: list[Job] = [kept.run()] if kept else []
+        jobs: list[Job] = [kept_plays.run()] if kept_plays else []
         if not recovery.is_virtual(config):
             with suppress(Interrupted):
                 await unless(run.stop, drive.connect())
             jobs.append(self._pace.follow_cluster())
             jobs.append(self._end_faults_when_certain())
-        lead = self._pace.lead(drive, partial(self._shorten, run))
-        return [lead, self._pace.play_scripts(drive), *jobs, *self._aim.jobs(drive.routes, self._watcher)]
+        release_faults = self._pace.lead(drive, partial(self._shorten, run))
+        return [release_faults, self._pace.play_scripts(drive), *jobs, *self._aim.jobs(drive.routes, self._watcher)]
 
     async def _end_faults_when_certain(self) -> None:
         """Skip the remaining faults of a long run that has an anomaly, but not before the user's time limit."""
@@ -466,7 +473,7 @@ class ClusterSubject(Subject):
         )
 
     def _make_canaries(self, recorder: Recorder) -> Canaries | None:
-        """Return what stores and checks the run's canaries; None if it needs none."""
+        """Return the run's Canaries; None if the run needs no canary."""
         kind = self._canary()
         if not kind:
             return None
@@ -474,7 +481,7 @@ class ClusterSubject(Subject):
         return Canaries(kind, facet, self._cluster.names, recorder)
 
     def _make_kept_plays(self, run: Run, drive: Drive) -> KeptPlays | None:
-        """Return what plays the run's kept holds; None if it needs none."""
+        """Return the player of the run's kept holds; None if the run needs no kept hold."""
         kept = self._kept_script()
         if not kept:
             return None
@@ -533,13 +540,13 @@ class ClusterSubject(Subject):
         if self._replicas and not late_nodes:
             await unless(run.stop, self._replicas.catch_up())
         await unless(run.stop, self._pace.certainty.unless_proved(self._pace.read_back()))
-        has_rivals = self._cluster.has_status and len(self._cluster.names) > 1
-        if has_rivals and not late_nodes:
+        can_compare_leaders = self._cluster.has_status and len(self._cluster.names) > 1
+        if can_compare_leaders and not late_nodes:
             tests_successor = self.config.workload == LEADERSHIP and self._faults is not None
-            lasting = self._reigns.wait(tests_successor=tests_successor)
-            await unless(run.stop, self._pace.certainty.unless_proved(lasting))
+            wait_for_long_leadership = self._reigns.wait(tests_successor=tests_successor)
+            await unless(run.stop, self._pace.certainty.unless_proved(wait_for_long_leadership))
         if self._pace.certainty.has_ended_wait:
-            return
+            return  # the verdict is certain
 
         ending = await self._do_final_operations(run, drive, late_nodes)
         if ending is _FinalOperations.STOPPED:
@@ -596,10 +603,10 @@ class ClusterSubject(Subject):
         """Add a hint to an invalid verdict of a user's system: `kingslayer try` can rule out a client bug."""
         if summary.verdict != "invalid" or not is_users(self._cluster.system):
             return summary
-        alone = ["--nodes", "1"] if self.config.nodes == 1 else []  # `try` would start three
-        command = f"`kingslayer try {command_line([self.config.system, *alone])}`"
-        doubt = f"clients that misread answers or send a request twice cause anomalies, too: {command} checks yours"
-        return msgspec.structs.replace(summary, reasons=(*summary.reasons, doubt))
+        node_flags = ["--nodes", "1"] if self.config.nodes == 1 else []  # `try` would start three
+        command = f"`kingslayer try {command_line([self.config.system, *node_flags])}`"
+        hint = f"clients that misread answers or send a request twice cause anomalies, too: {command} checks yours"
+        return msgspec.structs.replace(summary, reasons=(*summary.reasons, hint))
 
     async def keep_evidence(self, run: Run) -> None:
         """Store the data folders of the nodes."""
@@ -608,4 +615,5 @@ class ClusterSubject(Subject):
 
 def _has_spaced_random_faults(config: RunConfig) -> bool:
     """Return whether the faults are randomly planned, and far enough apart for the cluster to recover."""
+    # Any name other than a fault family's stands for a scenario or a schedule file.
     return not config.schedule and nemesis.FAMILIES.keys() >= {*config.nemesis} and config.interval_s >= DENSE_S

@@ -53,7 +53,7 @@ def main() -> None:
 async def _boot(testbed: Session, config: RunConfig) -> None:
     """Start machines with the instrumentation that the suite would use, boot the system, and remove them."""
     stop = Stop()
-    parts = testbed.usual_parts(testbed.possible(config))  # an engine may refuse the disks, too
+    parts = testbed.usual_parts(testbed.possible(config))  # a container engine may refuse the disks, too
     with stopped_by_signals(stop, Quiet().warn, may_block_s(testbed.system)):
         async with testbed.cluster(config, stop, parts) as cluster:
             await unless(stop, cluster.boot())
@@ -62,7 +62,10 @@ async def _boot(testbed: Session, config: RunConfig) -> None:
 
 
 async def _keeps_no_data(cluster: Cluster) -> bool:
-    """Return whether plain replicas have written no file after some load on each of them, and a clean shutdown."""
+    """Return whether the nodes write no data file, even after some load on each of them and a clean shutdown.
+
+    Only described replicas of a shared service are tested, unless they are already known to be stateless.
+    """
     system = cluster.system
     needs_check = has_plain_replicas(system) and not is_stateless(system)
     if not needs_check or not isinstance(system, DescribedSystem) or await _has_data(cluster, system):

@@ -69,7 +69,7 @@ class MaelstromConnection:
         self._reply: asyncio.Future[tuple[Packet, Body]] = asyncio.Future()
 
     async def ask(self, request: Body, field: Field | None = None) -> Any:
-        """Send a request, wait for its reply, and return the value of `field`. Other members get a warning.
+        """Send a request, wait for its reply, and return the value of `field`. Warn about any additional field.
 
         Raises:
             Refused: the reply is a definite error.
@@ -99,11 +99,12 @@ class MaelstromConnection:
         return Indefinite(self._complaints.add(self._reply.result()[0], expected))
 
     def _receive(self, packet: Packet) -> None:
+        """Accept the reply to the current request. Ignore a late reply, and complain about a wrong `in_reply_to`."""
         body = msgspec.json.decode(packet.message.body)
-        number = body.get("in_reply_to")
-        if type(number) is not int or not 0 < number <= self._msg_id:
+        replied_id = body.get("in_reply_to")
+        if type(replied_id) is not int or not 0 < replied_id <= self._msg_id:
             self._complaints.add(packet, 'the "msg_id" of the request in "in_reply_to"')
-        elif number == self._msg_id and not self._reply.done():
+        elif replied_id == self._msg_id and not self._reply.done():
             self._reply.set_result((packet, body))
 
 

@@ -52,8 +52,9 @@ def _aim(nodes: Sequence[str], random: Random) -> Aim:
             shape = random.choice([shape for shape in possible_shapes(len(nodes)) if shape in SHAPES])
             order = step.params.get("order") or random.sample(nodes, len(nodes))
             return replace(step, params={"shape": shape, "order": order})
-        target = random.choice([size for size in sizes(len(nodes)) if "leader" not in size])
-        aimed = {"target": target, "nodes": [*pick_nodes(random, nodes, target)[1]]}
-        return replace(step, params=aimed | FAMILIES[step.kind].plan_untargeted(random, nodes))
+        target = random.choice([name for name in sizes(len(nodes)) if "leader" not in name])
+        target_nodes = pick_nodes(random, nodes, target)[1]
+        target_params = {"target": target, "nodes": [*target_nodes]}
+        return replace(step, params=target_params | FAMILIES[step.kind].plan_untargeted(random, nodes))
 
     return aim

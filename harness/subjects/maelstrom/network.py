@@ -126,8 +126,8 @@ class MaelstromNetwork:
         self.sent += 1
         self.sent_by_servers += is_between_servers
         kind = body.get("type")
-        is_counted = isinstance(kind, str) and (kind in self.sent_by_type or len(self.sent_by_type) < TYPES_MAX)
-        self.sent_by_type[str(kind) if is_counted else "others"] += 1
+        has_own_counter = isinstance(kind, str) and (kind in self.sent_by_type or len(self.sent_by_type) < TYPES_MAX)
+        self.sent_by_type[str(kind) if has_own_counter else "others"] += 1
         if options.log_net_send:
             self._log(f"send {_encode(packet.message).decode()}")
 
@@ -186,6 +186,7 @@ class MaelstromNetwork:
         """Return whether a message was meant for an earlier process of its node, or comes before the node's setup."""
         src = packet.sender
         dest = packet.message.dest
+        # While a node restarts, only the client that initializes it may reach it.
         too_early = src in self._clients and self._starting.get(dest, src) != src
         return too_early or packet.sent_ns < self._connected_ns.get(dest, 0)
 
@@ -194,6 +195,7 @@ class MaelstromNetwork:
         self._arrive(packet, of_servers=True)
 
     def _arrive(self, packet: Packet, of_servers: bool) -> None:
+        """Write a message to the journal, and deliver it unless it is lost."""
         if not self._is_open:
             return
         message = packet.message

@@ -84,7 +84,7 @@ class ProgramNode:
             counts[self.ip] += count
 
     async def received(self) -> Mapping[str, Arrivals]:
-        """Return the test messages since the last call."""
+        """Return how many test messages came from each node since the last call. None is duplicated or delayed."""
         heard = self.heard
         self.heard = Counter()
         return {name: Arrivals(count, 0, 0, 0.0, 0.0, 0.0) for name, count in heard.items()}

@@ -121,8 +121,10 @@ class _Node(asyncio.SubprocessProtocol):
             buffer += data
             if self.is_needed and (b"\n" in data or len(buffer) > LINE_BYTES_MAX):
                 lines = bytes(buffer).split(b"\n")
+                # Keep the unfinished last line. An overlong line without a newline is handled as it is.
                 buffer[:] = lines.pop() if len(lines) > 1 else b""
-                handle_line = self._send if fd == 1 else self._echo
+                is_stdout = fd == 1
+                handle_line = self._send if is_stdout else self._echo
                 for line in lines:
                     handle_line(line)
 
@@ -147,7 +149,7 @@ class _Node(asyncio.SubprocessProtocol):
         """Send a line of stdout as a message. Raise ContractError if the line is malformed and not blank."""
         self._lines += 1
         if self._held is not None:
-            self._end_hold()
+            self._deliver_held_messages()
         parsed = _parse(line, self._network.receivers)
         if not isinstance(parsed, str):
             self._network.send(parsed.src, parsed.dest, parsed.body, self._name, self._lines)
@@ -168,13 +170,14 @@ class _Node(asyncio.SubprocessProtocol):
         self._held = []
         self._network.receivers[self._name] = self._held.append
 
-    def _end_hold(self) -> None:
+    def _deliver_held_messages(self) -> None:
         for packet in self._held or ():
             self._receive(packet)
         self._held = None
         self._network.receivers[self._name] = self._receive
 
     def _receive(self, packet: Packet) -> None:
+        """Append a message to the buffer for the node's stdin."""
         if not self._input:
             self._loop.call_soon(self._flush)  # one system call for all messages of this turn of the loop
         self._encode_into(packet.message, self._input, -1)
@@ -249,10 +252,10 @@ class Processes:
         await self._end(name)
         command = Supervised([find_program(options.bin), *options.args])
         self._commands[name] = command
-        make = partial(_Node, name, self._network, self._logs[name], self._show, self._stop)
+        protocol_factory = partial(_Node, name, self._network, self._logs[name], self._show, self._stop)
         stderr = PIPE if options.log_stderr else self._logs[name]
         try:
-            start = partial(asyncio.get_running_loop().subprocess_exec, make)
+            start = partial(asyncio.get_running_loop().subprocess_exec, protocol_factory)
             _, self._nodes[name] = await command.spawn(start, stderr=stderr)
             await command.started()
         except OSError as error:

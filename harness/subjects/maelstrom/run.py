@@ -122,6 +122,7 @@ class _Programs(Subject):
                     yield Started(nodes, faults, settings=msgspec.to_builtins(options))
 
     def _serve(self, service: MaelstromService, packet: Packet) -> None:
+        """Answer a node's request to one of Maelstrom's services, such as lin-kv."""
         message = packet.message
         request = msgspec.json.decode(message.body)
         if request.get("type") in service.types:
@@ -163,7 +164,8 @@ class _Programs(Subject):
             what = f'"{kind}" failed on {node}: {error}'
         else:
             return
-        raise ContractError(what, next(iter(traceback_remarks(self._folder, [node])), hint))
+        traceback_or_hint = next(iter(traceback_remarks(self._folder, [node])), hint)
+        raise ContractError(what, traceback_or_hint)
 
     def client(self, node: str) -> MaelstromClient:
         return MaelstromClient(self._connect(node), self._workload.perform)
@@ -189,7 +191,10 @@ class _Programs(Subject):
         return criteria(record)._replace(remarks=[*self._complaints.sentences.values()])
 
     def explained(self, summary: Summary, history: History) -> Summary:
-        """Add figures, diagrams and tracebacks. A storm of messages explains a stall better than the machine does."""
+        """Add statistics, message diagrams and tracebacks to the summary.
+
+        A remark on a storm of messages replaces the remarks on stalls, which would blame the machine.
+        """
         figures = statistics(history, self._network, self._workload.stable_latencies_ns(history))
         first_of_each_kind = {anomaly.kind: anomaly for anomaly in reversed(summary.anomalies)}.values()
         with suppress(KeyboardInterrupt), interruptible():  # the verdict stands without diagrams

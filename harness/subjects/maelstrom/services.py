@@ -58,6 +58,7 @@ def _apply(value: Any, request: Body) -> tuple[Any, Body]:
 
 
 def _same(first: Any, other: Any) -> bool:
+    """Return whether two JSON values are equal. Unlike `==`, this tells true from 1."""
     return first is other or bool(first == other and freeze(first) == freeze(other))
 
 
@@ -82,6 +83,7 @@ class Sequential:
         self._newest = 0
 
     def answer(self, client: str, request: Body) -> Body:
+        """Apply a request to a random recent state, but none older than the last one that this client saw."""
         versions = self._versions[freeze(request.get("key"))]
         oldest_allowed = max(self._met[client], self._newest - self._states + 1)
         state = self._random.randint(oldest_allowed, self._newest)
@@ -113,7 +115,8 @@ class LastWriteWins:
         source, target, serving = self._random.choices(range(REPLICAS), k=3)
         # Replicate between two random replicas: the later write wins.
         replicas[target] = max(replicas[source], replicas[target], key=itemgetter(0))
-        value, reply = _apply(replicas[serving][1], request)
+        stored_value = replicas[serving][1]
+        value, reply = _apply(stored_value, request)
         if reply["type"] in ("write_ok", "cas_ok"):
             self._clock += 1
             replicas[serving] = (self._clock, value)

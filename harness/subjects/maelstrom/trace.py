@@ -42,8 +42,10 @@ def messages_of(
         journal: all messages, in the order of their arrival.
         nodes, services: their addresses. All others are those of clients.
     """
-    events = {*anomaly.witness}
-    ops = [op for op in history.operations() if any(event.index in events for event in op.events)][-OPERATIONS_MAX:]
+    witness_indexes = {*anomaly.witness}
+    ops = [op for op in history.operations() if any(event.index in witness_indexes for event in op.events)][
+        -OPERATIONS_MAX:
+    ]
     if not ops:
         return ()
 
@@ -54,15 +56,15 @@ def messages_of(
 
     for op in ops:
         node = op.invocation.node
-        later = [packet for packet in window if packet.sent_ns >= op.begin_ns]
-        during = [packet for packet in later if packet.arrived_ns <= min(op.end_ns, end_ns)]
+        since_invoke = [packet for packet in window if packet.sent_ns >= op.begin_ns]
+        during_op = [packet for packet in since_invoke if packet.arrived_ns <= min(op.end_ns, end_ns)]
         # A worker sends its request right after it has recorded the invocation.
-        client = min(later, key=lambda packet: packet.message.id).sender if later else ""
-        client_packets = [packet for packet in during if client in _ends(packet)]
+        client = min(since_invoke, key=lambda packet: packet.message.id).sender if since_invoke else ""
+        client_packets = [packet for packet in during_op if client in _ends(packet)]
         server_packets = [
-            packet for packet in during if node in _ends(packet) and not _ends(packet).isdisjoint(services)
+            packet for packet in during_op if node in _ends(packet) and not _ends(packet).isdisjoint(services)
         ]
-        between_nodes = [packet for packet in later if packet.sender in nodes and packet.message.dest in nodes]
+        between_nodes = [packet for packet in since_invoke if packet.sender in nodes and packet.message.dest in nodes]
         server_packets += _ways(op, between_nodes, {op.invocation.node for op in ops})
 
         distinct = [*{id(other): other for other in server_packets}.values()]
@@ -86,7 +88,10 @@ def first_messages(history: History, journal: Iterable[Packet]) -> tuple[Message
 
 
 def _ways(op: Operation, packets: Sequence[Packet], goals: Collection[str | None]) -> Iterator[Packet]:
-    """Yield the messages between nodes that carried the numbers of an operation, those towards `goals` first."""
+    """Yield the messages that spread an operation's key and value among the nodes, those towards `goals` first.
+
+    A message counts if it contains all the numbers of the key and the value.
+    """
     call = op.invocation
     written = [part for part in call.value if part[0] != "r"] if call.f == "txn" else call.value
     numbers = _numbers([call.key, written])
@@ -112,7 +117,8 @@ def _ways(op: Operation, packets: Sequence[Packet], goals: Collection[str | None
     )
     replies = {(sent.sender, sent.message.dest, str(_body(sent).get("in_reply_to", ""))): sent for sent in during}
     for path in filter(None, delivered_paths.values()):
-        if reply := replies.get((path[-1].message.dest, path[-1].sender, str(_body(path[-1]).get("msg_id")))):
+        reply_key = (path[-1].message.dest, path[-1].sender, str(_body(path[-1]).get("msg_id")))
+        if reply := replies.get(reply_key):
             yield from (*path, reply)
     yield from (packet for path in lost_paths.values() for packet in path)
 

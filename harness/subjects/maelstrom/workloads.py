@@ -98,9 +98,9 @@ class UniqueIdsWorkload(MaelstromWorkload):
         return calls(lambda _: Call("generate"))
 
     async def perform(self, node: MaelstromConnection, call: Call) -> Any:
-        if (found := await node.ask({"type": "generate"}, Field("id"))) is None:
+        if (new_id := await node.ask({"type": "generate"}, Field("id"))) is None:
             raise node.malformed('a value in "id"')
-        return found
+        return new_id
 
     def checkers(self) -> Sequence[Checker]:
         return [checker_for("unique-ids")]
@@ -186,7 +186,7 @@ class LinKv(MaelstromWorkload):
 
         def change(random: Random) -> Call:
             new = next(values)
-            old = max(0, new - random.randint(1, 2))
+            old = max(0, new - random.randint(1, 2))  # a recent value, so that the cas can succeed
             return Call("write", None, new) if random.random() < 0.5 else Call("cas", None, [old, new])
 
         return limit(OPS_PER_KEY, mix(READS, calls(change)))
@@ -302,13 +302,13 @@ class KafkaWorkload(MaelstromWorkload):
     def _catch_up(self, random: Random) -> Script:
         """Poll the logs to their ends: fast while polls make progress, then slowly for one more recovery time."""
         self._final_s = self._final_s or time.monotonic()
-        while behind := [key for key, end in self._sent.items() if self._polled[key] < end]:
+        while unread_keys := [key for key, end in self._sent.items() if self._polled[key] < end]:
             if (idle_s := time.monotonic() - max(self._final_s, self._progress_s)) > max(
                 1.0, self._options.recovery_time
             ):
                 return
             yield min(idle_s, 2 * FINAL_PAUSE_S)
-            yield Call("poll", None, random.sample(behind, min(len(behind), FINAL_POLL_KEYS)))
+            yield Call("poll", None, random.sample(unread_keys, min(len(unread_keys), FINAL_POLL_KEYS)))
 
     async def perform(self, node: MaelstromConnection, call: Call) -> Any:
         if call.f == "poll":

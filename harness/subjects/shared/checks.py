@@ -86,8 +86,10 @@ def read_arguments(arguments: object) -> dict[str, Any]:
     given = {key: getattr(arguments, option.field) for key, option in options.items()}
     values: dict[str, Any] = {}
     for key, option in options.items():
+        # The help "Give a number." becomes the clause "give a number".
         usage_error = UsageError(f"{key}={given[key]!r} is not valid: {option.help[0].lower()}{option.help[1:-1]}")
         is_missing = given[key] is None and option.default is not None
+        # `read_values` would parse a string such as "3". Here only a list of names may be a string.
         if is_missing or (isinstance(given[key], str) and option.kind is not tuple):
             raise usage_error
         try:
@@ -126,6 +128,7 @@ def _required_valid(result: Result, stacklevel: int) -> Summary:
     if summary.interrupted:
         raise KeyboardInterrupt
 
+    # Routine remarks cause no warning. Missed faults are routine if each of their kinds was injected at another time.
     routine_remarks = [
         *stall_remarks(history),
         *unhit(history),

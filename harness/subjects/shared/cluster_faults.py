@@ -18,10 +18,12 @@ FIRST_TARGETS: Final[tuple[Target, ...]] = ("leader", "all")
 
 
 def aimed_at_cluster(step: Step, earlier: int, servers: Sequence[str], random: Random) -> Step:
-    """Return a fault of the server with its nodes. `earlier` counts the faults of its family before it."""
+    """Choose the nodes that a server fault hits. `earlier` counts the faults of its family before it."""
     if step.kind == PARTITION_SERVER:
         params = FAMILIES["partition"].plan(random, servers) | ({} if earlier else {"shape": "isolate-leader"})
         return replace(step, params={"nodes": [*servers], "params": params})
-    is_early = earlier < len(FIRST_TARGETS)
-    target, nodes, other = pick_nodes(random, servers, FIRST_TARGETS[earlier]) if is_early else pick(random, servers)
-    return replace(step, params=step.params | {"target": target, "nodes": [*nodes], "otherwise": other})
+    has_fixed_target = earlier < len(FIRST_TARGETS)
+    target, nodes, leader_fallback = (
+        pick_nodes(random, servers, FIRST_TARGETS[earlier]) if has_fixed_target else pick(random, servers)
+    )
+    return replace(step, params=step.params | {"target": target, "nodes": [*nodes], "otherwise": leader_fallback})

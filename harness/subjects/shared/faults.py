@@ -46,10 +46,11 @@ def on(role: Role) -> list[str]:
 def groups() -> dict[str, Sequence[str]]:
     """Return the names in `faults` that stand for several families. A family without a role stands for both roles.
 
-    A group gets no new member that a stored run could have had, so that its seed still plans the same faults.
+    Do not add a family to a group if it is possible in stored runs: their seeds would then plan other faults.
     """
     return {
         ALL: (*_OF_WORKERS, *run_plan.GROUPS[CONNECTIONS], *_OF_SERVER),
+        # For example, "kill": ("kill-worker", "kill-server").
         **{pair[0].rpartition("-")[0]: pair for pair in zip(on(Role.WORKER), on(Role.SERVER), strict=True)},
         "partition": (PARTITION_SERVER,),
         "workers": _OF_WORKERS,
@@ -84,6 +85,7 @@ def chosen(names: Sequence[str], known: Mapping[str, str]) -> list[str]:
         members = [member for member in groups().get(name, [name]) if member in known]
         is_impossible = all(known[member] for member in members)
         if is_impossible:
+            # Give each reason once, with the first family that has it.
             first_by_reason = {known[member]: member for member in reversed(members)}
             why = "; ".join(
                 f"{member}: {reason}" if member != name else reason
@@ -145,15 +147,18 @@ def _aim(nodes: Sequence[str], servers: Sequence[str], has_sites: bool, random: 
         if servers and family(step.kind).role is Role.SERVER:
             return aimed_at_cluster(step, earlier_count, servers, random)
         if step.kind == KILL_SERVER and earlier_count % 3 < 2:
+            # Two of three kills restart the server at once.
             return replace(step, stop_s=round(step.start_s + RESTART_S, 3))
 
         if "call" in params and earlier_count < len(points):
             # Each of the first faults takes one of FIRST_POINTS: the kind of call, and the number of its request.
             params = params | {"call": points[earlier_count][0], "request": points[earlier_count][1]}
         elif "target" in params and (not earlier_count or random.random() < 0.5):
+            # Among workers, LEADER stands for the current holder.
             params = params | {"target": LEADER, "nodes": [LEADER], "otherwise": random.choice(nodes)}
         elif step.kind in OF_MESSAGES:
             params = params | {"target": "all", "nodes": [*nodes], "otherwise": ""}
-        return replace(step, params=params | ({"site": RAREST} if has_sites and params.get("request") else {}))
+        site_params = {"site": RAREST} if has_sites and params.get("request") else {}
+        return replace(step, params=params | site_params)
 
     return aim

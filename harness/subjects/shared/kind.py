@@ -36,11 +36,12 @@ def python_arguments(config: RunConfig) -> list[str]:
     Raises:
         UsageError: the replay line names no such file.
     """
+    # After its variables, the replay line is `pytest FILE::TEST`, `python FILE …` or `kingslayer run FILE …`.
     words: list[str] = []
     with suppress(ValueError):
         words = [*dropwhile(re.compile(r"KINGSLAYER_\w+=").match, config.words())]
     if is_described := words[:2] == ["kingslayer", "run"]:
-        del words[0]
+        del words[0]  # the file is now the second word in all three forms
     name, colons, test = words[1].partition("::") if words[1:] else ("", "", "")
     if not name.endswith(".toml" if is_described else ".py"):
         raise UsageError(
@@ -94,7 +95,8 @@ class _Tests(SubjectKind):
     def respelled(self, config: RunConfig) -> RunConfig:
         """Rebuild a whole test's replay line. A single check keeps its line, and gets changes as a Variation."""
         replay = f"{SEED}={config.seed} {command_line(['pytest', config.system])}"
-        return config if config.workload else replace(config, replay=replay)
+        is_single_check = config.workload
+        return config if is_single_check else replace(config, replay=replay)
 
 
 KIND = _Tests()

@@ -23,7 +23,8 @@ class OwnTask:
 
         While an earlier call, such as a campaign, occupies that task, the call runs in the caller's task instead.
         """
-        if self._outcome is not None or self._is_over:
+        is_occupied = self._outcome is not None
+        if is_occupied or self._is_over:
             return await call()
         if self._task is None or self._task.done():
             self._task = asyncio.create_task(self._serve())
@@ -39,7 +40,7 @@ class OwnTask:
                 if self._next is call:  # it has not begun
                     self._next = None
                     self._outcome = None
-                if self._outcome is not outcome:
+                if self._outcome is not outcome:  # the call was withdrawn above, or has already finished
                     raise
                 # Pass the cancellation on to the running call, and go on waiting for its outcome.
                 self._cancels += self._task.cancel()

@@ -69,7 +69,7 @@ class Served(ABC):
 
     @abstractmethod
     async def lost(self) -> None:
-        """Raise ClusterError when the server has ended by itself. This is a job for the run."""
+        """Raise ClusterError when the server has ended by itself. The run awaits this in the background."""
 
     async def serves(self) -> bool:
         """Return whether all nodes serve now. Only a cluster can tell, and a single server is assumed to."""
@@ -182,5 +182,6 @@ async def serving(
             node = await stack.enter_async_context(node_of(server, lambda: Path(folder, NODES, SERVER, "server.log")))
             ways = dict.fromkeys(slots, Way([await node.start()]))
             served = _OneNode(node, await stack.enter_async_context(linked(ways)))
-        await set_up(server, served.address(""))
+        direct_address = served.address("")
+        await set_up(server, direct_address)
         yield served

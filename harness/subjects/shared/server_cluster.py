@@ -106,6 +106,7 @@ class ServerCluster:
         await self.system.wait(self.nodes.values(), self.system.ready, "serve again after the fault", RECOVER_S)
 
     async def _end(self, logs: Callable[[], Path]) -> None:
+        """Store the nodes' logs below the folder `logs()`, and remove the machines."""
         try:
             for name, node in self.nodes.items():
                 with suppress(HarnessError, OSError):  # a missing log must not hide the verdict, or an earlier error

@@ -69,7 +69,7 @@ class ServerNode:
         """Raise ClusterError when the server is known to have ended by itself."""
 
     async def _listening(self) -> Target:
-        """Wait until a server that was just started takes connections, and keeps them."""
+        """Wait until a server that was just started accepts a connection, and does not close it at once."""
         with suppress(TimeoutError):
             async with asyncio.timeout(START_S):
                 while True:
@@ -116,6 +116,7 @@ class CommandNode(ServerNode):
         return self._daemon.state()
 
     async def lost(self) -> None:
+        """Wait until the server crashes, and then raise ClusterError."""
         await self._crashed.wait()
         await self._require_alive()
 
@@ -126,6 +127,7 @@ class CommandNode(ServerNode):
             await self._life
 
     async def _watch(self) -> None:
+        """Wait until the server exits, and note a crash unless a fault has ended it."""
         code = await self._daemon.wait()
         if not self._is_hit:
             self._end = how_ended(code)
@@ -176,6 +178,7 @@ class ContainerNode(ServerNode):
         await self._fault.aclose()
 
     async def _now(self) -> find.Container:
+        """Inspect the container again, and return its current state and ports."""
         return (await asyncio.to_thread(find.look_at, [self._container]))[0]
 
     async def _require_alive(self) -> None:
@@ -201,7 +204,7 @@ def container_of(server: Server) -> find.Container:
 
 @asynccontextmanager
 async def node_of(server: Server, log_path: Callable[[], Path]) -> AsyncIterator[ServerNode]:
-    """Yield the node of a server, which is not started yet. Only a server with a command asks for its log.
+    """Yield the node of a server, which is not started yet. `log_path` is called only if it has a command.
 
     Raises:
         UsageError: there is no such container, or something else listens at the command's address.

@@ -99,7 +99,9 @@ class _Steps:
 
         Return "" for the first request, before which nothing has happened, and for the parts of one statement.
         """
-        if not stack or (self._last is None and not self._prefix):
+        # Only waits have a prefix.
+        is_first_request = self._last is None and not self._prefix
+        if not stack or is_first_request:
             return ""
         if self._last is None or stack == self._last:
             return self._prefix + _line(stack)
@@ -175,6 +177,7 @@ async def call_async(call: Awaitable[Any], trap: CallBreakpoint, handovers: Hand
     try:
         return await trapped
     except asyncio.CancelledError:
+        # A second cancellation is not the fault's, and must propagate.
         if trapped.cancelled_at and trapped.task.cancelling() <= 1:
             raise Indefinite(f"{CANCELLED} {trapped.cancelled_at.removeprefix(AWAIT)}") from None
         raise
@@ -205,7 +208,7 @@ class _AsyncCall:
             self.task.cancel()
 
     def stop_at_handover(self, when: str) -> str:
-        """Note the place of the present wait. Return it if the call stops there, and else ""."""
+        """Note the current await as a site before or after a handover. Return the site if the call stops, or ""."""
         self._trap.passed.add(location := f"{AWAIT}{_line(_stack_of_wait(self._call)) or 'a wait'}{when}")
         return location if self._trap.aim.includes(location) and not self.cancelled_at else ""
 
@@ -213,6 +216,7 @@ class _AsyncCall:
         """Drive the user's coroutine from await to await. At the breakpoint, also wait for the fault's decision."""
         trap = self._trap
         steps = self._call.__await__()
+        # Each await ends a request, so the place before request n is await n - 1. Requests stop only by location.
         requests = _Steps(trap, 0)
         waits = _Steps(trap, trap.aim.request - 1, AWAIT)
         error: BaseException | None = None
@@ -232,6 +236,7 @@ class _AsyncCall:
             except BaseException as raised:
                 error = raised
 
+            # Another worker has handed over a lock or task during this await, which is one more place to stop.
             if self.meets_handover and not (error or decision) and (location := self.stop_at_handover(AFTER_HANDOVER)):
                 decision = asyncio.create_task(self.ask(location))
             if decision is not None and not decision.done():
@@ -244,6 +249,7 @@ class _AsyncCall:
 def _stack(frame: FrameType | None) -> list[_Frame]:
     """Return the frames of a call that runs, from the user's method on, without those of the standard library."""
     frames: list[FrameType] = []
+    # The first frame of this module is the one that called the user's method.
     while frame is not None and frame.f_globals is not globals():
         frames.append(frame)
         frame = frame.f_back

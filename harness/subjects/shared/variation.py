@@ -53,20 +53,22 @@ def varied(config: RunConfig, store: str | os.PathLike[str]) -> tuple[RunConfig,
     if not (text := os.environ.get(VARIATION)):
         return config, store
     try:
-        new = msgspec.json.decode(text, type=Variation)
+        variation = msgspec.json.decode(text, type=Variation)
     except msgspec.DecodeError as error:
         raise UsageError(
             f"the environment variable ${VARIATION} does not have the format that `kingslayer shrink` writes: {error}"
         ) from None
-    if new.check != _name(config):
+    if variation.check != _name(config):
         return config, store
     replay = f"{VARIATION}={command_line([text])} {config.replay}"
-    sizes = {"nodes": new.count, "concurrency": new.count, "time_limit_s": new.time_limit}
-    return replace(config, seed=new.seed, schedule=new.schedule, replay=replay, **sizes), new.store or store
+    sizes = {"nodes": variation.count, "concurrency": variation.count, "time_limit_s": variation.time_limit}
+    return replace(
+        config, seed=variation.seed, schedule=variation.schedule, replay=replay, **sizes
+    ), variation.store or store
 
 
 def replay_of(config: RunConfig, command: str) -> str:
-    """Return the replay line of a run that another command repeats. It keeps the variation that the run had."""
+    """Return `command` as a run's replay line, prefixed with the run's $KINGSLAYER_VARIATION if it has one."""
     variation = config.words()[0].removeprefix(f"{VARIATION}=")
     has_no_variation = variation == config.words()[0]
     return command if has_no_variation else f"{VARIATION}={command_line([variation])} {command}"
