@@ -83,6 +83,7 @@ def _key(text: str) -> str:
 
 
 async def _reads(facet: Any, text: str) -> bool:
+    """Return whether the marker's key holds the marker text."""
     return bool(await facet.read(_key(text)) == text)
 
 
@@ -96,6 +97,7 @@ async def _transacted(transactions: Any, text: str) -> bool:
 
 
 async def _committed(keyspace: Any, text: str) -> bool:
+    """Return whether a range read of just the marker's key finds the marker text."""
     read = await keyspace.commit([Range(_key(text), f"{_key(text)}!")])
     return any(entry.value == text for entry in read.parts[0].entries)
 
@@ -134,6 +136,7 @@ async def _claimed(tasks: Any, text: str) -> bool:
 
 
 async def _was_sent(log: Any, text: str) -> bool:
+    """Return whether the marker's log, read from offset 1, contains the marker."""
     return any(message == int(text) for _, message in await log.poll(_key(text), 1))
 
 
@@ -241,8 +244,13 @@ def changes_of(kind: str, features: Features) -> ChangingMethods:
         return ChangingMethods(
             "submit", lambda tasks: tasks.submit(plain_task(_word(), TTL_S)), (submit,) if is_visible else ()
         )
+
+    # A second client can see a change only if it can ask for it, and if the hold outlasts both a cut connection and the
+    # check.
     if features.has_method(kind, changes.look) and not features.needs_connection and (features.ttl_s or TTL_S) >= TTL_S:
         return changes
+
+    # Otherwise no change is provable, and only a request that shows whether the server answers is left.
     return {
         "lock": ChangingMethods("acquire", lambda lock: lock.acquire(_word(), TTL_S), ()),
         "election": ChangingMethods("campaign", lambda election: election.campaign(_word(), _word(), TTL_S), ()),

@@ -43,19 +43,20 @@ async def prove(
 
 
 def _is_provable(change: ChangingMethod, calls: TrialCalls) -> bool:
-    """Return whether the method has made no mistake so far, and can make the change. A cas must create a key."""
+    """Return whether the method has made no mistake so far. A cas qualifies only if it can create a key."""
     can_create = calls.info.has_cas and calls.info.cas_creates
     return not calls.mistakes.get(change.method) and (can_create or change.method != "cas")
 
 
 async def _reach(changes: ChangingMethods, calls: TrialCalls, proxies: Proxies, connect: Connect) -> None:
-    """Ask the server through a proxy. A client that blocks the event loop gets no reply there.
+    """Check that a client works through a proxy. A client that blocks the event loop also blocks the proxy.
 
     Raises:
         AnswerMissing: the client does not work through the proxy.
     """
     async with proxies.one() as proxy:
-        facet = connect(proxy.address.partition(":")[0])
+        proxy_ip = proxy.address.partition(":")[0]
+        facet = connect(proxy_ip)
         for method, call in (("open", facet.open), (changes.look, lambda: changes.answers(facet))):
             with calls.noting(method, needed=True):
                 try:
@@ -74,7 +75,7 @@ async def _note(proof: SentOnceProof, calls: TrialCalls) -> None:
         await proof.run()
     except Blocked as blocked:
         with calls.noting(method):
-            raise blocked
+            raise blocked  # `noting` records it as a mistake
     except RuleBroken as broken:
         calls.note_mistake(method, str(broken))
     except Exception as error:

@@ -55,7 +55,9 @@ class _CheckingCaller:
     async def __call__(self, method: str, *arguments: Any, although: str = "") -> Any:
         if not self._calls.has(method):
             return None
-        for _ in range(polls_of(self.features) if method == "claim" else 0):  # a new task may need a dispatcher
+        # Retry a refused claim, because the service may take a while to dispatch a new task.
+        retries = polls_of(self.features) if method == "claim" else 0
+        for _ in range(retries):
             with self._calls.noting(method, needed=True), suppress(Definite):
                 return await asyncio.wait_for(getattr(self._client, method)(*arguments), CALL_S)
             await asyncio.sleep(POLL_S)
@@ -75,6 +77,7 @@ class _CheckingCaller:
 
 
 async def _first_calls(calls: TrialCalls, client: Facet) -> Any:
+    """Make the calls with which a boot tests this facet, and return their result."""
     return await BUILT_IN[calls.kind].client.first_calls.loaded(_CheckingCaller(calls, client), calls.key)
 
 
@@ -232,6 +235,7 @@ async def try_tasks(calls: TrialCalls, make: Make) -> None:
 
 
 async def _try_plain_tasks(calls: TrialCalls, client: Any) -> None:
+    """Complete one task and fail another, with only the methods that this service has."""
     for end in filter(calls.has, ("complete", "fail")):
         _, claim = await submit_and_claim(_CheckingCaller(calls, client), f"try-{end}", TTL_S)
         if calls.has("offer"):

@@ -112,7 +112,7 @@ class ClientUnderTest:
         """
         await self.settle(facet)
         marked = self.proxy.marked
-        arrived = await self.arrivals(key)  # before it is closed: that may end a lock
+        arrived = await self.arrivals(key)  # ask first, because closing the client may release its lock
         await facet.close()
         if arrived > expected:
             times = f"{arrived} times" if arrived > 1 else "again after it was lost"
@@ -137,9 +137,11 @@ Raises RuleBroken if the client broke a rule.
 async def reply_lost_then_cut(subject: ClientUnderTest, invoke: Invoke, key: str) -> int:
     """The request arrives, but the connection breaks instead of the reply: one arrival, of unknown outcome."""
     facet, pending = await reply_lost(subject, invoke, key)
-    subject.proxy.lose()
+    subject.proxy.lose()  # stop dropping
     await subject.proxy.cut()
-    return await subject.judge(facet, key, await subject.outcome(pending), 1)
+    outcome = await subject.outcome(pending)
+    expected_arrivals = 1
+    return await subject.judge(facet, key, outcome, expected_arrivals)
 
 
 async def reply_lost_then_gone(subject: ClientUnderTest, invoke: Invoke, key: str) -> int:
@@ -147,9 +149,10 @@ async def reply_lost_then_gone(subject: ClientUnderTest, invoke: Invoke, key: st
     facet, pending = await reply_lost(subject, invoke, key)
     await subject.proxy.stop()
     outcome = await subject.outcome(pending)
-    subject.proxy.lose()
+    subject.proxy.lose()  # stop dropping
     await subject.proxy.start()
-    return await subject.judge(facet, key, outcome, 1)
+    expected_arrivals = 1
+    return await subject.judge(facet, key, outcome, expected_arrivals)
 
 
 async def reply_lost_then_silence(subject: ClientUnderTest, invoke: Invoke, key: str) -> int:
@@ -158,17 +161,20 @@ async def reply_lost_then_silence(subject: ClientUnderTest, invoke: Invoke, key:
     subject.proxy.lose(replies=True)
     outcome = await subject.outcome(asyncio.wait_for(invoke(facet, key), subject.hang_s))
     await asyncio.wait_for(subject.proxy.replies.wait(), subject.patience_s)
-    subject.proxy.lose()
+    subject.proxy.lose()  # stop dropping
     await subject.proxy.cut()
-    return await subject.judge(facet, key, outcome, 1)
+    expected_arrivals = 1
+    return await subject.judge(facet, key, outcome, expected_arrivals)
 
 
 async def request_lost_then_cut(subject: ClientUnderTest, invoke: Invoke, key: str) -> int:
     """The request is sent, but does not arrive. The client cannot know that, and does not send it again."""
     facet, pending = await request_lost(subject, invoke, key)
-    subject.proxy.lose()
+    subject.proxy.lose()  # stop dropping
     await subject.proxy.cut()
-    return await subject.judge(facet, key, await subject.outcome(pending), 0)
+    outcome = await subject.outcome(pending)
+    expected_arrivals = 0
+    return await subject.judge(facet, key, outcome, expected_arrivals)
 
 
 async def request_lost_then_silence(subject: ClientUnderTest, invoke: Invoke, key: str) -> int:
@@ -179,10 +185,11 @@ async def request_lost_then_silence(subject: ClientUnderTest, invoke: Invoke, ke
     """
     facet, pending = await request_lost(subject, invoke, key)
     await asyncio.sleep(SENDING_S)
-    subject.proxy.lose()
+    subject.proxy.lose()  # stop dropping
     await subject.outcome(asyncio.wait_for(pending, subject.hang_s))
     await subject.proxy.cut()
-    return await subject.judge(facet, key, Indefinite("the request was lost"), 0)
+    expected_arrivals = 0
+    return await subject.judge(facet, key, Indefinite("the request was lost"), expected_arrivals)
 
 
 async def never_left(subject: ClientUnderTest, invoke: Invoke, key: str) -> int:
@@ -192,7 +199,8 @@ async def never_left(subject: ClientUnderTest, invoke: Invoke, key: str) -> int:
     for _ in range(REFUSALS):  # at first, the client may not have noticed that its connection is gone
         outcome = await subject.outcome(asyncio.wait_for(invoke(facet, key), subject.hang_s))
     await subject.proxy.start()
-    return await subject.judge(facet, key, outcome, 0)
+    expected_arrivals = 0
+    return await subject.judge(facet, key, outcome, expected_arrivals)
 
 
 POLL_S: Final = 0.005
@@ -231,7 +239,7 @@ async def reply_lost(subject: ClientUnderTest, invoke: Invoke, key: str) -> tupl
 
 
 def _started(call: Awaitable[Any]) -> asyncio.Future[Any]:
-    """Start a call. Its error is not logged if nobody awaits the call, because its check could not go on."""
+    """Start a call. Keep asyncio from logging its error if the check ends without awaiting the call."""
     pending = asyncio.ensure_future(call)
     pending.add_done_callback(lambda done: done.cancelled() or done.exception())
     return pending

@@ -52,7 +52,7 @@ class OwnTrial:
             self._judge()
 
     async def _take(self, client: OwnClient, key: Key) -> None:
-        """Get a grant of a key. A queue first hands out the tasks of earlier calls."""
+        """Ask until the only actor, "a", has a grant of the key. A queue first hands out the tasks of earlier calls."""
         for _ in range(CLAIMS_MAX):
             if not key.grants["a"]:
                 await self._send(client, self._keys.granting_fs[0], key)
@@ -67,6 +67,7 @@ class OwnTrial:
                 async with asyncio.timeout(CALL_S):
                     result = await client.invoke(call)
             except Definite as error:
+                # Without `observed`, the error is a failure, and not the service's answer "no".
                 if although or error.observed is UNSET:
                     raise
                 self._record("fail", call, call.value)
@@ -88,6 +89,7 @@ class OwnTrial:
         self._events.append(event)
 
     def _judge(self) -> None:
+        """Check each promise against the recorded calls. A broken or unjudgeable promise is a mistake."""
         history = History(self._events)
         for promise in self._primitive.promises:
             verdict = OwnPromise(self._primitive, promise, needs_evidence=False).check(history)

@@ -27,7 +27,7 @@ RUN_S: Final = 2.0
 
 
 def try_workloads(testbed: Session, config: RunConfig, observer: Observer) -> Iterator[TrialCalls]:
-    """Yield what was found about each workload."""
+    """Run each of the user's own workload classes briefly without faults, and yield its results."""
     for name in load_primitives(testbed.system):
         if not isinstance(OWN[name], ClassPrimitive):
             continue
@@ -54,6 +54,7 @@ def _run(testbed: Session, config: RunConfig) -> Summary:
 
 
 def _note(calls: TrialCalls, summary: Summary) -> None:
+    """Copy a run's verdict into `calls`: as proved, as skipped for lack of time, or as mistakes."""
     if summary.verdict == "valid":
         calls.proved.append(f"its checkers accept {summary.ops.ok} answers without faults")
     for anomaly in summary.anomalies[:1]:

@@ -88,6 +88,7 @@ class Proxy(Relay):
         self._forget()
 
     def _forget(self) -> None:
+        """Clear the events, and begin a new count of marked requests."""
         self.requests.clear()
         self.replies.clear()
         self.marked = 0
@@ -102,17 +103,18 @@ class Proxy(Relay):
         else:
             self._count(self._requests[connection], data)
 
-        if self.marked < self._first:
+        is_before_first_loss = self.marked < self._first
+        if is_before_first_loss:
             return data
         is_dropped = self.lose_replies if from_server else self.lose_requests
-        if is_dropped and self._passing:
+        if is_dropped and self._passing:  # the first `spare` chunks still get through
             self._passing -= 1
             return data
         (self.replies if from_server else self.requests).set()
         return b"" if is_dropped else data
 
     def _count(self, request: _Request, data: bytes) -> None:
-        """Count the request if the mark ends in this part of it."""
+        """Count a request, at most once, if its newest chunk `data` completes the marker text."""
         self.heard = True
         if request.counted_in != self._count_number and any(mark in request.end + data for mark in self._marks):
             request.counted_in = self._count_number

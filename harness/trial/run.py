@@ -75,22 +75,22 @@ def try_system(config: RunConfig, observer: Observer) -> Sequence[TrialCalls]:
     """
     logging.getLogger("asyncio").setLevel(logging.ERROR)  # it warns of writes to connections that the proxy has cut
     check_options(config)
-    session = Session.open(config, observer, needs_client=True)
-    parts = session.usual_parts(session.possible(config))  # as in the suite, so that what works here works there
+    testbed = Session.open(config, observer, needs_client=True)
+    parts = testbed.usual_parts(testbed.possible(config))  # as in the suite, so that what works here works there
 
-    async def whole() -> Sequence[TrialCalls]:
+    async def try_each_size() -> Sequence[TrialCalls]:
         stop = Stop()
-        with stopped_by_signals(stop, observer.warn, may_block_s(session.system)) as watchdog:
-            for count in dict.fromkeys((config.nodes, 1)):
-                async with session.cluster(replace(config, nodes=count), stop, parts) as cluster:
+        with stopped_by_signals(stop, observer.warn, may_block_s(testbed.system)) as watchdog:
+            for node_count in dict.fromkeys((config.nodes, 1)):
+                async with testbed.cluster(replace(config, nodes=node_count), stop, parts) as cluster:
                     if (tried := await unless(stop, _try(cluster, config, observer, watchdog))) is not None:
                         return tried
             raise AssertionError("the attempt with a single node must either boot or raise an error")
 
-    tried = run_loop(whole())
+    tried = run_loop(try_each_size())
     if any(mistakes for calls in tried for mistakes in calls.mistakes.values()):
         return tried  # a workload would only repeat the mistakes of its facets
-    return [*tried, *try_workloads(session, replace(config, nodes=len(tried[0].nodes)), observer)]
+    return [*tried, *try_workloads(testbed, replace(config, nodes=len(tried[0].nodes)), observer)]
 
 
 def promised(config: RunConfig) -> dict[Promise, str]:
@@ -155,6 +155,7 @@ async def _serving_node(cluster: Cluster, config: RunConfig) -> tuple[str, dict[
         if (kind := name.partition("=")[0]) in BUILT_IN and len(cluster.names) > 1
     }
     leader = await cluster.leader()
+    # The answer None means that the node has served the request.
     best = max(
         cluster.names, key=lambda node: (sum(answer[node] is None for answer in answers.values()), node == leader)
     )
@@ -206,13 +207,15 @@ async def try_facet(calls: TrialCalls, make: Callable[[], Any], observer: Observ
         except (LookupError, TypeError, ValueError, AttributeError):  # the trial could not unpack the last result
             what = f"returned a result of the wrong form. The method's contract is: {rule(calls.kind, calls.last)}"
             calls.note_mistake(calls.last, what)
-    missing = [
+
+    # Each method that was called has an entry in `mistakes`, even if it made none.
+    uncalled = [
         method
         for method in methods(calls.kind, has_cas=calls.info.has_cas, features=calls.features)
         if method not in calls.mistakes
     ]
-    if missing:
-        calls.skipped.append(f"{', '.join(missing)}: not called, because an earlier call failed")
+    if uncalled:
+        calls.skipped.append(f"{', '.join(uncalled)}: not called, because an earlier call failed")
 
 
 async def _prove(tried: Sequence[tuple[TrialCalls, Make]], cluster: Cluster, node: Node) -> None:
@@ -230,5 +233,7 @@ async def _prove(tried: Sequence[tuple[TrialCalls, Make]], cluster: Cluster, nod
     opened = [(calls, make) for calls, make in tried if calls.kind in BUILT_IN and not calls.mistakes["open"]]
     for is_membership, at_once in ((False, AT_ONCE), (True, 1)):  # a cluster changes its members one by one
         proxies = Proxies(node, ports, at_once)
-        group = [entry for entry in opened if (entry[0].kind == "membership") is is_membership]
+        group = [
+            calls_and_make for calls_and_make in opened if (calls_and_make[0].kind == "membership") is is_membership
+        ]
         await asyncio.gather(*(prove_facet(calls, make, proxies) for calls, make in group))

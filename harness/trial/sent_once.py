@@ -95,9 +95,12 @@ class SentOnceProof:
             Exception: nothing can be said about the client.
         """
         requests = await self._examine()
+        # Run every check on the request that makes the change. For each later request, only lose its reply.
         checks = [(check, requests.deciding) for check in CHECKS_WITHOUT_COUNT]
-        checks += [(reply_lost_then_cut, later) for later in range(requests.deciding + 1, requests.all + 1)]
-        if not any(await _all(self._check(check, first, requests.all) for check, first in checks)):
+        checks += [
+            (reply_lost_then_cut, request_number) for request_number in range(requests.deciding + 1, requests.all + 1)
+        ]
+        if not any(await _all(self._check(check, first_lost, requests.all) for check, first_lost in checks)):
             raise Unprovable("in the attempts in which the reply was dropped, the write never took effect")
 
     async def _examine(self) -> MarkedRequests:
@@ -162,6 +165,7 @@ class SentOnceProof:
             raise Unprovable(f"the result was not repeatable: in only one of two attempts, the call {broken}") from None
 
     async def _check_once(self, check: Check, first_lost: int, request_count: int) -> int:
+        """Run a check with a new client. Blame a resend only if the client sent no more than one call's requests."""
         async with self._subject() as (subject, text):
             try:
                 return await check(subject, self._marked(subject, first_lost), text)

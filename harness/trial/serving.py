@@ -34,7 +34,8 @@ async def ask_all(kind: str, make: Callable[[str], Facet], nodes: Sequence[str],
         await asyncio.sleep(POLL_S)
     answers = dict(zip(nodes, raised, strict=True))
     for node, error in answers.items():
-        if isinstance(error, OpError) and not isinstance(error, NotLeader):  # the changes may have been in conflict
+        # The concurrent changes may have conflicted with each other, so ask this node again by itself.
+        if isinstance(error, OpError) and not isinstance(error, NotLeader):
             answers[node] = await _ask(kind, make, node, features)
     return answers
 
@@ -62,17 +63,17 @@ def note(calls: TrialCalls, answers: Answers) -> None:
     """Note how the nodes answered, if one of them served."""
     serving = [node for node, error in answers.items() if error is None]
     followers = [node for node, error in answers.items() if isinstance(error, NotLeader)]
-    others = {node: error for node, error in answers.items() if error is not None and node not in followers}
+    failures = {node: error for node, error in answers.items() if error is not None and node not in followers}
     if calls.followed:
         calls.proved.append("keys have different leaders, and each call went to the leader of its key")
     elif len(serving) == len(answers):
         calls.proved.append("every node serves")
     elif serving and followers:
         calls.proved.append(f"only the leader serves: {', '.join(followers)} answered that they do not lead")
-    if serving and others:
-        first = next(iter(others.values()))
+    if serving and failures:
+        first = next(iter(failures.values()))
         calls.skipped.append(
-            f"{serving[0]} served, but {', '.join(others)} did not: "
+            f"{serving[0]} served, but {', '.join(failures)} did not: "
             f"{first.error if isinstance(first, OpError) else describe(first)}. If only the leader serves, raise "
             "kingslayer.NotLeader on the other nodes; in a description or a client program, that is not_leader. "
             "Otherwise most clients stay on nodes that cannot serve them, and a run tests little"

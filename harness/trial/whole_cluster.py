@@ -32,7 +32,7 @@ async def try_cluster(cluster: Cluster, options: Mapping[str, Any], serving: str
     await _try_sharing(calls, cluster, options, serving)
     for name, action in actions_of(cluster.system).items():
         if name != "move-leader" or len(cluster.names) > 1:
-            calls.mistakes[name] = []
+            calls.mistakes[name] = []  # marks it as tried
             try:
                 async with asyncio.timeout(ACTION_S):
                     await action(cluster.system, cluster.nodes[await cluster.leader() or serving])
@@ -52,8 +52,8 @@ async def _try_sharing(calls: TrialCalls, cluster: Cluster, options: Mapping[str
     with suppress(Exception, Blocked):  # the trial of the facet has reported its mistakes
         clients = {name: cluster.facet(kind, name, options) for name in pair}
         why = await why_unrelated(kind, clients, cluster.info.features_of(kind))
-    if why is not None:
-        calls.mistakes["shared state"] = []
+    if why is not None:  # None: a call failed. "": the nodes share their state
+        calls.mistakes["shared state"] = []  # marks it as tried
         calls.require("shared state", not why, f"is missing: {why}. Check how the servers find their peers")
 
 
@@ -65,7 +65,7 @@ async def _try_restart(calls: TrialCalls, cluster: Cluster, name: str) -> None:
         calls.skipped.append(f"restart: not tried, because {name} is not ready before it, either")
         return
 
-    calls.mistakes["restart"] = []
+    calls.mistakes["restart"] = []  # marks it as tried
     await node.signal(SIGKILL)
     while await node.state() != "dead":
         await asyncio.sleep(POLL_S)
@@ -81,12 +81,14 @@ async def _try_restart(calls: TrialCalls, cluster: Cluster, name: str) -> None:
         if asyncio.get_running_loop().time() >= end_s:
             break
         await asyncio.sleep(POLL_S)
-    for silence in (await silent_nodes(cluster, POLL_S, healed=False, asks={name: why_silent})).values():
+    still_silent = await silent_nodes(cluster, POLL_S, healed=False, asks={name: why_silent})
+    for silence in still_silent.values():
         what = f"of {name} failed: its server is {silence.state}, and must start again with the same command and data"
         calls.note_mistake("restart", "\n".join([what, *silence.log]))
 
 
 def _why(error: BaseException) -> str:
+    """Return an error in words. An OSError without a message is a timeout."""
     if isinstance(error, HarnessError):
         return error.message
     if isinstance(error, OpError):
