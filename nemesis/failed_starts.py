@@ -53,7 +53,8 @@ class FailedStarts:
         hits = 0
         while not self.is_complete and self._clock() < end_s:
             await self._restart(wanted)
-            # The first request may open the first connection, or load a script. The other actions hit the usual work.
+            # Stay armed when the clients resume: their first request may open the first connection, or load a script.
+            # Spare the routine statements, which the fault's other actions cover.
             await self._relays.arm(START, self._names, wanted, spared=[*routine, *_LATER_CONNECTIONS])
             if not await self._resumes(routine):
                 break
@@ -64,14 +65,14 @@ class FailedStarts:
                 wanted = None
             else:
                 self.is_complete = hits == earlier_hits
-        await self._relays.arm(START, (), ())
+        await self._relays.arm(START, (), ())  # disarm
 
     async def _restart(self, wanted: Sequence[str] | None) -> None:
         """Kill the replicas, and wait until they serve. The clients pause, so each statement belongs to the start."""
         cluster = self._cluster
         cluster.traffic.stops.add(START)
         try:
-            await self._relays.arm(START, (), ())
+            await self._relays.arm(START, (), ())  # disarm
             await signal_servers(cluster.nodes, self._names, SIGKILL)
             await wait_states(cluster.nodes, self._names, {"dead"}, "the servers did not all die after SIGKILL")
             await self._relays.arm(START, (), ())  # the relay counts connections from here on
@@ -87,6 +88,7 @@ class FailedStarts:
     async def _resumes(self, usual: Mapping[str, SeenStatement]) -> bool:
         """Return whether all replicas serve, and each statement that used to recur comes again."""
         begin_s = self._clock()
+        # A statement still recurs if it has been absent for less than twice its longest gap.
         recurring = [name for name, seen in usual.items() if seen.idle_s < 2 * seen.gap_s]
         end_s = begin_s + RESUME_S + 2 * max((usual[name].gap_s for name in recurring), default=0)
         while self._clock() < end_s:

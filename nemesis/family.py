@@ -39,8 +39,8 @@ def shared(params: Mapping[str, Any]) -> Collection[str]:
     A fault that tolerates cut links also tolerates slow ones ("packets"), and one that tolerates dead servers also
     tolerates slow disks ("flushes").
     """
-    parts = params.get("shares") or ()
-    return {*parts, *(slowness for part, slowness in _SHARED_WITH.items() if part in parts)}
+    resources = params.get("shares") or ()
+    return {*resources, *(implied for resource, implied in _SHARED_WITH.items() if resource in resources)}
 
 
 class Wording(NamedTuple):

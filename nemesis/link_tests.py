@@ -165,11 +165,11 @@ async def send_bursts(
         burst: what to send.
         few: links on which FEW_PACKETS are enough, since they need only be open.
     """
-    receivers = {name for _, name in tallies}
+    receivers = {receiver for _, receiver in tallies}
     counts = {link: FEW_PACKETS if link in few else burst.count for link in tallies}
     ips_by_sender_and_count: dict[tuple[str, int], list[str]] = {}
-    for (source, name), count in counts.items():
-        ips_by_sender_and_count.setdefault((source, count), []).append(ends[name].ip)
+    for (sender, name), count in counts.items():
+        ips_by_sender_and_count.setdefault((sender, count), []).append(ends[name].ip)
 
     await asyncio.gather(
         *(
@@ -180,16 +180,16 @@ async def send_bursts(
     await asyncio.sleep(burst.wait_s)
     arrivals = await asyncio.gather(*(ends[name].probes.received() for name in receivers))
     arrivals_by_receiver = dict(zip(receivers, arrivals, strict=True))
-    for (source, name), tally in tallies.items():
-        tally.add(counts[source, name], arrivals_by_receiver[name].get(ends[source].ip))
+    for (sender, name), tally in tallies.items():
+        tally.add(counts[sender, name], arrivals_by_receiver[name].get(ends[sender].ip))
 
 
 def objections(tallies: Mapping[Link, LinkStatistics], judge: Callable[[Link, LinkStatistics], list[str]]) -> list[str]:
     """Apply `judge` to each link's test packet statistics, and return its error messages, prefixed with the link."""
     return [
-        f"{source} to {name}: {objection}"
-        for (source, name), tally in tallies.items()
-        for objection in judge((source, name), tally)
+        f"{sender} to {receiver}: {objection}"
+        for (sender, receiver), tally in tallies.items()
+        for objection in judge((sender, receiver), tally)
     ]
 
 
@@ -214,6 +214,7 @@ async def wait_healed(
     async def find_mismatches() -> list[str]:
         # Packets that were on their way at the heal may still arrive, so each poll begins new tallies. A link that has
         # passed is not tried again: on a busy machine, all of them are seldom fast at the same moment.
+        # `healed` returns a link's mismatches, so it is true for a link that has not passed.
         doubtful = {link: LinkStatistics() for link in links if link not in tallies or tallies[link].healed(effects)}
         tallies.update(doubtful)
         # After a cut, a few packets show that a link is open. A leftover random effect shows only in a full burst.

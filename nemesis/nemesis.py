@@ -187,6 +187,7 @@ class Nemesis:
             async with asyncio.timeout(within_s):
                 moment = await self._watcher.wait(when)
         except TimeoutError:
+            # Within an episode, the fault may go ahead without its event.
             if ranks and self._fallback and self._fallback.does_without(when):
                 last_follower = list(ranks.values())[-1]
                 self._moments[number] = Moment(last_follower, {UNSEEN: when.moment}, math.nan)
@@ -235,7 +236,7 @@ class Nemesis:
             try:
                 details = await fault.inject()
             except Definite:
-                # These faults fail if they find nothing to hit, and then leave nothing to heal.
+                # A fault that waits for a failpoint or a worker fails if it hits nothing, and then needs no heal.
                 if fault_family.waits or fault_family.role is Role.WORKER:
                     del self._active[number]
                 raise
@@ -299,7 +300,7 @@ class Nemesis:
                 evidence = await active.fault.heal()
             except ClusterError as error:  # on a busy machine, a step of the heal may have timed out
                 if isinstance(error, FaultLost) or Effect.REPLACES_NODE in active.effects:
-                    raise  # a change of members has had its retries
+                    raise  # a membership change has already retried by itself
                 evidence = await active.fault.heal() | {"first_attempt": error.message}
 
         del self._active[number]

@@ -200,23 +200,27 @@ def stages(sites: Mapping[str, Site], action: str, nth: int, salt: str) -> list[
         nth: which visit to a frequent site triggers the fault. At a rare site it is the first.
         salt: a seed for breaking ties between equally rare sites.
     """
-    frequent = {name: site.visits for name, site in sites.items() if site.visits > RARE_VISITS_MAX}
+    visits_of_frequent = {name: site.visits for name, site in sites.items() if site.visits > RARE_VISITS_MAX}
     # A server that is still starting has no recent visits, so its earlier ones stand in.
-    steady = {name: site.recent for name, site in sites.items() if site.recent} or frequent
+    visits_of_steady = {name: site.recent for name, site in sites.items() if site.recent} or visits_of_frequent
 
     least_tested_first = sorted(
-        steady, key=lambda name: (sites[name].hits, sites[name].visits, _tie_breaker(name, salt))
+        visits_of_steady, key=lambda name: (sites[name].hits, sites[name].visits, _tie_breaker(name, salt))
     )
     fewest_hits = sites[least_tested_first[0]].hits if least_tested_first else 0
     already_tested = {name for name, site in sites.items() if site.hits > fewest_hits and action in site.actions}
 
-    rare = WaitPhase(
+    rare_stage = WaitPhase(
         RARE_STAGE_END,
-        but=tuple(name for name in sites if name in steady or name in frequent or name in already_tested),
+        but=tuple(
+            name for name in sites if name in visits_of_steady or name in visits_of_frequent or name in already_tested
+        ),
     )
     # Wait for no more visits than the site was seen to get, so that the stage is likely to end in a hit.
-    chosen = [WaitPhase(STEADY_STAGE_END, min(nth, steady[name]), name) for name in least_tested_first[:1]]
-    return [rare, *chosen, WaitPhase(1.0)]
+    steady_stages = [
+        WaitPhase(STEADY_STAGE_END, min(nth, visits_of_steady[name]), name) for name in least_tested_first[:1]
+    ]
+    return [rare_stage, *steady_stages, WaitPhase(1.0)]
 
 
 class SweepPosition(NamedTuple):
@@ -241,8 +245,8 @@ def awaited(
     """
     frequent = {name: site for name, site in sites.items() if site.recent or site.visits > RARE_VISITS_MAX}
     # While frequent sites offer good untested crashes, a long wait is not worth its time; see SHORT_PERIOD_S.
-    is_busy = any(map(_is_commit, frequent)) and not all(site.hits for site in frequent.values())
-    period_s_max = SHORT_PERIOD_S if is_busy else PERIOD_S_MAX
+    prefers_frequent_sites = any(map(_is_commit, frequent)) and not all(site.hits for site in frequent.values())
+    period_s_max = SHORT_PERIOD_S if prefers_frequent_sites else PERIOD_S_MAX
 
     candidates: list[SweepPosition] = []
     for name, site in sites.items():
@@ -352,7 +356,7 @@ class AtPoint:
         sides: Sequence[bool] = (False,),
     ) -> None:
         self._sides = sides
-        # If both sides are allowed, `_choose_stages` decides later.
+        # True if "after" is the only allowed side. If both are allowed, `_choose_stages` decides later.
         self._is_after = all(sides)
         self._cluster = cluster
         self._params = params
@@ -363,7 +367,7 @@ class AtPoint:
         is_possible = params.during in ("start", *actions_of(cluster.system))
         self._during = params.during if is_possible else "work"
         self._work: dict[str, asyncio.Task[None]] = {}
-        self._waits_s: dict[str, float] = {}  # by site, if that is beyond the fault's time
+        self._waits_s: dict[str, float] = {}  # the extended timeouts for sites of periodic work
         self.hits: dict[str, Hit] = {}
 
     async def inject(self) -> dict[str, Any]:
@@ -379,6 +383,7 @@ class AtPoint:
         finally:
             await self._end_work()
 
+        # A restart or an admin action affects all targets, even those that reached no failpoint.
         nodes = list(params.nodes if self._provokes() else self.hits)
         details: dict[str, Any] = {"nodes": nodes, "during": self._during, "hits": msgspec.to_builtins(self.hits)}
         details["effects"] = self._effects()
@@ -483,17 +488,21 @@ class AtPoint:
             hits = sum(site.hits for site in sites.values())
             self._is_after = sorted(self._sides)[hits % len(self._sides)]
 
-        rare, *later = stages(sites, self._armed_action(), self._nth, salt)
-        if self._during == "start":  # steady sites do other work then
-            rare = rare._replace(nth=params.nth, but=())
-        elif self._during != "work" and not params.pattern:  # a pattern may leave fewer sites than nth
-            rare = rare._replace(nth=params.nth)
+        rare_stage, *later_stages = stages(sites, self._armed_action(), self._nth, salt)
+        if self._during == "start":  # during a start, even frequent sites do unusual work, so arm them all
+            rare_stage = rare_stage._replace(nth=params.nth, but=())
+        elif self._during != "work" and not params.pattern:
+            # Hit the nth rare site of the admin action. With a pattern, there may be fewer than nth sites.
+            rare_stage = rare_stage._replace(nth=params.nth)
         elif position:  # an extra stage waits for the periodic work, and postpones the others
             site = position.site
             self._waits_s[site] = round(max(PERIODS * sites[site].period_s, params.within_s), 1)
             periodic = WaitPhase(self._waits_s[site] / params.within_s, position.nth, site)
-            return [periodic, *(stage._replace(until=periodic.until + stage.until) for stage in (rare, *later))]
-        return [rare, *later]
+            return [
+                periodic,
+                *(stage._replace(until=periodic.until + stage.until) for stage in (rare_stage, *later_stages)),
+            ]
+        return [rare_stage, *later_stages]
 
     def _armed_action(self) -> str:
         """Return the action as the nodes name it, such as "kill" or "kill-after"."""
@@ -517,7 +526,7 @@ class AtPoint:
                 for points in self._points.values()
             )
             await every(arms, "could not arm the failpoints")
-            if start_s is None:  # the work begins only now, or it could pass a site that is not armed yet
+            if start_s is None:  # begin the restart or admin action only after arming, or it could slip past
                 await self._begin_work(visits)
                 start_s = loop.time()
             while not await self._collect_hits() and loop.time() < start_s + stage.until * params.within_s:

@@ -99,7 +99,8 @@ def on_role(family: Family, role: Role) -> Family:
 
 def _describe_server(fault: FaultWindow) -> str:
     """Describe a server fault for reports. The target nodes are named only if the server is a cluster."""
-    return sentences.listing(fault, where=None if "target" in fault.params else "")
+    is_cluster = "target" in fault.params
+    return sentences.listing(fault, where=None if is_cluster else "")
 
 
 def _with_nested_params(wording: Wording) -> Wording:
@@ -213,7 +214,8 @@ class _OnWorker:
         """
         workers = self._workers
         point = self._point
-        if point.request and workers.reach_s:
+        uses_breakpoint = point.request and workers.reach_s
+        if uses_breakpoint:
             # Try the site first, and then the request number. A site that was hit overrides the empty one of
             # `_no_site`.
             caught = await workers.catch_at_site(point, self._family.name, self._strike)

@@ -112,7 +112,8 @@ class AccessFault:
 
         async def find_mismatches() -> list[str]:
             open_links = {link: LinkStatistics() for link in tallies if not self._is_affected(link)}
-            tallies.update(open_links)  # all packets of one poll must arrive here, whatever happened before
+            # An unaffected link starts from zero in each poll, and must deliver all packets of that poll.
+            tallies.update(open_links)
             await send_bursts(ends, tallies, burst, open_links)
             dropped = await self._dropped()
 
@@ -127,8 +128,8 @@ class AccessFault:
             find_mismatches, "the fault did not take effect on test packets between the clients and the nodes", HINT
         )
         counts = {name: (await self._nodes[name].packets.shaped_clients()).links for name in self._targets}
-        hit = {link: tally for link, tally in tallies.items() if self._is_affected(link)}
-        return evidence(hit, polls) | {"counted": sums(counts), "open": len(tallies) - len(hit)}
+        affected = {link: tally for link, tally in tallies.items() if self._is_affected(link)}
+        return evidence(affected, polls) | {"counted": sums(counts), "open": len(tallies) - len(affected)}
 
     async def heal(self) -> dict[str, Any]:
         """Restore the network between clients and the target nodes, and check that all test packets arrive again."""

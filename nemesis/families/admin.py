@@ -71,14 +71,14 @@ class Admin:
         assert isinstance(cluster.system, HasAdministration)
         self._system = cluster.system
         self._node = cluster.nodes[params.nodes[0]]
-        possible = [action for action in params.actions if action in self._system.actions]
-        if not possible:
+        supported = [action for action in params.actions if action in self._system.actions]
+        if not supported:
             known = ", ".join(action for action in ACTIONS if action in self._system.actions)
             raise FaultError(
                 f"this system does not support the admin action {' or '.join(params.actions)}", f"choose one of {known}"
             )
 
-        self._action = possible[0]
+        self._action = supported[0]
         self._evidence: dict[str, Any] = {}
         self._may_fail = bool(params.shares)
         self._answered = asyncio.Event()

@@ -166,6 +166,7 @@ class ClockFault:
         this waits for one of them.
         """
         for tries_left in reversed(range(DEAD_TRIES)):
+            # `until` waits for an empty list, so this waits until some target is alive.
             await until(
                 self._all_dead, "cannot skew the clocks", "did the server crash? look at its log", polls_max=DEAD_POLLS
             )
@@ -213,16 +214,18 @@ class ClockFault:
 
         async def find_mismatches() -> list[str]:
             problems = []
-            for name, clocks in (await self._read_clocks()).items():
-                problems += _mismatches(name, clocks)
+            for name, processes in (await self._read_clocks()).items():
+                problems += _mismatches(name, processes)
                 # A skew patches the process's clock functions, so the heal must have put the original code back.
                 if not skewed:
-                    measured[name] = clocks
+                    measured[name] = processes
                     problems += [
-                        f"the clock functions of {name} are not the kernel's" for clock in clocks if not clock.intact
+                        f"the clock functions of {name} are not the kernel's"
+                        for process in processes
+                        if not process.intact
                     ]
-                elif name not in measured and all(map(self._is_clearly_skewed, clocks)) and clocks:
-                    measured[name] = clocks
+                elif name not in measured and all(map(self._is_clearly_skewed, processes)) and processes:
+                    measured[name] = processes
 
             unseen = [name for name in self._targets if name not in measured]
             # A dead server cannot be measured. It is excused if at least one other server was.
@@ -233,12 +236,15 @@ class ClockFault:
 
         what = "the skew did not take effect" if skewed else "the clocks are still wrong after the heal"
         polls = await until(find_mismatches, what, HINT)
-        errors = [
-            reading.error_ns for clocks in measured.values() for clock in clocks for reading in clock.readings.values()
+        errors_ns = [
+            reading.error_ns
+            for processes in measured.values()
+            for process in processes
+            for reading in process.readings.values()
         ]
         return {
             "offsets_ms": _offsets(measured, self._params.clocks[0]),
-            "error_ms": round(max(errors, default=0) / 1e6, 3),
+            "error_ms": round(max(errors_ns, default=0) / 1e6, 3),
             "looks": polls,
         }
 
@@ -293,7 +299,9 @@ def _mismatches(name: str, processes: Sequence[ProcessClocks]) -> list[str]:
 def _offsets(measured: Mapping[str, Sequence[ProcessClocks]], clock_name: str) -> dict[str, float]:
     """Return each server's clock offset in ms, as measured in its first process. Dead servers are left out."""
     return {
-        name: round(clocks[0].readings[clock_name].offset_ns / 1e6, 3) for name, clocks in measured.items() if clocks
+        name: round(processes[0].readings[clock_name].offset_ns / 1e6, 3)
+        for name, processes in measured.items()
+        if processes
     }
 
 

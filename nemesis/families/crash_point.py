@@ -62,6 +62,7 @@ class CrashPointParams(PointParams, frozen=True, kw_only=True):
 
     def sides(self) -> tuple[bool, ...]:
         """Return the allowed crash positions, preferred first: True for after the system call, False for before it."""
+        # The fault has no choice here. Unless `after` is set, it strikes before the call.
         if self.after is not None or self.site or self.action not in CRASHES:
             return (bool(self.after),)
         # A power cut before a flush loses the most data. A kill loses none, and leaves the call's change behind.

@@ -87,7 +87,7 @@ class DiskFault(Combining):
         """
         nodes = self._cluster.nodes
         trouble = self._params.trouble
-        await require_running(nodes, self._left_alone())
+        await require_running(nodes, self._targets_without_server_fault())
         details: dict[str, Any] = {"nodes": list(self._targets), "effects": [Effect.SLOWS_DISK]}
         if trouble == "slow":
             await every((nodes[name].flush_delay.set(self._params.hold_ms) for name in self._targets), trouble)
@@ -96,7 +96,7 @@ class DiskFault(Combining):
             await every((nodes[name].disk.fail(trouble) for name in self._targets), trouble)
 
         during = self._params.during
-        if during == "work":
+        if during == "work":  # ordinary load, without an admin action
             return details
         if during not in actions_of(self._cluster.system):
             return details | {"during": "work"}
@@ -150,9 +150,9 @@ class DiskFault(Combining):
         evidence = await self._test_writes(objection, "the disk is not healed")
         if params.trouble != "slow":
             evidence |= await log_sizes(self._cluster, self._targets)
-        return evidence | await restart_dead(self._cluster, self._left_alone())
+        return evidence | await restart_dead(self._cluster, self._targets_without_server_fault())
 
-    def _left_alone(self) -> list[str]:
+    def _targets_without_server_fault(self) -> list[str]:
         """Return the target nodes, without those whose servers another fault has stopped and will bring back."""
         others = [neighbour for neighbour in self.neighbours() if "servers" in neighbour.family.resources]
         return [name for name in self._targets if not any(name in other.nodes for other in others)]
@@ -179,7 +179,7 @@ class DiskFault(Combining):
 
 
 def _waived_resources(params: Mapping[str, Any]) -> list[str]:
-    """Return what a disk fault leaves to other faults. A slow disk ends no server, so they may kill or pause it."""
+    """Return the resources that a disk fault leaves free. Other faults may kill or pause a server on a slow disk."""
     return ["servers"] if params.get("trouble") == "slow" else []
 
 

@@ -45,7 +45,7 @@ class Idle:
         return {"operations": begun}
 
     async def heal(self) -> dict[str, Any]:
-        """Hand the stop over to the run, which lets the clients go on once every replica has caught up."""
+        """Keep the clients stopped, now for CATCH_UP. The run lifts that stop once every replica has caught up."""
         self._traffic.stops.add(CATCH_UP)
         self._traffic.stops.discard(IDLE)
         return {"operations": self._traffic.calls - self._calls_at_injection}

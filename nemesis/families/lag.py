@@ -128,7 +128,7 @@ class LagFault(CrashPoint):
         """
         params = self._params
         loop = asyncio.get_running_loop()
-        await self._until_it_serves()  # or the calls of its start would be taken for those of the catch-up
+        await self._until_it_serves()  # otherwise its start-up I/O would be mistaken for the catch-up
         await self._points[self._name].watch(params.watched())
         sites_before = summed(await asyncio.gather(*(points.sites() for points in self._other_points)))
 

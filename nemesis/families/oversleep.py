@@ -180,6 +180,7 @@ class Oversleep:
 
         The leader is traced twice, to exclude rarely called functions.
         """
+        # Trace all nodes in the first period, and restart only the leader's trace for the second.
         traces = []
         for names in (list(self._points), [self._target]):
             watches = (self._points[name].watch(self._params.watched()) for name in names)

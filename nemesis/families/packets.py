@@ -97,7 +97,7 @@ class PacketFault(Combining):
     async def verify(self) -> dict[str, Any]:
         """Send test packets on every affected link until they show the planned delay, loss or other effect.
 
-        No packet passes a link that a partition has cut. There, the node must list the link among those that it shapes.
+        No packet passes a link that a partition has cut. For that link, only check that its rule is installed.
         """
         params = self._params
         burst = Burst.of(self._params)

@@ -133,29 +133,31 @@ async def measure_links(
 
     An open link may also delay or lose packets, so one arrival at any time is enough for it.
     """
-    names = {node.ip: name for name, node in nodes.items()}
+    name_by_ip = {node.ip: name for name, node in nodes.items()}
     ever_heard: dict[str, set[str]] = {name: set() for name in nodes}
     drops: dict[str, dict[str, int]] = {}
 
     async def check_receiver(name: str) -> list[str]:
         """Return how the packets that one node has received and dropped contradict `cut`."""
         blocked = cut.get(name, frozenset())
-        heard = {names[ip] for ip in await nodes[name].probes.received() if ip in names}
+        heard = {name_by_ip[ip] for ip in await nodes[name].probes.received() if ip in name_by_ip}
         ever_heard[name] |= heard - blocked
         # Once every cut link has counted a drop, the firewall's counters need not be read again.
         if name not in drops or {source for source, count in drops[name].items() if count} != blocked:
-            drops[name] = {names[ip]: count for ip, count in (await nodes[name].links.dropped()).items() if ip in names}
+            drops[name] = {
+                name_by_ip[ip]: count for ip, count in (await nodes[name].links.dropped()).items() if ip in name_by_ip
+            }
         return _mismatches(name, heard | ever_heard[name], drops[name], blocked, nodes.keys() - {name})
 
     async def find_mismatches() -> list[str]:
-        await _concurrently(node.probes.send([ip for ip in names if ip != node.ip]) for node in nodes.values())
+        await _concurrently(node.probes.send([ip for ip in name_by_ip if ip != node.ip]) for node in nodes.values())
         return [objection for objections in await _concurrently(map(check_receiver, nodes)) for objection in objections]
 
     # Discard the packets from before the change.
     await _concurrently(node.probes.received() for node in nodes.values())
     polls = await until(find_mismatches, what, HINT, polls_max=polls_max)
-    dropped = sum(map(len, cut.values()))
-    return {"heard": len(nodes) * (len(nodes) - 1) - dropped, "dropped": dropped, "looks": polls}
+    cut_link_count = sum(map(len, cut.values()))
+    return {"heard": len(nodes) * (len(nodes) - 1) - cut_link_count, "dropped": cut_link_count, "looks": polls}
 
 
 async def _concurrently(actions: Iterable[Awaitable[T]]) -> list[T]:

@@ -180,7 +180,8 @@ class ProcessFault:
         loop_results = await asyncio.gather(*self._crash_loops, return_exceptions=True)
         errors = [result for result in loop_results if isinstance(result, Exception)]
         rounds = await self._cycle_counts()
-        if self._params.share:
+        is_throttled = self._params.share
+        if is_throttled:
             await every(
                 (self._nodes[name].cpu.throttle(0, 0) for name in self._targets), "could not end the CPU throttling"
             )
@@ -194,8 +195,8 @@ class ProcessFault:
             )
 
         states_before = await states(self._nodes, self._targets)
-        # A server that has survived a limit of its memory may fail of it at any later time.
-        # Recording a log's size ends the part in which panics are excused, so only dead servers get that.
+        # Recording a log's size ends the part in which panics are excused. Do that only for dead servers, because
+        # a server that has survived a memory limit may still crash from it at any later time.
         evidence = await self._log_sizes([name for name in self._targets if states_before[name] == "dead"])
         evidence |= await restart_dead(self._cluster, self._targets)
         self._crash_loops = []

@@ -55,7 +55,7 @@ class QueryReset:
         arming = (cluster.nodes[name].queries.reset(addresses(cluster), params.share) for name in self._targets)
         await every(arming, "could not intercept the queries")
         await await_hit(cluster, self._targets, params.within_s)
-        if not await is_hit(cluster, self._targets):  # an answer that was lost at the last moment counts
+        if not await is_hit(cluster, self._targets):  # ask again: a loss at the last moment counts, too
             raise Definite(f"too few answers of a service came within {params.within_s:g} s to lose one")
         return {"nodes": list(self._targets), "effects": [Effect.LOSES_SERVICE]} | logs
 

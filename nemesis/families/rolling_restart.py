@@ -97,6 +97,7 @@ class RollingRestart:
             await self._kill(behind[1:])
             await asyncio.sleep(self._params.gap_s)
 
+        # Swap the old leader's minority for the lagging one, so that the successor has to lead.
         await self._kill(self._killed_last)
         await restart_dead(self._cluster, behind)
         await self._let_serve(order[:-minority_size])

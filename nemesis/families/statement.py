@@ -90,8 +90,8 @@ class AtStatements:
         self._action = params.action
         self._clock = asyncio.get_running_loop().time
         info = info_of(cluster.system)
-        self._bound_s = info.silent_session_s if params.action == "silence" else info.open_session_s
-        self._relays = Relays(cluster, params.hold_ms / 1000, leaves_open=self._bound_s is not None)
+        self._session_limit_s = info.silent_session_s if params.action == "silence" else info.open_session_s
+        self._relays = Relays(cluster, params.hold_ms / 1000, leaves_open=self._session_limit_s is not None)
         self._sessions_end_s = 0.0
         self._kills = Counter[str]()
         self._starting: set[str] = set()
@@ -129,6 +129,7 @@ class AtStatements:
                 if report.seen:  # the sweep over the other connections has used up the planned time
                     await asyncio.sleep(self._params.within_s)
 
+        # Report which statements were seen and which were hit.
         titles = {name: seen.title for name, seen in report.seen.items()}
         hits = Counter(titles.get(statement, statement) for _, statement in report.hits)
         if hits:
@@ -162,6 +163,7 @@ class AtStatements:
             find_mismatches, "the relay still holds sessions", LOGS, polls_max=int(2 * HOLD_MS_MAX / 1000 / PAUSE_S)
         )
         await self._relays.release()
+        # Give the sessions that were left open the time in which the system promises to end them.
         await asyncio.sleep(self._sessions_end_s - self._clock())
 
         evidence = await self._fallback.heal() if self._fallback else {}
@@ -172,7 +174,7 @@ class AtStatements:
         return revived
 
     async def _sweep(self, report: StatementReport, end_s: float) -> StatementReport:
-        """Hit statements until `end_s`, and then only those that are still owed a hit."""
+        """Hit statements until `end_s`. Then wait up to OVERTIME_S for those that this action has not hit yet."""
         wanted = self._selected(report)
         while True:
             await self._arm(wanted)
@@ -191,7 +193,7 @@ class AtStatements:
         report = await self._relays.report()
         await self._supervise(report)
         if self._action == "silence":
-            self._sessions_end_s = self._clock() + (self._bound_s or 0)
+            self._sessions_end_s = self._clock() + (self._session_limit_s or 0)
         return report
 
     def _fitting(self, report: StatementReport) -> list[str]:
@@ -210,7 +212,8 @@ class AtStatements:
     def _owed(self, report: StatementReport) -> list[str]:
         """Return the statements that this action has not hit in this run, and that are likely to come again."""
         wanted = self._selected(report) or report.seen
-        since_restart_s = self._clock() - self._last_start_s  # while replicas restart, silence says nothing
+        # A restarting replica sends nothing, so a statement's absence counts only from the last restart.
+        since_restart_s = self._clock() - self._last_start_s
         owed = []
         for name in self._fitting(report):
             seen = report.seen[name]
@@ -221,7 +224,8 @@ class AtStatements:
                     seconds for source, seconds in seen.idle_s_of.items() if (source, name) not in report.hits
                 ]
 
-            patience_s = HANDLER_RECENT_S if seen.spared >= HANDLER_VISITS else RECENT_S + seen.gap_s
+            is_of_error_handler = seen.spared >= HANDLER_VISITS
+            patience_s = HANDLER_RECENT_S if is_of_error_handler else RECENT_S + seen.gap_s
             is_expected = unhit_idle_s and min(*unhit_idle_s, since_restart_s) < patience_s
             if name in wanted and is_expected:
                 owed.append(name)
@@ -237,7 +241,7 @@ class AtStatements:
                 await signal_servers(cluster.nodes, vanished, SIGKILL)
                 await wait_states(cluster.nodes, vanished, {"dead"}, "the servers did not all die after SIGKILL")
                 self._kills += vanished
-                self._sessions_end_s = self._clock() + (self._bound_s or 0)
+                self._sessions_end_s = self._clock() + (self._session_limit_s or 0)
 
         for name, state in (await states(cluster.nodes, self._params.nodes)).items():
             # A server that dies at its start may need what an open session holds, so it waits for the heal.
@@ -256,13 +260,13 @@ class AtStatements:
         await self._relays.arm(self._action, serving, statements)
 
     def _query_fault(self) -> tuple[str, Fault]:
-        """Return the nearest fault that needs no parser, with its name."""
+        """Return the name and an instance of the most similar fault that works without parsing the statements."""
         params = self._params
         if self._action not in ("delay", "vanish"):
             reset = QueryResetParams(params.target, params.nodes, params.otherwise, within_s=params.within_s)
             return "query-reset", QueryReset(self._cluster, reset)
 
-        # One replica must go on, to overtake the others.
+        # Leave the last replica running, so that it can overtake the paused ones.
         pause = QueryPauseParams("majority", params.nodes[:-1] or params.nodes, within_s=params.within_s)
         return "query-pause", QueryPause(self._cluster, pause)
 

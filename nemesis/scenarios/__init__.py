@@ -73,7 +73,7 @@ class ScenarioSpec(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_o
         return max(count - 1, NODES_FOR_FAILOVER + 1)
 
     def first_choices(self) -> list[str]:
-        """Return the workloads that `workloads` asks for, best first, and then those that get every scenario."""
+        """Return the scenario's preferred workloads, best first, followed by those that run under every scenario."""
         return ranked((*self.workloads, *unranked()))
 
     def seeing(self) -> list[str]:

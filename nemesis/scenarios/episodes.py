@@ -62,7 +62,7 @@ def plan_scenario(
     if len(nodes) < nodes_min:
         raise UsageError(f"the scenario {name} needs at least {nodes_min} nodes", "use more nodes")
 
-    # Such a scenario gives its times in seconds, so they are not scaled.
+    # A scenario that gives its times in seconds is not scaled.
     failover_s = 1.0 if scenario.facts.in_seconds else failover_s
     sweeps = [_swept(table, random) for table in scenario.faults]
     walk = walk_episodes(scenario.walk, nodes, random) if scenario.walk else None

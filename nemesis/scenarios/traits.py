@@ -21,7 +21,7 @@ def ranked(entries: Iterable[str]) -> list[str]:
 
 
 def unranked() -> list[str]:
-    """Return the workloads that get every scenario, because nobody knows which mistakes they can show."""
+    """Return the main workload of each unranked primitive. What it can detect is unknown, so every scenario runs it."""
     return [primitive.workloads[0] for primitive in every().values() if Trait.RANKED not in primitive.traits]
 
 
@@ -30,6 +30,7 @@ def _of_trait(trait: Trait) -> list[str]:
     names = []
     for primitive in sorted(BUILT_IN.values(), key=lambda primitive: primitive.rank):
         if trait in primitive.traits:
-            names.append(primitive.workloads[0])
+            main_workload = primitive.workloads[0]
+            names.append(main_workload)
         names += [name for name, traits in primitive.further_traits.items() if trait in traits]
     return names

@@ -54,14 +54,14 @@ def walk_episodes(walk: Walk, nodes: Sequence[str], random: Random) -> Iterator[
 
     An episode is drawn again until it meets both conditions. `walk.steps` has the episodes' lengths; the last repeats.
     """
-    missing = {*walk.faults}
+    required_kinds = {*walk.faults}
     for steps in chain(walk.steps, repeat(walk.steps[-1])):
         while True:
             tables = [*_Episode(walk, nodes, random).tables(steps)]
-            waits = sum("write_within" in table for table in tables)
-            if missing <= {table["kind"] for table in tables} and 2 * waits >= steps:
+            write_waits = sum("write_within" in table for table in tables)
+            if required_kinds <= {table["kind"] for table in tables} and 2 * write_waits >= steps:
                 break
-        missing.clear()
+        required_kinds.clear()
         yield tables
 
 
@@ -83,10 +83,10 @@ class _Episode:
         order = random.sample(self._nodes, len(self._nodes))
         start = 0.0
         partitions: list[Table] = []
-        slow: list[Table] = []
+        slowdowns: list[Table] = []
         for number in range(steps):
             order = self._next_order(order, minority_size)
-            outside = order[:minority_size]
+            cut_off = order[:minority_size]
             pivot = order[minority_size:-minority_size]
 
             # During the gap, the old and the new partition are both in place, so no majority is connected.
@@ -95,7 +95,8 @@ class _Episode:
             yield from _ended(partitions, start + gap)
             partitions = [{"kind": "partition", "at": start, "params": self._shape(order, minority_size)}]
 
-            crashed = random.choice((pivot, pivot, pivot + outside, order)) if self._happens("crash") else []
+            # A crash hits the pivot in half of the cases, and otherwise also the cut-off nodes, or all nodes.
+            crashed = random.choice((pivot, pivot, pivot + cut_off, order)) if self._happens("crash") else []
             if crashed:
                 yield {
                     "kind": random.choice(self._crashes),
@@ -104,21 +105,21 @@ class _Episode:
                     "params": self._target_params(crashed),
                 }
             if number % 2 == 0:  # slowness lasts across the next two switches
-                yield from _ended(slow, start + gap + TICK)
-                slow = [*self._slowness(start + gap + 2 * TICK)]
+                yield from _ended(slowdowns, start + gap + TICK)
+                slowdowns = [*self._slowness(start + gap + 2 * TICK)]
 
             lasts = gap + 3 * TICK
             if waits_for_write:
                 lasts += USUAL_WRITE
                 # The schedule stops until a client's write succeeds, and then goes on from the time `write_after`.
                 partitions[0] |= {"write_after": lasts, "write_within": PATIENCE}
-                if outside[0] not in crashed and self._happens("pause"):  # they wake while they are still cut off
+                if cut_off[0] not in crashed and self._happens("pause"):  # they wake while they are still cut off
                     lasts += PAUSE_EXTRA
-                    yield {"kind": "pause", "at": start, "lasts": lasts, "params": self._target_params(outside)}
+                    yield {"kind": "pause", "at": start, "lasts": lasts, "params": self._target_params(cut_off)}
 
             until_switch = self._duration(0.03, 0.8) if waits_for_write else self._duration(0.1, 1.5)
             start = round(start + lasts + until_switch, 3)
-        yield from _ended(slow + partitions, start)
+        yield from _ended(slowdowns + partitions, start)
 
     def _next_order(self, order: list[str], minority_size: int) -> list[str]:
         """Return the nodes of the next step: the minority that is cut off, the pivot, and the one that returns."""
@@ -134,7 +135,8 @@ class _Episode:
         returning = order[-minority_size:]
         # Repeats are weights. The further shapes leave a bare majority only in a cluster of odd size.
         shapes = [("majority", pivot + returning + outside)] * 2
-        if len(pivot) == 1:
+        is_odd_cluster = len(pivot) == 1
+        if is_odd_cluster:
             shapes += [("halves", order)] * 4 + [("one-way", order), ("bridge", pivot + outside + returning)]
         shape, ordered = self._random.choice(shapes)
         # `shares` lets this partition overlap with the one before and the one after it.

@@ -74,7 +74,8 @@ class Gates:
         episode = 0
         for step in sorted(schedule.steps, key=lambda step: step.start_s):
             may_wait = (schedule.waits or step.episode > episode) and last_heal_s <= step.start_s < time_limit_s
-            if may_wait or not closed:
+            is_first_fault = not closed
+            if may_wait or is_first_fault:
                 closed.add(step.fault)
             last_heal_s = max(last_heal_s, step.stop_s)
             episode = max(episode, step.episode)
@@ -261,6 +262,8 @@ class _Source(Source):
         awaits_recovery = starts_next_episode and now_s < due_s + SETTLE_S_MAX and not self._is_settled()
         if awaits_recovery or fault.step.fault in self._gates.closed:
             return Wait(context.time_ns + SETTLE_POLL_NS)
+
+        # In lockstep, shift the schedule so that this call is exactly on time. A triggered call has no planned time.
         if self._is_lockstep and fault.state != "triggered":
             now_s = due_s
             self._pending[fault] = due_s
@@ -268,7 +271,7 @@ class _Source(Source):
 
         if fault.state == "planned" and not self._keep_pace(fault.step, now_s):
             self._pending.pop(fault, None)
-            return self.next(context)
+            return self.next(context)  # this fault no longer fits the run, and was skipped
         context.on_end.append(partial(self._ended, fault))
         return fault.call(now_s)
 
@@ -282,7 +285,10 @@ class _Source(Source):
                 fault.state = "active"
 
     def _is_behind_others(self, fault: _FaultProgress, due_s: float) -> bool:
-        """Return whether a call must wait for earlier ones. Nothing overtakes a wait for a write, or begins in it.
+        """Return whether, in lockstep, a fault's next call must wait for a pending call.
+
+        It waits for calls that were planned earlier. A wait for a write runs alone: it begins after the pending calls
+        have ended, and no call begins during it.
 
         A wait for a trigger event holds up nothing, because a later fault may be what causes the event.
         """

@@ -263,9 +263,9 @@ def _step(table: FaultTable, nodes: Sequence[str], time_limit_s: float, random: 
     if table.when:
         if table.at is not None:
             raise UsageError("the fault has both `at` and `when`", "give only one of them")
-        after_s = table.delay_ms / 1000 + table.lasts
+        event_to_heal_s = table.delay_ms / 1000 + table.lasts
         start_s = 0.0 if table.start is None else table.start
-        stop_s = time_limit_s if table.until is None else round(table.until + after_s, 9)
+        stop_s = time_limit_s if table.until is None else round(table.until + event_to_heal_s, 9)
         when = When(
             moment=table.when,
             pattern=table.pattern,
@@ -308,14 +308,14 @@ def _completed_params(kind: str, explicit: dict[str, Any], nodes: Sequence[str],
     filled in. Random numbers are drawn in any case, so that given parameters do not change the choices of other faults.
     """
     fault_family = family(kind)
-    chosen = fault_family.plan(random, nodes)
+    drawn = fault_family.plan(random, nodes)
     if not explicit:
-        return chosen
+        return drawn
 
     fields = fault_family.params.__struct_fields__
     params = dict(explicit)
     if "order" in fields and "order" not in params:
-        params["order"] = chosen.get("order", list(nodes))
+        params["order"] = drawn.get("order", list(nodes))
 
     # A family with a role, such as kill-worker, finds its target by itself.
     has_target = fault_family.role is None and {*TargetParams.__struct_fields__} <= {*fields}
@@ -328,8 +328,8 @@ def _completed_params(kind: str, explicit: dict[str, Any], nodes: Sequence[str],
             raise UsageError(
                 f"params.target: {target!r} is not a valid target for {len(nodes)} nodes", f"choose one of {known}"
             )
-        _, hit, otherwise = pick_nodes(random, nodes, target)
-        params["nodes"] = list(hit)
+        _, target_nodes, otherwise = pick_nodes(random, nodes, target)
+        params["nodes"] = list(target_nodes)
         # This node takes the leader's place if no leader is known at the injection.
         if otherwise:
             params["otherwise"] = otherwise

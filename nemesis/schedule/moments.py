@@ -107,7 +107,8 @@ class MomentWatcher:
         before = self._last_status.get(node)
         self._last_status[node] = status
         self._heard_s[node] = asyncio.get_running_loop().time()
-        if status.role == "leader" and (before is None or has_come(BECAME_LEADER, before, status)):
+        has_become_leader = status.role == "leader" and (before is None or has_come(BECAME_LEADER, before, status))
+        if has_become_leader:
             if self._leader not in (None, node):
                 self.successions += 1
             self._leader = node

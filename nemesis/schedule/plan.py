@@ -203,12 +203,12 @@ class _Planner:
         faults = []
         remaining: list[Family] = []
         for slot in range(count):
-            start = random.uniform(0, EARLY_MAX)
-            end = start + random.uniform(STAY_MIN, STAY_MAX)
+            start_fraction = random.uniform(0, EARLY_MAX)
+            end_fraction = start_fraction + random.uniform(STAY_MIN, STAY_MAX)
             if not remaining:
                 remaining = random.sample(bag, len(bag))
-            start_s = first_s + slot_s * (slot + start)
-            stop_s = first_s + slot_s * (slot + end)
+            start_s = first_s + slot_s * (slot + start_fraction)
+            stop_s = first_s + slot_s * (slot + end_fraction)
             fitting = next(
                 (
                     fault_family
@@ -219,21 +219,21 @@ class _Planner:
             )
             if fitting is not None:
                 remaining.remove(fitting)
-                faults.append(_SlottedFault(slot, slot, start_s, end, fitting))
+                faults.append(_SlottedFault(slot, slot, start_s, end_fraction, fitting))
         return faults
 
     def _prolonged(self, faults: list[_SlottedFault], first_s: float, slot_s: float) -> list[_SlottedFault]:
         """Randomly prolong faults into later time slots, as far as the overlap limit and resource conflicts allow."""
-        recent: list[_SlottedFault] = []  # the earlier faults that last beyond the present one's slot
+        still_active: list[_SlottedFault] = []  # the earlier faults that last beyond the present one's slot
         by_slot = {fault.slot: fault for fault in faults}
         for index, fault in enumerate(faults):
             if index > 0:
-                recent.append(faults[index - 1])
-            recent = [other for other in recent if other.last > fault.slot]
+                still_active.append(faults[index - 1])
+            still_active = [other for other in still_active if other.last > fault.slot]
 
             extra_slots = self.random.randint(0, self.phase.overlap - 1) if self.phase.overlap > 1 else 0
             for slot in range(fault.slot + 1, fault.slot + 1 + extra_slots):
-                active = [other for other in recent if other.last >= slot]
+                active = [other for other in still_active if other.last >= slot]
                 starting = [by_slot[slot]] if slot in by_slot else []
                 has_room = slot <= faults[-1].slot and len(active) + len(starting) < self.phase.overlap
                 if not has_room or any(share_a_resource(fault.family, other.family) for other in starting):
