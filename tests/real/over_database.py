@@ -5,6 +5,7 @@ The queue's background job copies new tasks from an inbox in Redis, and deletes 
 after an error of the start. `elector` is correct over PostgreSQL, and with `short-lived` each successor exits.
 """
 
+import _thread
 import contextlib
 import json
 import os
@@ -136,6 +137,13 @@ class Handler(BaseHTTPRequestHandler):
         pass
 
 
+class Server(ThreadingHTTPServer):
+    request_queue_size = 128
+
+    def process_request(self, request, client_address):
+        # `Thread.start` would wait for ever if the new thread ran out of memory before its first line.
+        _thread.start_new_thread(self.process_request_thread, (request, client_address))
+
+
 service = Elector() if BEHAVIOUR in ("elector", "short-lived") else Queue()
-ThreadingHTTPServer.request_queue_size = 128
-ThreadingHTTPServer((IP, 7000), Handler).serve_forever()
+Server((IP, 7000), Handler).serve_forever()
