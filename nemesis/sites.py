@@ -125,21 +125,21 @@ class Sites:
 
         `cancels` says that the fault cancels an async call, and `salt` breaks ties.
         """
-        turns = self._turns[action]
-        known = {}
+        waits_by_site = self._turns[action]
+        candidates = {}
         for name in self._usable(cancels=cancels):
             visits = self._visits[name]
             is_reachable = name in self._hit or self._misses[name] < MISSES_MAX
             if visits and is_reachable:
                 # `stages` takes a site with recent visits for a steady one. Every wait counts as a test, even a miss.
                 recent = visits if self.is_steady(name) else 0
-                actions = frozenset([action] if turns[name] else [])
-                known[name] = Site(visits=visits, recent=recent, hits=turns[name], actions=actions)
+                actions = frozenset([action] if waits_by_site[name] else [])
+                candidates[name] = Site(visits=visits, recent=recent, hits=waits_by_site[name], actions=actions)
 
         # The first stage waits at all sites except `but`. The next, if any, names one steady site. The last one takes
         # any site; it is dropped, because the caller has a fallback of its own.
-        rare_stage, *steady_stages, _ = stages(known, action, nth=1, salt=salt)
-        rare_sites = tuple(name for name in known if name not in rare_stage.but)
+        rare_stage, *steady_stages, _ = stages(candidates, action, nth=1, salt=salt)
+        rare_sites = tuple(name for name in candidates if name not in rare_stage.but)
         other_sites = tuple(name for name in self._visits if name not in rare_sites)
         return SiteChoice(rare_sites, other_sites, steady_stages[0].site if steady_stages else "")
 
@@ -159,6 +159,8 @@ class Sites:
         locations = {name: parts_of(name) for name in self._visits}
         if cancels:
             return [name for name, (_, location) in locations.items() if location.startswith(AWAIT)]
+
+        # A method's awaits are used only if the method has no location before a request.
         locations = {name: parts for name, parts in locations.items() if not is_handover(name)}
         methods_with_requests = {
             method for method, location in locations.values() if location != END and not location.startswith(AWAIT)

@@ -21,7 +21,7 @@ class Relays:
     async def arm(
         self, action: str, names: Iterable[str], statements: Sequence[str] | None, spared: Sequence[str] = ()
     ) -> None:
-        """Say which statements of these nodes to hit: None for all, () for none."""
+        """Make each relay apply `action` to the `statements` of the named nodes. None means all, and () means none."""
         sources = [self._nodes[name].ip for name in names]
         arming = (
             relay.arm(action, sources, statements, self._hold_s, self._leaves_open, spared) for relay in self._relays
@@ -39,5 +39,5 @@ class Relays:
         )
 
     async def release(self) -> None:
-        """End the fault."""
+        """End the fault on each relay."""
         await every((relay.release() for relay in self._relays), "could not release the statements")

@@ -106,11 +106,11 @@ def leader_in(answers: Iterable[object]) -> str | None:
 
     A node that is cut off may still name the leader of an old term. Answers that are errors are ignored.
     """
-    known = [status for status in answers if isinstance(status, NodeStatus) and status.leader]
-    if not known:
+    with_leader = [status for status in answers if isinstance(status, NodeStatus) and status.leader]
+    if not with_leader:
         return None
-    newest = max(status.term or 0 for status in known)
-    votes = Counter(status.leader for status in known if (status.term or 0) == newest)
+    newest_term = max(status.term or 0 for status in with_leader)
+    votes = Counter(status.leader for status in with_leader if (status.term or 0) == newest_term)
     [(leader, _)] = votes.most_common(1)
     return leader
 
@@ -162,5 +162,5 @@ async def aim(params: Mapping[str, Any], group: NodeGroup[BasicNode]) -> dict[st
         return {"nodes": [node for node in nodes if node != (leader or otherwise)]} | note
     if LEADER not in nodes:
         return {}
-    hit, text = resolve(nodes, await group.leader(), otherwise)
-    return {"nodes": list(hit)} | ({"note": text} if text else {})
+    targets, note_text = resolve(nodes, await group.leader(), otherwise)
+    return {"nodes": list(targets)} | ({"note": note_text} if note_text else {})

@@ -96,7 +96,7 @@ class Breakpoint:
     def aim(self, method: str, side: Side) -> CallAim:
         """Return where a worker's call of `method` must stop for this breakpoint, if anywhere.
 
-        An Aim with an empty location and request 0 never stops. A cancellation needs an await, so it stops only there.
+        An empty location with request 0 means that the call never stops. A cancellation stops a call only at an await.
         """
         if self.but is not None:
             return CallAim(
@@ -214,7 +214,8 @@ class WorkerGroup(Generic[W]):
             Which worker was hit where; empty if none was.
         """
         self.breakpoint = stop
-        deadline_s = asyncio.get_running_loop().time() + max(REACH_MIN_S, self.reach_s * 0.5**self._misses)
+        timeout_s = max(REACH_MIN_S, self.reach_s * 0.5**self._misses)
+        deadline_s = asyncio.get_running_loop().time() + timeout_s
         waiting: list[_Arrival] = []
         try:
             while arrival := await _next_arrival(stop.arrivals, deadline_s):
@@ -225,7 +226,8 @@ class WorkerGroup(Generic[W]):
                 if arrival.was_hit.result():
                     self._misses = 0
                     return {"nodes": [arrival.worker], "inside": arrival.method, "at": arrival.location}
-            # A worker did arrive, so the library is not stuck. A timeout at a rare site says nothing either way.
+
+            # An arrival shows that the library is not stuck. A timeout at a rare site says nothing either way.
             if arrival:
                 self._misses = 0
             elif not stop.is_rare:

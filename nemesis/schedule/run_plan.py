@@ -166,8 +166,8 @@ def _planned(config: RunConfig, missing: Collection[str], style: Style, failover
                 f"--nemesis {','.join(config.nemesis)} combines a schedule file with other faults",
                 "give either names of faults, or one file that lists all of them",
             )
-        every = expand([language.ALL], missing)
-        return language.read(Path(files[0]), nodes, config.time_limit_s, config.interval_s, every, random)
+        families_in_all = expand([language.ALL], missing)
+        return language.read(Path(files[0]), nodes, config.time_limit_s, config.interval_s, families_in_all, random)
 
     for name in (name for name in config.nemesis if name not in FAMILIES):
         # A misspelt scenario would otherwise get an error that lists only families.
@@ -198,35 +198,42 @@ def _loaded(config: RunConfig, nodes: Sequence[str], families: Collection[str] |
 def _random_schedule(
     config: RunConfig, families: Sequence[str], nodes: Sequence[str], style: Style, random: Random
 ) -> Schedule:
-    """Return a random schedule that cycles through the given fault families."""
+    """Return a random schedule that cycles through the given fault families.
+
+    One phase fills the time limit. If a family then has fewer faults than `style.turns` demands, a second phase adds
+    the missing faults after the time limit.
+    """
     limit_s = config.time_limit_s
     interval_s = config.interval_s
-    aim = style.aim(random)
+    adjust = style.aim(random)
     steps: list[Step] = []
-    counts = Counter[str]()
+    planned_by_family = Counter[str]()
 
     def add(phase: Phase) -> None:
         """Plan a phase, adapt its faults to the style, and append them to `steps`."""
         planned = [*plan([phase], (), nodes, random).steps]
         if style.overhang_s and planned:
             # One more fault outlasts the clients. The first 40% of the last quiet time are left for recovery.
-            quiet_s = planned[-1].stop_s
+            last_heal_s = planned[-1].stop_s
             kind = "partition" if "partition" in families else random.choice(families)
-            start_s = round(quiet_s + 0.4 * (limit_s - quiet_s), 3)
+            start_s = round(last_heal_s + 0.4 * (limit_s - last_heal_s), 3)
             planned.append(Step(fault=0, kind=kind, start_s=start_s, stop_s=limit_s + style.overhang_s))
 
         next_starts_s = [*(step.start_s for step in planned[1:]), phase.stop_s]
-        for step, next_s in zip(planned, next_starts_s, strict=False):
+        for step, next_start_s in zip(planned, next_starts_s, strict=False):
             # A short fault is prolonged, but at most for 90% of the time until the next one.
-            wanted_stop_s = round(min(step.start_s + style.lasts_s, 0.1 * step.start_s + 0.9 * next_s), 3)
+            wanted_stop_s = round(min(step.start_s + style.lasts_s, 0.1 * step.start_s + 0.9 * next_start_s), 3)
             prolonged = replace(step, fault=len(steps), stop_s=max(step.stop_s, wanted_stop_s))
-            steps.append(aim(prolonged, counts[step.kind]))
-            counts[step.kind] += 1
+            steps.append(adjust(prolonged, planned_by_family[step.kind]))
+            planned_by_family[step.kind] += 1
 
-    add(Phase(0.0, limit_s, interval_s, dict.fromkeys(families, 1)))
-    if still_owed := Counter(style.turns) - counts:
+    equal_weights = dict.fromkeys(families, 1)
+    add(Phase(0.0, limit_s, interval_s, equal_weights))
+
+    if missing_by_family := Counter(style.turns) - planned_by_family:
         # Half an interval more leaves room for the quiet time with which a phase begins.
-        add(Phase(limit_s, limit_s + (still_owed.total() + 0.5) * interval_s, interval_s, still_owed))
+        overtime_s = (missing_by_family.total() + 0.5) * interval_s
+        add(Phase(limit_s, limit_s + overtime_s, interval_s, missing_by_family))
     return Schedule(tuple(steps))
 
 

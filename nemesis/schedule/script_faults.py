@@ -24,7 +24,7 @@ GAP_S: Final = 0.5
 RESTART_S: Final = 0.2
 LASTS_S: Final = 3.0
 """How long a fault lasts by default. RESTART_S applies if it restarts all nodes, since none can take over."""
-_OF_NODES: Final = ("nodes", "otherwise", "order")
+_SEEDED_PARAMS: Final = ("nodes", "otherwise", "order")
 """The parameters that the seed chooses."""
 
 
@@ -61,7 +61,7 @@ def tells_nodes_apart(lines: Lines) -> bool:
 def line_of(step: Step, nodes: int) -> str:
     """Format a planned fault as a script's line, such as `kill leader lasts=5`, for a cluster of `nodes` nodes."""
     family = FAMILIES[step.kind]
-    params = {name: value for name, value in step.params.items() if name not in _OF_NODES}
+    params = {name: value for name, value in step.params.items() if name not in _SEEDED_PARAMS}
     target = params.pop(_target_field(family), "")
     first_nodes = [*step.params.get("nodes", step.params.get("order", ()))][:1]
     hits_episode_leader = target == "one" and step.episode and first_nodes == ["n1"]
@@ -71,7 +71,7 @@ def line_of(step: Step, nodes: int) -> str:
         target = LEADER
 
     lasts_s = round(step.when.lasts_s if step.when else step.stop_s - step.start_s, 2)
-    if lasts_s != _usual_s(family, target):
+    if lasts_s != _default_duration_s(family, target):
         params["lasts"] = lasts_s
     arguments = [f"{name}={_text_of(value)}" for name, value in params.items()]
     return " ".join(filter(None, (step.kind, target, *arguments)))
@@ -90,7 +90,7 @@ def _table_of(line: str, start_s: float, nodes: Sequence[str], random: Random) -
     pairs = (word.split("=", 1) for word in words if "=" in word)
     arguments = {key: _value_of(text) for key, text in pairs}
 
-    lasts_s = arguments.pop("lasts", _usual_s(family, target))
+    lasts_s = arguments.pop("lasts", _default_duration_s(family, target))
     if type(lasts_s) not in (int, float):
         raise UsageError(f"lasts={lasts_s} is not valid", "give a number of seconds")
     params = arguments or family.plan_untargeted(random, nodes)
@@ -123,7 +123,7 @@ def _target_field(family: Family) -> str:
     return next((name for name in ("target", "shape") if name in family.params.__struct_fields__), "")
 
 
-def _usual_s(family: Family, target: str) -> float:
+def _default_duration_s(family: Family, target: str) -> float:
     """Return how long a fault lasts if its line has no `lasts=`."""
     is_plain_restart = Effect.RESTARTS in family.effects and not family.waits
     return RESTART_S if is_plain_restart and target == "all" else LASTS_S
