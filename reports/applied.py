@@ -29,7 +29,11 @@ class Applied:
 
 
 def applied(history: History, anomalies: Iterable[Anomaly]) -> Applied | None:
-    """Return the data of the plot; None if no node has reported an applied index."""
+    """Return each node's applied index over time; None if no node has reported one.
+
+    A status request without an answer interrupts the node's line. A digest or a catch-up that is part of an anomaly's
+    witness gets a mark.
+    """
     lines: dict[str, list[tuple[int, int | None]]] = defaultdict(list)
     last_applied: dict[str, int] = {}
     anomaly_by_event = {index: anomaly for anomaly in anomalies for index in anomaly.witness}

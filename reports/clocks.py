@@ -58,6 +58,7 @@ def _line(fault: FaultWindow, stop_ns: int) -> list[tuple[int, float]]:
     if params.get("shape") == "drift":
         return [(start_ns, 0.0), (stop_ns, _number(params, "rate") * (stop_ns - start_ns) / 1e6)]
 
+    # The other shapes cycle through `offsets_ms`, and keep each offset for `step_ns`.
     offsets_ms = [_number(params, "offset_ms")]
     step_ns = max(1, stop_ns - start_ns)
     if params.get("shape") == "strobe":

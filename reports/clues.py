@@ -92,6 +92,7 @@ def _by_time(
     last_right = _last_right(before, after) if anomaly.kind == "stale read" else None
     loss_sentence = _lost(last_right, after, faults, clock) if last_right else ""
     active = active_faults(timed, faults)
+    # Suspects are narrowed down only among several faults that kingslayer has recorded with their times.
     if len(active) <= 1 or not (history.faults and clock.unit):
         return Clues(
             spans,
@@ -102,7 +103,8 @@ def _by_time(
 
     last_right_events = [event.index for event in last_right.events] if last_right else []
     anomaly_onset = onset(structs.replace(anomaly, witness=(*anomaly.witness, *last_right_events)), history)
-    if anomaly_onset.right_ns is None and timed[0] is not wrong and timed[0].outcome == "ok":  # a node's own words
+    # If no right answer is known, as in a witness of nodes' own statements, its first ok operation counts as one.
+    if anomaly_onset.right_ns is None and timed[0] is not wrong and timed[0].outcome == "ok":
         anomaly_onset = anomaly_onset._replace(right_ns=min(timed[0].ends[0], anomaly_onset.wrong_ns))
     suspects, sentences = _narrowed(anomaly_onset, active, clock)
     return Clues(spans, suspects, (*_lines(loss_sentence), *sentences), bool(loss_sentence))
@@ -127,8 +129,12 @@ def _of_alarm(span: WitnessSpan, alarm_onset: Onset, faults: Sequence[FaultWindo
     """
     at_ns = alarm_onset.wrong_ns
     (time_text,) = clock.texts(alarm_onset.wrong_ns)
-    begins = (at_ns, span.begins[1])
-    ends = (at_ns, span.ends[1])
+
+    # A span has each of its ends in three forms: in ns, as (ns, event index) for ordering, and as text.
+    first_event = span.begins[1]
+    begins = (at_ns, first_event)
+    last_event = span.ends[1]
+    ends = (at_ns, last_event)
     span = replace(span, start_ns=at_ns, end_ns=at_ns, begins=begins, ends=ends, start=time_text, end=time_text)
 
     suspects = sorted(alarm_onset.faults, key=lambda fault: fault.inject_ns)
@@ -212,7 +218,10 @@ def _named(title: str, faults: Sequence[FaultWindow], clock: TimeUnit) -> list[s
 
 
 def _around(anomaly: Anomaly, wrong: WitnessSpan, history: History) -> tuple[list[Operation], list[Operation]]:
-    """Return the operations on the anomaly's key that began before the wrong one, and those from it on."""
+    """Return the operations on the anomaly's key that began before the wrong operation, and then the remaining ones.
+
+    Only the clues to a stale read or a stuck lock use them, so both lists are empty for other kinds.
+    """
     if anomaly.kind not in ("stale read", "stuck"):
         return [], []
     rows = next((rows for key, rows in history.by_key() if freeze(key) == freeze(anomaly.key)), None)
@@ -235,14 +244,17 @@ def _last_grant(before: Sequence[Operation]) -> list[Operation]:
     return [grant, *follow_ups[-1:]]
 
 
-def _last_right(before: Sequence[Operation], after: Sequence[Operation]) -> Operation | None:
-    """Return the last operation on a register that succeeded before the wrong read began, with another value."""
-    if not (after and after[0].invocation.f == "read" and (wrong_answer := after[0].answer)):
+def _last_right(before: Sequence[Operation], from_wrong: Sequence[Operation]) -> Operation | None:
+    """Return the last operation on a register that succeeded before the wrong read began, with another value.
+
+    The wrong read is `from_wrong[0]`. Return None if that is no successful read, or if the key is no register.
+    """
+    if not (from_wrong and from_wrong[0].invocation.f == "read" and (wrong_answer := from_wrong[0].answer)):
         return None
-    if any(op.invocation.f not in _OF_REGISTERS for op in (*before, *after)):
+    if any(op.invocation.f not in _OF_REGISTERS for op in (*before, *from_wrong)):
         return None
     candidates = (
-        op for op in before if op.answer and op.end_ns <= after[0].begin_ns and _left(op) != wrong_answer.value
+        op for op in before if op.answer and op.end_ns <= from_wrong[0].begin_ns and _left(op) != wrong_answer.value
     )
     return max(candidates, key=lambda op: op.end_ns, default=None)
 

@@ -34,7 +34,7 @@ from kingslayer.units import SECOND_NS
 TINTS: Final = 6
 """Number of colours for kinds of faults. With more kinds, colours repeat."""
 
-_FAMILIAR: Final = (Effect.CUTS_LINKS, Effect.PAUSES, Effect.KILLS, Effect.SKEWS_CLOCKS)
+_FIXED_TINTS: Final = (Effect.CUTS_LINKS, Effect.PAUSES, Effect.KILLS, Effect.SKEWS_CLOCKS)
 """The first kind of fault with one of these effects has the same colour in every report."""
 
 
@@ -195,17 +195,21 @@ def _from_zero(history: History) -> tuple[int, History]:
 
 
 def tints_of(faults: Iterable[FaultWindow]) -> dict[str, int]:
-    """Return the number of the colour of each kind of fault."""
+    """Return the number of the colour of each kind of fault.
+
+    Each effect in _FIXED_TINTS reserves a colour for the first kind that has the effect. Other kinds share the rest.
+    """
     fault_by_kind = {fault.kind: fault for fault in faults}
     tints: dict[str, int] = {}
-    for tint, effect in enumerate(_FAMILIAR):
+    for tint, effect in enumerate(_FIXED_TINTS):
         if first_kind := next((kind for kind, fault in fault_by_kind.items() if fault.has(effect)), None):
             tints.setdefault(first_kind, tint)
     others = [kind for kind in fault_by_kind if kind not in tints]
-    return tints | {kind: number % TINTS for number, kind in enumerate(others, len(_FAMILIAR))}
+    return tints | {kind: number % TINTS for number, kind in enumerate(others, len(_FIXED_TINTS))}
 
 
 def _subtitle(record: RunRecord | None, history: History) -> str:
+    """Return the line below the title: the run's set-up, or the duration of a history file, which has no record."""
     if record is None:
         (length,) = history.clock.texts(max((op.time for op in history.events), default=0))
         return f"a history of {length}" if length else "a history without times"
@@ -293,6 +297,7 @@ def _fault(fault: FaultWindow, tints: Mapping[str, int], nodes: list[str], *, me
 
 
 def _run(record: RunRecord | None, history: History, summary: Summary, command: str) -> RunView:
+    """Return the report's section on how the run was set up. A history file has no record, and shows only its path."""
     if record is None:
         return RunView((("history", history.source),), (), (), command)
     of_workers = vocabulary(history).of_workers
@@ -313,7 +318,7 @@ def _arguments(record: RunRecord) -> list[tuple[str, str]]:
     return [
         ("library", config.system),
         ("check", config.workload),
-        ("workers", f"{len(record.nodes.keys() - {CLIENT})} {config.backend or _workers_are(config)}"),
+        ("workers", f"{len(record.nodes.keys() - {CLIENT})} {config.backend or _processes_or_threads(config)}"),
         *((name.replace("_", " "), words.plain(value) or "none") for name, value in record.settings.items()),
         ("faults", ", ".join(config.nemesis) or "none"),
         ("seed", str(config.seed)),
@@ -340,5 +345,5 @@ def settings(config: RunConfig) -> tuple[tuple[str, str], ...]:
     )
 
 
-def _workers_are(config: RunConfig) -> str:
+def _processes_or_threads(config: RunConfig) -> str:
     return "processes" if config.subject_options.get("processes", config.subject == JOBS) else "threads"

@@ -142,13 +142,13 @@ class Axis:
     cuts: tuple[Cut, ...]
 
     def x(self, moment: Instant) -> float:
-        """Return the position of a moment; those outside of the axis are at its edges."""
+        """Return the position of a moment, given as (ns, event index). Moments off the axis are at its edges."""
         after = bisect_left(self.moments, moment)
         if after == len(self.moments):
             return self.right
         if self.moments[after][0] == moment[0]:
             return self.xs[after]
-        if not after:
+        if not after:  # before the first moment
             return 0.0
 
         (start_ns, _), (stop_ns, _) = self.moments[after - 1 : after + 1]
@@ -235,7 +235,10 @@ def _stripes(marks: Marks, y_by_event: Mapping[int, float], axis: Axis, left: fl
             overlap = max(begin for begin, _ in periods), min(end for _, end in periods)
             for (begin, end), label in ((period, held.what), (overlap, "")):
                 x = axis.x(begin)
-                yield Stripe(left + x, y_by_event[held.event] + BAR_PX + 3, max(axis.x(end) - x, 3), label, not label)
+                y = y_by_event[held.event] + BAR_PX + 3
+                width = max(axis.x(end) - x, 3)
+                clashes = not label
+                yield Stripe(left + x, y, width, label, clashes)
 
 
 def _axis(spans: Sequence[WitnessSpan], holds: Sequence[Held]) -> Axis:
@@ -251,6 +254,8 @@ def _axis(spans: Sequence[WitnessSpan], holds: Sequence[Held]) -> Axis:
     widths = [_CUT_PX if cut else _STEP_PX for cut in is_cut]
     # The last width is the right margin, into which an operation with an unknown outcome fades.
     widths.append(_FADE_PX if any(span.outcome == "info" for span in spans) else _PAD_PX)
+
+    # Make room for each label, beginning with the shortest operation.
     for span in sorted(spans, key=lambda span: span.ends[0] - span.begins[0]):
         last = len(widths) if span.outcome == "info" else moments.index(span.ends)
         _widen(widths, moments.index(span.begins), last, len(span.label) * CHAR_PX + 18)
@@ -283,7 +288,7 @@ def _bar(span: WitnessSpan, y: float, axis: Axis, left: float, spans: Sequence[W
     start = axis.x(span.begins)
     fades = span.outcome == "info"
     if fades or span.end_ns is None:
-        later_starts = [axis.x(other.begins) for other in spans if _follows(other, span)]
+        later_starts = [axis.x(other.begins) for other in spans if _is_later_in_row(other, span)]
         end = min(later_starts, default=axis.right)
     else:
         end = axis.x(span.ends)
@@ -294,14 +299,14 @@ def _bar(span: WitnessSpan, y: float, axis: Axis, left: float, spans: Sequence[W
     return Bar(left + start, y, end - start, span.label, span.outcome, fades, gave_up_x, title, span.index)
 
 
-def _follows(other: WitnessSpan, span: WitnessSpan) -> bool:
+def _is_later_in_row(other: WitnessSpan, span: WitnessSpan) -> bool:
     return (other.process, other.node) == (span.process, span.node) and other.begins > span.begins
 
 
 def _bands(
     faults: Sequence[FaultWindow], axis: Axis, left: float, tints: Mapping[str, int], clock: TimeUnit
 ) -> tuple[tuple[Band, ...], float]:
-    """Return the faults that were active, with their names above the rows, and where the rows start."""
+    """Return a band for each fault, and the y at which the rows start, below the bands' labels."""
     bands: list[Band] = []
     line_ends: list[float] = []
     for fault in faults:

@@ -24,7 +24,7 @@ GUILTY_MAX: Final = 80_000
 LINES_MAX: Final = 4_000
 _OPERATIONS_CHARS_MAX: Final = 3_000_000
 _LINES_CHARS_MAX: Final = 600_000
-_WHOLE: Final = "The command “kingslayer serve” shows all of a run."
+_SERVE_HINT: Final = "The command “kingslayer serve” shows all of a run."
 
 
 class Excerpt(NamedTuple):
@@ -40,13 +40,13 @@ def of_operations(history: History, anomalies: Sequence[Anomaly]) -> Excerpt:
     in_witness = np.isin(table.event, [index for anomaly in anomalies for index in anomaly.witness])
     anomaly_keys = {freeze(anomaly.key) for anomaly in anomalies}
     key_codes = [code for code, key in enumerate(table.keys) if freeze(key) in anomaly_keys]
-    guilty_rows = np.flatnonzero(np.isin(table.key, [*key_codes, *table.key[in_witness]]))
+    anomaly_key_rows = np.flatnonzero(np.isin(table.key, [*key_codes, *table.key[in_witness]]))
     witness_times_s = table.start_s[in_witness]
 
     # Halve the number of rows until the packed data fits.
     divisor = 1
     while True:
-        kept = guilty_rows[_chosen(table.start_s[guilty_rows], witness_times_s, GUILTY_MAX // divisor)]
+        kept = anomaly_key_rows[_chosen(table.start_s[anomaly_key_rows], witness_times_s, GUILTY_MAX // divisor)]
         rows = np.union1d(kept, _chosen(table.start_s, witness_times_s, OPERATIONS_MAX // divisor))
         packed = _packed(pack(table, rows, _texts(history, table, rows)))
         if len(packed) <= _OPERATIONS_CHARS_MAX:
@@ -54,10 +54,10 @@ def of_operations(history: History, anomalies: Sequence[Anomaly]) -> Excerpt:
         divisor *= 2
 
     selection = "an even sample"
-    if len(guilty_rows):
-        whole = "all on the keys with an anomaly, " if len(kept) == len(guilty_rows) else ""
+    if len(anomaly_key_rows):
+        whole = "all on the keys with an anomaly, " if len(kept) == len(anomaly_key_rows) else ""
         selection = f"{whole}those around each anomaly, and an even sample of the rest"
-    note = f"This file has {len(rows):,} of {len(table):,} operations: {selection}. {_WHOLE}"
+    note = f"This file has {len(rows):,} of {len(table):,} operations: {selection}. {_SERVE_HINT}"
     return Excerpt(packed, note if len(rows) < len(table) else "")
 
 
@@ -73,7 +73,7 @@ def of_logs(lines: Sequence[Line], anomalies: Sequence[AnomalyView]) -> Excerpt:
         if len(packed) <= _LINES_CHARS_MAX:
             break
         lines_max //= 2
-    note = f"This file has {len(kept):,} of {len(lines):,} lines. {_WHOLE}"
+    note = f"This file has {len(kept):,} of {len(lines):,} lines. {_SERVE_HINT}"
     return Excerpt(packed, note if len(kept) < len(lines) else "")
 
 
@@ -85,10 +85,10 @@ def _chosen(times_s: NDArray[np.float64], moments_s: NDArray[np.float64], rows_m
     if not len(moments_s):
         return np.sort(sample)
 
-    bounds = np.concatenate([[-np.inf], np.sort(moments_s), [np.inf]])
-    after = np.searchsorted(bounds, times_s)
-    distance = np.minimum(times_s - bounds[after - 1], bounds[after] - times_s)
-    nearest = np.argpartition(distance, rows_max // 2)[: rows_max // 2]
+    padded_moments_s = np.concatenate([[-np.inf], np.sort(moments_s), [np.inf]])
+    next_moment = np.searchsorted(padded_moments_s, times_s)
+    distance_s = np.minimum(times_s - padded_moments_s[next_moment - 1], padded_moments_s[next_moment] - times_s)
+    nearest = np.argpartition(distance_s, rows_max // 2)[: rows_max // 2]
     return np.union1d(nearest, sample[: rows_max // 2])
 
 

@@ -54,7 +54,7 @@ def _of_other_tools(history: History) -> tuple[FaultWindow, ...]:
 
 
 def _actions(events: Iterator[Op]) -> Iterator[_Action]:
-    """Join the two records of each action."""
+    """Yield an action for each pair of adjacent events with the same name. An unpaired event takes no time."""
     begun: Op | None = None
     for op in events:
         if begun is not None and begun.f == op.f:

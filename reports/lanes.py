@@ -13,7 +13,7 @@ from kingslayer.units import SECOND_NS
 
 SILENT: Final = "no answer"
 
-_HOLDS_NS: Final = 3 * SECOND_NS
+_STATUS_VALID_NS: Final = 3 * SECOND_NS
 """How long a status counts if no other follows. Nodes are asked several times per second."""
 
 
@@ -86,9 +86,9 @@ def _segments(statuses: list[Op]) -> tuple[Segment, ...]:
     """Turn one node's statuses into segments, and merge adjacent segments that show the same state."""
     segments: list[Segment] = []
     for op, next_op in itertools.zip_longest(statuses, statuses[1:]):
-        end_ns = op.time if next_op is None else min(next_op.time, op.time + _HOLDS_NS)
+        end_ns = op.time if next_op is None else min(next_op.time, op.time + _STATUS_VALID_NS)
         segment = _segment(op, end_ns)
-        if segments and _same(segments[-1], segment):
+        if segments and _is_continued_by(segments[-1], segment):
             segments[-1] = _segment_until(segments[-1], end_ns)
         else:
             segments.append(segment)
@@ -102,7 +102,7 @@ def _segment(op: Op, end_ns: int) -> Segment:
     return Segment(op.time, end_ns, str(status.get("role", "unknown")), status.get("term"), status.get("leader"))
 
 
-def _same(first: Segment, other: Segment) -> bool:
+def _is_continued_by(first: Segment, other: Segment) -> bool:
     joined = first.end_ns == other.start_ns
     return joined and (first.role, first.term, first.leader) == (other.role, other.term, other.leader)
 

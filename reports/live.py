@@ -108,6 +108,9 @@ class LiveRun:
     def _series(self) -> Series:
         """Return the rates of each time bin, and its median and p99 latency as estimated from the latency classes."""
         counts = self._counts[: max(1, int(self._now_s / self._bin_s))]  # the last bin is not full yet
+
+        # A row has the count of each outcome, and then a latency histogram. A quantile lies in the first class at
+        # which the running sum reaches that share of the row's total.
         cumulative = counts[:, len(OUTCOMES) :].cumsum(axis=1)
         quantile_classes = np.array(
             [(cumulative >= share * cumulative[:, -1:]).argmax(axis=1) for share in (0.5, 0.99)]

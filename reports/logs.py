@@ -72,7 +72,7 @@ def _lines(node: str, text: str, epoch_s: float, duration_s: float) -> Iterator[
     """Yield the lines of one log. A time far outside of the run comes from a wrong clock, and is ignored."""
     dated = zip_longest(text.split("\n"), text.times_ns if isinstance(text, DatedLog) else ())
     lines = [(line, arrived_ns) for line, arrived_ns in dated if line.strip()]
-    parsed = [_of_json(line) or (*_parsed(line[: 2 * _LINE_CHARS_MAX]), "") for line, _ in lines]
+    parsed = [_of_json(line) or (*_split_timestamp(line[: 2 * _LINE_CHARS_MAX]), "") for line, _ in lines]
     stamps_s = [stamp_s - epoch_s for stamp_s, *_ in parsed if stamp_s is not None] or [0.0]
 
     def fits(time_s: float) -> bool:
@@ -82,10 +82,12 @@ def _lines(node: str, text: str, epoch_s: float, duration_s: float) -> Iterator[
     zones_s = [round(lead_s / _ZONE_S) * _ZONE_S for lead_s in (0, stamps_s[0], stamps_s[-1] - duration_s)]
     zone_s = max(zones_s, key=lambda zone_s: sum(fits(stamp_s - zone_s) for stamp_s in stamps_s))
 
+    # A line without a usable time inherits the time of the previous line.
     time_s = min(0.0, next((stamp_s - zone_s for stamp_s in stamps_s if fits(stamp_s - zone_s)), 0.0))
     for (stamp_s, message, fields), (_, arrived_ns) in zip(parsed, lines, strict=True):
         line_s = float("inf") if stamp_s is None else stamp_s - epoch_s - zone_s
-        if arrived_ns is not None:  # an earlier time of its own stays, because the server may buffer its output
+        if arrived_ns is not None:
+            # A timestamp before the line's arrival is kept, because the server may buffer its output.
             arrived_s = arrived_ns / SECOND_NS
             line_s = min(line_s, arrived_s) if fits(line_s) else arrived_s
         time_s = line_s if fits(line_s) else time_s
@@ -104,13 +106,14 @@ def _of_json(line: str) -> tuple[float | None, str, str] | None:
     if not isinstance(message, str):
         return None
 
-    stamp_s, _ = _parsed(line[: 2 * _LINE_CHARS_MAX] if stamp is None else str(stamp))
+    stamp_s, _ = _split_timestamp(line[: 2 * _LINE_CHARS_MAX] if stamp is None else str(stamp))
     if isinstance(stamp, int | float) and 0 < stamp < _MILLISECONDS_MAX:
-        stamp_s = stamp / 1000 if stamp > _MILLISECONDS_MAX / 1000 else stamp
+        is_in_ms = stamp > _MILLISECONDS_MAX / 1000
+        stamp_s = stamp / 1000 if is_in_ms else stamp
     return stamp_s, f"{level.upper()} {message}" if isinstance(level, str) else message, other_fields
 
 
-def _parsed(line: str) -> tuple[float | None, str]:
+def _split_timestamp(line: str) -> tuple[float | None, str]:
     """Return the time of a line in seconds since 1970, as if it were UTC, and the line without it."""
     stamp = _STAMP.search(line, 0, _STAMP_CHARS_MAX)
     whole_s = _seconds(stamp["day"], stamp["time"]) if stamp else None

@@ -101,20 +101,21 @@ _OF_JOBS: Final = {
 }
 """The same for the operations of a job queue, by their outcome."""
 
-_SAME: Final = {
+_SYNONYMS: Final = {
     "get": "read", "push": "enqueue", "pop": "dequeue", "try_acquire": "acquire", "extend": "renew",
     "keep_alive": "renew", "steal": "claim", "offer": "claim", "health": "members",
 }  # fmt: skip
 _PARTS: Final = {"r": "read {1} from {0}", "w": "wrote {1} to {0}", "append": "appended {1} to {0}"}
-_TELLING: Final = ("state", "token", "term", "epoch", "revision", "digest", "offset", "msgs")
+_LABEL_FIELDS: Final = ("state", "token", "term", "epoch", "revision", "digest", "offset", "msgs")
 """The fields of an answer that a short label shows: the first one that is there."""
-_TERMS: Final = ("priority", "deadline_s", "capabilities", "excluded", "retries_max", "timeout_s")
+_TASK_OPTIONS: Final = ("priority", "deadline_s", "capabilities", "excluded", "retries_max", "timeout_s")
 _LISTED_MAX: Final = 8
 
 
 def did(invoke: Op, complete: Op | None, show: Show) -> str:
     """Return what a process did, without a subject: "wrote 4", "got the lock for 2 s"."""
     asked = words.asked_text(invoke, show)
+    # An operation of a job queue has the job as both its key and its value.
     if invoke.f in _OF_JOBS and invoke.key is not None and invoke.key == invoke.value:
         return _OF_JOBS[invoke.f][complete.type if complete else "info"].format(words.key_text(invoke.key))
     if complete is None or complete.type == "info":
@@ -130,7 +131,7 @@ def did(invoke: Op, complete: Op | None, show: Show) -> str:
     values = _fields(invoke.value) | _fields(complete.value) | values
     texts = {name: show(value) for name, value in values.items() if value is not None}
     # Only the grants of a user's primitive have a number. Its `acquire` need not be about a lock.
-    known_phrases = () if NUMBER in values else _DID.get(_SAME.get(invoke.f, invoke.f), ())
+    known_phrases = () if NUMBER in values else _DID.get(_SYNONYMS.get(invoke.f, invoke.f), ())
     for phrase in known_phrases:
         with suppress(KeyError):  # the phrase needs a field that this operation lacks
             return phrase.format_map(texts)
@@ -160,8 +161,8 @@ def _special(invoke: Op, complete: Op, show: Show) -> str:
             more = f" and the values {values}" if len(changes) <= 2 and values != "[]" else ""
             return f"ended its watch of the keys under {show(invoke.key)}{since}. It had got the changes {seen}{more}"
         case "submit", {"id": name, **task}, _:
-            terms = ", ".join(f"{term} {show(task[term])}" for term in _TERMS if task.get(term))
-            return f"submitted task {show(name)} ({terms})" if terms else ""
+            options = ", ".join(f"{option} {show(task[option])}" for option in _TASK_OPTIONS if task.get(option))
+            return f"submitted task {show(name)} ({options})" if options else ""
         case "txn", _, [*parts] if 0 < len(parts) <= _LISTED_MAX:
             with suppress(KeyError, TypeError, ValueError):
                 steps = words.listed(
@@ -187,7 +188,7 @@ def label(invoke: Op, complete: Op | None, show: Show) -> str:
     answer = _fields(complete.value)
     if "held" in answer:
         return invoke.f if answer["held"] else f"{invoke.f} → had ended"
-    if name := next((name for name in _TELLING if answer.get(name) is not None), None):
+    if name := next((name for name in _LABEL_FIELDS if answer.get(name) is not None), None):
         return f"{invoke.f} → {name} {show(answer[name])}".replace("→ digest ", "")
     return (
         invoke.f.replace("txn", "transaction")

@@ -81,6 +81,7 @@ def rate(series: Series) -> Figure:
     layers = []
     for outcome, rates, top in zip(OUTCOMES, series.rates, tops, strict=True):
         boxes = _marks(series.middles_s - half_s, top - rates, series.middles_s + half_s, top)
+        # A box is (start, bottom, end, top), so its height is this outcome's rate.
         marks = [(*box, "", f"{box[3] - box[1]:,.0f} {outcome} per second") for box in boxes if box[3] > box[1]]
         layers.append(Layer("boxes", outcome, f"{outcome}-fill", marks))
     top_tick = float(f"{max(2.0, tops.max()):.1g}")  # rounded to one significant digit
@@ -151,7 +152,7 @@ def _told(node: str, segment: Segment) -> tuple[str, str]:
 
 
 def applied(data: Applied) -> Figure:
-    """Return the plot of the applied indexes: a line for each node, and a cross where replicas part."""
+    """Return the plot of the applied indexes: a line for each node, and a cross where replicas diverge."""
     layers = [
         Layer(
             "dashes" if at % 2 else "line", words.cut(node, 12), f"tint-{at % TINTS}", [(_s(ns), y) for ns, y in points]
@@ -183,7 +184,8 @@ def clocks(rows: Sequence[Offsets]) -> Figure:
 def _by_node(nodes: Sequence[str], layers: Sequence[Layer]) -> Figure:
     """Return a figure with one row for each node. The first node is at the top, with y = 0."""
     ticks = [(row, words.cut(node, 12)) for row, node in enumerate(nodes)]
-    return Figure(_LANE_PX * len(nodes), len(nodes) - 0.35, -0.5, ticks, layers)
+    height_px = _LANE_PX * len(nodes)
+    return Figure(height_px, len(nodes) - 0.35, -0.5, ticks, layers)
 
 
 def _tracks(faults: Sequence[FaultWindow]) -> dict[int, int]:
@@ -193,6 +195,7 @@ def _tracks(faults: Sequence[FaultWindow]) -> dict[int, int]:
     for fault in sorted(faults, key=lambda fault: fault.inject_ns):
         free_tracks = (track for track, end_ns in enumerate(ends_ns) if end_ns <= fault.inject_ns)
         track = next(free_tracks, len(ends_ns))
+        # The slice assignment appends a line if none was free.
         ends_ns[track : track + 1] = [math.inf if fault.end_ns is None else fault.end_ns]
         track_by_fault[fault.fault] = min(track, _TRACKS_MAX - 1)
     return track_by_fault

@@ -53,7 +53,8 @@ def steps(anomaly: Anomaly, spans: Sequence[WitnessSpan], clock: TimeUnit) -> tu
     ordered = sorted(spans, key=_order)
     proof_steps = []
     for previous, span in zip([None, *ordered], ordered, strict=False):
-        before = None if anomaly.holds else previous  # a reader compares each time with the end of a hold
+        # With holds, each step gets an absolute time, which the reader can compare with the end of a hold.
+        before = None if anomaly.holds else previous
         text = (
             f"At first the value was {span.asked}." if span.is_initial else f"{_when(before, span, clock)} {span.did}."
         )

@@ -25,12 +25,13 @@ def script_story(
     """Return a title, and a line for each step up to the wrong answer. `calls` are those on the script's key."""
     last_event = max(anomaly.witness)
     step_lines = []
-    played_lines = played.lines[: len(played.bounds) - 1]
+    played_count = len(played.bounds) - 1
+    played_lines = played.lines[:played_count]
     for position, line in enumerate(played_lines):
         events = played.events_of(position)
         if events.start > last_event:
             break
-        # The claim that gets a task may be older than its script.
+        # The claim that gets a task may begin before the script does. It then counts as part of the first step.
         step_calls = [call for call in calls if max(call.index, played.bounds[0]) in events]
         answers = _answers(step_calls, wrong, history)
         if is_fault(line) or line == FAULT_BEGINS:

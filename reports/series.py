@@ -59,13 +59,13 @@ def series(history: History) -> Series:
     columns = history.columns
     times_s = np.fromiter((op.time for op in history.events), np.int64, len(history)) / 1e9
     duration_s = float(times_s.max()) if len(times_s) else 0.0
-    of_clients = columns.process != INITIAL
-    done = of_clients & (columns.complete != NEVER)
-    start_s = times_s[columns.invoke[done]]
-    end_s = times_s[columns.complete[done]]
+    is_client_op = columns.process != INITIAL
+    is_completed = is_client_op & (columns.complete != NEVER)
+    start_s = times_s[columns.invoke[is_completed]]
+    end_s = times_s[columns.complete[is_completed]]
     latency_ms = np.maximum((end_s - start_s) * 1e3, 1e-3)
-    outcome = columns.outcome[done]
-    f = columns.f[done]
+    outcome = columns.outcome[is_completed]
+    f = columns.f[is_completed]
 
     bin_s = next((width for width in _WIDTHS_S if duration_s / width <= _BINS_MAX), duration_s / _BINS_MAX)
     bins = max(1, int(np.ceil(duration_s / bin_s)))
@@ -78,7 +78,7 @@ def series(history: History) -> Series:
         rates=rates.astype(np.float32),
         quantiles_ms=_quantiles(bin_of[outcome == OK], latency_ms[outcome == OK], bins),
         points=_points(columns.fs, f, outcome, end_s, latency_ms, duration_s),
-        unfinished=int(np.count_nonzero(of_clients & ~done)),
+        unfinished=int(np.count_nonzero(is_client_op & ~is_completed)),
     )
 
 
@@ -106,6 +106,7 @@ def _points(
     duration_s: float,
 ) -> tuple[LatencyPoints, ...]:
     """Return the thinned-out latencies for each pair of operation name and outcome."""
+    # Encode each pair as one number.
     group = f.astype(np.int64) * len(OUTCOMES) + outcome
     kept = _thin(group, end_s, np.log10(latency_ms), duration_s)
     points = []
@@ -132,6 +133,7 @@ def _thin(
     grid_width = 2400
     while len(kept) > POINTS_MAX:
         cell_x = (x[kept] / max(duration_s, 1e-9) * grid_width).astype(np.int64)
+        # y is a logarithm and may be negative. The offset makes it positive, so that the three parts pack into one id.
         cell_y = (y[kept] * grid_width / 16).astype(np.int64) + 16 * grid_width
         cell_ids = (group[kept] << 44) + (cell_x << 24) + cell_y
         _, first = np.unique(cell_ids, return_index=True)

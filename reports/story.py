@@ -59,7 +59,7 @@ def story(anomaly: Anomaly, spans: Sequence[WitnessSpan], history: History, even
 
     proof_events = {span.index for span in spans}
     nearby = _near(calls, proof_events)
-    chosen = _most_telling(nearby, proof_events)
+    chosen = _most_relevant(nearby, proof_events)
     begin_ns = min(call.begin_ns for call in chosen)
     entries = [*_faults(history, begin_ns, end_ns), *_leaders(history, begin_ns, end_ns)]
     if not entries and all(call.invocation.index in proof_events for call in chosen):
@@ -88,24 +88,29 @@ def naming_lines(anomaly: Anomaly, spans: Sequence[WitnessSpan], history: Histor
 
 
 def _is_about_a_hold(anomaly: Anomaly, history: History) -> bool:
+    """Return whether an anomaly has a key, and its witness has a successful grant."""
     events = (history.events[index] for index in anomaly.witness if 0 <= index < len(history.events))
     return anomaly.key is not None and any(op.f in roles.CONTESTED_TAKES and op.type == "ok" for op in events)
 
 
-def _calls_on(key: Any, end: int, history: History) -> list[Operation]:
-    """Return the operations on a key or task that began up to the event `end`."""
+def _calls_on(key: Any, last_event: int, history: History) -> list[Operation]:
+    """Return the operations on a key or task that began up to the event `last_event`."""
     calls: list[Operation] = []
-    for other, rows in history.by_key():
-        if freeze(other) == freeze(key):
-            count = int(history.columns.invoke[rows].searchsorted(end, side="right"))
+    for other_key, rows in history.by_key():
+        if freeze(other_key) == freeze(key):
+            count = int(history.columns.invoke[rows].searchsorted(last_event, side="right"))
             calls += map(history.operation, rows[max(0, count - _SEARCHED_MAX) : count])
 
-    keyless = [op for op in history.operations(("submit", "claim")) if op.invocation.key is None and op.invoke <= end]
+    keyless = [
+        op for op in history.operations(("submit", "claim")) if op.invocation.key is None and op.invoke <= last_event
+    ]
     calls += (call for call in keyless if _task_of(call) == key)
     # A claim whose answer was lost may have got any task.
     first_row = min((call.row for call in calls), default=len(history))
-    lost = [call for call in keyless if (call.invocation.f, call.outcome) == ("claim", "info") and call.row > first_row]
-    return sorted(calls + lost[:_LOST_MAX], key=lambda call: call.row)
+    unanswered_claims = [
+        call for call in keyless if (call.invocation.f, call.outcome) == ("claim", "info") and call.row > first_row
+    ]
+    return sorted(calls + unanswered_claims[:_LOST_MAX], key=lambda call: call.row)
 
 
 def _task_of(call: Operation) -> Any:
@@ -133,7 +138,7 @@ def _near(calls: Sequence[Operation], proof_events: set[int]) -> Sequence[Operat
     return calls[changes[-_EARLIER_MAX] :] if len(changes) > _EARLIER_MAX else calls
 
 
-def _most_telling(calls: Sequence[Operation], proof_events: set[int]) -> list[Operation]:
+def _most_relevant(calls: Sequence[Operation], proof_events: set[int]) -> list[Operation]:
     """Return as many calls as a story has room for: the proof, some lost answers, changes, and then the latest."""
     unanswered = [call for call in calls if call.outcome == "info" and _may_change(call)]
     of_proof = [call for call in calls if call.invocation.index in proof_events]
@@ -161,12 +166,13 @@ def _faults(history: History, begin_ns: int, end_ns: int) -> list[_Entry]:
 def _leaders(history: History, begin_ns: int, end_ns: int) -> list[_Entry]:
     """Return who led at the beginning of a period, and each new leader in it."""
     reported = statuses(history)
+    # With a single node, it is of no interest who leads.
     if len({status.node for status in reported}) == 1:
         return []
     guesses = (op for op in history.non_client_events if (op.process, op.f) == (RUN, GUESS))
     changes = [_Entry(op.time, f"{op.node} seemed to lead") for op in guesses]
 
-    # Each node is followed by itself, because a deposed leader may go on saying that it leads.
+    # Changes of role are found separately for each node, because a deposed leader may go on saying that it leads.
     reported.sort(key=lambda status: status.node)
     for (node, role, term), same in itertools.groupby(reported, lambda status: (status.node, status.role, status.term)):
         if role == "leader":

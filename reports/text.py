@@ -116,6 +116,7 @@ def checked(summary: Summary) -> str:
     names_by_result: dict[str, dict[str, None]] = {}
     unchecked = {check.name for check in summary.checks if check.is_missing}
     for check in sorted(summary.checks, key=lambda check: [*CheckResult].index(check.result)):
+        # A check that is not required is a gap. It is left out if the whole check of that name is missing.
         if check.required or check.name not in unchecked:
             names_by_result.setdefault(check.result if check.required else "not fully checked", {})[check.name] = None
     passed = words.amount(len(names_by_result.pop(CheckResult.PASSED, ())), "check")
@@ -126,6 +127,7 @@ def checked(summary: Summary) -> str:
 def faults(summary: Summary, history: History) -> str:
     """Return in a few sentences which faults the run had, and whether they took effect. Empty if nothing is known."""
     if not summary.faults:
+        # Only a run has a store. Anything else is a history file.
         return "No fault was injected." if summary.store else _nemesis_of_file(history)
     kinds = Counter(fault.kind for fault in summary.faults)
     listed = words.listed(
@@ -186,7 +188,8 @@ def _anomalies(summary: Summary, history: History, columns: int, kinds_max: int)
 def anomaly_lines(anomaly: Anomaly, history: History, columns: int) -> list[str]:
     """Return one anomaly for a terminal: its summary, its witness, and what happened around it."""
     anomaly_clues = clues(anomaly, history, Events(history), faults_of(history))
-    spans = () if is_alarm(anomaly, history) else anomaly_clues.spans  # its summary has all that its event has
+    # An alarm gets no table, because its summary already says all that its event does.
+    spans = () if is_alarm(anomaly, history) else anomaly_clues.spans
     lost_note = LOST if anomaly_clues.is_lost else ""
     lines = [name_of(anomaly) + lost_note, *_indented(words.sentence(anomaly.summary), columns)]
 
@@ -225,7 +228,8 @@ def _table(spans: Sequence[WitnessSpan], columns: int, *, timed: bool, of_worker
 
     widths = [max(len(row[at]) for row in rows) for at in range(len(rows[0]))]
     if sum(width + 2 for width in widths[:-1]) + len(rows[0][-1]) > columns:
-        widths[-2] = 0  # or one long operation would push all outcomes to lines of their own
+        # The table is too wide. Do not pad the operations, or one long one would push all outcomes to new lines.
+        widths[-2] = 0
     right_aligned_count = 2 if timed else 1
     return [
         "  ".join(

@@ -85,7 +85,7 @@ class Events:
         return {op.index: at for at, op in enumerate(self._events)}
 
     def _row(self, index: int) -> int:
-        """Return the place of an event in the history, or -1. Usually it is its index."""
+        """Return the position in the history of the event with this index, or -1. Usually the two are equal."""
         is_there = 0 <= index < len(self._events) and self._events[index].index == index
         return index if is_there else self._rows.get(index, -1)
 
@@ -119,7 +119,8 @@ class Events:
         """Return the completion of an invocation, or the invocation of a completion; None if there is none."""
         op = self._events[row]
         is_invocation = op.type == "invoke"
-        if type(op.process) is int and (columns := self._history.paired) is not None:  # its operations may overlap
+        # A client's operations may overlap, so its next event need not be the partner. Use the history's pairing.
+        if type(op.process) is int and (columns := self._history.paired) is not None:
             same_side = columns.invoke if is_invocation else columns.complete
             other_side = columns.complete if is_invocation else columns.invoke
             partner_rows = other_side[same_side == row]
@@ -141,52 +142,52 @@ class Events:
 def _span(
     invoke: Op,
     complete: Op | None,
-    beside: Excerpts,
-    times: Mapping[int, str],
-    row: Callable[[int], int],
+    excerpts: Excerpts,
+    time_texts: Mapping[int, str],
+    row_of: Callable[[int], int],
     of_workers: bool,
 ) -> WitnessSpan:
     """Return an operation in words.
 
     Args:
         invoke, complete: its events.
-        beside: the values of all operations of the witness.
-        times: the text of each time.
-        row: returns the place of an event in the history, from its index.
+        excerpts: the values of all operations of the witness.
+        time_texts: the text of each time.
+        row_of: returns the place of an event in the history, from its index.
         of_workers: whether its node names a worker, who is then its process.
     """
     worker = f"worker {words.cut(invoke.node)}" if of_workers and invoke.node else ""
     worker = "the client" if worker and invoke.node == CLIENT else worker
-    initial = invoke.process == INITIAL
+    is_initial = invoke.process == INITIAL
     last = complete or invoke
 
     def show(value: Any) -> str:
-        return words.value_text(value, beside)
+        return words.value_text(value, excerpts)
 
     def show_short(value: Any) -> str:
-        return words.value_text(value, beside, _LABEL_VALUE_CHARS)
+        return words.value_text(value, excerpts, _LABEL_VALUE_CHARS)
 
     end = ""
-    if not initial:
-        end = times[complete.time] if complete else "—"
+    if not is_initial:
+        end = time_texts[complete.time] if complete else "—"
     return WitnessSpan(
         index=invoke.index,
         complete_index=complete.index if complete else None,
         start_ns=invoke.time,
         end_ns=complete.time if complete else None,
-        begins=(invoke.time, row(invoke.index)),
-        ends=(last.time, row(last.index) + 0.5),
-        start="" if initial else times[invoke.time],
+        begins=(invoke.time, row_of(invoke.index)),
+        ends=(last.time, row_of(last.index) + 0.5),  # after `begins`, even without a completion
+        start="" if is_initial else time_texts[invoke.time],
         end=end,
         process=worker or words.process_text(invoke.process),
         node="" if worker else words.cut(invoke.node or ""),
         key="" if invoke.key is None else words.key_text(invoke.key),
         label=words.cut(
-            show_short(invoke.value) if initial else phrases.label(invoke, complete, show_short), _LABEL_CHARS
+            show_short(invoke.value) if is_initial else phrases.label(invoke, complete, show_short), _LABEL_CHARS
         ),
-        asked=show(invoke.value) if initial else words.asked_text(invoke, show),
+        asked=show(invoke.value) if is_initial else words.asked_text(invoke, show),
         outcome=complete.type if complete else "info",
-        outcome_text="" if initial else words.outcome_text(invoke, complete, show),
+        outcome_text="" if is_initial else words.outcome_text(invoke, complete, show),
         did=words.cut(f"{worker or _subject(invoke)} {phrases.did(invoke, complete, show)}", 400),
     )
 
