@@ -90,6 +90,8 @@ def take_answers(records: Records, invoked: Rows, completed: Rows, renames: Rena
         arguments = records.value[calls]
         results = records.value[ends]
 
+        # A result that only repeats the argument is no answer. But a record of a whole operation may have a single
+        # value, which counts as its answer unless it is data to write, or a name.
         is_answer = (results != arguments) | (results == NULL) | (records.has_spans and f not in (*GIVES, "cas"))
         is_answer &= ~((results == arguments) & np.isin(results, name_values))
         if not (records.outputs or np.any(is_answer & (results != NULL))):
@@ -125,14 +127,21 @@ def _names(records: Records, calls: Rows) -> list[int]:
     values = records.value
     grants = calls[records.named(calls, "acquire", "lock", "campaign")]
     grant_arguments = {*values[grants].tolist()}
-    release_arguments = values[calls[records.named(calls, "release", "unlock", "resign")]]
+    releases = calls[records.named(calls, "release", "unlock", "resign")]
+    release_arguments = values[releases]
 
     def is_name(number: int) -> bool:
-        clients = {
+        """Return whether the value with this number is a name. Any one of three signs is enough.
+
+        - All grants have the value, and a release has it too, or the file states outcomes separately.
+        - The file has a separate field for answers.
+        - The only client that uses the value has that name.
+        """
+        clients_with_value = {
             records.clients.get(process) for process in records.process[grants[values[grants] == number]].tolist()
         }
         is_only_lock = len(grant_arguments) == 1 and (records.has_types or number in release_arguments)
-        return is_only_lock or "output" in records.fields or clients == {items[number]}
+        return is_only_lock or "output" in records.fields or clients_with_value == {items[number]}
 
     return [number for number in grant_arguments if may_be_name(items[number]) and is_name(number)]
 
@@ -197,6 +206,7 @@ class _Answers:
 
     def outcome(self, answer: Any, asked: Any) -> str:
         """Return ok, fail or info; "" if the user must decide."""
+        # The answer only echoes a compound argument, such as the [old new] of a cas.
         if isinstance(asked, list) and answer == asked:
             return "ok"
         essence = _essence(answer)

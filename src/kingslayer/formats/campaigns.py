@@ -90,7 +90,7 @@ def wins_in(steps: Sequence[LibraryLine], *, is_in_order: bool = False) -> Wins:
     for step in shared.values():
         winners[step.key, step.term] -= 1
         wins.unknown[step.path] += winners[step.key, step.term] < 0
-    return wins._replace(unknown=+wins.unknown)
+    return wins._replace(unknown=+wins.unknown)  # the unary plus drops counts of 0
 
 
 def _count(steps: Sequence[LibraryLine]) -> int:
@@ -107,6 +107,7 @@ def _orders(steps: list[LibraryLine], is_in_order: bool) -> Iterator[list[list[L
         times = {stamp: read_time(stamp) or (0, "") for stamp in {step.stamp for step in steps}}
         forms = {form for _, form in times.values()}
         by_time = sorted(steps, key=lambda step: (times[step.stamp], KINDS.index(step.kind), step.term or 0))
+        # Timestamps are usable if all have one readable form with a date, and terms never fall in their order.
         if len(forms) == 1 and forms.isdisjoint(("", TIME_OF_DAY)) and _terms(by_time) == sorted(_terms(by_time)):
             yield [[*moment] for _, moment in groupby(by_time, lambda step: times[step.stamp])]
             return
@@ -123,6 +124,7 @@ def _orders(steps: list[LibraryLine], is_in_order: bool) -> Iterator[list[list[L
 
 
 def _terms(steps: Sequence[LibraryLine]) -> list[int]:
+    """Return the terms of the candidacies among these steps."""
     return [step.term for step in steps if step.kind == "candidate" and step.term is not None]
 
 
@@ -133,6 +135,7 @@ def _after_candidacies(moments: Sequence[Sequence[LibraryLine]]) -> Iterator[Lib
         kinds = {step.kind for step in moment}
         terms = {*_terms(moment)}
         if "candidate" in kinds:
+            # If the server also stepped down in this moment, a win may belong to either of several candidacies.
             is_unclear = "follower" in kinds and (len(terms | {candidacy_term} - {None}) > 1)
             candidacy_term = None if is_unclear and kinds & {"won", "leader"} else max(terms, default=None)
         if win := next((step for step in moment if step.kind in ("won", "leader")), None):

@@ -40,6 +40,7 @@ def set_unit(records: Records, unit: str, needed_by: str) -> None:
     first = int(records.time.min())
     last = int(records.time.max())
     unix_time_units = (ns for ns in UNITS_NS.values() if _RECENT_NS[0] < first * ns <= last * ns < _RECENT_NS[1])
+    # Jepsen writes numbered events with times in ns. In that unit, 10**8 is a history of 0.1 s.
     is_of_jepsen = not records.has_spans and np.all(records.number != MISSING) and last - first > 10**8
     if unit:
         unit_ns = UNITS_NS[unit]
@@ -54,6 +55,7 @@ def set_unit(records: Records, unit: str, needed_by: str) -> None:
     old_unit_ns = records.unit_ns or 1
     if max(-first, last) * unit_ns // old_unit_ns >= 2**62:
         raise HistoryError(f"{records.path}: the times are too large for --time-unit {unit}", "choose a smaller unit")
+    # Scale up or down in integers. At least one of the two factors is 1.
     records.time = records.time * max(unit_ns // old_unit_ns, 1) // max(old_unit_ns // unit_ns, 1)
     records.unit_ns = unit_ns
 
@@ -92,6 +94,7 @@ def joined(files: Sequence[Records], clients: ClientNumbers) -> Records:
     first_rows = [0, *accumulate(map(len, files))]
     parts: list[dict[str, NDArray[Any]]] = []
     for file in files:
+        # Translate the file's numbers into the shared numbering. ABSENT is -1, so the last entry maps it to itself.
         new_numbers = np.array([*map(values.number, file.values.items), ABSENT], np.int32)
         part = {name: new_numbers[getattr(file, name)] for name in ("value", "key", "observed", "error")}
         part["f"] = np.array([*map(fs.number, file.fs), ABSENT], np.int32)[file.f]

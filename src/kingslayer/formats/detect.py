@@ -228,6 +228,7 @@ def read(file: Text, name: str = AUTO, choices: FormatChoices = NO_CHOICES) -> I
     if form != OWN:
         return _foreign(file, form, choices)
 
+    # JSON lines are decoded directly only if neither an option nor their content needs interpretation.
     needs_clock = (
         choices.model in OPERATIONS or choices.tolerance_s is not None or choices.time_unit or file.time_format
     )
@@ -272,7 +273,10 @@ def _is_as_recorded(history: History, choices: FormatChoices) -> bool:
 
 
 def _may_have_refusals(history: History, model: str) -> bool:
-    """Return whether an ok operation has an answer that may say otherwise, or a lock has details that need a look."""
+    """Return whether the answer of an ok operation may mean that it was refused, such as false, 0 or "busy".
+
+    For a mutex, any argument counts too, because the general reader must interpret it.
+    """
     columns = history.columns
     names = (*MAY_REFUSE, *GIVES) if model else TRIES
     is_ok_try = np.isin(columns.f, [code for code, f in enumerate(columns.fs) if f in names]) & (columns.outcome == OK)
@@ -292,6 +296,7 @@ def _may_have_refusals(history: History, model: str) -> bool:
 
 def _may_be_too_deep(file: Text, history: History) -> bool:
     """Return whether the brackets of a file are nested beyond the limit. Those in strings count, too."""
+    # Each level needs two brackets, so short lines cannot be too deep.
     if isinstance(history.events, Lines) and history.events.longest() <= 2 * DEPTH_MAX:
         return False
     depth_changes = np.frombuffer(file.data.translate(_STEPS, _NOT_BRACKETS), np.int8)
@@ -330,6 +335,7 @@ def _interpreted(parts: Sequence[tuple[Records, Interpretation]], form: str, cho
     files = [records for records, _ in parts if len(records)] or [parts[0][0]]
     if len({(reading.keyed, reading.failed_cas_compares) for _, reading in parts}) > 1:
         raise HistoryError(f"{files[0].path}: the files have different formats", "export all of them as jepsen-edn")
+    # The first file's rules apply to all files.
     reading = replace(parts[0][1], nil_is_unknown=any(part.nil_is_unknown for _, part in parts))
 
     expires = choices.ttl_s not in (None, np.inf)

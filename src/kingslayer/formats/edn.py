@@ -126,6 +126,7 @@ class _Atoms(dict[str, Any]):
 
     def __missing__(self, word: str) -> Any:
         value: Any
+        # Plain integers take a shortcut. A leading 0 means octal.
         if word.isdecimal() and word.isascii() and word[0] != "0" and len(word) <= DIGITS_MAX:
             value = int(word)
         elif word[0] == "[" and word[-1] == "]":
@@ -164,10 +165,10 @@ class _Reader:
             if not stack:
                 value_offset = offset
 
-            if len(word) > 1 and word[0] == "{":
+            if len(word) > 1 and word[0] == "{":  # a whole flat map
                 value = self._flat(word, offset)
             else:
-                if word in _CLOSING or (word[0] == "#" and word[1:2] != "#"):
+                if word in _CLOSING or (word[0] == "#" and word[1:2] != "#"):  # an opening bracket, tag or discard
                     if len(stack) == DEPTH_MAX:
                         raise EdnError(offset, TOO_DEEP)
                     stack.append(_Open(word, offset, []))

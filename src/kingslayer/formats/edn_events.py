@@ -53,6 +53,8 @@ def scanned(data: bytes, path: str, kernel: Any = edn_scan) -> Records | None:
         columns[name] = number[columns[name]]
 
     fs = [data[begin:end].decode("ascii") for begin, end in _bounds(scan.fs)]
+
+    # A client with a name needs the general reader. The process -1 - k stands for names[k].
     has_named_process = columns["process"] < 0
     for process, f in {
         *zip(columns["process"][has_named_process].tolist(), columns["f"][has_named_process].tolist(), strict=True)
@@ -60,13 +62,18 @@ def scanned(data: bytes, path: str, kernel: Any = edn_scan) -> Records | None:
         if not is_no_client(names[-1 - process], fs[f] if f >= 0 else ""):
             return None
 
-    offsets = columns.pop("place")
+    event_offsets = columns.pop("place")
     records = Records(
-        path=path, names=names, fs=fs, values=values, line=lambda row: data.count(b"\n", 0, offsets[row]) + 1, **columns
+        path=path,
+        names=names,
+        fs=fs,
+        values=values,
+        line=lambda row: data.count(b"\n", 0, event_offsets[row]) + 1,
+        **columns,
     )
 
     def event(row: int) -> bytes:
-        return data[offsets[row] : offsets[row + 1] if row + 1 < len(offsets) else None]
+        return data[event_offsets[row] : event_offsets[row + 1] if row + 1 < len(event_offsets) else None]
 
     records.members = lambda row: _members(event(row))
     if b":node" in data:
@@ -148,10 +155,10 @@ def _values(data: bytes, ids: Any) -> tuple[DistinctValues, NDArray[np.int32]]:
 
     if np.any(kinds == tokens.OTHER):  # equal values may be spelled differently
         numbering = Numbering(None)
-        number = np.array([*map(numbering.number, items), ABSENT], np.int32)
-        return DistinctValues.of(numbering), number
-    pair = kinds == tokens.PAIR
-    first, second = (np.where(pair, column, ABSENT).astype(np.int32) for column in (ones, twos))
+        number_by_id = np.array([*map(numbering.number, items), ABSENT], np.int32)
+        return DistinctValues.of(numbering), number_by_id
+    is_pair = kinds == tokens.PAIR
+    first, second = (np.where(is_pair, column, ABSENT).astype(np.int32) for column in (ones, twos))
     return DistinctValues(items, first, second), np.append(np.arange(len(items)), ABSENT).astype(np.int32)
 
 
@@ -168,7 +175,7 @@ def _decoded(text: bytes) -> Any:
             numbers = msgspec.json.decode(b"[%s]" % inner)
         except msgspec.DecodeError:  # such as 007
             return to_json(read(text.decode()))
-        if text[:1] == b"#":
+        if text[:1] == b"#":  # a set; the general reader reports duplicates
             return sorted(numbers) if len(set(numbers)) == len(numbers) else to_json(read(text.decode()))
         if text[:1] != b"{":
             return numbers

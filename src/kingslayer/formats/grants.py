@@ -56,7 +56,7 @@ Rows = NDArray[np.int64]
 
 
 def is_operation(written: str) -> bool:
-    """Return whether a name is a spelling of an operation that takes, keeps or gives back something."""
+    """Return whether a name spells an operation of a lock, an election or a task, other than `submit`."""
     return any(_operation(written, model) not in ("", "submit") for model in OPERATIONS)
 
 
@@ -118,9 +118,11 @@ def take_tasks(records: Records, invoked: Rows, completed: Rows) -> None:
     for call, end in zip(invoked[~has_key].tolist(), completed[~has_key].tolist(), strict=True):
         rows = [call] if end == NEVER else [end, call]
         tasks_by_row = [(row, task) for row in rows if (task := _task(items[records.value[row]])) is not None]
+        # A value that is nothing but the task is cleared, because the task moves to the key.
         records.value[[row for row, task in tasks_by_row if task is items[records.value[row]]]] = NULL
         if tasks_by_row:
             records.key[rows] = len(items) + tasks.number(str(tasks_by_row[0][1]))
+        # An ok operation without a task must be a claim that got nothing.
         elif end != NEVER and records.type[end] == OK:
             f = records.fs[records.f[call]]
             answer = items[records.value[end]]
@@ -129,6 +131,7 @@ def take_tasks(records: Records, invoked: Rows, completed: Rows) -> None:
             records.type[end] = FAIL
             empty_claim_row = end
 
+    # If no claim names a task at all, the task is probably in a field that was not read.
     if empty_claim_row is not None and not np.any(records.key[invoked[records.named(invoked, "claim")]] > NULL):
         raise _without_task(records, empty_claim_row)
     records.values.add(tasks.given)
@@ -177,6 +180,7 @@ def _fields(records: Records, call: int, end: int) -> dict[str, tuple[str, Any]]
 
 def _with_details(records: Records, invoked: Rows, completed: Rows) -> Iterator[tuple[int, int]]:
     """Yield the rows of the operations that may have a value or a further field."""
+    # If the file has only standard fields, details can only be in the values.
     if records.fields and {*records.fields} <= {*MEMBERS, NODE, ""}:
         has_value = (records.value[invoked] != NULL) | (records.value[completed] != NULL)
         invoked = invoked[has_value]
@@ -244,6 +248,7 @@ def _leader(records: Records, row: int, fields: dict[str, Any], answer: Any) -> 
         hint = f"if it names the leader, add {rename_option(name, 'output')}; otherwise add {rename_option(name, '')}"
         raise records.place(row).error(f'the operation names no leader, but there is an unknown field "{name}"', hint)
 
+    # In these cases, the operation says that its own process leads.
     if leader is True or (leader is None and (is_campaign or _is_role(records))):
         leader = records.clients.get(process, process)
     return {} if term is None or leader in (None, "", False) else {"id": str(leader), "term": term}
@@ -304,37 +309,38 @@ def field_doubts(
 ) -> Iterator[HistoryError]:
     """Yield an error for each field that the model cannot read, and that may explain why two holds overlap.
 
-    Fields about expiry count only with `of_time`.
+    In the order of the branches, a field may be: a refusal, the key (if it differs between keyless grants), the
+    fencing token, a TTL without a unit, an expiry, or a shared mode. Fields about expiry count only with `of_time`.
     """
-    chosen = records.named(invoked, *_GRANTS, "cas", "leader") & records.are_ok(completed)
+    is_relevant = records.named(invoked, *_GRANTS, "cas", "leader") & records.are_ok(completed)
     first_seen: dict[str, Any] = {}
-    for call, end in _with_details(records, invoked[chosen], completed[chosen]):
+    for call, end in _with_details(records, invoked[is_relevant], completed[is_relevant]):
         fields = _fields(records, call, end)
         if records.fs[records.f[call]] != "leader" and _may_be_answer(records, call, end):
             yield _other_member(records, end, records.value_names[1], "output")
 
         has_expiry = has_ttl or any(name in _EXPIRES or _TTL.fullmatch(name) for name in fields)
         is_expiry_checked = model in OPERATIONS and has_expiry
-        for name, (written, value) in fields.items():
-            if _may_be_refusal(name, value) and not ("." in written and VERDICT_FIELD.fullmatch(name)):
-                yield _other_member(records, end, written, "output" if records.has_spans else "value")
+        for name, (field_path, value) in fields.items():
+            if _may_be_refusal(name, value) and not ("." in field_path and VERDICT_FIELD.fullmatch(name)):
+                yield _other_member(records, end, field_path, "output" if records.has_spans else "value")
             elif records.fs[records.f[call]] == "cas":
                 continue
             elif (
                 records.key[call] <= NULL and _LIKE_KEY.fullmatch(name) and first_seen.setdefault(name, value) != value
             ):
-                yield _other_member(records, call, written, "key")
+                yield _other_member(records, call, field_path, "key")
             elif model == "fenced-mutex" and _LIKE_TOKEN.search(name) and {*TOKENS}.isdisjoint(fields):
-                yield _other_member(records, call, written, "token")
+                yield _other_member(records, call, field_path, "token")
             elif of_time and model in OPERATIONS and name == "ttl" and _lacks_unit(records, value):
-                yield records.place(call).error(f'the field "{written}" has no unit', _expiry_hint(written))
+                yield records.place(call).error(f'the field "{field_path}" has no unit', _expiry_hint(field_path))
             elif of_time and LIKE_EXPIRY.search(name) and not is_expiry_checked:
                 hint = "" if model in OPERATIONS else "for locks that expire, use --model lock; "
-                reason = f'the field "{written}" may say when a hold expires, but the model {model} ignores it'
-                yield records.place(call).error(reason, hint + _expiry_hint(written))
+                reason = f'the field "{field_path}" may say when a hold expires, but the model {model} ignores it'
+                yield records.place(call).error(reason, hint + _expiry_hint(field_path))
             elif _LIKE_SHARED.search(name) and "semaphore" not in model:
-                hint = f"remove the shared holds from the file; if there are none, add {rename_option(written, '')}"
-                yield records.place(call).error(f'the field "{written}" may say that a hold is shared', hint)
+                hint = f"remove the shared holds from the file; if there are none, add {rename_option(field_path, '')}"
+                yield records.place(call).error(f'the field "{field_path}" may say that a hold is shared', hint)
 
 
 def _may_be_answer(records: Records, call: int, end: int) -> bool:
@@ -347,6 +353,7 @@ def _may_be_answer(records: Records, call: int, end: int) -> bool:
 
 
 def _may_be_refusal(name: str, value: Any) -> bool:
+    """Return whether a field may say that the operation did not succeed, as "busy" and `acquired: false` do."""
     if type(value) is str:
         return meaning(value) in ("fail", "info")
     return value == 0 and VERDICT_FIELD.fullmatch(name) is not None

@@ -91,7 +91,7 @@ def initial_hint(summary: Summary, history: History, model: str) -> str:
 
 
 def _only_answer(history: History, anomaly: Anomaly) -> int | None:
-    """Return the event that is wrong by itself, whatever else happened; None if there is no such event."""
+    """Return the position of the only completion in an anomaly's witness; None if there are none or several."""
     answers = _answers(history, anomaly)
     return answers[0] if len(answers) == 1 else None
 
@@ -102,15 +102,15 @@ def _answers(history: History, anomaly: Anomaly) -> list[int]:
     return [row for row in rows if history.events[row].type != "invoke"]
 
 
-def _seen(history: History, at: int) -> Any:
-    """Return the value that was found by the operation that ended at `at`."""
-    answer = history.events[at]
+def _seen(history: History, completion: int) -> Any:
+    """Return the value that was found by the operation that ended at `completion`."""
+    answer = history.events[completion]
     if answer.f != "cas":
         return answer.value
     if answer.type != "ok" and answer.observed is not msgspec.UNSET:
         return answer.observed
     # The completion may have the server's answer in place of the pair, so the old value comes from the invocation.
-    (row,) = np.flatnonzero(history.columns.complete == at).tolist()
+    (row,) = np.flatnonzero(history.columns.complete == completion).tolist()
     return history.invocation(row).value[0]
 
 
@@ -118,14 +118,15 @@ def _is_replaced(history: History, at: int, model: str) -> bool:
     """Return whether the initial value had certainly been replaced before the operation that ended at `at` began."""
     columns = history.columns
     (row,) = np.flatnonzero(columns.complete == at)
-    replaces = np.isin(columns.f, [code for code, f in enumerate(columns.fs) if f in ("write", "put", "cas")])
+    is_write = np.isin(columns.f, [code for code, f in enumerate(columns.fs) if f in ("write", "put", "cas")])
     ended_earlier = (
         (columns.outcome == OK) & (columns.complete < columns.invoke[row]) & (columns.key == columns.key[row])
     )
-    earlier_writes = np.flatnonzero(replaces & ended_earlier)
+    earlier_writes = np.flatnonzero(is_write & ended_earlier)
 
-    read = _seen(history, at)
-    if model != "multi-register" or not isinstance(read, dict):
+    seen_value = _seen(history, at)
+    if model != "multi-register" or not isinstance(seen_value, dict):
         return bool(len(earlier_writes))
+    # With several registers, each register that was read must have been written.
     written = (history.invocation(row).value for row in earlier_writes.tolist())
-    return read.keys() <= {name for value in written if isinstance(value, dict) for name in value}
+    return seen_value.keys() <= {name for value in written if isinstance(value, dict) for name in value}

@@ -115,7 +115,7 @@ class Naming:
 
     @property
     def names_servers(self) -> bool:
-        """Whether the names that servers have for themselves do not count."""
+        """Whether the user has said how to tell servers apart, which overrides the names that they give themselves."""
         return self.ignores_names or any("node" in pattern.groupindex for pattern in self.patterns)
 
     def writer(self, line: str, file: str) -> tuple[str, str]:
@@ -130,15 +130,15 @@ class Naming:
         """Return the Raft group of a line; None if it names none. `matched` is the group `key` of its own pattern."""
         if self.is_one_group:
             return None
-        if not matched and (found := _RAFT_GROUP.search(line)):
-            matched = found[found.lastindex or 0]
+        if not matched and (group_match := _RAFT_GROUP.search(line)):
+            matched = group_match[group_match.lastindex or 0]
         return " ".join(dict.fromkeys(filter(None, (self._said(line, "key"), matched)))) or None
 
     def origin(self, match: re.Match[str], known_by: str, names: Collection[str], *, is_of_user: bool) -> Origin:
         """Return the origin of the line in which a leader was found.
 
         Args:
-            names: those of its servers.
+            names: the names of the line's servers, which cannot be names of a Raft group.
             is_of_user: the pattern is the user's, whose wildcards may match the name of a Raft group.
         """
         line = match.string
@@ -284,13 +284,15 @@ class ClientNumbers:
     def renumbered(self, file: Records, others: Numbering) -> NDArray[np.int64]:
         """Return the process of each event of a file. `others` numbers the processes that are not clients."""
         processes, of_row = np.unique(file.process, return_inverse=True)
+
+        # Find each process's first and last time. The arrays start at the largest and the smallest int64.
         begins = np.full(len(processes), -MISSING - 1)
         ends = np.full(len(processes), MISSING)
         np.minimum.at(begins, of_row, file.time + file.origin_ns)
         np.maximum.at(ends, of_row, file.time + file.origin_ns)
         numbers = []
         for process, begin, end in zip(processes.tolist(), begins.tolist(), ends.tolist(), strict=True):
-            if process < 0:
+            if process < 0:  # not a client: -1 - k stands for the kth name
                 numbers.append(-1 - others.number(file.names[-1 - process]))
                 continue
             name = _client(file, process)
@@ -321,6 +323,7 @@ def _with_partial_holds(file: Records, change: Callable[[str], int]) -> set[str]
     key = file.key[rows]
     changes = changes[rows]
 
+    # The rows are sorted by process, key and time. A pair is a grant (1) that its end (-1) follows directly.
     is_ended_by_next = (process[1:] == process[:-1]) & (key[1:] == key[:-1]) & (changes[:-1] > changes[1:])
     is_paired = (np.append(is_ended_by_next, False) | np.append(False, is_ended_by_next))[: len(rows)]
     fully_paired = {*process.tolist()} - {*process[~is_paired].tolist()}
@@ -328,7 +331,7 @@ def _with_partial_holds(file: Records, change: Callable[[str], int]) -> set[str]
 
 
 def _with_overlapping_calls(files: Sequence[Records]) -> set[str]:
-    """Return the names that begin a call in one file while another file has an open call of theirs."""
+    """Return the names of the clients that have two calls open at once, if the files are taken together."""
     events: dict[str, list[tuple[int, int]]] = defaultdict(list)
     for file in (file for file in files if not file.has_instants):
         columns = (file.process, file.time + file.origin_ns, np.where(file.type == INVOKE, 1, -1))
@@ -390,9 +393,11 @@ def lock_name_doubt(records: Records, invoked: Rows, completed: Rows, model: str
     """Return the error for a file without keys whose values may name different locks."""
     acquires = invoked[records.named(invoked, "acquire")]
     member = records.value_names[0]
+    # A number may name a lock, unless it is more likely a fencing token.
     may_be_number = model not in ("lock", "fenced-mutex") or member == "input" or not records.has_spans
     may_be_number |= _has_other_tokens(records, acquires)
 
+    # Collect the possible names as (field, name).
     granted_values = np.unique(records.value[np.intersect1d(acquires, invoked[records.are_ok(completed)])]).tolist()
     names = {(member, value) for number in granted_values if may_be_name(value := records.values.items[number])}
     for value in (records.values.items[number] for number in np.unique(records.value[acquires]).tolist()):

@@ -73,7 +73,9 @@ def begin_with(
     key = np.repeat(distinct_keys, len(parts))
     start = len(records)
     count = len(key)
-    _add(records, np.full(2 * count, records.fs.index(f)), np.repeat(value, 2))
+    f_by_event = np.full(2 * count, records.fs.index(f))
+    value_by_event = np.repeat(value, 2)
+    _add(records, f_by_event, value_by_event)
     new_calls = np.arange(start, start + 2 * count, 2)
     return np.append(invoked, new_calls), np.append(completed, new_calls + 1), np.append(keys, key).astype(np.int32)
 
@@ -111,19 +113,21 @@ def _numbers(records: Records, values: Sequence[Any]) -> list[int]:
     return [number_of[freeze(value)] for value in values]
 
 
-def _add(records: Records, f: NDArray[Any], value: NDArray[Any]) -> None:
+def _add(records: Records, f_by_event: NDArray[Any], value_by_event: NDArray[Any]) -> None:
     """Append the events for the initial values, as pairs of an invocation and an ok.
 
     Their process is 0 here, because a negative process would not be a client. Decoding changes it to INITIAL.
     """
-    count = len(f)
-    records.initial = count
+    event_count = len(f_by_event)
+    records.initial = event_count
     first_time = int(records.time.min()) if np.all(records.time != MISSING) else MISSING
-    records.process = np.append(records.process, np.zeros(count, np.int64))
-    records.type = np.append(records.type, np.tile([INVOKE, OK], count // 2)).astype(np.int8)
-    records.f = np.append(records.f, f).astype(np.int32)
-    records.value = np.append(records.value, value).astype(np.int32)
+    records.process = np.append(records.process, np.zeros(event_count, np.int64))
+    records.type = np.append(records.type, np.tile([INVOKE, OK], event_count // 2)).astype(np.int8)
+    records.f = np.append(records.f, f_by_event).astype(np.int32)
+    records.value = np.append(records.value, value_by_event).astype(np.int32)
     for name in ("key", "observed", "error"):
-        setattr(records, name, np.append(getattr(records, name), np.full(count, ABSENT)).astype(np.int32))
-    records.number = np.append(records.number, np.arange(-count, 0))
-    records.time = np.append(records.time, np.full(count, first_time))
+        setattr(records, name, np.append(getattr(records, name), np.full(event_count, ABSENT)).astype(np.int32))
+
+    # Negative indexes and the earliest time put these events before those of the file.
+    records.number = np.append(records.number, np.arange(-event_count, 0))
+    records.time = np.append(records.time, np.full(event_count, first_time))

@@ -54,6 +54,7 @@ def read_edn(file: Text, renames: Renames = NO_RENAMES, *, texts: bool = False) 
         HistoryError: the file is malformed; the message names line, column and reason.
     """
     reading = _reading(file.text)
+    # Try the compiled scan first. It supports neither renames nor time formats.
     records = (None if renames or file.time_format else scanned(file.data, file.path)) or _collected(file, renames)
     if texts or reading is not JEPSEN:
         records.values.items = [unquoted(item) for item in records.values.items]
@@ -107,6 +108,7 @@ def _json(file: Text, renames: Renames, parse: Callable[[str], Iterator[tuple[in
     text = file.text
     if "Infinity" in text:  # Python writes it, although it is not JSON
         end_fields = ["end", "return", *(old for old, new in renames.members.items() if new in ("end", "return"))]
+        # Quote an infinite end time. The blanks keep the length, so that errors name the right column.
         text = re.sub(rf'((?i:"(?:{"|".join(map(re.escape, end_fields))})")\s*:\s*)Infinity', r'\1"inf"   ', text)
 
     has_surrogates = _HALF.search(text) is not None

@@ -36,7 +36,7 @@ def take_keys(
             remarks.append("the values look like [key value], and were read so; --no-keyed reads them as plain values")
 
     if not keyed:
-        if records.triple >= 0:
+        if records.triple >= 0:  # the row of a cas that was written as [key old new]
             key, (old, new) = records.values.items[records.value[records.triple]]
             reason = (
                 f"the value of a cas is {[key, old, new]!r}, "
@@ -62,11 +62,12 @@ def take_keys(
 
 def _refuse_malformed_cas(records: Records, invoked: Rows) -> None:
     """Raise an error for the first cas without [key [old new]]."""
-    cas = invoked[np.array([f == "cas" for f in records.fs] or [False])[records.f[invoked]]]
-    pair = records.values.second[records.value[cas]]
-    wrong = cas[records.values.first[pair] == ABSENT]
-    if len(wrong):
-        row = int(wrong.min())
+    cas_rows = invoked[np.array([f == "cas" for f in records.fs] or [False])[records.f[invoked]]]
+    after_key = records.values.second[records.value[cas_rows]]
+    # Only a list of two has a `first`.
+    malformed_rows = cas_rows[records.values.first[after_key] == ABSENT]
+    if len(malformed_rows):
+        row = int(malformed_rows.min())
         shown = records.values.items[records.value[row]]
         hint = "the values of this file were read as [key value]. If they have no keys, add --no-keyed"
         raise records.place(row).error(f"the value of a cas is {shown!r}, but must have the form [key [old new]]", hint)

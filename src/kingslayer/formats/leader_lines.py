@@ -99,6 +99,7 @@ class LeaderLines:
         numbered_lines = enumerate(text.split("\n"), first) if self._patterns else _with_words(text, first)
         for number, line in numbered_lines:
             elected = self._by_pattern(number, line) if self._patterns else self._by_library(number, line)
+            # `_line` is now the text's last line, which has no line feed and may be incomplete.
             if elected and not (number == self._line and self._is_cut_off(line, str(elected.term))):
                 self._term = elected.term
                 yield elected
@@ -141,10 +142,11 @@ class LeaderLines:
 
         leader = match.groupdict().get("leader")
         elected = self._elected(number, match, int(match["term"]), leader, match["node"], key)
+        # A line without a leader says "became leader", so it records the node's own win.
         return elected._replace(win=stamp_of(line) or writer) if elected and not leader else elected
 
     def _elected(
-        self, number: int, match: re.Match[str], term: int, leader: str | None, node: str | None, key: str | None
+        self, line_number: int, match: re.Match[str], term: int, leader: str | None, node: str | None, key: str | None
     ) -> Elected | None:
         """Return what a line says. A missing leader is the node, and a missing node is the line's writer.
 
@@ -152,17 +154,17 @@ class LeaderLines:
         """
         writer, known_by = self._naming.writer(match.string, self._server)
         if self._naming.ignores_names or (self._naming.names_servers and not self._patterns):
-            if leader and leader != node:  # a name that the user has set aside
+            if leader and leader != node:
                 return None
             leader = None
             node = None
-        names = leader or node or writer, node or writer
+        leader_and_node = leader or node or writer, node or writer
         known_by = BY_NAME if leader or node else known_by
-        origin = self._naming.origin(match, known_by, (*names, writer), is_of_user=bool(self._patterns))
-        return Elected(number, term, *names, key, origin)
+        origin = self._naming.origin(match, known_by, (*leader_and_node, writer), is_of_user=bool(self._patterns))
+        return Elected(line_number, term, *leader_and_node, key, origin)
 
 
-def _with_words(text: str, number: int) -> Iterator[tuple[int, str]]:
+def _with_words(text: str, line_number: int) -> Iterator[tuple[int, str]]:
     """Yield the lines with one of _WORDS, and their numbers. This is much faster than a look at each line."""
     line_end_by_start = {}
     for word in _WORDS:
@@ -173,6 +175,6 @@ def _with_words(text: str, number: int) -> Iterator[tuple[int, str]]:
 
     counted_to = 0
     for begin, end in sorted(line_end_by_start.items()):
-        number += text.count("\n", counted_to, begin)
+        line_number += text.count("\n", counted_to, begin)
         counted_to = begin
-        yield number, text[begin:end]
+        yield line_number, text[begin:end]

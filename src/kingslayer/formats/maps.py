@@ -168,6 +168,7 @@ class Maps:
             HistoryError: a member of an operation is wrong, or all operations lack one.
         """
         if self._are_operations is None:
+            # No map had a start or was an invocation, so each is a whole operation with a single timestamp.
             self._are_operations = True
             self._has_instants = True
             self._add_undecided()
@@ -208,7 +209,10 @@ class Maps:
         return next((old for old, new in self._renames.members.items() if new == member), member)
 
     def _refuse_missing(self) -> None:
-        """Refuse operations of which none has an end, or an output. They would seem unknown, or to have read null."""
+        """Raise HistoryError if no operation has an end time, or if the file has inputs but no outputs.
+
+        Without this check, all outcomes would seem unknown, or all reads would seem to have returned null.
+        """
         for _, _, outcome, record in self._operations:
             if record.others and "type" not in record.known and "end" not in {*self._present, *record.known}:
                 raise record.lacks("end", "no operation has an end time")
@@ -344,6 +348,7 @@ class Maps:
         known = record.known
         f = self._f(record)
         argument = known.get("input", known.get("value"))
+        # A lone `value` includes what was read, which is no part of the invocation.
         if "input" not in known and "output" not in known:
             if f in ANSWERS:
                 argument = None
@@ -358,10 +363,12 @@ class Maps:
             raise record.place.error(str(error)) from error
 
     def _add_event(self, record: _Map, kind: str, time: int | float | None) -> None:
+        """Add one event of the type `kind`. Its value is the map's input or output, or else its `value`."""
         known = record.known
         as_json = self._as_json
         value = known.get("value", UNSET)
         f = self._f(record)
+        # The completion of a whole write or cas repeats the argument. Its answer is kept apart, in `_outputs`.
         if kind == "invoke" or (self._are_operations and f in (*GIVES, "cas")):
             value = known.get("input", value)
             if kind == "ok" and "output" in self._present:
@@ -424,7 +431,7 @@ class Maps:
 
 
 def _unwrapped(fields: dict[Any, Any]) -> dict[Any, Any]:
-    """Return a record that a logger has put into a field of its own object, with that object's other fields."""
+    """Flatten a record that a logger has nested, as in {"ts": 1, "msg": {"f": …, "process": …}}. Keep any other."""
     names = [name for name, value in fields.items() if isinstance(value, dict) and {"f", "process"} <= value.keys()]
     if len(names) != 1 or any(plain_name(name) in ("f", "process") for name in fields):
         return fields
@@ -466,6 +473,7 @@ def _meant(name: str) -> str:
 
 
 def _process(record: _Map) -> int | str:
+    """Return a map's process as a number or a name. Raise HistoryError if it is missing or neither."""
     if (value := _whole(record.known.get("process"))) is None:
         raise record.lacks("process")
     if type(value) is int and 0 <= value < _INTEGER_MAX:
@@ -485,6 +493,7 @@ def _whole(value: Any) -> Any:
 
 
 def _name(value: Any, place: FileLine) -> str:
+    """Return an operation's name or an event's type as a string, however the file writes it."""
     if type(value) is Keyword or type(value) is Symbol:
         return str(value.name)
     if type(value) is str:

@@ -114,7 +114,7 @@ class Renames:
         return {old: new for old, new in self.pairs if new in (*MEMBERS, NODE, *MARKS, *DETAILS, "")}
 
     def member(self, old: str) -> str:
-        """Return the new name of one of `members`, which a file has."""
+        """Return the new name of a field that occurs in a file, and mark its rename as used."""
         return self._new(self.members, old, old)
 
     def meanings(self, old: str) -> list[str]:

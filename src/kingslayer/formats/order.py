@@ -33,18 +33,19 @@ def ordered(records: Records, remarks: list[str]) -> tuple[Rows, Rows]:
     count = len(records)
     lines = np.arange(count)
     timed = records.are_timed()
-    by_number = lines if np.all(np.diff(records.number) > 0) else np.argsort(records.number, kind="stable")
-    if np.all(records.number != MISSING) and np.all(np.diff(records.number[by_number]) > 0):
-        order = by_number
-        strict_order = by_number
+    by_index = lines if np.all(np.diff(records.number) > 0) else np.argsort(records.number, kind="stable")
+    if np.all(records.number != MISSING) and np.all(np.diff(records.number[by_index]) > 0):
+        order = by_index
+        strict_order = by_index
         sorted_by = "index"
         if timed:
-            order = _loosened(records, by_number, remarks)
+            order = _loosened(records, by_index, remarks)
     elif timed:
         strict_order = np.argsort(records.time, kind="stable")
         sorted_by = "time"
         shared = _shares_time(records, strict_order)
         tied = _ties(records) & ~shared
+        # Where equal times leave the order open, invocations go first, so that the operations overlap.
         order = np.lexsort((lines, (records.type != INVOKE) & (shared | tied), records.time))
         if np.any(tied):
             remarks.append("the lines are not in order, so operations of one process at the same time overlap")
@@ -70,17 +71,18 @@ def ordered(records: Records, remarks: list[str]) -> tuple[Rows, Rows]:
 
 
 def sort_by_start(records: Records, is_span: NDArray[np.bool_]) -> None:
-    """Sort the operations that were one record each by their start and end, which orders equal times correctly.
+    """Sort whole-operation records by start and then by end, which orders events with equal times correctly.
 
     Args:
-        is_span: for each row, whether it is of such an operation. Its completion, if it has one, is the next row.
+        is_span: for each row, whether it comes from such a record. A completion directly follows its invocation.
     """
     rows = np.flatnonzero(is_span)
     is_call = records.type[rows] == INVOKE
     calls = np.flatnonzero(is_call)
     operation_of_row = np.cumsum(is_call) - 1
     start = records.time[rows[calls]]
-    end = records.time[rows[np.append(calls[1:], len(rows)) - 1]]
+    last_events = np.append(calls[1:], len(rows)) - 1
+    end = records.time[rows[last_events]]
     process = records.process[rows[calls]]
 
     by_process = np.argsort(process, kind="stable")
@@ -135,6 +137,7 @@ def _loosened(records: Records, by_number: Rows, remarks: list[str]) -> Rows:
     previous_place = np.full(len(place), -1)  # place of the last event of the same process
     previous_place[by_process[has_previous]] = by_process[np.flatnonzero(has_previous) - 1]
 
+    # An invocation moves before the first completion with a later time, but never past an event of its own process.
     earliest_place = np.maximum(np.searchsorted(latest_end, time, side="right"), previous_place + 1)
     moved = is_call & (earliest_place < place)
     if np.any(moved):
@@ -185,6 +188,7 @@ def refuse_contradiction(records: Records, place: Rows, invoked: Rows, completed
     by_end = np.argsort(place[answers])
     latest_start = np.maximum.accumulate(records.time[calls][by_end])
     ended_before = np.searchsorted(place[answers][by_end], place[calls])  # a count for each operation
+    # Among the operations that precede this one by order, none may have begun after this one's end by time.
     contradicted = np.flatnonzero(
         (ended_before > 0) & (latest_start[np.maximum(ended_before, 1) - 1] > records.time[answers])
     )

@@ -175,7 +175,8 @@ def _take_outcomes_and_keys(
         question = (
             None if reading.is_export else take_answers(records, invoked, completed, reading.renames, reading.model)
         )
-        if question and reading.model in grants.OPERATIONS:  # there, a refusal that counts as a grant is evidence
+        if question and reading.model in grants.OPERATIONS:
+            # In the models of holds, a refusal that is misread as a grant would count as evidence.
             raise question
         return question
 
@@ -186,9 +187,9 @@ def _take_outcomes_and_keys(
     elif not are_tasks:
         refuse_other_values(records, invoked, completed)
     ambiguity = answers()
-    before = records.value.copy()
+    values_with_keys = records.value.copy()
     keys = take_keys(records, invoked, completed, keyed, remarks)
-    if np.any(before != records.value):  # the answers were [key answer]
+    if np.any(values_with_keys != records.value):  # the answers were [key answer]
         ambiguity = answers() or ambiguity
     if not (are_tasks and np.any(keys != NULL)):
         refuse_other_keys(records, invoked, completed, keys)
@@ -254,6 +255,7 @@ def _paired(records: Records, rank: Rows) -> tuple[Rows, Rows]:
     answered = is_call & has_next & next_is_completion
     follows_call = np.append(False, answered)[: len(rows)]
     has_same_f = np.append(False, records.f[rows][1:] == records.f[rows][:-1])[: len(rows)]
+    # An invocation must not follow another invocation. A completion must follow an invocation with the same f.
     is_unpaired = np.where(is_call, has_previous & np.append(False, is_call)[: len(rows)], ~(follows_call & has_same_f))
     if np.any(is_unpaired):
         _refuse_pair(records, rows, rows[is_unpaired], is_call)
@@ -323,20 +325,23 @@ def _complete(records: Records, invoked: Rows, completed: Rows) -> None:
     """Give each ok write and cas the value of its completion, if its invocation has none.
 
     Where both have a value and they differ, the completions are mostly acknowledgements, such as "OK", a version or the
-    old value. But in Knossos they say what was written. That is so if an ok read shows a value that only they have, and
-    none that only invocations have. An ok cas with [old new] did just that, whatever its completion is.
+    old value. But in Knossos, completions say what was written. So the completions win if some ok read shows a value
+    that only completions have, and no read shows a value that only invocations have. An ok cas that was invoked with
+    [old new] always keeps that value.
     """
-    ok = records.are_ok(completed)
-    cas = records.named(invoked, "cas")
+    is_ok = records.are_ok(completed)
+    is_cas = records.named(invoked, "cas")
     argument = records.value[invoked]
-    answer = np.where(ok, records.value[completed], NULL)
-    writes = records.named(invoked, "write") | (cas & (records.values.first[answer] != ABSENT))
-    differs = writes & (answer != NULL) & (answer != argument) & ~(cas & (records.values.first[argument] != ABSENT))
+    answer = np.where(is_ok, records.value[completed], NULL)
+    is_write = records.named(invoked, "write") | (is_cas & (records.values.first[answer] != ABSENT))
+    differs = (
+        is_write & (answer != NULL) & (answer != argument) & ~(is_cas & (records.values.first[argument] != ABSENT))
+    )
     if not np.any(differs):
         return
 
-    new_by_call, new_by_answer = (np.where(cas, records.values.second[part], part) for part in (argument, answer))
-    undisputed = np.append(new_by_call[~differs & (cas | writes)], NULL)
+    new_by_call, new_by_answer = (np.where(is_cas, records.values.second[part], part) for part in (argument, answer))
+    undisputed = np.append(new_by_call[~differs & (is_cas | is_write)], NULL)
     read_values = answer[records.named(invoked, "read")]
     confirms_call = np.isin(
         new_by_call[differs], np.setdiff1d(read_values, np.append(undisputed, new_by_answer[differs]))
@@ -372,9 +377,9 @@ def _forget_nil_parts(records: Records, rows: Rows) -> int:
         parts = records.values.items[number]
         kept = [part for part in parts if not _reads_nil(part)] if isinstance(parts, list) else parts
         if kept != parts:
-            same = rows[records.value[rows] == number]
-            count += len(same) * (len(parts) - len(kept))
-            records.value[same] = records.values.add([kept])[0]
+            rows_with_value = rows[records.value[rows] == number]
+            count += len(rows_with_value) * (len(parts) - len(kept))
+            records.value[rows_with_value] = records.values.add([kept])[0]
     return count
 
 
@@ -402,10 +407,10 @@ def _refuse_malformed_cas(records: Records, invoked: Rows) -> None:
 
 def _history(records: Records, order: Rows, invoked: Rows, completed: Rows, keys: NDArray[np.int32]) -> History:
     """Return a History of these operations and of all events of other processes."""
-    kept = records.process < 0
-    kept[invoked] = True
-    kept[completed[completed != NEVER]] = True
-    rows = order[kept[order]]
+    is_kept = records.process < 0
+    is_kept[invoked] = True
+    is_kept[completed[completed != NEVER]] = True
+    rows = order[is_kept[order]]
     place = np.full(len(records) + 1, NEVER, np.int64)  # the last place is for NEVER
     place[rows] = np.arange(len(rows))
 
@@ -418,8 +423,8 @@ def _history(records: Records, order: Rows, invoked: Rows, completed: Rows, keys
     key_of[invoked] = keys
     answered = completed != NEVER
     key_of[completed[answered]] = keys[answered]
-    others = np.flatnonzero((records.process < 0) & (records.key != ABSENT))
-    key_of[others] = records.key[others]
+    keyed_non_client_rows = np.flatnonzero((records.process < 0) & (records.key != ABSENT))
+    key_of[keyed_non_client_rows] = records.key[keyed_non_client_rows]
 
     events = RecordedEvents(records, rows, key_of)
     timing = None if events.timed else UNTIMED
@@ -427,8 +432,9 @@ def _history(records: Records, order: Rows, invoked: Rows, completed: Rows, keys
 
 
 def _columns(records: Records, place: Rows, invoked: Rows, completed: Rows, keys: NDArray[np.int32]) -> Columns:
-    fs, f = _in_order(records.f[invoked])
-    names, key = _in_order(keys)
+    """Return the operations as a history's columns. `place` maps each row of `records` to its event's position."""
+    f_codes, f = _in_order(records.f[invoked])
+    key_numbers, key = _in_order(keys)
     answered = completed != NEVER
     value = records.value[invoked]
     values = records.values
@@ -450,8 +456,8 @@ def _columns(records: Records, place: Rows, invoked: Rows, completed: Rows, keys
         process=np.where(invoked < len(records) - records.initial, records.process[invoked], INITIAL),
         f=f.astype(np.int16),
         key=key.astype(np.int32),
-        fs=tuple(records.fs[code] for code in fs.tolist()),
-        keys=[values.items[code] for code in names.tolist()],
+        fs=tuple(records.fs[code] for code in f_codes.tolist()),
+        keys=[values.items[code] for code in key_numbers.tolist()],
         number=number,
     )
 
@@ -529,4 +535,5 @@ class RecordedEvents(LazyEvents):
 
 
 def _other_process(process: str) -> str:
+    """Return the name of a process that is no client. Another tool's nemesis must not be taken for kingslayer's."""
     return FOREIGN_NEMESIS if process == NEMESIS else process

@@ -171,7 +171,7 @@ class Records:
         return len(self.process)
 
     def are_timed(self) -> bool:
-        """Say whether the file has times: each event has one, and not always the same."""
+        """Return whether the file has times: each event has one. Three or more single events must not all share it."""
         if np.any(self.time == MISSING):
             return False
         return self.has_spans or len(self) < 3 or bool(np.any(self.time != self.time[0]))

@@ -43,6 +43,8 @@ class Repeats:
         column_counts = Counter(members.values())
         rename_counts = Counter(old for old, _ in renames.pairs)
         self._times = [member for member in _TIMES if member in column_counts]
+
+        # Times can be copied only from a lone `time`, or from a start and an end in a table without types.
         if self._times != ["time"] and (
             self._times not in (["start", "end"], ["call", "return"]) or "type" in column_counts
         ):
@@ -55,6 +57,7 @@ class Repeats:
             if member in (*self._times, "key", *_DETAILS) and column_counts[member] == 1 and rename_counts[name] <= 1
             if name not in ("output", "value") or member == "key"  # an answer that is the token may be a refusal
         }
+        # If a time column may not vary, or a rename reaches into nested fields, only identical rows are repeats.
         if not {*self._times} <= {*self._free.values()} or any("." in old for old in renames.members):
             self._times = []
             self._free = {}
@@ -65,6 +68,7 @@ class Repeats:
         self._models: list[int] = []  # for each row, the line of the first row like it
 
     def __bool__(self) -> bool:
+        """Return whether any row repeats an earlier one."""
         return len(self._lines) > len(self._first_lines)
 
     def new_among(self, lines: Sequence[int], cells: Mapping[str, Cells]) -> Iterator[tuple[int, dict[str, Any]]]:
@@ -73,6 +77,7 @@ class Repeats:
             self._take(name, column) if name in self._free else column for name, column in cells.items()
         ]
         if len(self._times) == 2:
+            # A row with a missing time, or with its end before its start, must not copy an ordinary row.
             starts, ends = (self._values[member][-len(lines) :] for member in self._times)
             shapes.append([None in span or span[1] < span[0] for span in zip(starts, ends, strict=True)])
 
@@ -107,6 +112,7 @@ class Repeats:
         written = [cell and (cell.strip() if ":" in cell else column[cell]) for cell in cells]
         shapes = list[Any]()
         times = self._values[member]
+        # `parsed` is (time, form), or None if the cell has no time.
         for cell, value, parsed in zip(cells, written, map(read_time, written, repeat(self._time_format)), strict=True):
             may_be_infinite = parsed is not None and (parsed[1] == NUMBER or parsed[0] > 9e18)
             if parsed is None or (may_be_infinite and is_infinite(value)):

@@ -125,6 +125,8 @@ class _Terms:
         if first.origin.known_by == BY_NAME and min(sizes) > 1:
             one_side, other_side = (cut(", ".join(sorted(names))) for names in (cluster, other_cluster))
             return f"the servers {one_side} and the servers {other_side} never name each other. {options}"
+
+        # The remaining doubts concern one file whose lines are told apart by neither a Raft group nor services.
         if one.path != other.path or first.key is not None or (first.origin.service and second.origin.service):
             return ""
         if first.term <= _FIRST_TERM:
@@ -134,11 +136,12 @@ class _Terms:
         return ""
 
     def unlabelled_rival(self) -> tuple[_Line, str] | None:
-        """Return a line without a Raft group and a group in which another server led that term, if there are any."""
+        """Find a line that names no Raft group, although another server led its term in some group. Return both."""
         groups = sorted({key for key, _ in self._pages if key is not None})
         for line in (line for line in self.firsts if line.found.key is None):
             page_number, offset = divmod(line.found.term, _PAGE_TERMS)
             for group in groups:
+                # See `add` for the layout of a page.
                 if (page := self._pages.get((group, page_number))) and page[2 * offset]:
                     _, leader, _, _ = self._sources[page[2 * offset] // _LINES_MAX]
                     if leader != line.found.leader:
@@ -245,7 +248,7 @@ def _about_servers(terms: _Terms, files: set[str], steps: Sequence[LibraryLine])
             f"name: {ONE_SERVER_EACH}; if one has several servers, give --pattern the group `node`; if there are "
             f"several groups, {_NAME_GROUPS}; if the files are parts of one log, join them"
         )
-    elif len(files | {step.writer for step in steps}) > 1:
+    elif len(files | {step.writer for step in steps}) > 1:  # the lines have several writers
         if len(named := names - files) == 1 and is_loopback(name := min(named)) and not steps:
             yield f"each leader is called {name}, which may be any server: {ONE_SERVER_EACH}"
     elif len(names) == 1:

@@ -138,7 +138,7 @@ def _fitting(
     """Yield the rows that have data, and raise HistoryError for one that does not fit the header."""
     width = max((at for at, cell in enumerate(titles, 1) if cell.strip()), default=0)
     for line, cells in rows:
-        if cells == titles:  # joined files
+        if cells == titles:  # the header is repeated where files were joined
             continue
         if len(cells) < width or (len(cells) > width and "".join(cells[width:]).strip()):
             reason = f"this row has {len(cells)} cells, but the header has {width}"
@@ -222,12 +222,15 @@ class Column(dict[str, Any]):
         return _value(text) if text[0] in '[{("#' or _NUMBER.fullmatch(text) else text
 
     def rounded(self) -> str:
-        """Return a cell such as 1.7E+18 if the column is a member; else ""."""
+        """Return a cell that a spreadsheet has rounded, such as 1.7E+18; else "". Unknown columns are ignored."""
         cells = (cell.strip() for cell in self if self.member in MEMBERS)
         return next(filter(_ROUNDED.fullmatch, cells), "")
 
     def doubtful(self) -> str:
-        """Return a time such as 1,234 if the column also has times such as 999, and no other decimals; else ""."""
+        """Return a cell such as 1,234, whose separator may mark either decimals or thousands; else "".
+
+        Any such TTL is ambiguous. A time is only if the column also has times such as 999, and no other decimals.
+        """
         if self.member.startswith("ttl") and self._has_decimal_comma:
             return next(filter(_GROUPED.fullmatch, self), "")
         if self.member not in _TIMES or not self._has_decimal_comma:

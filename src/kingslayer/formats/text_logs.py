@@ -76,6 +76,7 @@ def read_operations(
     if renames.skips("process"):  # the prefix takes the place of that group
         names = [name for name in names if name != "process"]
         renames = replace(renames, pairs=tuple(pair for pair in renames.pairs if pair[0] != "process"))
+    # If no group gives the process, it comes from the line's prefix, such as the name of a container.
     by_prefix = bool(file.client) and {"process"}.isdisjoint((*names, *map(renames.members.get, names)))
     header = [*names, "process"] if by_prefix else [*names]
     columns = columns_of(header, ",", texts=False, renames=renames, time_format=file.time_format)
@@ -109,6 +110,7 @@ def _matches(lines: Sequence[str], patterns: Sequence[re.Pattern[str]], first: i
 
 
 def _cells(matches: Collection[re.Match[str]], name: str) -> list[str | None]:
+    """Return what the group `name` captured in each match; None where the pattern lacks that group."""
     try:
         return [match[name] or "" for match in matches]
     except IndexError:  # only some patterns have this group

@@ -167,4 +167,5 @@ def _with_form(moment: datetime, zone: str, *, has_day: bool, has_year: bool) ->
         if zone not in ("", "UTC"):
             return None
         form = WITHOUT_YEAR if has_day else TIME_OF_DAY
+    # Leave room in an int64 for the seconds, which `_date` adds later.
     return (time_ns, form) if 0 <= time_ns < _NS_MAX - 60 * 10**9 else None

@@ -162,20 +162,21 @@ def refuse_other_values(records: Records, invoked: Rows, completed: Rows) -> Non
         if f in (*GIVES, "cas", "txn", "transfer", "send"):
             of_f = records.f[invoked] == code
             empty = (argument == NULL) & (answer == NULL)
-            _refuse_values(records, f"the {f}", invoked[of_f & empty], invoked[of_f & ~empty], invoked[:0])
+            no_rows = invoked[:0]
+            _refuse_values(records, f"the {f}", invoked[of_f & empty], invoked[of_f & ~empty], no_rows)
         if f in (*ANSWERS, "txn"):
             of_f = ok & (records.f[invoked] == code)
             empty = of_f & ((answer == NULL) | (answer == argument))
             _refuse_values(records, f"the ok {f}", completed[empty], completed[of_f & ~empty], invoked[empty])
 
 
-def _refuse_values(records: Records, what: str, empty: Rows, filled: Rows, before: Rows) -> None:
+def _refuse_values(records: Records, what: str, empty: Rows, filled: Rows, invocations: Rows) -> None:
     """Raise an error if the events without a value have an unknown field that similar events with a value lack.
 
     Args:
         what: the kind of the events, in words.
         empty, filled: rows of the events without a value, and with one.
-        before: for each row in `empty` its invocation; none if these are invocations.
+        invocations: for each row in `empty` its invocation; none if these are invocations.
     """
     usual_fields: set[str] | None = None
     for at in _spread(len(empty), _SAMPLE):
@@ -186,8 +187,10 @@ def _refuse_values(records: Records, what: str, empty: Rows, filled: Rows, befor
             usual_fields = _other_names(records, filled[_spread(len(filled), _SAMPLE)].tolist())
         names = [name for name in others if name not in usual_fields]
         if has_value:  # an explicit null may be the real value, so only a value-like or new field counts
-            call_fields = records.members(int(before[at])).others if len(before) else {}
-            is_new = {name: bool(len(before)) and name not in call_fields and not _has(name, _NO_KEY) for name in names}
+            call_fields = records.members(int(invocations[at])).others if len(invocations) else {}
+            is_new = {
+                name: bool(len(invocations)) and name not in call_fields and not _has(name, _NO_KEY) for name in names
+            }
             names = [name for name in names if is_like(name, "value") or is_new[name]]
         if names:
             raise _misnamed_field_error(records, int(empty[at]), f"{what} has no value", names, "value")
@@ -231,6 +234,7 @@ def refuse_other_keys(records: Records, invoked: Rows, completed: Rows, keys: ND
         if _has(name, ("row",)) and len({*map(repr, values)}) == len(values):  # the number of the row
             continue
         distinct_count = len({repr(value) for value in values})
+        # The field must tell operations apart, and must either repeat a value or be named like a key.
         if (distinct_count > 1 or len(keyless) < len(keys)) and (distinct_count < len(values) or is_like(name, "key")):
             raise _misnamed_field_error(records, first, "the operation has no key", [name], "key")
 
@@ -266,4 +270,5 @@ def is_like(name: str, member: str) -> bool:
 
 
 def _has(name: str, words: Iterable[Any]) -> bool:
+    """Return whether a field's name, such as "client_id", contains one of these whole words."""
     return not set(_WORDS.findall(name)).isdisjoint(words)
