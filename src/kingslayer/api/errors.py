@@ -285,10 +285,10 @@ def traceback_of(error: BaseException) -> str:
     if isinstance(error, ClientError):
         return error.traceback
     error = first_of_group(error)
-    rest = error.__traceback__
-    while rest is not None and _is_known(rest.tb_frame):
-        rest = rest.tb_next
-    return "".join(traceback.format_exception(type(error), error, rest or error.__traceback__))
+    user_traceback = error.__traceback__
+    while user_traceback is not None and _is_ours_or_stdlib(user_traceback.tb_frame):
+        user_traceback = user_traceback.tb_next
+    return "".join(traceback.format_exception(type(error), error, user_traceback or error.__traceback__))
 
 
 def place_of(error: BaseException) -> traceback.FrameSummary | None:
@@ -298,8 +298,10 @@ def place_of(error: BaseException) -> traceback.FrameSummary | None:
 
 def place_of_frame(frame: FrameType) -> traceback.FrameSummary | None:
     """Return the line of the user's code that the event loop is running, if any. `frame` is the innermost frame."""
-    called = takewhile(lambda call: call[0].f_globals.get("__name__") != "asyncio.events", traceback.walk_stack(frame))
-    return _place(reversed(list(called)))
+    calls_inside_loop = takewhile(
+        lambda call: call[0].f_globals.get("__name__") != "asyncio.events", traceback.walk_stack(frame)
+    )
+    return _place(reversed(list(calls_inside_loop)))
 
 
 def place_of_coroutine(waiting: object) -> traceback.FrameSummary | None:
@@ -312,17 +314,20 @@ def place_of_coroutine(waiting: object) -> traceback.FrameSummary | None:
 
 
 def _place(stack: Iterable[tuple[FrameType, int]]) -> traceback.FrameSummary | None:
-    """Return the innermost line that is not in an installed library; if all are, the last one in the outermost file."""
-    calls = [call for call in stack if not _is_known(call[0])]
-    own = [call for call in calls if "-packages" not in call[0].f_code.co_filename]
-    own = own or [call for call in calls if call[0].f_code.co_filename == calls[0][0].f_code.co_filename]
-    if not own:
+    """Return the innermost line of the user's code in a stack of (frame, line number), which begins outermost.
+
+    If only installed libraries are involved, return the innermost line of the outermost library file.
+    """
+    calls = [call for call in stack if not _is_ours_or_stdlib(call[0])]
+    candidates = [call for call in calls if "-packages" not in call[0].f_code.co_filename]
+    candidates = candidates or [call for call in calls if call[0].f_code.co_filename == calls[0][0].f_code.co_filename]
+    if not candidates:
         return None
-    frame, line = own[-1]
+    frame, line = candidates[-1]
     return traceback.FrameSummary(frame.f_code.co_filename, line, frame.f_code.co_qualname)
 
 
-def _is_known(frame: FrameType) -> bool:
+def _is_ours_or_stdlib(frame: FrameType) -> bool:
     """Return whether a frame belongs to kingslayer or to the standard library."""
     module = frame.f_globals.get("__name__", "").partition(".")[0]
     return module == "kingslayer" or module in sys.stdlib_module_names

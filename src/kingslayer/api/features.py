@@ -88,6 +88,7 @@ class Features(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     new_receipts: bool = False
 
     def __contains__(self, part: str) -> bool:
+        """Return whether the service has an optional part, or makes a default promise. `has` need not list promises."""
         if part in self.without:
             return False
         return part not in ON_REQUEST if self.has is None else part in self.has or part in _PROMISED
@@ -122,6 +123,7 @@ class Features(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     def has_method(self, facet: str, method: str) -> bool:
         """Return whether clients of the facet have this method."""
+        # A lease's `read` returns the attached value, so it belongs to the part `attach`.
         part = "attach" if (facet, method) == ("leases", "read") else method
         return part in self or part not in parts_of(facet)
 
@@ -129,15 +131,17 @@ class Features(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         """Return what is wrong with these features of a facet, beginning with the key; empty if nothing is."""
         if not parts_of(facet):
             return f"has no optional parts; only {', '.join(facets_with_parts())} have some"
-        lists = ("has", self.has or (), _known(facet)), ("without", self.without, _known(facet))
-        further = "promises", self.promises, BUILT_IN[facet].further_promises
-        for key, names, known in (*lists, ("ends", self.endings, ENDS), further):
+
+        # Each list is given as (its key, its entries, the allowed entries).
+        part_lists = ("has", self.has or (), _known(facet)), ("without", self.without, _known(facet))
+        promise_list = "promises", self.promises, BUILT_IN[facet].further_promises
+        for key, names, allowed in (*part_lists, ("ends", self.endings, ENDS), promise_list):
             if isinstance(names, str):
                 return f"{key}: expected a list, got a string"
             for name in names:
-                if name not in known and not (key == "without" and is_full_name(name)):
+                if name not in allowed and not (key == "without" and is_full_name(name)):
                     other = ", nor the full name of a promise" if key == "without" else ""
-                    return f"{key}: {name!r} is not one of {', '.join(known) or 'the promises of this facet'}{other}"
+                    return f"{key}: {name!r} is not one of {', '.join(allowed) or 'the promises of this facet'}{other}"
         for key in ("ttl_s", "ttl_max_s", "redelivery_s", "lock_delay_s"):
             seconds = getattr(self, key)
             if seconds is not None and not (isinstance(seconds, int | float) and 0.01 <= seconds <= 3600):
@@ -147,6 +151,7 @@ class Features(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         return self._contradiction(facet)
 
     def _contradiction(self, facet: str) -> str:
+        """Return the message for the first value that is invalid, or conflicts with another or the facet; else ""."""
         for part, needed in _NEEDS.items():
             if part in parts_of(facet) and part in self and needed not in self:
                 return f"has {part}, which needs {needed}"
@@ -155,7 +160,7 @@ class Features(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
                 return f"promises: {promise} needs the part {lacking[0]}"
         delivers = facet in ("tasks", "queue")
         reuses_ids = REUSABLE_IDS in self.promises
-        wrong = {
+        is_wrong_by_message = {
             f"promises: {FINAL_EXPIRY} is also listed in `without`": FINAL_EXPIRY in self.promises
             and FINAL_EXPIRY in self.without,
             f"promises: {REUSABLE_IDS} and {LASTING_IDS} exclude each other": reuses_ids
@@ -181,7 +186,7 @@ class Features(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
             "lock_delay_s: only locks and elections have this key": self.lock_delay_s
             and facet not in ("lock", "election"),
         }
-        return next((message for message, is_wrong in wrong.items() if is_wrong), "")
+        return next((message for message, is_wrong in is_wrong_by_message.items() if is_wrong), "")
 
 
 FULL: Final = Features()
@@ -225,12 +230,14 @@ def facts_of(facet: str, features: Features) -> frozenset[str]:
 
 
 def _has_whole_protocol(facet: str, features: Features) -> bool:
+    """Return whether the service is as the defaults say: all usual parts, expiry by TTL, redelivery, clients' ids."""
     if [*features.endings] != ["ttl"] or features.is_at_most_once or "server_ids" in features:
         return False
     return features.lacking(facet).keys() <= ON_REQUEST
 
 
 def _known(facet: str) -> dict[str, str]:
+    """Return a facet's optional parts and default promises, each with its meaning."""
     primitive = BUILT_IN.get(facet)
     return {**primitive.parts, **primitive.default_promises} if primitive else {}
 

@@ -136,7 +136,8 @@ class Queries(Protocol):
     async def pause(self, services: Sequence[str], share: float, patience_s: float) -> None:
         """Hold back a query, and stop the server with SIGSTOP.
 
-        `share` is the chance for each query that continues a request. After `patience_s`, any query is held.
+        The aim is to stop the server between two queries that it makes for one client's request. So a query that
+        directly follows a service's answer is held with the probability `share`. After `patience_s`, any query is held.
         """
 
     async def counts(self) -> Mapping[str, int]:
@@ -169,7 +170,7 @@ class Queries(Protocol):
             action: see `kingslayer docs nemeses`. "start" hits each address once, until a call without `sources`.
             hold_s: how long a statement is delayed, or a session stays silent.
             leaves_open: whether a silent session that was hit stays open even after `release`.
-            spared: what "start" does not hit.
+            spared: the statements that the action "start" does not hit.
         """
 
     async def strikes(self) -> Sequence[StatementHit]:

@@ -28,7 +28,7 @@ def plain(value: Any) -> Any:
     if isinstance(value, np.ndarray | np.number | np.bool_):
         return value.tolist()
     if isinstance(value, str):
-        return str.__str__(value)
+        return str.__str__(value)  # bypasses the `__str__` of a subclass
     if isinstance(value, Mapping):
         return {plain(name): plain(item) for name, item in value.items()}
     if isinstance(value, Sequence) and not isinstance(value, _BYTES):
@@ -61,17 +61,18 @@ def as_type(value: Any, expected: Any) -> Any:
     if _is_plainly(value, expected):
         return value
     origin = typing.get_origin(expected)
-    parts = typing.get_args(expected)
+    type_args = typing.get_args(expected)
     if origin in (typing.Union, types.UnionType):
-        return next((found for part in parts if fits(found := as_type(value, part), part)), value)
+        return next((converted for option in type_args if fits(converted := as_type(value, option), option)), value)
     if isinstance(value, msgspec.Struct):
         return _struct(value, expected) if isinstance(expected, type) and isinstance(value, expected) else value
     if origin is Literal:
-        return word(value, parts)
+        return word(value, type_args)
     if expected is str:
         return _text(value)
     if origin in (Sequence, tuple) and isinstance(value, Sequence) and not isinstance(value, (str, *_BYTES)):
-        items = [as_type(item, parts[min(at, len(parts) - 1)]) for at, item in enumerate(value)]
+        # A tuple has a type for each position. The single type of a Sequence applies to all items.
+        items = [as_type(item, type_args[min(at, len(type_args) - 1)]) for at, item in enumerate(value)]
         return tuple(items) if isinstance(value, tuple) else items
     value = plain(value)
     return int(value) if expected is int and type(value) is float and value.is_integer() else value
@@ -103,6 +104,7 @@ def _text(value: Any) -> Any:
 
 
 def _struct(value: msgspec.Struct, expected: type) -> msgspec.Struct:
+    """Convert a struct's fields to their declared types. An untyped `id` stays, because the facet gets it back."""
     fields = {name: kind for name, kind in _fields(expected).items() if (name, kind) != ("id", Any)}
     return msgspec.structs.replace(
         value, **{name: as_type(getattr(value, name), kind) for name, kind in fields.items()}
@@ -114,15 +116,15 @@ def fits(value: object, expected: Any) -> bool:
     if expected is Any or _is_plainly(value, expected):
         return True
     origin = typing.get_origin(expected)
-    parts = typing.get_args(expected)
+    type_args = typing.get_args(expected)
     if origin in (typing.Union, types.UnionType):
-        return any(fits(value, part) for part in parts)
+        return any(fits(value, option) for option in type_args)
     if origin is Literal:
-        return value in parts
+        return value in type_args
     if origin is Sequence:
-        return isinstance(value, list | tuple) and all(fits(item, parts[0]) for item in value)
+        return isinstance(value, list | tuple) and all(fits(item, type_args[0]) for item in value)
     if origin is tuple:
-        return isinstance(value, list | tuple) and len(value) == len(parts) and all(map(fits, value, parts))
+        return isinstance(value, list | tuple) and len(value) == len(type_args) and all(map(fits, value, type_args))
     if expected in (int, float):
         return isinstance(value, int | expected) and not isinstance(value, bool)
     if issubclass(expected, msgspec.Struct) and isinstance(value, expected):

@@ -129,7 +129,7 @@ class System(Protocol):
 
     @property
     def version(self) -> str:
-        """The one that was chosen, such as "3.5.30"."""
+        """The version under test, such as "3.5.30"."""
 
     @property
     def backends(self) -> Sequence[str]:
@@ -205,7 +205,7 @@ class NodeGroup(Protocol[N]):
         """The links through which clients connect, by node or worker. Empty unless a fault of the run needs them."""
 
     async def leader(self) -> str | None:
-        """Return the node that leads, or the worker that got something last; None if that is unknown."""
+        """Return the node that leads, or the worker with the latest grant; None if that is unknown."""
 
     async def restart(self, name: str) -> None:
         """Start the process of a dead node again, with its data."""

@@ -94,9 +94,9 @@ class SystemInfo:
 
     def withdrawn(self) -> tuple[str, ...]:
         """Return the entries of `without`, and those of the facets that give the full name of a promise."""
-        of_facets = (entry for facet in self.features for entry in self._declared(facet).without)
-        own = [self.without] if isinstance(self.without, str) else self.without
-        return tuple(dict.fromkeys((*own, *filter(is_full_name, of_facets))))
+        facet_entries = (entry for facet in self.features for entry in self._declared(facet).without)
+        system_entries = [self.without] if isinstance(self.without, str) else self.without
+        return tuple(dict.fromkeys((*system_entries, *filter(is_full_name, facet_entries))))
 
     def digest_patterns(self) -> list[re.Pattern[str]]:
         """Return `digest_lines`, compiled.
@@ -126,11 +126,16 @@ class SystemInfo:
         return features
 
     def _declared(self, facet: str) -> Features:
+        """Validate the features of all facets, and return those of `facet` as the System states them."""
         for name, features in self.features.items():
-            kind = name.partition("=")[0]
-            if what := features.mistake(kind) if isinstance(features, Features) else "is not a kingslayer.Features":
+            without_variety = name.partition("=")[0]
+            if (
+                mistake := features.mistake(without_variety)
+                if isinstance(features, Features)
+                else "is not a kingslayer.Features"
+            ):
                 raise ContractError(
-                    f"the System's features[{name!r}] {what}", "see `kingslayer docs reference-features`"
+                    f"the System's features[{name!r}] {mistake}", "see `kingslayer docs reference-features`"
                 )
         return self.features.get(facet, FULL)
 
@@ -180,21 +185,21 @@ def info_of(system: object) -> SystemInfo:
 def misspellings(system: object) -> dict[str, str]:
     """Return the attributes of a system that look like a field of SystemInfo but are none, each with that field.
 
-    An `info` that is a dict with such a field is one of them. Any other `info` is the system's own.
+    The attribute `info` is included if it is a dict with a key that looks like a field. Any other `info` is ignored.
     """
-    distinctive = [name for name in _FIELDS if "_" in name or name == "survives"]
+    distinctive_fields = [name for name in _FIELDS if "_" in name or name == "survives"]
     names = (name for name in dir(system) if name not in _FIELDS and not callable(getattr_static(system, name, None)))
-    found = {
-        name: like[0]
+    field_by_typo = {
+        name: similar[0]
         for name in names
         if not name.startswith("_")
         and (
-            like := get_close_matches(name.lower(), distinctive, 1, 0.8)
-            or [word for word in distinctive if name.lower().startswith(word[:_STEM_CHARS])]
+            similar := get_close_matches(name.lower(), distinctive_fields, 1, 0.8)
+            or [word for word in distinctive_fields if name.lower().startswith(word[:_STEM_CHARS])]
         )
     }
     info = getattr_static(system, "info", None)
     for key in info if isinstance(info, Mapping) else ():
-        if like := get_close_matches(str(key).lower(), _FIELDS, 1, 0.8):
-            return found | {"info": like[0]}
-    return found
+        if similar := get_close_matches(str(key).lower(), _FIELDS, 1, 0.8):
+            return field_by_typo | {"info": similar[0]}
+    return field_by_typo

@@ -51,6 +51,7 @@ def restore(module_name: str) -> None:
             setattr(cls, name, _with_old_arguments(getattr(cls, name), adapted))
 
     def old_attribute(name: str) -> Any:
+        # A module that has become a package forwards to one of its submodules, unless `name` is itself a submodule.
         if module_name in GROWN and not name.startswith("__") and find_spec(f"{module_name}.{name}") is None:
             return getattr(import_module(f"{module_name}.{GROWN[module_name]}"), name)
         if f"{module_name}:{name}" not in NAMES:
@@ -131,7 +132,8 @@ class _OldMember:
         path = self.new.partition(":")[2].partition(".")[2]  # "module:Class.a.b" gives "a.b"
         if "." not in path:
             return getattr(instance, path)
-        # If the part of a node is missing, its own error must show; Python would replace one that is raised here.
+        # The member has moved into a part of a node. Look it up only at the call: if the part is missing, Python would
+        # replace an AttributeError that is raised here.
         return lambda *args, **kwargs: attrgetter(path)(instance)(*args, **kwargs)
 
 

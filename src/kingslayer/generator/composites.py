@@ -41,6 +41,7 @@ class _Mix(Source):
         inner = self._inner
         if inner and context.worker not in self._done:
             answer = inner[int(self._random() * len(inner))].next(context)
+            # A call or a plain timed wait is final. An `early` wait means that the source is blocked.
             if isinstance(answer, Call) or (answer is not None and not answer.early):
                 return answer
         return self._search(context, self._done.setdefault(context.worker, set()))
@@ -133,14 +134,14 @@ class _Chain(Source):
 
     def next(self, context: Context) -> Call | Wait | None:
         while True:
-            at = self._at.setdefault(context.worker, 0)
-            if at == len(self._sources):
+            source_index = self._at.setdefault(context.worker, 0)
+            if source_index == len(self._sources):
                 return None
-            answer = self._sources[at].next(context)
+            answer = self._sources[source_index].next(context)
             if answer is not None:
                 return answer
             if not self._barrier:
-                self._at[context.worker] = at + 1
+                self._at[context.worker] = source_index + 1
             elif not self._open_barrier(context):
                 return _AT_BARRIER
 
@@ -216,17 +217,17 @@ class _OnKeys(Source):
         if context.process == NEMESIS:
             return None
         group = context.worker // self._group
-        members = min(self._group, context.clients - group * self._group, context.workers)
+        group_size = min(self._group, context.clients - group * self._group, context.workers)
         while True:
             current = self._current.get(group) or self._rotate(group)
             if current is None:
                 return None
             key, source = current
             # A barrier inside must wait only for the workers of this group.
-            workers = context.workers
-            context.workers = members
+            outer_workers = context.workers
+            context.workers = group_size
             answer = source.next(context)
-            context.workers = workers
+            context.workers = outer_workers
             if type(answer) is Call:
                 return Call(answer.f, key, answer.value, answer.lasts_s)
             if answer is not None:

@@ -42,7 +42,7 @@ class _Limit(_Wrapper):
         if type(answer) is Call:
             self._left -= 1
             if self._has_waiters and not self._left:
-                context.changed = True  # a barrier inside would now never open
+                context.changed = True  # wake the waiting workers: a barrier inside would now never open
         elif type(answer) is Wait and answer.early:
             self._has_waiters = True
         return answer
@@ -107,11 +107,11 @@ class _Stagger(_Wrapper):
     def next(self, context: Context) -> Call | Wait | None:
         now_ns = context.time_ns
         slot_ns = self._slots.pop(context.worker, -1)
-        if slot_ns < 0:
+        if slot_ns < 0:  # this worker has no slot yet
             # Drop the slots in the past: after a stall, they would all come at once.
             slot_ns = max(self._free_ns, now_ns)
             self._free_ns = slot_ns + int(self._random.random() * self._spread_ns)
-            slot_ns -= slot_ns % self._period_ns
+            slot_ns -= slot_ns % self._period_ns  # move to the start of its burst
         if slot_ns <= now_ns:
             return self._inner.next(context)
         self._slots[context.worker] = slot_ns

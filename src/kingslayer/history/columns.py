@@ -216,8 +216,8 @@ def pair(events: Sequence[Op], source: str, *, overlapping: bool = False) -> Col
             open_rows[process] = queued_rows[process].pop(0)
 
     try:
-        begun = _table(invocations)
-        ended = _table(completions)
+        begun = _table(invocations)  # the columns process, f, key
+        ended = _table(completions)  # the columns row, event, outcome
     except OverflowError as error:
         reason = f"{source}: a process number does not fit into 64 bits"
         raise HistoryError(reason, "number the clients: 0, 1, 2 and so on") from error

@@ -79,5 +79,6 @@ def is_ruled_out(effect: Effect, kind: str, params: Mapping[str, Any]) -> bool:
     if kind not in ("admin", "crash-point", "function-point", "lag"):
         return False
     if effect is Effect.COMPACTS:
-        return bool(params.get("during", params.get("action", "compact")) != "compact")
+        admin_action = params.get("during", params.get("action", "compact"))
+        return bool(admin_action != "compact")
     return effect is Effect.FAILS_CALLS and params.get("action") != "fail"

@@ -85,7 +85,8 @@ class FaultWindow:
         """Why the fault had no effect: no server reached its failpoint, or confirmed its admin action. Otherwise ""."""
         if "unconfirmed" in self.healed:
             return f"the admin action {self.params.get('action')} was not confirmed: {self.healed['unconfirmed']}"
-        return str(self.params.get("note") or "no failpoint was reached") if self.params.get("hits") == {} else ""
+        missed_its_failpoints = self.params.get("hits") == {}
+        return str(self.params.get("note") or "no failpoint was reached") if missed_its_failpoints else ""
 
     @property
     def sizes_before(self) -> dict[str, int]:
@@ -241,7 +242,8 @@ class History:
         with without_collections():
             events, columns = scan_result or (_in_order(decoded(data[:end], path), path), None)
 
-        if is_cut:  # told only now, because this may be another tool's format, which is read in another way
+        # Warn only after decoding has succeeded: the file may have another tool's format, which is read differently.
+        if is_cut:
             message = f"{path}: the last line is half-written and was left out; the run may have been killed"
             warnings.warn(HistoryWarning(message), stacklevel=2)
         if not events:
@@ -313,6 +315,7 @@ class History:
     def _operations(self, rows: NDArray[np.intp]) -> Iterator[Operation]:
         columns = self.columns
         events = self.events
+        # For a large share of the history, decoding all events in bulk is faster than decoding them one by one.
         if isinstance(events, LazyEvents) and 8 * len(rows) > len(events):
             events = events.for_most()
         invokes = columns.invoke[rows]
@@ -475,6 +478,7 @@ def _healed(window: FaultWindow, op: Op) -> FaultWindow:
 
 
 def _sizes(evidence: Mapping[str, Any]) -> dict[str, int]:
+    """Return the log sizes in a fault's evidence, by "node/log"."""
     logs = evidence.get("logs")
     return {log: size for log, size in logs.items() if type(size) is int} if isinstance(logs, dict) else {}
 

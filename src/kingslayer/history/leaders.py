@@ -111,7 +111,7 @@ def statuses(history: History) -> list[Status]:
                 term=answer.term,
                 leader=answer.leader,
                 atomic=answer.atomic,
-                begin_ns=0 if question is None else question.time,  # at some time before
+                begin_ns=0 if question is None else question.time,  # an unrecorded question may be arbitrarily old
                 end_ns=op.time,
                 events=(op,) if question is None else (question, op),
             )
@@ -162,9 +162,18 @@ def of_logs(history: History) -> list[Sighting]:
     lines = ((op, op.node or "", history.value(op, _Logged)) for op in history.non_client_events if op.f == ELECTED)
     return [
         Sighting(
-            op.key, said.term, said.leader, node, said.leader == node, ELECTED, 0, op.time, (op,), f"line {said.line}"
+            op.key,
+            logged.term,
+            logged.leader,
+            node,
+            logged.leader == node,
+            ELECTED,
+            0,
+            op.time,
+            (op,),
+            f"line {logged.line}",
         )
-        for op, node, said in lines
+        for op, node, logged in lines
     ]
 
 

@@ -71,9 +71,11 @@ def _has_hit(fault: FaultWindow, call: Operation) -> bool:
     end = call.events[-1]
     if fault.active_ns is None or end.time < fault.inject_ns:
         return False
+    # A fault on the server affects the calls of all workers.
     if not (fault.kind.endswith("-server") or fault.may_hit(str(end.node))):
         return False
-    if "inside" in fault.params:  # it waited for its call from `inject_ns` on
+    # A fault at a breakpoint only waits from `inject_ns` on. It has struck by `active_ns`.
+    if "inside" in fault.params:
         return call.begin_ns <= fault.active_ns and (fault.active_ns <= end.time or call.outcome == "info")
     return call.outcome == "info" and call.begin_ns <= (fault.end_ns or NEVER_COMPLETES)
 
@@ -88,7 +90,8 @@ def _wrong(anomaly: Anomaly, witness: Sequence[Op], history: History) -> Op:
         return witness[0]
     if anomaly.checker == "delivery":  # the task was lost between its submission and the first empty answer
         return next((op for op in witness if op.type == "fail"), witness[-1])
-    if any(op.f == WORKERS for op in history.non_client_events):  # stuck from the last success on, but proved later
+    # In a run of workers, what is stuck has been so since the last success. The later events only prove it.
+    if any(op.f == WORKERS for op in history.non_client_events):
         return next((op for op in reversed(witness) if op.type == "ok"), witness[-1])
     return witness[-1]
 
@@ -119,11 +122,12 @@ def _logged_ns(line: Op, history: History) -> int:
     latest_ns = min((time_ns for time_ns, size in sizes if size > offset), default=line.time)
 
     ends = (op for op in history.non_client_events if (op.f, op.type, op.node) == (ENDED, "ok", line.node))
+    # Take the exits whose alarm is this line. Before 0.3.0, exits had neither `alarm` nor `born_ns`, so all count.
     exit_times_ns = (
         _ended_ns(op)
         for op in ends
         if _field(op.value, "born_ns") is None or _field(op.value, "alarm") == _field(line.value, "line")
-    )  # before 0.3.0, an end had neither field
+    )
     return min((time_ns for time_ns in exit_times_ns if earliest_ns <= time_ns <= latest_ns), default=latest_ns)
 
 
@@ -145,6 +149,7 @@ def _suspects(faults: Sequence[FaultWindow], right_ns: int | None, wrong_ns: int
     """
 
     def distance_ns(fault: FaultWindow) -> tuple[int, int]:
+        """Return a fault's distance from the nearer of the two answers, and a tie-breaker that favours later faults."""
         end_ns = wrong_ns if fault.end_ns is None else fault.end_ns
         nearest_ns = max(0, wrong_ns - end_ns)
         if right_ns is not None and end_ns >= right_ns:

@@ -12,4 +12,5 @@ _INSTALLED: Final = re.compile(
 
 def installs_in(text: str) -> int:
     """Return how many lines of a log report an installed snapshot."""
+    # "napshot" is a cheap filter that matches both "Snapshot" and "snapshot".
     return sum(1 for line in text.splitlines() if "napshot" in line and _INSTALLED.search(line))

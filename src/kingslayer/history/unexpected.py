@@ -39,12 +39,12 @@ def exceptions(history: History) -> tuple[Raised, ...]:
     Raises:
         HistoryError: an event is malformed.
     """
-    found = []
+    raised = []
     for op in history.non_client_events:
         if op.f == op.process == EXCEPTION:
             value = history.value(op, _Value)
-            found.append(Raised(value.during, op.node or "", op.error or "", value.traceback))
-    return tuple(found)
+            raised.append(Raised(value.during, op.node or "", op.error or "", value.traceback))
+    return tuple(raised)
 
 
 def mistakes(history: History) -> Callable[[str], bool]:

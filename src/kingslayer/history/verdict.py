@@ -283,12 +283,12 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def has_crashed(self) -> bool:
         """Whether a checker or a user's promise crashed, even if another one found an anomaly."""
-        of_checks = {check.cause for check in self.checks}
-        return Cause.CHECKER_CRASHED in (self.cause, *of_checks) or Cause.CONTRACT_BROKEN in of_checks
+        check_causes = {check.cause for check in self.checks}
+        return Cause.CHECKER_CRASHED in (self.cause, *check_causes) or Cause.CONTRACT_BROKEN in check_causes
 
     @property
     def exit_code(self) -> int:
         """The command's exit code for this result."""
         if self.interrupted and self.verdict != "invalid":
-            return 130
+            return 130  # as shells report SIGINT
         return EXIT_CODES[self.verdict]

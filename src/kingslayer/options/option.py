@@ -128,7 +128,7 @@ class Option:
             raise UsageError(f"{name}={value} is not valid", f"choose one of {', '.join(self.choices)}")
         if self.is_positive and not 0 < value < math.inf:
             raise UsageError(f"{name}={self.texts(value)[0]} is not valid", "give a number above 0")
-        if self.least is not None and not value >= self.least:
+        if self.least is not None and not value >= self.least:  # unlike `<`, this also refuses NaN
             raise UsageError(f"{name}={self.texts(value)[0]} is too small", f"give {self.least:g} or more")
         if self.most is not None and value > self.most:
             raise UsageError(f"{name}={self.texts(value)[0]} is too large", f"give at most {self.most:,.15g}")
@@ -216,16 +216,17 @@ def split_pairs(words: Sequence[str]) -> dict[str, str]:
     Raises:
         ValueError: a word is not NAME=VALUE.
     """
-    found = {}
+    value_by_name = {}
     for word in words:
         name, equals, value = word.partition("=")
         if not (name and equals):
             raise ValueError(f"{word!r} is not in the form NAME=VALUE")
-        found[name] = value
-    return found
+        value_by_name[name] = value
+    return value_by_name
 
 
 def _convert(value: Any, kind: type) -> Any:
+    """Convert a value, which may be text, to an option's type. A tuple holds names, and a dict NAME=VALUE pairs."""
     value = os.fspath(value) if isinstance(value, os.PathLike) else value
     if kind is tuple:
         return split_names(value)

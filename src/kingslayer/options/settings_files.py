@@ -87,7 +87,7 @@ def _without_repeats(members: list[tuple[str, Any]]) -> dict[str, Any]:
 
 
 def _check_scalars(value: Any, name: str) -> None:
-    """Refuse what the parsers accept, but no JSON file of a run can hold."""
+    """Refuse infinity, NaN, huge integers and broken Unicode. The parsers accept them, but a run cannot store them."""
     if isinstance(value, dict):
         for key, item in value.items():
             _check_scalars(key, name)

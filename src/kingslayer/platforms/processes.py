@@ -83,7 +83,10 @@ def _ps(*words: str) -> tuple[int, list[bytes]]:
 
 
 def family(mark: str, session: int, known: Collection[int] = ()) -> dict[int, Process]:
-    """Return the processes that have a mark, are in a session or are known, and all below them, parents first."""
+    """Return a process tree by pid, parents first.
+
+    Its roots are the processes that have the environment variable `mark`, belong to `session`, or are among `known`.
+    """
     processes = table(mark)
     roots = [
         pid for pid, process in processes.items() if process.has_mark or process.session == session or pid in known

@@ -118,9 +118,9 @@ class BuiltIn(Primitive):
         return self._specification.loaded
 
     def adopt(self, promise: Promise) -> None:
-        """Add a row. Unless the row names its workloads, it gets those of this primitive."""
+        """Add a promise. Unless the promise names its workloads, it gets those of this primitive."""
         if not promise.workloads:
-            # Rows are constants that are compared by identity, so a copy would not do.
+            # Promises are constants that are compared by identity, so a copy would not do.
             object.__setattr__(promise, "workloads", tuple(self.workloads))
         self.promises.append(promise)
 

@@ -51,6 +51,7 @@ def primitives_of(extends: str | Sequence[str | Primitive], folder: Callable[[],
 
 
 def _workload_in(folder: Path, name: str, where: str) -> Primitive:
+    """Load a workload such as "mine:Class" from a file in `folder`, and wrap it as a primitive."""
     module_name = name.rpartition(":")[0]
     path = folder / f"{module_name}.py"
     if not (module_name.isidentifier() and path.is_file()):

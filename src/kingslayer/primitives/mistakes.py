@@ -71,6 +71,7 @@ def _of_operation(primitive: Primitive, f: str, operation: Operation) -> Iterato
         if name in KEYS | GRANTS or operation.arguments.count(name) > 1:
             yield f"whose argument {name!r} is chosen by kingslayer, and cannot have choices"
 
+    # The remaining checks ask where grants come from. An extended primitive may supply them.
     if base and base.with_role(Role.TAKE):
         return
     takes = [primitive.operations[take] for take in primitive.with_role(Role.TAKE)]

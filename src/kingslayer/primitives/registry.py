@@ -44,7 +44,7 @@ def promise_table(stored: Mapping[str, str] = {}) -> list[Promise]:
 
 
 def own_sentences(names: Container[str]) -> dict[str, str]:
-    """Return what a run stores about those of its promises that a user has added."""
+    """Return the sentence of each user-defined promise among `names`, for a run to store."""
     return {row.name: row.sentence for primitive in OWN.values() for row in primitive.promises if row.name in names}
 
 
