@@ -47,7 +47,10 @@ def signatures_of(primitive: Primitive, features: Features = FULL) -> dict[str, 
 
 
 def _inherited(base: str, features: Features) -> dict[str, OperationSignature]:
-    """Return a built-in primitive's operations without streams, and with only one way to get a grant."""
+    """Return a built-in primitive's operations that do not wait, with only one way to get a grant.
+
+    That leaves out streams. The way to get a grant may wait, if the service has no other.
+    """
     present = {f: operation for f, operation in BUILT_IN[base].operations.items() if features.has_method(base, f)}
     takes = [f for f, operation in present.items() if operation.role is Role.TAKE]
     quickest_take = min(takes, key=lambda f: present[f].waits, default="")

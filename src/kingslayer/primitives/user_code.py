@@ -61,6 +61,7 @@ def defined_at(function: Callable[..., object]) -> str:
 
 
 def _interrupt(thread: int) -> None:
+    """Raise Overdue in another thread."""
     import ctypes  # late: hardly any process needs it
 
     ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(thread), ctypes.py_object(Overdue))

@@ -129,7 +129,7 @@ class Standing:
 
     @property
     def is_hidden(self) -> bool:
-        """Whether a failure that the user must fix anyway may be why it was not tested. A known bug is no excuse."""
+        """Whether a failed run may be why the promise was not tested. Known bugs and missed faults do not count."""
         summaries = (run.summary for run in self.tried if not run.is_known)
         return any(summary.verdict != "valid" and summary.cause is not Cause.FAULT_MISSED for summary in summaries)
 
@@ -154,11 +154,11 @@ def standings(runs: Sequence[PromiseRun], promised: Mapping[str, str], own: Mapp
         _add_breach(by_name.setdefault(promise.name, Standing(promise)), breach)
 
     # A loss after a restart may have another cause. Then durability is not broken for sure, but it has not held either.
-    suspects = {fault for loss in _losses(runs) for fault in loss.earlier_faults}
+    faults_before_losses = {fault for loss in _losses(runs) for fault in loss.earlier_faults}
     for row in table:
         standing = by_name[row.name]
         standing.tried = [run for run in runs if run.concerns(row)]
-        if row.fault not in suspects:
+        if row.fault not in faults_before_losses:
             _add_evidence(standing)
         _add_withdrawals(standing, runs)
 
@@ -224,6 +224,8 @@ def times_held(promise: Promise, run: PromiseRun) -> int:
     # Any checker may be the one that sees a loss, so only a valid run is evidence of durability.
     if promise.fault and summary.verdict != "valid":
         return 0
+
+    # A run from before 0.7.0 has stored only counts.
     if promise.count or summary.evidence is UNSET:
         return _times_counted(promise, run)
     if times := own_situations(promise, summary):
@@ -242,7 +244,7 @@ def own_situations(promise: Promise, summary: Summary) -> int:
 def _times_counted(promise: Promise, run: PromiseRun) -> int:
     """Return how many situations of a promise the passed checks of a run have counted."""
     summary = run.summary
-    if promise.fault:
+    if promise.fault:  # a promise of durability: each fault counts, if the data were read back
         return 0 if why_not_read_back(summary) else run.faults[promise.fault]
 
     names = (promise.count or COUNTS.get(promise.name, ""), *promise.also_counted)
@@ -290,13 +292,13 @@ def promise_broken_by(anomaly: Anomaly, run: PromiseRun) -> Promise:
     """Return the row that an anomaly breaks. If the table has none, as for a user's checker, return a new one."""
     kind = anomaly.kind.partition(" (")[0]
     rows = [row for row in promise_table(run.summary.own_promises or {}) if row.is_tested_by(run.workload)]
-    rows.sort(key=lambda row: not run.concerns(row))
+    rows.sort(key=lambda row: not run.concerns(row))  # the promises that the system makes come first
 
-    named = [row for row in rows if row.name == anomaly.promise]
-    of_checker = [row for row in rows if anomaly.checker in row.checks]
-    of_kind = [row for row in rows if kind in row.broken_by]
-    if cluster.POWER in of_kind and cluster.POWER.fault not in run.faults:
-        of_kind.remove(cluster.POWER)
+    rows_by_name = [row for row in rows if row.name == anomaly.promise]
+    rows_by_checker = [row for row in rows if anomaly.checker in row.checks]
+    rows_by_kind = [row for row in rows if kind in row.broken_by]
+    if cluster.POWER in rows_by_kind and cluster.POWER.fault not in run.faults:
+        rows_by_kind.remove(cluster.POWER)
 
     fallback = Promise(name=f"other.{kind}", sentence=f'No run shows the anomaly "{kind}"', situation="")
-    return next(iter(named + of_checker + of_kind), fallback)
+    return next(iter(rows_by_name + rows_by_checker + rows_by_kind), fallback)

@@ -32,14 +32,16 @@ def install_extra(extra: str) -> str:
         libraries = [name.strip() for name, _, marker in parts if marker.strip() == f'extra == "{extra}"']
     if not libraries:
         return f"in the clone of kingslayer, type: {pip} install '.[{extra}]'"
-    home = Path(sys.prefix)
-    options = " ".join(f"--with {shlex.quote(name)}" for name in libraries)
-    if (home / "pipx_metadata.json").exists():
-        if (home.parent / "CACHEDIR.TAG").exists():
+
+    venv = Path(sys.prefix)
+    uv_options = " ".join(f"--with {shlex.quote(name)}" for name in libraries)
+    if (venv / "pipx_metadata.json").exists():
+        is_pipx_run = (venv.parent / "CACHEDIR.TAG").exists()
+        if is_pipx_run:
             return f"give `pipx run --spec` the package with its extra: kingslayer[{extra}]"
-        return f"pipx inject {shlex.join([home.name, *libraries])}"
-    if (home / "uv-receipt.toml").exists():
-        return f"repeat your `uv tool install` with {options}"
-    if home.resolve().parent.name.startswith("archive-v"):  # uv's cache
-        return f"start your command with: uvx {options}"
+        return f"pipx inject {shlex.join([venv.name, *libraries])}"
+    if (venv / "uv-receipt.toml").exists():
+        return f"repeat your `uv tool install` with {uv_options}"
+    if venv.resolve().parent.name.startswith("archive-v"):  # uv's cache
+        return f"start your command with: uvx {uv_options}"
     return f"{pip} install {shlex.join(libraries)}"

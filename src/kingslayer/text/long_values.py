@@ -37,7 +37,7 @@ class Excerpts:
 
         focus = max((_shared(text, other) for other in self._neighbours(text)), default=0)
         if focus < chars_max // 2:
-            focus = self._mention(text)
+            focus = self._offset_of_short_value(text)
         if focus < chars_max // 2:
             end = (chars_max - 1) // 2
             return f"{text[: chars_max - 1 - end]}…{text[-end:]}"
@@ -55,7 +55,7 @@ class Excerpts:
         after = at + 1 if self._long[at : at + 1] == [text] else at
         return [*self._long[max(at - 1, 0) : at], *self._long[after : after + 1]]
 
-    def _mention(self, text: str) -> int:
+    def _offset_of_short_value(self, text: str) -> int:
         """Return the offset at which a long text contains one of the short values; 0 if there is none."""
         for short in self._short[:_NEEDLES] if len(self._short) <= _NEEDLES else []:
             needle = short.strip('"') if text.startswith('"') else short

@@ -34,7 +34,8 @@ class _Line:
             text, since_s = self.step
             if text:
                 self._is_shown = True
-                clock = _used(*self.budget) if self.budget[0] else f"{time.monotonic() - since_s:4.0f} s"
+                budget_s = self.budget[0]
+                clock = _used(*self.budget) if budget_s else f"{time.monotonic() - since_s:4.0f} s"
                 clock = clock if self.share is None else f"{_bar(self.share)} {clock}"
                 line = f"{clock}  {' '.join(visible(text).split())}"
                 _write(_ERASE + line[: shutil.get_terminal_size().columns - 1])

@@ -75,7 +75,7 @@ def read_utf8(path: Path, bytes_max: int, error: type[HarnessError], hint: str =
     """
     try:
         with _opened(path) as file:
-            return _as_utf8(_decompressed(_at_most(file, bytes_max), bytes_max))
+            return _as_utf8(_decompressed(_read_with_limit(file, bytes_max), bytes_max))
     except OSError as cause:
         raise error(f"{name_of(path)}: {cause.strerror or cause}", hint) from cause
     except _Refused as cause:
@@ -201,7 +201,7 @@ def _opened(path: Path) -> Iterator[BinaryIO]:
         yield sys.stdin.buffer
 
 
-def _at_most(file: BinaryIO, bytes_max: int) -> bytes:
+def _read_with_limit(file: BinaryIO, bytes_max: int) -> bytes:
     """Return the content of an open file. A regular file is read in one piece, which saves a copy."""
     try:
         known_size = os.fstat(file.fileno()).st_size
@@ -220,6 +220,8 @@ def _at_most(file: BinaryIO, bytes_max: int) -> bytes:
                 f"this is not a text file: it contains {size_in_words(len(chunk))} of zero bytes",
                 "is this the right file?",
             )
+
+        # Without a known size, count the bytes since the last chunk in which a line or an event begins.
         line_bytes = 0 if known_size or any(mark in chunk for mark in _BREAKS) else line_bytes + len(chunk)
         if line_bytes > EVENT_BYTES_MAX:  # a stream that may never end
             raise _Refused(f"a line is longer than the limit of {size_in_words(EVENT_BYTES_MAX)}", _LIMITS)
@@ -230,7 +232,7 @@ def _decompressed(data: bytes, bytes_max: int) -> bytes:
     if data.startswith((*_COMPRESSED,)):
         _refuse_large(io.BufferedReader(io.BytesIO(data)), bytes_max)
         with _unpacked(io.BytesIO(data)) as file:
-            data = _at_most(file, bytes_max)
+            data = _read_with_limit(file, bytes_max)
     _refuse_binary(data)
     return data
 
@@ -265,6 +267,8 @@ def _wide_encoding(head: bytes) -> str:
     for mark, encoding in _MARKS.items():
         if head.startswith(mark):
             return encoding
+
+    # In UTF-16, one of the two bytes of an ASCII character is zero.
     even = head[0:8:2]
     odd = head[1:8:2]
     if odd and all(even) and not any(odd):
