@@ -30,7 +30,7 @@ def require_lease(lease_s: float) -> None:
     """Check a time to live.
 
     Raises:
-        UsageError: it is none.
+        UsageError: it is not valid.
     """
     if not 0 < lease_s <= LEASE_MAX_S:  # this also refuses nan
         raise UsageError(
@@ -73,7 +73,7 @@ def require_id(what: str, text: str) -> None:
     """Check the id of a task or of a project.
 
     Raises:
-        UsageError: it is none.
+        UsageError: it is not valid.
     """
     if not ID.fullmatch(text):
         raise UsageError(

@@ -172,6 +172,8 @@ class Team:
         """
         require_time("a deadline", deadline_s)
         needs = (*_names(needs), *([SUBTREE + subtree.strip("/")] if subtree else []))
+
+        # The board replaces the 0 and the None by the task's number and its time of creation.
         card = Card(
             id or NUMBERED, 0, "waiting" if after else "ready", None, type, needs, priority, lease_s,
             None if deadline_s is None else self._cards.time_s() + deadline_s, timeout_s, tries, pause_s,

@@ -95,6 +95,8 @@ async def work(
         _tell(f"{team.me} does {task.id}: {shortened(text_of(task.payload))}")
         async with task:
             is_completed = await _do(task, command, team.me)
+
+        # None means that the command has postponed the task.
         if is_completed is None and not once:
             await asyncio.sleep(task.pause_s)  # what stopped this command would stop the next one
             continue
@@ -104,7 +106,8 @@ async def work(
         if once:
             break
         failed = [] if is_completed else [*failed, task.id]
-        if len(failed) >= FAILURES_MAX and len({*failed}) > 1:
+        is_command_suspect = len(failed) >= FAILURES_MAX and len({*failed}) > 1
+        if is_command_suspect:
             _tell(f"{len(failed)} tries in a row failed, so this agent stops. Check the command that it runs")
             break
         if not is_completed:
@@ -155,7 +158,7 @@ async def _do(task: ClaimedTask, command: Sequence[str], agent: str) -> bool | N
         places.NAME: agent,
         AGENT: agent,
     }
-    words = [_word(word, text) for word in command]
+    words = [_with_task_text(word, text) for word in command]
     until_s = (lambda: task.until_s) if task.lease_s >= PAUSING_LEASE_MIN_S else (lambda: inf)
     running = asyncio.create_task(commands.run(words, variables, output=PIPE, until_s=until_s, pauses=True))
     losing = asyncio.create_task(task.lost.wait())
@@ -165,6 +168,7 @@ async def _do(task: ClaimedTask, command: Sequence[str], agent: str) -> bool | N
         losing.cancel()
         running.cancel()  # if it has not ended, the command ends now
         await commands.ended(running)
+
     if running.cancelled():
         _tell(f"{task.id}: ended the command, because {task.lost_to}")
         return False
@@ -184,7 +188,7 @@ async def _do(task: ClaimedTask, command: Sequence[str], agent: str) -> bool | N
     return None if task.is_postponed else is_accepted and not code
 
 
-def _word(word: str, text: str) -> str:
+def _with_task_text(word: str, text: str) -> str:
     """Put a task's text into a word of a command. A space before a leading dash keeps it from becoming an option."""
     filled = word.replace(commands.TASK, text)
     return f" {filled}" if filled.startswith("-") and not word.startswith("-") else filled
@@ -240,6 +244,8 @@ async def lead(
                 continue
             except LeaseLostError:
                 pass
+
+            # The lease was lost, or was about to run out.
             await _end_if_replaced(team, name, leadership.epoch)
             _tell(
                 f"{team.me} may no longer be the leader of {name}, and has stopped the command. Waiting to lead again"
@@ -333,6 +339,7 @@ async def _tell_outcome(team: Team, name: str) -> None:
     state = await team.leader(name)
     with suppress(TimeoutError):
         async with asyncio.timeout(max(DECIDED_S, 2 * (state.lease_s or 0))):
+            # A wish is a pending request for another leader.
             while state.wish or state.agent is None:
                 await asyncio.sleep(POLL_S)
                 state = await team.leader(name)

@@ -148,14 +148,14 @@ async def wait(team: Team, timeout_s: float | None) -> int:
 
 async def _outcome(team: Team) -> list[TaskInfo]:
     """Return what Team.wait returns. A plan may run for hours, so a restart of the service does not end the wait."""
-    is_told = False
+    has_warned = False
     while True:
         try:
             return await team.wait()
         except UnreachableError as error:
-            if not is_told:
+            if not has_warned:
                 LOG.warning("%s. Still waiting", error.message)
-            is_told = True
+            has_warned = True
             await asyncio.sleep(WATCH_S)
 
 
@@ -199,7 +199,10 @@ async def _print_state(team: Team, name: str) -> None:
 
 
 async def stopped(team: Team, name: str, change: Awaitable[None], state: str) -> None:
-    """Take a task from its agent, and wait a moment until that agent's command has ended."""
+    """Await a change that takes a task from its agent, and print `state`.
+
+    Before printing, wait up to STOPPED_S for that agent's command to end.
+    """
     await change
     end_s = time.monotonic() + STOPPED_S
     while (is_stopping := (await team.task(name)).is_stopping) and time.monotonic() < end_s:
@@ -217,11 +220,11 @@ async def events(team: Team, name: str, *, as_json: bool) -> None:
 
 async def value(team: Team, key: str, *, as_json: bool) -> int:
     """Print an agreed value, and return the exit code."""
-    found = await team.get(key, msgspec.UNSET)
-    if found is msgspec.UNSET:
+    agreed_value = await team.get(key, msgspec.UNSET)
+    if agreed_value is msgspec.UNSET:
         say(f"{key} has no value", err=True)
         return 1
-    _print_data(found, as_json=as_json)
+    _print_data(agreed_value, as_json=as_json)
     return 0
 
 
@@ -250,7 +253,7 @@ async def export(team: Team, file: Path, *, replaces: bool = False, all_projects
         if file == STANDARD_INPUT:
             sys.stdout.buffer.write(data)
             sys.stdout.buffer.flush()
-        elif file.exists() and not file.is_file():
+        elif file.exists() and not file.is_file():  # such as a pipe or a device
             file.write_bytes(data)
         else:
             write_private(file.resolve(), os.fsdecode(data).removesuffix("\n"))
@@ -277,9 +280,9 @@ def _tasks(count: int) -> str:
     return f"{count:,} {'task' if count == 1 else 'tasks'}"
 
 
-def _print(found: object, lines: Iterable[str], *, as_json: bool) -> None:
+def _print(result: object, lines: Iterable[str], *, as_json: bool) -> None:
     """Print a result as JSON or as text."""
-    say(msgspec.json.encode(found).decode() if as_json else "\n".join(map(one_line, lines)))
+    say(msgspec.json.encode(result).decode() if as_json else "\n".join(map(one_line, lines)))
 
 
 def _print_data(data: Any, *, as_json: bool) -> None:

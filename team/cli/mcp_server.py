@@ -125,10 +125,12 @@ class Tools:
             raise UsageError(
                 "`offset` can be used only together with `part`", f"set `part` to one of {', '.join(_PARTS)}"
             )
+
+        # `after` is never left out, however long it is. The long fields share the rest of the page.
         metadata = brief({name: value for name, value in task.items() if name not in _PARTS and name != "after"})
         metadata |= {"after": task["after"]} if "after" in task else {}
         parts, offsets = shared({(id, name): task[name] for name in _PARTS if name in task}, _room(metadata))
-        return metadata | {name: value for (_, name), value in parts.items()} | _more(offsets)
+        return metadata | {name: value for (_, name), value in parts.items()} | _calls_for_rest(offsets)
 
     async def claim_task(self, id: str = "") -> dict[str, Any]:  # noqa: A002
         """Claim the next task, or this one. `inputs` has the results of the tasks that it has waited for."""
@@ -146,7 +148,7 @@ class Tools:
                 results[name, "result"] = (await self._team.task(name)).result
 
         # The payload may take three quarters of the free space, and the inputs share what it leaves.
-        room = _room([claimed.after, _more(dict.fromkeys(results, 0))])
+        room = _room([claimed.after, _calls_for_rest(dict.fromkeys(results, 0))])
         fitted_payload, payload_offsets = shared({(claimed.id, "payload"): claimed.payload}, room * 3 // 4)
         payload = fitted_payload[claimed.id, "payload"]
         inputs, input_offsets = shared(results, room - size(payload))
@@ -154,7 +156,7 @@ class Tools:
         return (
             answer
             | {"inputs": {name: value for (name, _), value in inputs.items()}}
-            | _more(payload_offsets | input_offsets)
+            | _calls_for_rest(payload_offsets | input_offsets)
         )
 
     async def complete_task(self, id: str, result: str = "", force: bool = False) -> dict[str, Any]:  # noqa: A002
@@ -179,6 +181,7 @@ class Tools:
     async def hold_files(self, patterns: Sequence[str], wait_seconds: float = 0) -> dict[str, Any]:
         """Hold files until release_files, such as "src/auth/**" from the repository's root, if nobody else does."""
         held = {pattern for hold in self._holds if hold.key.is_held() for pattern in hold.patterns}
+        # An empty list goes to `hold`, too, which rejects it.
         if not patterns or not held.issuperset(patterns):
             block = OpenContext(self._team.hold(patterns, wait_s=wait_seconds, pid=self._client, reentrant=True))
             key = await block.enter()
@@ -297,7 +300,7 @@ def _next(offset: int, count: int) -> dict[str, int]:
     return {"next_offset": offset} if offset < count else {}
 
 
-def _more(offsets: Mapping[tuple[str, str], int]) -> dict[str, Any]:
+def _calls_for_rest(offsets: Mapping[tuple[str, str], int]) -> dict[str, Any]:
     """Return the arguments of show_task for the rest of each field that was cut."""
     calls = [{"id": name, "part": part, "offset": offset} for (name, part), offset in offsets.items()]
     return {"more": calls} if calls else {}

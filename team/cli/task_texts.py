@@ -112,6 +112,7 @@ def _lines(markdown: str) -> Iterator[tuple[int, str, bool]]:
     Raises:
         UsageError: a comment or a code block does not end, so it would hide the rest of the list.
     """
+    # Turn every kind of indentation into plain spaces.
     text = _INDENT.sub(lambda gap: " " * len(re.sub(f"[{_INVISIBLE}]", "", gap[0])), markdown.expandtabs(4))
     lines = enumerate(textwrap.dedent(text).splitlines(), 1)
     front_matter_lines = head[0].count("\n") if (head := _FRONT_MATTER.match(text)) else 0
@@ -132,8 +133,9 @@ def _lines(markdown: str) -> Iterator[tuple[int, str, bool]]:
             line = before_comment[0] + comment_line.partition("-->")[2].lstrip()
 
         item = None if open_fence else _ITEM.fullmatch(line)
-        fence = _FENCE.match(item[3] if item else line)
-        if line.strip() or line == raw_line:
+        without_bullet = item[3] if item else line
+        fence = _FENCE.match(without_bullet)
+        if line.strip() or line == raw_line:  # skips a line that had only a comment
             is_code = bool(open_fence or (fence and not item))
             yield number, line, is_code
 

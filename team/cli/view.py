@@ -38,7 +38,8 @@ def status_lines(status: TeamStatus) -> Iterator[str]:
     leader_capabilities = {LEADER + leader.name for leader in status.leaders if leader.agent}
     capability_sets = [{*agent.can, *leader_capabilities} for agent in status.agents]
     for name, needs in status.needs.items():
-        if not any({need for need in needs if not need.startswith(SUBTREE)} <= can for can in capability_sets):
+        is_doable = any({need for need in needs if not need.startswith(SUBTREE)} <= can for can in capability_sets)
+        if not is_doable:
             yield f"{'':12}{name} waits for an agent that can {', '.join(needs)}"
     for task in status.tasks:
         if task.state == "claimed" and all(agent.name != task.agent for agent in status.agents):
@@ -97,8 +98,8 @@ def one_task_lines(task: TaskInfo, now_s: float) -> Iterator[str]:
     yield f"{task.id} is {', '.join(filter(None, [task.state, _detail(task, now_s)]))}"
     facts = {
         "type": task.type,
-        "added": _moment(task.created_s),
-        "deadline": _moment(task.deadline_s),
+        "added": _date_and_time(task.created_s),
+        "deadline": _date_and_time(task.deadline_s),
         "timeout": task.timeout_s and f"{task.timeout_s:g} s",
         "priority": task.priority,
         "affinity": task.affinity,
@@ -109,7 +110,7 @@ def one_task_lines(task: TaskInfo, now_s: float) -> Iterator[str]:
     for event in task.events:
         why = _last_line(event.text)
         colon = ": " if event.by and why else ""
-        yield f"{_moment(event.at_s)}  {event.what:<11}{event.by}{colon}{why}".rstrip()
+        yield f"{_date_and_time(event.at_s)}  {event.what:<11}{event.by}{colon}{why}".rstrip()
     if task.text and task.state != "cancelled":
         yield from ("", "Last failure:", *_lines(task.text))
     if task.result is not None:
@@ -146,7 +147,7 @@ def _detail(task: TaskInfo, now_s: float) -> str:
     return "; ".join(details)
 
 
-def _moment(at_s: float | None) -> str:
+def _date_and_time(at_s: float | None) -> str:
     return time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(at_s)) if at_s else ""
 
 

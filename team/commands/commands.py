@@ -124,10 +124,15 @@ async def run(
         is_talking: it may use the terminal, if there is one: to read what somebody types, or to draw on it.
     """
     terminal = os.dup(0) if is_talking and os.isatty(0) else None
-    settings = (str(stop_s), str(until_s()), "pause" if pauses else "end", "-" if terminal is None else str(terminal))
+    supervisor_args = (
+        str(stop_s),
+        str(until_s()),
+        "pause" if pauses else "end",
+        "-" if terminal is None else str(terminal),
+    )
     mark = f"KINGSLAYER_COMMAND_{secrets.token_hex(8)}"
     process = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-P", "-m", "kingslayer.team.commands.supervisor", *settings, mark), *command,
+        *(sys.executable, "-P", "-m", "kingslayer.team.commands.supervisor", *supervisor_args, mark), *command,
         stdin=PIPE, stdout=output, stderr=output, env={**os.environ, **variables},
         start_new_session=terminal is None, pass_fds=() if terminal is None else (terminal,),
     )  # fmt: skip
@@ -150,7 +155,7 @@ async def run(
             await asyncio.wait(copying, timeout=STOP_S)
     finally:
         assert process.stdin is not None
-        process.stdin.close()
+        process.stdin.close()  # this tells the supervisor to end the command
         await ended(asyncio.create_task(process.wait()))
         if (process.returncode or 0) < 0:  # the supervisor was killed
             kill_family(mark, process.pid)
@@ -201,7 +206,7 @@ async def _watch(process: Process, until_s: Callable[[], float], *, pauses: bool
     sent_deadline_s = until_s()
     was_paused = False
     ending = asyncio.create_task(process.wait())
-    while not (await asyncio.wait([ending], timeout=TICK_S))[0]:
+    while not (await asyncio.wait([ending], timeout=TICK_S))[0]:  # the set of finished tasks
         if (deadline_s := until_s()) != sent_deadline_s:
             sent_deadline_s = deadline_s
             with suppress(OSError):

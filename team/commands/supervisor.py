@@ -76,6 +76,7 @@ class Supervisor:
 
     def watch(self) -> int:
         """Return the exit code of the command when all of its processes have ended."""
+        # Descriptor 0 is stdin. It closes when the agent dies, or wants the command to end.
         inputs = [0, self._wake]
         while (code := self._reap()) is None:
             ready, _, _ = select.select(inputs, [], [], TICK_S)
@@ -130,6 +131,8 @@ class Supervisor:
             while (pid_and_status := os.waitpid(-1, os.WNOHANG))[0]:
                 if pid_and_status[0] == self._process.pid:
                     code = os.waitstatus_to_exitcode(pid_and_status[1])
+
+        # Report a death by a signal as a shell does: 128 plus the signal's number.
         return code if code is None or code >= 0 else 128 - code
 
 

@@ -32,7 +32,7 @@ def install(on: str = "", project: str = "") -> Path:
     """
     places.bind(on, project, is_guarded=True)
     hook = Path(_git("rev-parse", "--git-path", "hooks")) / "pre-commit"
-    line = f"{shlex.quote(str(Path(sys.argv[0]).absolute()))} {MARK} || exit 1"
+    hook_command = f"{shlex.quote(str(Path(sys.argv[0]).absolute()))} {MARK} || exit 1"
     if (unguarded := _unguarded_worktree(hook)) is not None and not _shares_hooks():
         what = (
             "cannot install the pre-commit hook: core.hooksPath gives each worktree its own hooks, "
@@ -45,7 +45,7 @@ def install(on: str = "", project: str = "") -> Path:
             raise UsageError(f"git ignores {hook}, because it is not executable", "run `chmod +x` on it")
         return hook
     if _shares_hooks():
-        hint = f"add this line to {hook}; it checks only the repositories where you ran `guard`: {line}"
+        hint = f"add this line to {hook}; it checks only the repositories where you ran `guard`: {hook_command}"
         raise UsageError(
             "cannot install the pre-commit hook: core.hooksPath names a hooks folder that other repositories share",
             hint,
@@ -53,10 +53,10 @@ def install(on: str = "", project: str = "") -> Path:
     if hook.exists():
         raise UsageError(
             f"cannot install the pre-commit hook: there is already another hook in {hook}",
-            f"add this line to that hook: {line}",
+            f"add this line to that hook: {hook_command}",
         )
     hook.parent.mkdir(parents=True, exist_ok=True)
-    hook.write_bytes(os.fsencode(f"#!/bin/sh\n{line}\n"))
+    hook.write_bytes(os.fsencode(f"#!/bin/sh\n{hook_command}\n"))
     hook.chmod(0o755)
     return hook
 
@@ -121,6 +121,7 @@ def client_pid() -> int:
     child_pipes = pipes(os.getpid())
     for pid in _ancestors():
         parent_pipes = pipes(pid)
+        # The client shares no pipe with its child, and is not a shell between two pipes.
         if not parent_pipes & child_pipes and not (len(parent_pipes) == 2 and name_of(pid, "exe").endswith("sh")):
             return pid
         child_pipes = parent_pipes
@@ -158,6 +159,8 @@ def _unguarded_worktree(hook: Path) -> str | None:
         worktree_hook = Path(root, folder or "", "pre-commit").resolve()
         if folder and worktree_hook != hook.resolve() and MARK not in places.text_in(worktree_hook):
             return root
+
+    # With a relative core.hooksPath, a new worktree has the hook only if the hook is committed.
     is_relative = not (places.git("config", "--type=path", "core.hooksPath") or "/").startswith("/")
     is_committed = MARK in (places.git("show", f"HEAD:./{hook}") or "")
     return "a new worktree" if is_relative and not is_committed else None

@@ -144,7 +144,7 @@ class FileHolds:
                 f"to hold files, give 1 to {NAMES_MAX} patterns of paths, and a waiting time of 0 s or more"
             )
         for pattern in patterns:
-            choices_of(pattern)
+            choices_of(pattern)  # raises if the pattern is not valid
 
         def take() -> Awaitable[LeasedKey | tuple[str, FileHold]]:
             return self.take(patterns, lease_s, pid, lambda key: reentrant and (key in self._own or key in around))
@@ -177,6 +177,8 @@ class FileHolds:
         if other := conflict_in(await self.standing()):
             return other
         key = LeasedKey(self._leases, f"team/hold/{secrets.token_hex(8)}", lease_s, self._now_s)
+
+        # Release 0.1 reads only `pattern`, so that must cover all patterns.
         pattern, several = (patterns[0], ()) if len(patterns) == 1 else (cover_of(patterns), tuple(patterns))
         new_hold = FileHold(pattern, self._me, time.time(), several, lease_s, machine(), pid or os.getpid())
 
@@ -220,7 +222,8 @@ class FileHolds:
             while not isinstance(outcome := await self._leases.repeat(take), LeasedKey):
                 name, other = outcome
                 what = f"{other.agent} holds {', '.join(other.patterns)}"
-                if name in around or self._holders.get(name, False) is asyncio.current_task():
+                is_nested = name in around or self._holders.get(name, False) is asyncio.current_task()
+                if is_nested:
                     raise UsageError(
                         f"this hold is nested in another hold on the same files, so it would wait for itself: {what}",
                         "name all patterns in one hold",

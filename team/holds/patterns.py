@@ -20,7 +20,7 @@ CHOICES_MAX: Final = 256
 _CACHED: Final = 1 << 16
 _BRACES: Final = re.compile(r"\{([^{}]*,[^{}]*)\}|\{(\d{1,9})\.\.(\d{1,9})\}")
 _BRACKETS: Final = re.compile(r"\[([!^]?+)(\]?+(?:\[:\w+:\]|[^\]])*)\]")
-_LAST: Final = 0x10FFFF
+_CODE_POINT_MAX: Final = 0x10FFFF
 
 Parts = tuple[str, ...]
 _Chars = tuple[tuple[int, int], ...]
@@ -132,7 +132,7 @@ def _steps(name: str, place: int) -> Iterator[tuple[_Chars, int]]:
     if place == len(name):
         return
     if name[place] in "*?":
-        yield ((0, _LAST),), place + (name[place] == "?")  # a star stays, and can match more
+        yield ((0, _CODE_POINT_MAX),), place + (name[place] == "?")  # a star stays, and can match more
         return
     yield ((ord(name[place]),) * 2,), place + 1  # the character itself, even a bracket
     if brackets := _BRACKETS.match(name, place):
@@ -142,7 +142,7 @@ def _steps(name: str, place: int) -> Iterator[tuple[_Chars, int]]:
 def _chars(listed: str, *, is_negated: bool) -> _Chars:
     """Return the ranges of code points that a bracket expression matches. `listed` is its content, such as `a-cx`."""
     if "[:" in listed:  # a class such as [:alpha:] depends on the locale
-        return ((0, _LAST),)
+        return ((0, _CODE_POINT_MAX),)
     ranges = sorted((ord(first), ord(last or first)) for first, last in re.findall("(?s)(.)(?:-(.))?", listed))
     ranges = [(first, last) for first, last in ranges if first <= last]
     if not is_negated:
@@ -152,4 +152,4 @@ def _chars(listed: str, *, is_negated: bool) -> _Chars:
     for first, last in ranges:
         gaps += [(start, first - 1)] if start < first else []
         start = max(start, last + 1)
-    return (*gaps, (start, _LAST))
+    return (*gaps, (start, _CODE_POINT_MAX))

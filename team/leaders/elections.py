@@ -72,7 +72,7 @@ class TeamElections:
         a candidate that restarts loses no time.
         """
         if state.agent or not state.key:
-            return not state.key
+            return not state.key  # a leader that resigns removes its key from the record
         now_s = self._now_s()
         this_machine = machine()
 
@@ -192,7 +192,7 @@ class TeamElections:
         return None
 
     async def resign(self, name: str, key: LeasedKey) -> bool:
-        """Say goodbye, after all work as the leader has stopped. Return whether the service has confirmed it."""
+        """Give up the leadership, after all its work has stopped. Return whether the service has confirmed that."""
 
         def vacated(stored: LeaderState | None) -> LeaderState:
             stored = stored or LeaderState(name)

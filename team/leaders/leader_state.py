@@ -119,7 +119,8 @@ class LeaderState(msgspec.Struct, frozen=True, omit_defaults=True):
     def without_voters(self, absent: Collection[str]) -> LeaderState:
         """Return the state without the votes of agents that have gone.
 
-        The vote that has caused the open wish stays until that is answered, so a script may vote and exit at once.
+        A vote that has caused the pending request for another leader stays until the leader has answered the request.
+        So a script may vote and exit at once.
         """
         votes = {
             voter: candidate
@@ -138,7 +139,7 @@ class LeaderState(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 def wish_of_vote(voter: str, candidate: str) -> str:
-    """Return the wish with which a vote asks the leader to look for a better one."""
+    """Return the reason that a vote stores in `LeaderState.wish`, so that the leader looks for a better candidate."""
     return f"{voter} votes for {candidate or 'nobody'}"
 
 

@@ -45,18 +45,18 @@ class Leaderships:
                 raise replaced(state, epoch)
 
     async def abilities(self, needs: Collection[str]) -> set[str]:
-        """Return those of these needs that this agent meets because it leads."""
-        met = set()
+        """Return the needs that this agent meets because it leads, such as "leader:main" or "subtree:backend/api"."""
+        met_needs = set()
         for need in needs if self._epochs else ():
-            parts = need.partition(":")[2].split("/")
+            path_parts = need.partition(":")[2].split("/")
             if need.startswith(SUBTREE):
-                nearest_first = ["/".join(parts[:length]) for length in range(len(parts), 0, -1)]
+                nearest_first = ["/".join(path_parts[:length]) for length in range(len(path_parts), 0, -1)]
             else:
                 nearest_first = [need.removeprefix(LEADER)] if need.startswith(LEADER) else []
 
             # The nearest election that has a leader decides.
             for name in nearest_first if self._epochs.keys() & nearest_first else ():
                 if (state := await self._elections.look(name)).agent:
-                    met |= {need} if state.epoch == self._epochs.get(name) else set()
+                    met_needs |= {need} if state.epoch == self._epochs.get(name) else set()
                     break
-        return met
+        return met_needs

@@ -93,7 +93,7 @@ async def require_candidate(roster: Roster, name: str, agent: str) -> None:
     """Check that an agent is a candidate of an election.
 
     Raises:
-        UsageError: it is none.
+        UsageError: the agent is not a candidate.
     """
     present, _ = await roster.look()
     candidates = [agent.name for agent in present if name in agent.stands]
@@ -166,7 +166,7 @@ class AgentCandidate:
             await self._elections.resign(self._name, key)  # the work has ended, so another agent can begin at once
 
     async def _win(self, lease_s: float) -> tuple[LeaderState, LeasedKey]:
-        """Wait until this agent leads. Only the first answer of the service must come soon."""
+        """Wait until this agent leads. An unreachable service is an error only at the first request."""
         state = await self._elections.look(self._name)
         logged_leader = None
         vacant_since_s = self._now_s()
@@ -226,7 +226,7 @@ class AgentCandidate:
         return self._me if for_relief and winner in sharing_load else winner
 
     async def _attend(self, epoch: int, key: LeasedKey, load_max: float) -> None:
-        """Do what a leader does besides its work, until it has to stop."""
+        """Periodically clean up after dead agents and look for a better leader, until this leader has to stop."""
         while True:
             await asyncio.sleep(min(key.stop_s, ATTEND_S))
             try:

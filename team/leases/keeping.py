@@ -86,7 +86,7 @@ class LeasedKey:
         self._belief.confirmed(self._granted_s)
 
     async def begin(self) -> bool:
-        """Return whether work can begin with a new key. If getting here took long, it is renewed first.
+        """Return whether work can begin with a new key. If a quarter of its lease has passed, renew it first.
 
         Raises:
             OpError: the outcome is unknown.
@@ -138,7 +138,7 @@ class LeasedKey:
             await self.end()
 
     async def say_goodbye(self, write: Callable[[], Awaitable[object]]) -> bool:
-        """Remove the key, and let `write` tell the others that they need not wait for this agent's belief to end.
+        """Remove the key, and let `write` tell the others that they need not wait for the lease to expire.
 
         Returns:
             Whether the others were told.

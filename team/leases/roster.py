@@ -151,7 +151,7 @@ class Roster:
             await self._staying.stop()
 
     async def look(self) -> tuple[list[Agent], list[str]]:
-        """Return the agents that are here, and the names of those that are gone without a word.
+        """Return the agents that are here, and the names of those whose lease expired before they left.
 
         Raises:
             UnreachableError: the service does not answer.
@@ -162,6 +162,7 @@ class Roster:
         for stored in filter(None, entries):
             with suppress(UnreadableError):
                 agent = decode("an agent", stored, Agent)
+                # Its key exists, so the agent has renewed its lease within the last `lease_s`.
                 agent = msgspec.structs.replace(agent, heard_s=max(agent.heard_s, time.time() - agent.lease_s))
                 present[agent.name] = _merged(present.get(agent.name, agent), agent)
         return [*present.values()], [name for name, agent in zip(names, entries, strict=True) if agent is None]
@@ -180,7 +181,7 @@ class Roster:
             while True:
                 self._changed.clear()
                 with suppress(OpError, UnreachableError):
-                    traits = self._me
+                    traits = self._me  # without the current time and the machine's load
                     me = self.me
                     if key is None or traits.lease_s != published.lease_s or not await key.renew():
                         new_key = LeasedKey(self._leases, self._key(name), me.lease_s, self._now_s)
@@ -188,7 +189,7 @@ class Roster:
                         key = new_key
                         published = traits
                         published_load = me.load
-                    elif traits != published or _is_news(me, published_load):
+                    elif traits != published or _has_load_changed(me, published_load):
                         await key.write(encode(me))
                         published = traits
                         published_load = me.load
@@ -215,6 +216,6 @@ def _merged(agent: Agent, nested: Agent) -> Agent:
     return msgspec.structs.replace(agent, **lists)
 
 
-def _is_news(me: Agent, told_load: float) -> bool:
+def _has_load_changed(me: Agent, published_load: float) -> bool:
     """Return whether an agent's load has changed much, or has changed its rank as a candidate."""
-    return abs(me.load - told_load) >= LOAD_STEP or (bool(me.stands) and int(me.load) != int(told_load))
+    return abs(me.load - published_load) >= LOAD_STEP or (bool(me.stands) and int(me.load) != int(published_load))

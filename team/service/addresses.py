@@ -48,7 +48,7 @@ def parse(address: str) -> ServiceAddress:
     """Return the parts of an address.
 
     Raises:
-        UsageError: it is none.
+        UsageError: it is not valid.
     """
     found = _ADDRESS.fullmatch(address)
     if found is None:

@@ -100,9 +100,9 @@ class Backups(NamedTuple):
     async def require_empty(self, checksum: str) -> None:
         """Check that the project has no tasks, except those of an interrupted import of the same file."""
         await self.board.follow_old()
-        (begun,) = await self.cards.store.get(_IMPORT)
+        (open_import,) = await self.cards.store.get(_IMPORT)
         (tasks,) = await self.cards.store.scan(below("task/", 1))
-        if tasks and not (begun and begun.value == checksum):
+        if tasks and not (open_import and open_import.value == checksum):
             hint = "a backup can be imported only into an empty project: choose one with --project"
             raise UsageError(f"the project {self.project} already has tasks", hint)
 
@@ -174,6 +174,8 @@ def parts_of(data: bytes, name: str) -> list[ProjectBackup]:
         UsageError: the file is not a whole backup.
     """
     lines = _lines(data, name)
+
+    # Only the first line of a project has the field `newest`.
     starts = [index for index, line in enumerate(lines) if line.newest is not None]
     if 0 not in starts:
         raise UsageError(f"{name} is not a team's backup", _HINT)
@@ -212,7 +214,10 @@ def loss(old: bytes, new: Sequence[ProjectBackup]) -> str:
         replacements = [other for other in new if part.project in ("", other.project)]
         if not replacements:
             return f"the file has the project {part.project}, and the new backup does not"
-        if not any(other.newest >= part.newest and (other.newest or other.others) for other in replacements):
+
+        # A later backup of the same project has reached at least the same task number, and is not empty.
+        is_superseded = any(other.newest >= part.newest and (other.newest or other.others) for other in replacements)
+        if not is_superseded:
             return "the file has data that this service never had"
     return ""
 
@@ -243,6 +248,8 @@ def _lines(data: bytes, name: str) -> list[_Line]:
 def _tasks(lines: Sequence[_Line], name: str) -> list[tuple[Card, _Line]]:
     """Return the tasks, each after those that it waits for."""
     tasks = [(decode(f"a task of {name}", line.task, Card), line) for line in lines if line.task is not None]
+
+    # A repeated id or a repeated number leaves fewer different numbers than tasks.
     numbers = {card.id: card.number for card, _ in tasks}
     if len({*numbers.values()}) < len(tasks) or min(numbers.values(), default=1) < 1:
         raise UsageError(f"two tasks in {name} have the same id or number", _HINT)

@@ -36,9 +36,9 @@ async def facets_at(address: str) -> Facets:
     if address == IN_MEMORY:
         return await _in_memory()
     parts = parse(address)
-    kinds = _coordinator(parts) if parts.scheme == "coordinator" else _etcd(parts)
-    nodes = _found(parts.nodes)
-    return {name: [partial(kind, node, host) for node, host in nodes.items()] for name, kind in kinds.items()}
+    factories = _coordinator(parts) if parts.scheme == "coordinator" else _etcd(parts)
+    nodes = _resolved(parts.nodes)
+    return {name: [partial(make, node, host) for node, host in nodes.items()] for name, make in factories.items()}
 
 
 def node_command(ip: str, port: int, folder: Path, member: str, *, is_alone: bool = False) -> Sequence[str]:
@@ -64,7 +64,7 @@ def node_command(ip: str, port: int, folder: Path, member: str, *, is_alone: boo
                 f"{without_secret(member)!r} is not a coordinator's address",
                 "use the coordinator:// address that `kingslayer team serve` printed",
             )
-        flags |= {"join": next(iter(_found(parts.nodes))), "address": peer_address}
+        flags |= {"join": next(iter(_resolved(parts.nodes))), "address": peer_address}
     else:
         flags |= {"node": 1, "members": peer_address}
     words = [f"--{name}={value}" for name, value in flags.items()]
@@ -72,7 +72,7 @@ def node_command(ip: str, port: int, folder: Path, member: str, *, is_alone: boo
 
 
 def client_address(member: str) -> str:
-    """Return where a node of `node_command` has its clients, from its name in the list of members."""
+    """Return the "ip:port" for a node's clients. `member` is its address for peers, whose port is one higher."""
     ip, _, port = member.rpartition(":")
     return f"{ip}:{int(port) - 1}"
 
@@ -146,7 +146,7 @@ async def _in_memory() -> Facets:
     return {name: [partial(system.facets[name], nodes[0], {})] for name in FACETS}
 
 
-def _found(nodes: Sequence[str]) -> dict[str, str]:
+def _resolved(nodes: Sequence[str]) -> dict[str, str]:
     """Resolve the nodes, because clients take only IP addresses. Return the hosts that resolve, by "ip:port"."""
     hosts = {}
     problem = ""

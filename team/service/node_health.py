@@ -66,8 +66,8 @@ class Nodes:
     """
 
     def __init__(self, nodes: Sequence[Callable[[], Any]], where: str, background: Background) -> None:
-        self._each = [FacetClients([node], where, background) for node in nodes]
-        self._any = FacetClients(nodes, where, background) if nodes else None
+        self._client_per_node = [FacetClients([node], where, background) for node in nodes]
+        self._any_node = FacetClients(nodes, where, background) if nodes else None
         self._where = where
 
     async def health(self) -> Health:
@@ -76,13 +76,15 @@ class Nodes:
         Raises:
             UnreachableError: none answers.
         """
-        asked = (calls.once("health", limit_s=ANSWER_S) for calls in self._each)
+        asked = (calls.once("health", limit_s=ANSWER_S) for calls in self._client_per_node)
         answers = await asyncio.gather(*asked, return_exceptions=True)
-        views = [answer for answer in answers if isinstance(answer, tuple)]
-        if not answers:
+        views = [answer for answer in answers if isinstance(answer, tuple)]  # each is (members, leader)
+        if not answers:  # a service in memory has no nodes
             views = [([Member(1, "memory", healthy=True)], "memory")]
         elif not views:
-            raise self._each[0].unreachable(answers[0] if isinstance(answers[0], OpError) else OpError(str(answers[0])))
+            raise self._client_per_node[0].unreachable(
+                answers[0] if isinstance(answers[0], OpError) else OpError(str(answers[0]))
+            )
 
         # Prefer the view of a node that knows a leader, and then the view with the most healthy members.
         members, leader = max(views, key=lambda view: (view[1] is not None, sum(member.healthy for member in view[0])))
@@ -95,7 +97,7 @@ class Nodes:
 
     async def remove(self, node: str) -> None:
         """Remove a node for good; see Team.remove_node."""
-        if self._any is None or not self._where.startswith("coordinator"):
+        if self._any_node is None or not self._where.startswith("coordinator"):
             raise UsageError(
                 "this command can remove nodes only from a service that `kingslayer team serve` runs",
                 "for etcd, use `etcdctl member remove`",
@@ -107,14 +109,15 @@ class Nodes:
 
         healthy_left = health.healthy_count - bool(member.healthy)
         members_left = health.member_count - 1
-        if 2 * healthy_left <= members_left:
+        would_lose_majority = 2 * healthy_left <= members_left
+        if would_lose_majority:
             what = (
                 f"cannot remove node {member.id}: without it, the service would have no majority of nodes that are up"
             )
             raise UsageError(what, "remove a node that is down, or add another node first")
-        await self._any.read("remove", member.id)  # ids are never used again, so it is harmless twice
+        await self._any_node.read("remove", member.id)  # ids are never used again, so it is harmless twice
 
     async def close(self) -> None:
         """Disconnect."""
-        for calls in filter(None, [*self._each, self._any]):
+        for calls in filter(None, [*self._client_per_node, self._any_node]):
             await calls.close()

@@ -235,6 +235,8 @@ def project_of_repository() -> str:
         )
     repository = git_folder() or Path.cwd()
     origin = git("remote", "get-url", "origin") or str(repository)
+
+    # For example, "git@host:owner/shop.git" gives "shop".
     name = re.split("[/:]", re.sub(r"/?\.git/?$|/$", "", origin))[-1]
     root_commits = git("rev-list", "--max-parents=0", "HEAD")
     name = re.sub(r"[^\w.-]+", "-", name).strip(".-")[: NAME_CHARS_MAX - 8] or "project"

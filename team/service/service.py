@@ -101,15 +101,15 @@ async def serve(
         command = node_command(ip, port, folder, joined_address, is_alone=is_alone)
         with (folder / LOG).open("ab") as log:
             node = asyncio.create_task(commands.run(command, {"KINGSLAYER_SECRET": secret}, output=log))
-            attending = asyncio.create_task(_attend(folder, address, ready, log.tell()))
+            monitoring = asyncio.create_task(_attend(folder, address, ready, log.tell()))
             try:
-                await asyncio.wait([node, attending], return_when=asyncio.FIRST_COMPLETED)
+                await asyncio.wait([node, monitoring], return_when=asyncio.FIRST_COMPLETED)
             finally:
                 node.cancel()
-                attending.cancel()
-                await asyncio.wait([node, attending])
-        if not attending.cancelled():
-            attending.result()
+                monitoring.cancel()
+                await asyncio.wait([node, monitoring])
+        if not monitoring.cancelled():
+            monitoring.result()  # raises the error that ended it
     except OSError as error:
         what = f"cannot write {error.filename or folder}: {error.strerror}"
         raise UsageError(what, "name another folder with --data") from error
@@ -177,11 +177,12 @@ def _publish(folder: Path, address: ServiceAddress, health: Health, *, is_first:
         write_private(folder / IP, ip)
         write_private(folder / PORT, port)
         remember_service(folder)
-        if (
+        replaces_other_service = (
             machine_default
             and f"//{address.secret}@" not in machine_default
             and machine_default != text_in(folder / OWN_ADDRESS)
-        ):
+        )
+        if replaces_other_service:
             MESSAGES.warning(
                 "Commands on this machine used the service at %s so far. They keep it only in the repository where it "
                 "was started, or with --on. For several projects, one service is enough: see `kingslayer team init`",

@@ -63,6 +63,7 @@ class ProjectRecords:
                 try:
                     await self._register.once("cas", self.prefix + name, old_json, encode(new, old, old_json))
                 except Definite as error:
+                    # It is a conflict only if the compare-and-set saw another value.
                     if error.observed is msgspec.UNSET or error.observed == old_json:
                         raise
                     raise ConflictError from None

@@ -155,6 +155,7 @@ class Transaction:
 
     def parts(self, root: str) -> list[Part]:
         """Return the request, with keys below a root."""
+        # Revision 0 expects that the key is still absent.
         parts: list[Part] = [Compare(root + key, entry.revision if entry else 0) for key, entry in self._read.items()]
         for key, value in self.writes.items():
             parts.append(Delete(root + key, f"{root}{key}\0") if value is REMOVED else Put(root + key, value))

@@ -119,7 +119,7 @@ def require_key(key: str) -> None:
     """Check the key of a value.
 
     Raises:
-        UsageError: it is none.
+        UsageError: it is not valid.
     """
     if not key or not key.isprintable() or len(key) > KEY_CHARS_MAX:
         raise UsageError(

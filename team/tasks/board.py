@@ -185,6 +185,7 @@ class TaskBoard:
         async def fence(transaction: Transaction) -> None:
             await self._fence(transaction)
             if after:
+                # Two edits that add dependencies conflict on this key, so they cannot close a cycle together.
                 await transaction.read(EDITS)
                 transaction.writes[EDITS] = secrets.token_hex(8)
                 await self._require_no_cycle(name, after)
@@ -210,7 +211,9 @@ class TaskBoard:
     async def retry(self, name: str) -> None:
         """Let agents try a task again; see Team.retry."""
         before = await self._own(name)
-        if not (before.is_mirror and before.state == "claimed"):  # taking it over has made it ready
+
+        # Taking over a claimed task of release 0.1 has made it ready already.
+        if not (before.is_mirror and before.state == "claimed"):
             await self._change(name, lambda card, now_s: card.retried(self._me, now_s))
 
     async def prune(self, older_than_s: float, states: Collection[str]) -> list[str]:
@@ -220,6 +223,8 @@ class TaskBoard:
         now_s = self._cards.time_s()
         gone_keys = await self._gone([task.card for task in tasks])
         cards = [task.card.at(now_s, gone_keys) for task in tasks]
+
+        # A task stays while an agent still has to stop, or while its waiters have not been woken.
         removable = {
             card.id
             for card in cards
@@ -309,7 +314,7 @@ class TaskBoard:
         return await self._cards.card(name)
 
     async def _own(self, name: str) -> Card:
-        """Make sure that this release manages a task. Return its card from before that."""
+        """Take a task over from release 0.1, if that release manages it. Return its card from before the takeover."""
         card = await self._known(name)
         if card.is_mirror and self._old:
             await self._fence(Transaction(self._store))

@@ -126,12 +126,14 @@ def index_of(card: Card | None) -> dict[str, Any]:
     if card.state == "claimed" or card.stopping:
         claim = card.claim if card.state == "claimed" else None
         index[f"held/{card.id}"] = CardHolders(card.id, card.lease_s, claim, card.stopping)
-    if card.is_mirror:
+    if card.is_mirror:  # release 0.1 still manages the task, so nobody claims this card
         return index
     ticket = Ticket.of(card)
     if card.is_free:
         agent_constraints = msgspec.json.encode([sorted(ticket.needs), ticket.preferred, ticket.excluded, ticket.only])
         lane = hashlib.blake2b(agent_constraints, digest_size=8).hexdigest()
+
+        # The keys of a lane sort by falling priority, and then by age.
         index[f"ready/{lane}/{PRIORITY_MAX - card.priority:07}/{card.number:012}"] = ticket
     elif card.state == "ready":
         index[f"{time_key('paused/', card.not_before_s or TIME_MAX_S)}/{card.id}"] = ticket
@@ -238,6 +240,7 @@ class CardIndex:
 
     async def read(self, transaction: Transaction, name: str) -> Card | None:
         """Return a card within a transaction; None if there is none."""
+        # The transaction caches the counts, so `_index` needs no second request.
         entry, _ = await transaction.read(card_key(name), count_key(name)) if ID.fullmatch(name) else (None, None)
         return _card(name, entry) if entry else None
 
@@ -291,8 +294,9 @@ class CardIndex:
         if card.state != "waiting":
             return card
         for name, seen in zip(card.after, await self.store.get(*map(card_key, card.after)), strict=True):
-            if seen is None or _card(name, seen).state == "completed":  # both are final
+            if seen is None or _card(name, seen).state == "completed":  # a removal and a completion are final
                 continue
+            # Read it again in the transaction, which then fails if the dependency is completed meanwhile.
             (entry,) = await transaction.read(card_key(name))
             if entry and (other := _card(name, entry)).state != "completed":
                 transaction.writes[entry.key] = encode(replace(other, is_awaited=True), other, entry.value)

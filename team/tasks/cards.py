@@ -203,7 +203,7 @@ class Card(msgspec.Struct, frozen=True, omit_defaults=True):
         """
         card = replace(self, stopping=tuple(key for key in self.stopping if key not in gone))
         claim = card.claim
-        if card.is_mirror:
+        if card.is_mirror:  # release 0.1 still manages the task
             return card
         if card.state == "claimed" and claim and has_lapsed(claim, card.lease_s, now_s, gone):
             card = card.after_silence(claim, now_s)
@@ -305,6 +305,8 @@ class Card(msgspec.Struct, frozen=True, omit_defaults=True):
                 f"the task {self.id} does not wait for {unknown[0]}, so that dependency cannot be dropped",
                 f"`kingslayer team show {self.id}` shows its dependencies",
             )
+
+        # An open task becomes "waiting", so that CardIndex.change checks its dependencies again.
         card = replace(
             self.after_event("waiting" if self.state in OPEN else self.state, event),
             priority=self.priority if priority is None else priority,
@@ -351,6 +353,7 @@ class Card(msgspec.Struct, frozen=True, omit_defaults=True):
         return replace(self, state=state, events=events, claim=claim, not_before_s=None, offer=None, waits_for="")
 
     def _pause_s(self, doublings: int) -> float:
+        """Return the task's pause, doubled this many times. Doubling does not take it beyond PAUSE_MAX_S."""
         return float(min(self.pause_s * 2 ** min(doublings, 30), max(self.pause_s, PAUSE_MAX_S)))
 
 

@@ -140,6 +140,7 @@ class Claimer:
         """
         settled: set[tuple[str, object]] = set()
         while True:
+            # "~" sorts after the "/ID" that follows the time in a key.
             due_before = time_key("due/", self._cards.time_s()) + "~"
             ready, paused, due, held, live = await self._store.scan(
                 below("ready/", WINDOW), below("paused/", WINDOW), KeyRange("due/", due_before, WINDOW),
@@ -149,6 +150,7 @@ class Claimer:
             now_s = self._cards.time_s()
             expired = [*due, *(entry for entry in paused if entry.key < time_key("paused/", now_s) + "~")]
 
+            # Add the tasks whose claim has lapsed, or whose previous agent has now stopped.
             gone_keys: set[str] = set()
             grace_s = 0.0
             for entry in held if is_claiming else ():
@@ -190,6 +192,7 @@ class Claimer:
         """Return the tickets of the first page, and of the beginning of each further lane."""
         entries = [*page]
         while len(page) == WINDOW:
+            # A key begins with ready/LANE, and the tasks of a lane fit the same agents. Skip the rest of this lane.
             lane = "/".join(page[-1].key.split("/")[:2])
             (page,) = await self._store.scan(below("ready/", WINDOW, after=max(f"{lane}/~", page[-1].key)))
             entries += page
@@ -202,6 +205,7 @@ class Claimer:
         last_agents = {affinity: entry.value for affinity, entry in zip(affinities, entries, strict=True) if entry}
 
         def liking(agents: Collection[str]) -> int:
+            """Return a sort key: first the tasks that want this agent, and last those that want only others."""
             if not agents:
                 return 0
             if self._me in agents:

@@ -112,7 +112,9 @@ class ClaimedTask:
         self._key = key
         self._named = card.claim.key  # a new key keeps nobody out before the card names it
         self.loop = asyncio.get_running_loop()
-        self._overdue_s = inf if card.timeout_s is None or card.stopping else keys.now_s() + card.timeout_s
+
+        # If an earlier agent still has to stop, `wait_for_predecessors` starts the time limit.
+        self._overdue_at_s = inf if card.timeout_s is None or card.stopping else keys.now_s() + card.timeout_s
         self._is_overdue = False
         self._renewal = BackgroundJob(keys.leases.background, self._keep) if key and keys.is_renewing else None
 
@@ -131,6 +133,8 @@ class ClaimedTask:
     def until_s(self) -> float:
         """Until when no other agent begins the task, on the clock belief.now_s. It grows with each renewal."""
         key = self._key
+
+        # A new key keeps other agents out only once the task's card names it.
         return key.until_s if key and ClaimKeys.name_of(key) == self._named else -inf
 
     def is_held(self) -> bool:
@@ -232,7 +236,7 @@ class ClaimedTask:
         except BaseException:
             await self.give_back("its agent stopped")
             raise
-        self._overdue_s = self._keys.now_s() + (self._card.timeout_s or inf)
+        self._overdue_at_s = self._keys.now_s() + (self._card.timeout_s or inf)
 
     async def _end(
         self, what: str, text: str = "", more: Mapping[str, Any] = {}, pause_s: float | None = None, to: str = ""
@@ -313,8 +317,8 @@ class ClaimedTask:
         renewed_s = now_s()
         is_cut_off = False
         while True:
-            await asyncio.sleep(min(check_s(lease_s), max(0, self._overdue_s - now_s())))
-            if self.is_open and now_s() >= self._overdue_s:
+            await asyncio.sleep(min(check_s(lease_s), max(0, self._overdue_at_s - now_s())))
+            if self.is_open and now_s() >= self._overdue_at_s:
                 self._is_overdue = True
                 self._lose(f"it ran longer than its time limit of {self._card.timeout_s:g} s")
                 return await self._report_overdue()
@@ -334,7 +338,7 @@ class ClaimedTask:
                     self._lose(str(reason))
                 return None
             if not self.is_open:
-                self._overdue_s = inf
+                self._overdue_at_s = inf
 
     async def _check(self) -> None:
         """Raise LostError if the task is lost. Otherwise revive a lapsed claim, and replace its key if that is gone."""

@@ -76,6 +76,8 @@ class OldTasks:
         newest = await self._records.read(COUNT, int) or 0
         mark, pending = await self._store.scan(only(CHECKED), below("old/", 1))
         checked = max(self._cards.readable(mark, int), default=0)
+
+        # Look at the numbers that have a key old/NUMBER, and at the new numbers that have no card.
         numbers = {int(entry.key[4:]) async for entry in self._store.entries("old/")} if pending else set()
         if checked < newest:
             known = {entry.key async for entry in self._store.entries("number/", number_key(checked))}
@@ -106,6 +108,7 @@ class OldTasks:
                 if old_task := await self._old(number, states_to_take):
                     is_pending = await self._copy(transaction, before, *old_task)
                 else:
+                    # An agent may still be adding the task. The entry has the time of the first look.
                     is_pending = pending_entry is None or self._cards.time_s() < pending_entry.value + ADDING_S
             if is_pending != (pending_entry is not None):
                 transaction.writes[pending_key] = self._cards.time_s() if is_pending else REMOVED
@@ -130,6 +133,8 @@ class OldTasks:
         record = await self._records.read(f"T-{number}", _Record)
         if record is None:
             return None
+
+        # Release 0.1 submits each retry under a new id: T-7.1, T-7.2, and so on.
         attempt_id = f"T-{number}.{1 + sum(event.what == 'retried' for event in record.events)}"
         status = await self._verified.status(attempt_id)
 

@@ -42,6 +42,7 @@ class WorkLoop(AsyncGenerator[ClaimedTask, None]):
         self._is_closed = False
 
     def __aiter__(self) -> Any:
+        """Give an `async for` statement its own iterator, whose deletion shows that the loop was left."""
         frame = caller()
         return _Loop(self, id(frame)) if is_loop(frame) else self
 

@@ -41,7 +41,7 @@ class TaskWorker:
         self._roster = roster
         self._leaderships = leaderships
         self._now_s = now_s
-        self._followed_s = -inf
+        self._old_tasks_read_s = -inf
         self._in_hand: list[ClaimedTask] = []
         self._left: dict[ClaimedTask, BaseException] = {}
         self._settling: set[asyncio.Task[None]] = set()
@@ -63,6 +63,7 @@ class TaskWorker:
                     give_up_s = inf
                     if isinstance(task_or_ticket, ClaimedTask):
                         return task_or_ticket
+                    # A ticket stands for a paused task that this agent can claim later.
                     if not (task_or_ticket or wait):
                         return None
                     message = f"{task_or_ticket.id} is paused. Waiting" if task_or_ticket else ""
@@ -85,7 +86,7 @@ class TaskWorker:
         if not name:
             found = await self._next(can, for_s)
             return found if isinstance(found, ClaimedTask) else None
-        self._followed_s = -inf  # look for tasks of release 0.1 now
+        self._old_tasks_read_s = -inf  # look for tasks of release 0.1 now
         await self._prepare(can, for_s)
         return self._keep(await self._claimer.named(name, partial(self._abilities, can), for_s))
 
@@ -137,9 +138,9 @@ class TaskWorker:
             task, reason = self._left.popitem()
             await task.settle(reason)
         await self._settled()
-        if self._now_s() - self._followed_s >= OLD_TASKS_S:
+        if self._now_s() - self._old_tasks_read_s >= OLD_TASKS_S:
             await self._board.follow_old(take=True)
-            self._followed_s = self._now_s()
+            self._old_tasks_read_s = self._now_s()
 
     async def _settled(self) -> None:
         if self._settling:
