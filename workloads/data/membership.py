@@ -39,7 +39,7 @@ FINAL_TRIES: Final = 25
 
 VOTING: Final = ("no", "yes")
 
-_LOOKS: Final = (Call("members"), Call("members"), Call("health"), Call("leader"))
+_QUERIES: Final = (Call("members"), Call("members"), Call("health"), Call("leader"))
 _REGISTER: Final = ("read", "write", "cas")
 
 
@@ -176,7 +176,7 @@ class MembershipWorkload:
         self._voting = options.get("voting", VOTING[0]) == "yes"
         self._registers = RegisterWorkload(options)
         self._spares = _Spares()
-        self._changed_last = False
+        self._has_begun_last_change = False
 
     def client(self, membership: Membership, register: Register) -> Client:
         """Return a client that performs operations through the system's membership and register clients."""
@@ -184,8 +184,8 @@ class MembershipWorkload:
 
     def generator(self) -> Generator:
         """Return an infinite mix of register operations and member queries, with periodic joins and leaves."""
-        looks = calls(lambda random: random.choice(_LOOKS))
-        return every(CHANGE_S, calls(self._change), mix(self._registers.generator(), looks))
+        queries = calls(lambda random: random.choice(_QUERIES))
+        return every(CHANGE_S, calls(self._change), mix(self._registers.generator(), queries))
 
     def change(self) -> Generator:
         """Return a write of a fresh register, to show that the healed cluster accepts changes."""
@@ -207,9 +207,9 @@ class MembershipWorkload:
 
     def _last_change(self, random: Random) -> Script:
         """Retry one last membership change. Only the first process that gets here does so."""
-        if self._changed_last:
+        if self._has_begun_last_change:
             return
-        self._changed_last = True
+        self._has_begun_last_change = True
         for _ in range(FINAL_TRIES):
             if (yield self._change(random)) == "ok":
                 return

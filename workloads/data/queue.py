@@ -82,15 +82,15 @@ class QueueClient(FacetClient):
     def __init__(self, facet: Queue, values: QueueValues, features: Features = FULL) -> None:
         super().__init__(facet)
         self._features = features
-        self._is_in_doubt = False
+        self._may_have_taken_value = False
         self._values = values
-        self._has_value = False
+        self._owes_acknowledgement = False
 
     async def invoke(self, call: Call) -> Any:
         """Acknowledge the previously dequeued value, which is now in the history, and then perform the call."""
         # A failed acknowledgement is harmless: the value comes again, which at-least-once delivery allows.
-        if self._has_value:
-            self._has_value = False
+        if self._owes_acknowledgement:
+            self._owes_acknowledgement = False
             with suppress(OpError):
                 await self._acknowledge()
         if call.f == DRAIN:
@@ -106,7 +106,7 @@ class QueueClient(FacetClient):
         if value is None:
             raise Definite("nothing was delivered", None)  # that proves no empty queue: a value may come again
         self._values.delivered.add(value)
-        self._has_value = True
+        self._owes_acknowledgement = True
         return value
 
     async def _acknowledge(self) -> None:
@@ -124,7 +124,7 @@ class QueueClient(FacetClient):
             try:
                 return await self._facet.dequeue()
             except Indefinite:
-                self._is_in_doubt = True
+                self._may_have_taken_value = True
                 raise
         try:
             async with asyncio.timeout(self._values.ask_s):
@@ -180,14 +180,15 @@ class QueueClient(FacetClient):
 
                     # A new value stays unacknowledged: it is not in the history before the drain has returned.
                     is_recorded = value in self._values.delivered and value not in drained
-                    if value < 0 or is_recorded:
+                    is_probe = value < 0
+                    if is_probe or is_recorded:
                         await self._acknowledge()
                     elif value not in drained:
                         self._values.delivered.add(value)
                         drained.append(value)
                         idle_rounds = 0
 
-        if self._is_in_doubt:
+        if self._may_have_taken_value:
             raise Indefinite("a dequeue of unknown outcome may have taken a value")
         return drained
 
@@ -277,7 +278,8 @@ class QueueWorkload:
         """Return the final operations: each client dequeues until it fails, and then one client drains the queue."""
         # Each value that comes back restarts the drain's wait, so its limit has room for several redeliveries.
         drain = _Drain(DRAIN_S + 3 * _redelivery_s(self._features))
-        return phases(script(self._take_all), on_keys(lambda: [None], 1, lambda _: drain))
+        drain_by_one_client = on_keys(lambda: [None], 1, lambda _: drain)
+        return phases(script(self._take_all), drain_by_one_client)
 
     def _take_all(self, _: Random) -> Script:
         """Dequeue until that fails for the first time, so that little is left for the single client of the drain."""

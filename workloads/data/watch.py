@@ -343,7 +343,7 @@ class WatchWorkload:
         if self._is_slow:
             return calls(self._with_slow_watches)
         if self._in_bursts:
-            return calls(self._of_burst)
+            return calls(self._next_in_burst_cycle)
         # Repeats are weights: 50% writes, 45% watches, and 5% revision queries or compactions.
         return mix(*[calls(self._write)] * 10, *[calls(self._watch)] * 9, calls(self._revision_or_compaction))
 
@@ -369,7 +369,7 @@ class WatchWorkload:
         if known.watching >= LONG_WATCHES or random.random() >= LONG_WATCH_CHANCE:
             return self._write(random)
         call = self._watch(random)
-        if not known.has_watched:
+        if not known.has_watched:  # keep it short, because the first fault waits for a successful watch
             return call
         start = call.value["start"]
         if start is not None and random.random() < 0.5:
@@ -385,12 +385,12 @@ class WatchWorkload:
         draw = random.random()
         if draw < LONG_WATCH_CHANCE and self._known.watching < LONG_WATCHES:
             call = self._watch(random)
-            if not self._known.has_watched:
+            if not self._known.has_watched:  # keep it short, because the first fault waits for a successful watch
                 return call
             return Call("watch", call.key, call.value | {"seconds": SLOW_S, "stall_s": STALL_S}, SLOW_S)
         return self._revision_or_compaction(random) if draw > 0.999 else self._write(random)
 
-    def _of_burst(self, random: Random) -> Call:
+    def _next_in_burst_cycle(self, random: Random) -> Call:
         """Return the next operation of the cycle: a write burst, a compaction, and then only watches."""
         if not self._coming:
             burst = random.choices((self._write, self._write, self._watch), k=random.randint(1, BURST_MAX))
@@ -434,7 +434,7 @@ class WatchWorkload:
         can_compact = revision > known.compacted and not known.from_now
         if not can_compact or random.random() >= share:
             return Call("revision")
-        if known.expires:
+        if known.expires:  # the service drops old changes by itself
             known.compacted = revision  # or watches would start ever further back, and not catch up in time
             return Call("revision")
         if not self._in_bursts and random.random() < 0.5:  # a burst often ends with deletions anyway
@@ -446,7 +446,7 @@ class WatchWorkload:
 
     def _final_watch(self, prefix: str) -> Call:
         """Return a watch of all stored changes of a prefix. It must reach the last write, unless that is compacted."""
-        if self._known.from_now:
+        if self._known.from_now:  # the service stores no changes
             return Call("watch", prefix, {"start": None, "seconds": WATCH_S_MAX}, WATCH_S_MAX)
         start = self._known.compacted
         until = self._known.written.get(prefix, 0)

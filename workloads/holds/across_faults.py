@@ -16,7 +16,7 @@ WITHIN_FAULT: Final = 48
 
 
 def each_state(operations: HoldOperations, plan: FaultPlan) -> list[Script]:
-    """Return a script for each state.
+    """Return scripts that carry a hold across a fault in each state, such as held, released or abandoned.
 
     Clients may be scarce, so the scripts whose actors need their clients after the fault come last.
     """
@@ -41,6 +41,8 @@ def each_state(operations: HoldOperations, plan: FaultPlan) -> list[Script]:
     scripts.append(script(*held, "fault", *holder_requests, free_probe))
     if plan.spans_next:
         scripts.append(script(*held, "fault", "fault", *holder_requests, free_probe))
+
+    # After the fault, a former holder sends its requests while a successor has the key.
     if "handed over" in states:
         stale_requests = [line("a", f) for f in operations.of_holder]
         scripts.append(script(*states["handed over"], "fault", *stale_requests, *operations.quick_probes()))
@@ -113,7 +115,9 @@ def _states(operations: HoldOperations, plan: FaultPlan) -> dict[str, list[str]]
 def _successions(operations: HoldOperations, plan: FaultPlan) -> list[Script]:
     """Return the scripts in which a key has had several holders before a fault."""
     scripts = []
-    if operations.end and plan.restarts and not plan.awaits_medium:  # it would use up the time of medium holds
+
+    # So many turns would use up the time to live of medium holds before the fault begins.
+    if operations.end and plan.restarts and not plan.awaits_medium:
         turns = [line("a", operations.take), line("a", operations.end)] * TURNS
         scripts.append(script(*turns, "fault", operations.rival("any", "until granted")))
     if plan.awaits_expiry:  # the first fault saves the wait for the expiry
@@ -123,7 +127,7 @@ def _successions(operations: HoldOperations, plan: FaultPlan) -> list[Script]:
 
 
 def _medium_holds(operations: HoldOperations, plan: FaultPlan) -> list[Script]:
-    """Return the scripts whose hold must last until its last moment after the fault, and must then end."""
+    """Return the scripts whose hold outlives the fault. It must last for its whole time to live, and then expire."""
     take = line("a", operations.take, "ttl=medium")
     probes = [*filter(None, operations.quick_probes())] or [line("a", operations.renew)]
     scripts = []

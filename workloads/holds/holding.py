@@ -153,7 +153,7 @@ class HoldingClient(FacetClient, ABC):
         if key in self.holds:
             self._former[key] = self.holds[key]
         self.holds[key] = hold
-        if str(key).startswith(RACE):
+        if str(key).startswith(RACE):  # in a race, a twin may borrow this grant
             self._guarded.first_grants.setdefault(key, hold)
         if not self._features.expires:
             hold.until_s = math.inf
@@ -342,6 +342,7 @@ class HoldingWorkload(ABC):
         expires = self.features.expires and self.ttl_s <= AWAITED_S
         cycles = cycles_of(operations.of_holder, expires=expires, has_successors=True, is_named=operations.is_named)
         if expires and LOCK_FINAL_EXPIRY in self._promised:
+            # The service promises that an expiry is final, so also send requests long after one.
             cycles += [Cycle(State.LONG_EXPIRED, f) for f in operations.of_holder if f != operations.end]
 
         times = Times(self.features, self.ttl_s, self._specification.late_ns / 1e9, self._delay_s, expires=expires)
@@ -429,12 +430,12 @@ class HoldingWorkload(ABC):
         clients_per_key = 1
         return on_keys(last_keys, clients_per_key, lambda _: script(hold))
 
-    def _traits(self, grants: Sequence[str], noun: str, keys: Sequence[str]) -> Traits:
-        """Return the workload's metadata. With one key no hold is kept, because the service may have only one."""
+    def _traits(self, take_fs: Sequence[str], noun: str, keys: Sequence[str]) -> Traits:
+        """Return the workload's traits. With one key there is no kept hold, because the service may have no other."""
         # `stores` leave state that a fault can destroy. `untimed` operations wait or never reach a server, so their
         # latency means nothing. `delay_s` gives the final phase time for a lock delay.
         traits = Traits(
-            stores=(*grants, self.renewal),
+            stores=(*take_fs, self.renewal),
             untimed=(*roles.WAITING_TAKES, "freeze", "write"),
             delay_s=0.0 if self._is_long_lived else self._delay_s,
         )

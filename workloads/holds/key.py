@@ -53,7 +53,7 @@ class HoldKey(Target):
         self._first: _Grant | None = None
         self._latest: _Grant | None = None
         self._held_until_s = 0.0  # also by a request of unknown outcome
-        self._is_swept = False
+        self._is_timed_before_return = False
 
     @property
     def timer(self) -> Timer | None:
@@ -72,7 +72,7 @@ class HoldKey(Target):
         async with client.turn():
             if is_take:
                 is_settled = await self._take(client, request)
-            elif request.actor == ANY:
+            elif request.actor == ANY:  # an outsider's request, which needs no grant
                 answer = await self._deliver(client, Call(request.f, self.name, lasts_s=self._timeout_s(request)))
                 self._play.note_answer(request, answer)
                 is_settled = False
@@ -92,7 +92,7 @@ class HoldKey(Target):
         if self._first is None or self._latest is None:
             return now_s()
         if wait.moment is not Milestone.SETTLED:
-            self._is_swept = wait.offset_ttls < 0
+            self._is_timed_before_return = wait.offset_ttls < 0
             return await times.due_s(wait, self._latest.timer)
 
         # A timer of the first hold may wrongly end a later one, which must be renewed to live so long.
@@ -115,7 +115,7 @@ class HoldKey(Target):
             self._blocked.append(self.name)
 
     def patience_s(self) -> float:
-        """Return for how long to ask. A released key is due much sooner than an abandoned one."""
+        """Return for how long a rival asks for the key. A released key must be free sooner than an abandoned one."""
         if self._is_released and self._play.script.keys == 1:
             return self._times.late_s + 2 * DECIDING_S if self._operations.blocks else self._times.late_s + DECIDING_S
         # A server may begin a medium time to live again, and double it.
@@ -123,18 +123,19 @@ class HoldKey(Target):
 
     @property
     def _awaited_ttl_s(self) -> float:
-        """The time to live of the latest hold, as far as a script waits for it."""
+        """The time to live of the latest hold, capped just above a medium one: no script waits for a long one."""
         return min(self._latest.timer.ttl_s, self._times.medium_s + 1) if self._latest else 0.0
 
     @property
     def _is_released(self) -> bool:
+        """Whether the service has confirmed the release of the latest hold, which sets `_held_until_s` to 0."""
         return self._latest is not None and not self._held_until_s
 
     async def _take(self, client: ScriptClient, request: ScriptRequest) -> bool:
         """Ask for the key. Return whether it was granted, or will not be within a script's patience."""
         times = self._times
         previous_grant = self._grants.get(request.actor)
-        if previous_grant and self._is_rightful(previous_grant):
+        if previous_grant and self._is_still_valid(previous_grant):
             self._play.note_gap(f"{request.actor} still had its grant")
             return True
 
@@ -142,8 +143,8 @@ class HoldKey(Target):
         first_call, *further_calls = self._operations.calls(request.f, self.name, ttl_s)
         answer = await self._deliver(client, replace(first_call, lasts_s=self._timeout_s(request)))
         if not answer.is_ok:
-            may_time_out = request.f == self._operations.wait and self._latest is not None
-            if answer.is_undelivered or not may_time_out:
+            waits_behind_holder = request.f == self._operations.wait and self._latest is not None
+            if answer.is_undelivered or not waits_behind_holder:
                 self._play.note_answer(request, answer)
             # A given script does not say whether it expects a rival to get the key.
             is_probe = request.actor == ANY or (self._play.script.is_given and self._latest is not None)
@@ -209,6 +210,7 @@ class HoldKey(Target):
         if grant is None:
             return False
 
+        # The call's value tells the client which grant to use: another client's, a replaced one, or a released one.
         mark: dict[str, Any] | None = None
         if request.is_of_twin:
             assert operations.is_portable
@@ -229,7 +231,7 @@ class HoldKey(Target):
             mark = FORMER
         elif grant.is_ended:
             mark = AGAIN
-        if mark and not operations.is_named:
+        if mark and not operations.is_named:  # the request could not say which grant it means
             return False
 
         await self._ask(client, request, grant, mark)
@@ -240,9 +242,11 @@ class HoldKey(Target):
     ) -> None:
         """Send a request about a grant, and update the grant from the answer. `mark` is AGAIN, FORMER or None."""
         operations = self._operations
-        must_succeed = mark is None and self._is_rightful(grant) and not self._play.is_in_fault
+        must_succeed = mark is None and self._is_still_valid(grant) and not self._play.is_in_fault
         is_renewal = mark is None and request.f == operations.renew
         value = mark
+
+        # A renewal may ask for a longer time to live. Later renewals then ask for the same.
         if is_renewal and operations.renews_longer and request.ttl:
             wanted_s = min(self._times.seconds(request.ttl), self._times.reported_max_s)
             if wanted_s > max(grant.timer.ttl_s, grant.longer_s):
@@ -253,7 +257,7 @@ class HoldKey(Target):
         answer = await client.send(Call(request.f, self.name, value, self._timeout_s(request)))
         if answer.is_undelivered:
             self._play.note_answer(request, answer)
-        grant.has_erred = client.process != answer.process
+        grant.has_erred = client.process != answer.process  # an error has replaced the client's process
         has_failed = must_succeed and not answer.is_ok
         if self._play.is_required and (self._is_too_late(grant) or has_failed):
             self.has_missed = True
@@ -273,15 +277,15 @@ class HoldKey(Target):
                 self._held_until_s = 0.0
 
     def _is_too_late(self, grant: _Grant) -> bool:
-        """Return whether a request that was timed before the hold's return has ended after it, as in a stall.
+        """Return whether a request should have ended before a rival could get the hold, but ended later, as in a stall.
 
-        This applies only to the first request after such a wait.
+        This applies only to the first request after a wait with a negative offset.
         """
-        is_swept = self._is_swept
-        self._is_swept = False
-        return is_swept and now_s() > grant.timer.answered_s + grant.timer.ttl_s + self._times.lag_s
+        is_timed = self._is_timed_before_return
+        self._is_timed_before_return = False
+        return is_timed and now_s() > grant.timer.answered_s + grant.timer.ttl_s + self._times.lag_s
 
-    def _is_rightful(self, grant: _Grant) -> bool:
+    def _is_still_valid(self, grant: _Grant) -> bool:
         return grant is self._latest and not grant.is_ended and grant.timer.is_running
 
     async def _deliver(self, client: ScriptClient, call: Call) -> Answer:

@@ -162,6 +162,7 @@ class LeaseWorkload:
             operations.of_holder, expires=can_await_expiry, has_successors=False, is_named=operations.is_named
         )
         if self._promised.can_test(LEASE_FINAL_EXPIRY):
+            # The service promises that an expiry is final, so also send requests long after one.
             cycles += [Cycle(State.LONG_EXPIRED, f) for f in operations.of_holder if f != operations.end]
 
         # The server may round the time to live up, and scripts then wait longer for an expiry.

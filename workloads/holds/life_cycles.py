@@ -12,7 +12,7 @@ from kingslayer.workloads.scripts.script import Script, script, together
 def enumerated(operations: HoldOperations, cycles: Sequence[Cycle]) -> Iterator[Script]:
     """Yield each operation in each state. The scripts that take longest come first."""
     for cycle in sorted(cycles, key=lambda cycle: cycle.state is not State.LONG_EXPIRED):
-        if cycle.f == NOTHING:
+        if cycle.f == NOTHING:  # the holder stays silent
             yield from _takeovers(operations, cycle)
             continue
         for way in _ways_into(operations, cycle):
@@ -67,22 +67,23 @@ def _life_cycle(operations: HoldOperations, cycle: Cycle, way: Sequence[str]) ->
 def _probes(operations: HoldOperations, cycle: Cycle) -> list[str]:
     """Return the steps that show what the holder's call did, whatever it answered."""
     state, f = cycle
-    again = line("a", f)
+    repeat = line("a", f)
     if state is State.RETAKEN:
-        return _keeps(operations, "a")
+        return _keeping_steps(operations, "a")
     if state is State.TAKEN and f != operations.end:
-        # Twice more when the successor has gone. The second answer shows what the first request did.
-        return [*_keeps(operations, "b"), line("b", operations.end) or "wait until returned +0.1", again, again]
+        # Repeat the call twice after the successor has gone. The second answer shows what the first repeat did.
+        successor_leaves = line("b", operations.end) or "wait until returned +0.1"
+        return [*_keeping_steps(operations, "b"), successor_leaves, repeat, repeat]
     if state in (State.TAKEN, State.FINISHED):
-        return _keeps(operations, "b")
+        return _keeping_steps(operations, "b")
     if f == operations.end:
-        return [operations.rival("b", "until granted"), *_keeps(operations, "b")]
+        return [operations.rival("b", "until granted"), *_keeping_steps(operations, "b")]
     if f == operations.renew and state in (State.HELD, State.EXPIRING):
         return [together("wait until expiring", *operations.quick_probes("meanwhile")), *operations.probes()]
-    return [again, *operations.probes()]
+    return [repeat, *operations.probes()]
 
 
-def _keeps(operations: HoldOperations, holder: str) -> list[str]:
+def _keeping_steps(operations: HoldOperations, holder: str) -> list[str]:
     """Return the steps in which a new holder keeps its key, and a rival asks for it, until old timers have fired."""
     question = line(holder, operations.renew or operations.check, "meanwhile") if operations.is_contended else ""
     keeping = together("wait until settled", question, *operations.probes("meanwhile"))
@@ -94,7 +95,7 @@ def _takeovers(operations: HoldOperations, cycle: Cycle) -> Iterator[Script]:
     """Yield the scripts in which a silent holder must lose its key."""
     take = line("a", operations.take)
     successor = operations.rival("b", "until granted")
-    yield script(take, "wait until expiring", successor, *_keeps(operations, "b"), cycles=(cycle,))
+    yield script(take, "wait until expiring", successor, *_keeping_steps(operations, "b"), cycles=(cycle,))
     if not operations.renew:
         return
 
@@ -110,6 +111,8 @@ def _takeovers(operations: HoldOperations, cycle: Cycle) -> Iterator[Script]:
         together(operations.rival("any", "until granted"), former_renews),
         cycles=(late_renewal,),
     )
+
+    # A renewal that asks for a longer time to live must keep the key for that long.
     if operations.renews_longer:
         take_short = line("a", operations.take, "ttl=short")
         yield script(take_short, line("a", operations.renew, "ttl=usual"), "wait until expiring", *operations.probes())

@@ -55,7 +55,7 @@ class HoldOperations:
         return {f: names for f, names in arguments.items() if f}
 
     def rival(self, actor: str, words: str = "") -> str:
-        """Return the line in which an actor asks for a key that another one has had."""
+        """Return the line in which an actor competes for the key; "" for a lease, which has no rivals."""
         return line(actor, self.take, words) if self.is_contended else ""
 
     def probes(self, words: str = "") -> list[str]:
@@ -63,7 +63,7 @@ class HoldOperations:
         return [line("any", self.look, words), self.rival("any", words)]
 
     def quick_probes(self, words: str = "") -> list[str]:
-        """Return the probes without one that would only time out, if there is another."""
+        """Return the probes, but only the query if the service has one and a rival's request would block."""
         return [line("any", self.look, words)] if self.blocks and self.look else self.probes(words)
 
 

@@ -46,7 +46,7 @@ class HoldScripts(ScriptSource):
         self.holds_many = operations.is_named or operations.is_portable
         self.by_role = operations
         self._numbers = itertools.count(1)
-        if not operations.is_contended:  # no successor can measure it
+        if not operations.is_contended:  # a lease has no successor that could measure how late it expires
             times.lag_s = 0.0
 
     def new_target(self, play: Play) -> Target:
@@ -54,7 +54,10 @@ class HoldScripts(ScriptSource):
         return HoldKey(play, f"{play.script.prefix}{next(self._numbers)}", self.by_role, self.blocked)
 
     def roles(self, script: Script) -> dict[str, bool]:
-        """Return each actor, and whether its requests may hang: behind a holder, or in a fault."""
+        """Return each actor, and whether it needs a client to itself.
+
+        It does in a crowd, in a quick race, and if its requests may hang: behind a holder, or in a fault.
+        """
         roles: dict[str, bool] = {}
         is_in_fault = script.begins_in_fault
         for position, step in enumerate(script.steps):
@@ -84,7 +87,7 @@ class HoldScripts(ScriptSource):
         return self.by_role.is_portable
 
     def check_request(self, request: ScriptRequest, earlier: Sequence[ScriptRequest]) -> None:
-        """Refuse an observer with a name, a former grant that no request can name, and a second lease."""
+        """Refuse a query by an actor other than `any`, a former grant that no request can name, and a second lease."""
         operations = self.by_role
         if request.actor != ANY and request.f not in (*self.takes, *operations.of_holder):
             raise UsageError(f"{request.f} is about no grant", f"write `{ANY}: {request.f}`")
@@ -107,7 +110,10 @@ class HoldScripts(ScriptSource):
         )
 
     def life_cycles(self, random: Random) -> Iterator[Round]:
-        """Yield a round with all life cycles. Then yield the sweep, whose times need the lag measured in that round."""
+        """Yield a round with all life cycles, and then one with requests at several times around the expiry.
+
+        The second round needs the server's expiry lag, which the first round measures.
+        """
         operations = self.by_role
         expires = self.times.expires
         yield Round(
@@ -137,10 +143,10 @@ class HoldScripts(ScriptSource):
     def across(self, plan: FaultPlan, random: Random) -> Iterator[Round]:
         """Yield one round: each state, and then as many of their operations and of the drawn scripts as fit."""
         operations = self.by_role
-        others = across_faults.each_operation(operations, plan)
-        others += self._drawn(random, awaits_expiry=plan.awaits_expiry, faults=1)
-        random.shuffle(others)
-        yield Round(across_faults.each_state(operations, plan), others)
+        optional = across_faults.each_operation(operations, plan)
+        optional += self._drawn(random, awaits_expiry=plan.awaits_expiry, faults=1)
+        random.shuffle(optional)
+        yield Round(across_faults.each_state(operations, plan), optional)
 
     def during(self, random: Random) -> list[Script]:
         """Return scripts that get, renew and end holds while a fault lasts."""

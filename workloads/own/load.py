@@ -58,6 +58,8 @@ class OwnLoad(Generator, Source):
             return self._call(keys.first_f, key, str(process)), key
 
         key = random.choice(self._active[-KEYS_AT_ONCE:])
+
+        # These are the actors whose grant this process can use.
         holders = [actor for actor in key.grants if keys.is_portable or actor == str(process)]
         f = random.choice([f for f in keys.repeatable if holders or f not in keys.of_holders])
         if f not in keys.of_holders:
@@ -74,13 +76,14 @@ class OwnLoad(Generator, Source):
     def _note_end(self, call: Call, key: Key, process: int | str, context: Context, outcome: EventType) -> None:
         """Record a call's outcome. After some grants, plan a request about the grant as the process's next call."""
         keys = self._keys
-        if outcome != "info":
+        if outcome != "info":  # a call of unknown outcome may still take effect
             self._unsettled[key.name] -= 1
         if outcome != "fail":
             keys.used[key.name] = key
         if outcome != "ok":
             return
-        if self._calls[key.name] == 1 and call.f == keys.first_f:
+        has_created_key = self._calls[key.name] == 1 and call.f == keys.first_f
+        if has_created_key:
             self._active.append(key)
 
         # A grant that only its own client can use would hardly ever be drawn. Nor would the claim of an old task.

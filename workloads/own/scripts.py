@@ -26,38 +26,39 @@ class ScriptWriter:
         self._random = random
         self._changes = [f for f in keys.changes if f in keys.repeatable]
         self._may_wait = any(signature.operation.waits for signature in keys.signatures.values())
-        self._depths: Sequence[int] = DEPTHS
+        self._holder_counts: Sequence[int] = DEPTHS
         if keys.is_queue:
-            self._depths = (0, 1)
+            self._holder_counts = (0, 1)
         elif self._may_wait:
-            self._depths = (1, 2)
+            self._holder_counts = (1, 2)
 
     def each_change(self, *between: str, ttl: Ttl = Ttl.LONG) -> Iterator[Script]:
         """Yield, for each state, a script without a change and one for each change. `between` precedes the probes."""
-        for depth in self._depths:
-            yield script(*self._state(depth, ttl), *between, *self._probes(depth))
-            for f in self._possible(self._changes, depth):
-                yield script(*self._state(depth, ttl), self._line("a", f, ttl), *between, *self._probes(depth))
+        for holders in self._holder_counts:
+            yield script(*self._state(holders, ttl), *between, *self._probes(holders))
+            for f in self._possible(self._changes, holders):
+                yield script(*self._state(holders, ttl), self._line("a", f, ttl), *between, *self._probes(holders))
 
     def late_changes(self) -> Iterator[Script]:
         """Yield each request of a holder halfway through its time to live, and after a rival has come."""
-        for depth in self._depths[:3]:
-            for f in self._possible(self._keys.of_holders, depth):
-                state = self._state(depth, Ttl.SHORT)
+        for holders in self._holder_counts[:3]:
+            for f in self._possible(self._keys.of_holders, holders):
+                state = self._state(holders, Ttl.SHORT)
                 line = self._line("a", f, Ttl.SHORT)
                 rival = self._line("w", self._keys.granting_fs[0])
-                yield script(*state, "wait until aged", line, "wait until expiring", *self._probes(depth))
-                yield script(*state, "wait until expired", rival, line, *self._probes(depth))
+                yield script(*state, "wait until aged", line, "wait until expiring", *self._probes(holders))
+                yield script(*state, "wait until expired", rival, line, *self._probes(holders))
 
     def races(self) -> Iterator[Script]:
         """Yield each pair of changes at the same moment, in each state, and a crowd that fills a key at once."""
         keys = self._keys
-        for depth in self._depths[:3]:
-            for pair in itertools.combinations_with_replacement(self._possible(self._changes, depth), 2):
+        for holders in self._holder_counts[:3]:
+            for pair in itertools.combinations_with_replacement(self._possible(self._changes, holders), 2):
+                # The holder "a" sends the requests that need a grant. The rivals "v" and "w" send the others.
                 lines = [
                     self._line("a" if f in keys.of_holders else rival, f) for rival, f in zip("vw", pair, strict=True)
                 ]
-                yield script(*self._state(depth), together(*lines), *self._probes(depth), prefix=RACE)
+                yield script(*self._state(holders), together(*lines), *self._probes(holders), prefix=RACE)
         if not keys.is_queue:
             crowd = together(*(self._line(actor, keys.first_f) for actor in ACTORS[:4]))
             yield script(crowd, *self._probes(0), prefix=RACE)
@@ -82,22 +83,22 @@ class ScriptWriter:
         """Return these operations, without those that need a grant if there is no holder."""
         return [f for f in fs if holder_count or f not in self._keys.of_holders]
 
-    def _state(self, depth: int, ttl: Ttl = Ttl.LONG) -> list[str]:
-        """Return the lines in which `depth` actors take or change a key. Only the actor `a` asks for `ttl`."""
+    def _state(self, holders: int, ttl: Ttl = Ttl.LONG) -> list[str]:
+        """Return the lines in which this many actors take or change a key. Only the actor `a` asks for `ttl`."""
         keys = self._keys
         f = keys.granting_fs[0] if keys.granting_fs else keys.first_f
         # A short grant comes last, because waits count from the latest grant.
-        actors = ACTORS[:depth] if ttl is Ttl.LONG else ACTORS[:depth][::-1]
+        actors = ACTORS[:holders] if ttl is Ttl.LONG else ACTORS[:holders][::-1]
         lines = [self._line(actor, f, ttl if actor == "a" else Ttl.LONG) for actor in actors]
         return lines if f == keys.first_f else [self._line("a", keys.first_f), *lines]
 
-    def _probes(self, depth: int) -> list[str]:
+    def _probes(self, holders: int) -> list[str]:
         """Return the lines that show a key's state: each read, each change of an outsider, and a holder's request."""
         keys = self._keys
-        reads = [self._line("a", f) for f in self._possible(keys.reads, depth)]
+        reads = [self._line("a", f) for f in self._possible(keys.reads, holders)]
         changes = [self._line("x", f) for f in self._possible(self._changes, 0)]
         second_take = [self._line("y", f) for f in keys.granting_fs[:1]]
-        end = [self._line("a", f) for f in self._possible(keys.ends[:1], depth)]
+        end = [self._line("a", f) for f in self._possible(keys.ends[:1], holders)]
         return [*reads, *changes, *second_take, *end]
 
     def _line(self, actor: str, f: str, ttl: Ttl = Ttl.LONG) -> str:

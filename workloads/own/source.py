@@ -66,7 +66,10 @@ class OwnScripts(ScriptSource):
         return script(*(f"a: {f} ttl={ttl}" if f in self._timed else f"a: {f}" for f in fs), prefix=TRIAL)
 
     def takeover(self) -> Script:
-        """Return a script that changes a key once, because the lag counts as known."""
+        """Return only a trial of a short time to live.
+
+        A user's primitive has no expiry lag to measure: it counts as 0.
+        """
         return self.trial(Ttl.SHORT)
 
     def whole_run(self) -> Script:
@@ -91,11 +94,11 @@ class OwnScripts(ScriptSource):
     def across(self, plan: FaultPlan, random: Random) -> Iterator[Round]:
         """Yield one round: each change before the fault, and as many other scripts as fit."""
         writer = ScriptWriter(self._keys, random)
-        others = [writer.drawn(self.length, has_fault=True) for _ in range(DRAWN)]
+        optional = [writer.drawn(self.length, has_fault=True) for _ in range(DRAWN)]
         if plan.is_first:
-            others += writer.each_change(ANY_FAULT, "wait until overdue", ttl=Ttl.SHORT)
-        random.shuffle(others)
-        yield Round([*writer.each_change(ANY_FAULT)], others)
+            optional += writer.each_change(ANY_FAULT, "wait until overdue", ttl=Ttl.SHORT)
+        random.shuffle(optional)
+        yield Round([*writer.each_change(ANY_FAULT)], optional)
 
     def allows_twin(self, f: str) -> bool:
         """Return False: an actor can send two requests at once itself."""

@@ -37,6 +37,7 @@ class ConnectionProbes:
 
     async def test(self, client: ScriptClient, next_outage: Outage) -> None:
         """Send one spare call if an outage has ended since the client's last test."""
+        # Each outage has its own object. So another `next_outage` than last time means that one has ended.
         self._first_outage = self._first_outage or next_outage
         if self._is_harmless and self._tested_before.get(client, self._first_outage) is not next_outage:
             self._tested_before[client] = next_outage
@@ -128,7 +129,8 @@ class OwnKey(Target):
         keys = self._keys
         keys.used[self.name] = self._key
         is_bound_to_client = request.f in keys.of_holders and not keys.is_portable
-        answer = await client.deliver(call, 1 if is_bound_to_client else self._play.stage.pool.nodes)
+        nodes_to_try = 1 if is_bound_to_client else self._play.stage.pool.nodes
+        answer = await client.deliver(call, nodes_to_try)
         self._play.note_answer(request, answer)
 
         if answer.is_ok and request.f in keys.changes:
@@ -153,9 +155,10 @@ class OwnKey(Target):
             if claimed is key:
                 key.claim_by_other = None
                 return True
-            if not claimed.is_played:
+            if not claimed.is_played:  # no script needs this task, so take it out of the queue
                 await client.send(keys.call("complete", claimed, request.actor, claimed.claim_by_other))
 
+        # If another client has claimed this script's task, the actor adopts that claim.
         if key.claim_by_other is None:
             return False
         key.grants[request.actor].append(key.claim_by_other)

@@ -26,6 +26,7 @@ async def take_fresh_hold(player: Player) -> None:
     plays: list[Play] = []
 
     def has_hold() -> bool:
+        # A script that has got its hold waits for the end of the fault.
         return any(play.is_parked and not play.is_done for play in plays)
 
     source.allow_usual_load(UsualLoad.PAUSED)

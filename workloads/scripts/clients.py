@@ -104,7 +104,7 @@ class ScriptClient:
         if order is None or order.answer.done():
             return None
         asked_s = now_s()
-        if order.process != self.process:
+        if order.process != self.process:  # the client was replaced since the script handed it the call
             order.answer.set_result(Answer("fail", None, Failure.NOT_SENT, order.process, asked_s))
             return None
 

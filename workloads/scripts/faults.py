@@ -78,7 +78,8 @@ class SharedFaults:
         source = self._source
         await player.has_begun.wait()
         source.allow_usual_load(UsualLoad.PAUSED)
-        if not self._strikes:
+        is_first_strike = not self._strikes
+        if is_first_strike:
             await player.find_limits(LONG_MAX_S)
 
         # A server may lose only its very last change, and any later one would flush it. So each operation gets its
@@ -123,7 +124,8 @@ class SharedFaults:
         outage_s = now_s() - self._prepared_s
         recovery_s = outage_s - strike.lasts_s
         self._recoveries_s[strike.restarts] = max(recovery_s, self._recoveries_s.get(strike.restarts, 0.0))
-        if outage_s + MEDIUM_MARGIN_S / 2 < self._source.times.seconds(Ttl.MEDIUM):
+        medium_hold_outlasted = outage_s + MEDIUM_MARGIN_S / 2 < self._source.times.seconds(Ttl.MEDIUM)
+        if medium_hold_outlasted:
             self._outlasted.add(strike.name)
 
         stage = self._player.stage
@@ -137,6 +139,8 @@ class SharedFaults:
     def _plan(self, strike: Strike, last_f: str) -> FaultPlan:
         """Fit the times to live to the expected outage, and decide which waits the round has time for."""
         times = self._source.times
+
+        # Expect the longest recovery so far. The key says whether servers were restarted.
         recovery_s = self._recoveries_s.get(False, 0.0)
         if strike.restarts:
             recovery_s = self._recoveries_s.get(True, max(recovery_s, self._start_s))
@@ -150,6 +154,9 @@ class SharedFaults:
         awaits_expiry = holds_come_back and (strike.is_last or not times.is_slow)
         times.awaits_expiry = awaits_expiry
         can_outlast = times.seconds(Ttl.MEDIUM) >= times.medium_s
+
+        # A medium hold tests something new if none has outlasted this kind of strike yet, or if a renewal is the
+        # last request before a crash.
         is_new_test = strike.name not in self._outlasted or (self._player.is_quiet and last_f == self._source.renewal)
         is_worth_waiting = times.is_slow or (is_new_test and (self._is_thorough or strike.lasts_s < SLOW_S / 2))
         return FaultPlan(
@@ -161,7 +168,10 @@ class SharedFaults:
         )
 
     async def _play_up_to_cue(self, scripts: Round, last_f: str) -> None:
-        """Begin as many scripts as there are clients and time for, and play all but their last steps."""
+        """Begin as many scripts as there are clients and time for.
+
+        Each stops short of its last step before the fault.
+        """
         player = self._player
         pool = player.stage.pool
         end_s = now_s() + SETUP_S
@@ -216,6 +226,7 @@ class SharedFaults:
             await self._player.begin(script, within_s=0)
 
     def _recovery_probe(self) -> Script:
+        """Return a script that asks for a short hold during the fault. A grant shows that the cluster serves again."""
         return notation.script(*self._source.trial(Ttl.SHORT).lines, FAULT_ENDS)
 
 

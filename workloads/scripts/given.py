@@ -59,7 +59,8 @@ def _check_wait(step: ScriptStep, earlier: Script, source: ScriptSource) -> None
 
     if moment is Milestone.FAULT_ENDS:
         fault_steps = [other for other in earlier.steps if other.awaits(Milestone.FAULT_BEGINS, Milestone.FAULT_ENDS)]
-        if not (fault_steps and fault_steps[-1].is_fault):
+        is_in_fault = fault_steps and fault_steps[-1].is_fault
+        if not is_in_fault:
             raise UsageError("no fault has begun", "put a line such as `partition leader` before it")
     elif not earlier.requests:
         raise UsageError("there is no hold to wait for", f"put `a: {source.changes[0]}` before it")
@@ -101,7 +102,8 @@ def _check_request(
 
 def _prefix_of(parsed: Script) -> str:
     """Return the key prefix that tells the checkers the kind of a script: reuse, race or life cycle."""
-    if any(request.id for request in parsed.requests):
+    reuses_task_id = any(request.id for request in parsed.requests)  # `id=reused` is the only value
+    if reuses_task_id:
         return REUSE
     has_twin = any(request.is_of_twin for request in parsed.requests)
     has_race = any(step.is_instant and len(step.requests) > 1 for step in parsed.steps)

@@ -158,8 +158,8 @@ class Play:
         """The positions of the steps that are played just before the fault: the last, or all if the hold is short."""
         steps = self.script.steps
         fault = next((position for position, step in enumerate(steps) if step.awaits(Milestone.FAULT_BEGINS)), 0)
-        is_lasting = self.script.requests[0].ttl in LASTING
-        return range(max(0, fault - 1) if is_lasting else 0, fault)
+        outlasts_fault = self.script.requests[0].ttl in LASTING
+        return range(max(0, fault - 1) if outlasts_fault else 0, fault)
 
     @property
     def cued_requests(self) -> list[ScriptRequest]:
@@ -231,7 +231,7 @@ class Play:
     async def give_back(self) -> None:
         """End the holds that the actors still have, so that nobody has to wait for them."""
         if not self.is_in_fault:
-            await self._await_calm()
+            await self._await_outage_end()
         while self.targets:
             await self.targets[-1].give_back()
             self.targets.pop()
@@ -245,6 +245,7 @@ class Play:
 
     @property
     def _live(self) -> list[Target]:
+        """The keys or tasks that have not missed the state that the script tests."""
         return [target for target in self.targets if not target.has_missed]
 
     async def _play_steps(self) -> None:
@@ -349,10 +350,10 @@ class Play:
 
     async def _send_once(self, target: Target, request: ScriptRequest) -> bool:
         if not self.is_in_fault:
-            await self._await_calm()
+            await self._await_outage_end()
         return await target.send(request)
 
-    async def _await_calm(self) -> None:
+    async def _await_outage_end(self) -> None:
         """Wait until a running fault has ended. The timeouts of a late script would cost other scripts their grants."""
         if self.stage.outage.is_on:
             await self.stage.outage.ended.wait()
@@ -362,20 +363,20 @@ class Play:
         times = self.stage.times
         pending = self._live
         clock_s = self.targets[0].asking_clock_s
-        progress_s = clock_s()
+        last_grant_s = clock_s()
         # A queue that runs only a few tasks at once would never let a whole crowd be held.
-        is_gathering = self.script.keys > 1 and request.actor != ANY
-        end_s = now_s() + CROWD_STEP_S if is_gathering else math.inf
+        holds_whole_crowd = self.script.keys > 1 and request.actor != ANY
+        end_s = now_s() + CROWD_STEP_S if holds_whole_crowd else math.inf
         while True:
             refused = [target for target in pending if not await self._send_once(target, request)]
             if not refused or now_s() > end_s:
                 return True
             if len(refused) < len(pending):
-                progress_s = clock_s()
+                last_grant_s = clock_s()
                 self.stage.progress_s = now_s()
             pending = refused
 
-            waited_s = clock_s() - progress_s
+            waited_s = clock_s() - last_grant_s
             if waited_s > pending[0].patience_s() or self.stage.is_hopeless:
                 for target in pending:
                     target.give_up()
@@ -397,6 +398,7 @@ class Play:
                 return
 
     async def _wait(self, wait: ScriptWait) -> None:
+        """Wait for a moment of the fault or of the run, or for one in the life of the hold."""
         match wait.moment:
             case Milestone.FAULT_BEGINS:
                 if self._outage.began.is_set():
@@ -406,6 +408,7 @@ class Play:
             case Milestone.FAULT_ENDS:
                 await self._await(self._outage.ended)
                 self.is_in_fault = False
+                # The script may cross the next fault, too.
                 self._outage = self.stage.outage
             case Milestone.OTHERS_END:
                 await self._await(self.others_end)

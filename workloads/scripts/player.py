@@ -38,7 +38,10 @@ _IDLE_NS: Final = SECOND_NS // 4
 
 
 def script_workers(source: ScriptSource, clients: int, nodes: int) -> range:
-    """Return the workers that play scripts; none if there are too few. The first ones stay at their nodes."""
+    """Return the workers that play scripts; none if there are too few. The first workers keep up the usual load.
+
+    Those workers stay at their nodes.
+    """
     needs_load = source.mode is Mode.FAULTS_UNDER_LOAD or source.shares_state
     load_clients = clients // 2 if needs_load else max(min(nodes, clients // 2), clients // 4)
     if source.mode in ACROSS_FAULTS:
@@ -100,6 +103,8 @@ class Player:
         """Keep the scripts going until `finish` is called. `wake` lets the waiting workers ask for a call."""
         source = self.source
         await until(lambda: self._contexts.keys() >= {*self._workers})
+
+        # With cycles=some, all clients begin with the usual load. A short run may end before any script.
         if source.mode is Mode.SOME and await within(USUAL_S, self._has_ended.wait()):
             return
 
@@ -153,13 +158,17 @@ class Player:
             times.briefest_s = times.short_s
 
     async def given_round(self) -> Round:
-        """Return the copies of the given scripts, after measuring the lag if their waits depend on it."""
+        """Return a round with copies of the given scripts.
+
+        If their waits depend on how late the server frees an expired hold, measure that first.
+        """
         source = self.source
         needs_lag = any(script.awaits(Milestone.RETURNED, Milestone.SETTLED) for script in self.given)
         if needs_lag and source.times.expires and source.times.lag_s == math.inf:
             await self._play_round(Round([source.takeover()]))
 
-        if all(step.is_instant for script in self.given for step in script.steps):
+        never_waits = all(step.is_instant for script in self.given for step in script.steps)
+        if never_waits:
             races = [script for script in self.given if script.prefix == RACE]
             if races:
                 return Round(self.given, races * RACE_COPIES, RACING_S, source.at_once(are_races=True))
@@ -173,7 +182,7 @@ class Player:
         play = Play(script, self.stage, self.source.new_target)
         play.is_required = script.is_given
         play.prefers_one_node = self.random.random() < 0.5
-        if not await until(lambda: self._cast(play), within_s):
+        if not await until(lambda: self._assign_clients(play), within_s):
             return None
         self.plays[play] = self.spawn(self._perform(play))
         return play
@@ -185,6 +194,8 @@ class Player:
     async def _play_rounds(self, long_max_s: float) -> None:
         """Play all rounds again and again, whatever faults the run has."""
         source = self.source
+
+        # In a queue, the usual load and the scripts take turns, and the usual load is first.
         if source.shares_state and source.mode is not Mode.SOME:
             await asyncio.sleep(TURN_S)
         source.allow_usual_load(UsualLoad.PAUSED)
@@ -237,7 +248,7 @@ class Player:
         await self.stage.pool.await_slot(calls=1 if at_once < math.inf else 3)
         if play := await self.begin(script, min(within_s, 2 * self.source.times.patience_s)):
             is_best_effort = script.prefix == RACE or script.keys > 1 or script.awaits(Milestone.RUN_ENDS)
-            is_mandatory = within_s == math.inf or script.is_given
+            is_mandatory = within_s == math.inf or script.is_given  # only optional scripts have a time limit
             play.is_required = is_mandatory and not is_best_effort
         if script.awaits(Milestone.OTHERS_END):  # the others play beside its holds
             await self.await_parked()
@@ -247,7 +258,7 @@ class Player:
         times = self.source.times
         return self.stage.is_hopeless or now_s() > self.stage.progress_s + 2 * times.patience_s + times.medium_s
 
-    def _cast(self, play: Play, *, is_alone: bool = False) -> bool:
+    def _assign_clients(self, play: Play, *, is_alone: bool = False) -> bool:
         """Give each actor a client, and return True. If too few clients are free, assign none, and return False."""
         pool = self.stage.pool
         wants_one_node = play.prefers_one_node
@@ -263,6 +274,7 @@ class Player:
                 play.actors.clear()
                 return False
 
+            # Some scripts want their actors on the first actor's node, and the others want them on other nodes.
             if taken:
                 preferred = [client for client in candidates if pool.on_same_node(client, taken[0]) == wants_one_node]
                 candidates = preferred or candidates
@@ -281,7 +293,7 @@ class Player:
                 # Another script's error may have cost the grants, so this one gets clients of its own.
                 play.dismiss(*play.actors)
                 await asyncio.sleep(TICK_S * attempt**2)  # one short outage must not use up all attempts
-                await until(lambda: self._cast(play, is_alone=True))
+                await until(lambda: self._assign_clients(play, is_alone=True))
             if await play.attempt():
                 self.stage.progress_s = now_s()
                 break

@@ -176,13 +176,16 @@ class ScriptSource(ABC):
         """Keep the usual load away from the state of scripts, or let it go on."""
 
     def is_wanted(self, *cycles: Cycle) -> bool:
-        """Return whether `only_cycle` allows these life cycles. Takeovers always pass: they measure the lag."""
+        """Return whether `only_cycle` allows any of these life cycles.
+
+        A takeover, in which the holder sends NOTHING, always passes: it measures how late an expired hold is freed.
+        """
         if self.only is None or self.given:
             return True
         return any(f == NOTHING or self.only == Cycle(_VARIANT_OF.get(state, state), f) for state, f in cycles)
 
     def sweep(self) -> list[float]:
-        """Return the offsets of SWEEP at which a hold has expired, and has not come back yet."""
+        """Return the offsets of SWEEP that fall between a hold's expiry and the time when a rival can get its key."""
         return [offset for offset in SWEEP if 0 < self.times.lag_s + offset * self.times.usual_s < math.inf]
 
     def checkers(self, holds: Callable[[History], Iterable[Hold]], late_ns: float = math.inf) -> list[Checker]:

@@ -108,7 +108,7 @@ class Times:
         return self.usual_s
 
     def note_return(self, abandoned: Timer) -> None:
-        """Note that an abandoned hold has just come back. The shortest lag counts, since slow polls add to it."""
+        """Note that a successor has just got an abandoned hold. The shortest lag counts, since slow polls add to it."""
         self.lag_s = min(self.lag_s, max(0.0, now_s() - abandoned.asked_s - abandoned.ttl_s))
 
     async def due_s(self, wait: ScriptWait, timer: Timer) -> float:

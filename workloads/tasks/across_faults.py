@@ -33,6 +33,7 @@ def each_state(operations: TaskOperations, plan: FaultPlan) -> list[Script]:
     if "heartbeat" in operations.reports:
         scripts.append(script(_LONG_CLAIM, "a: heartbeat", "fault", "a: heartbeat", OBSERVE))
 
+    # The task's fields must survive the fault: its count of attempts, its priority and its deadline.
     if promises.RETRY_LIMIT in promised:
         second_attempt = [claim("a", "ttl=long retries=1"), "a: fail", claim("b", "ttl=long")]
         scripts.append(script(*second_attempt, "fault", "b: fail", OBSERVE, status))

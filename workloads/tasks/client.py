@@ -123,8 +123,9 @@ class Board:
         if task not in self.claims:
             self._returned_before_s[task] = self._returned_s
         elif self.claims[task] == 1 and not any(self.ledger.entries[task].failures):
-            # The task has come back after a timeout. A return before its first claim was in an earlier round of the
-            # service's reaper, so the time since then is at least one period.
+            # This is the second claim, and nobody has reported a failure, so the first claim has timed out.
+            # A task that came back before that first claim did so in an earlier round of the service's reaper.
+            # So the time since then is at least one period.
             self.period_s = min(self.period_s, now_s - self._returned_before_s.get(task, -math.inf))
             self._returned_s = now_s
 
@@ -362,7 +363,8 @@ class TaskClient(FacetClient):
                 await asyncio.sleep(OVERTAKEN_S)
             # If no submit has returned this id, the task gets a name that marks it as unidentified.
             name = board.names.setdefault(name, UNNAMED + name)
-        if name + SECOND_USE in board.tasks:
+        is_id_reused = name + SECOND_USE in board.tasks
+        if is_id_reused:
             name += SECOND_USE
 
         claim = Claim(name, original.worker, original.epoch if has_epochs else UNNUMBERED)

@@ -88,7 +88,7 @@ class Dispatcher:
                 continue
 
             # A wrong heartbeat keeps a task only if it meets the expired claim before the next claim does.
-            repeated = [await task.repeat_reports() for task in wanting]
+            reports_sent = [await task.repeat_reports() for task in wanting]
             async with self.sweep:
                 grants = await asyncio.gather(
                     *(self._claim_for(wanting) for _ in range(min(parallel_claims, len(wanting))))
@@ -96,7 +96,7 @@ class Dispatcher:
             parallel_claims = CLAIMS_AT_ONCE if all(grants) else 1
             if any(grants):
                 last_grant_s = now_s()
-            elif any(repeated):
+            elif any(reports_sent):
                 await asyncio.sleep(REPEAT_BEATS * stage.times.beat_s)
             else:  # slow down, so that a slow reaper causes no flood
                 pause_s = min(TICK_S + (now_s() - last_grant_s) / 50, 0.5)
@@ -144,7 +144,7 @@ class Dispatcher:
 
         # A successor must be another client. So first claims go to one half of the clients, and leave the other half.
         avoided = [client for wish in wishes for client in wish.avoided]
-        if not pool.holds_many:
+        if not pool.holds_many:  # a client can keep only one claim, so prefer those without one
             candidates = [client for client in pool.clients if not client.roles] or pool.clients
         else:
             candidates = pool.clients if avoided else pool.clients[: len(pool.clients) // 2]

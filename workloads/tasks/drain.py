@@ -47,7 +47,8 @@ def drain_queue(board: Board, delivery: Redelivery, delay_s: float, skills: Sequ
 
     A service that can be asked for each task needs no such wait: workers ask until its status says that it has ended.
     """
-    if "claim_by_name" not in delivery.features or promises.LASTING_STATUS not in board.ledger.promised:
+    needs_open_claims = "claim_by_name" not in delivery.features or promises.LASTING_STATUS not in board.ledger.promised
+    if needs_open_claims:
         return _Drain(board, delivery, delay_s, skills)
     # A task whose submit had no answer need not exist. Each of the others gets one worker.
     acknowledged = set(board.acknowledged)
@@ -180,23 +181,23 @@ class _Drain(Generator, Source):
             return Wait(context.time_ns + POLL_NS)
         return self._probe(context, name, owed)
 
-    def _probe(self, context: Context, name: str, owed: str) -> Call | Wait:
+    def _probe(self, context: Context, worker_name: str, owed_task: str) -> Call | Wait:
         """Return a claim or, once a second, a status of the owed task, which may be dead by now."""
         # If everything fails, send only claims. An outage is proved once each node has failed an operation, and the
         # rare statuses would take minutes to reach each node.
         is_down = self._has_claim_error and self._has_status_error
-        is_status_due = context.time_ns >= self._next_status_ns.get(owed, 0)
-        if self._can_read_status(owed) and is_status_due and not is_down:
-            self._next_status_ns[owed] = context.time_ns + SECOND_NS
+        is_status_due = context.time_ns >= self._next_status_ns.get(owed_task, 0)
+        if self._can_read_status(owed_task) and is_status_due and not is_down:
+            self._next_status_ns[owed_task] = context.time_ns + SECOND_NS
             context.on_end.append(self._status_ended)
-            return Call("status", owed)
+            return Call("status", owed_task)
 
         due_ns = self._due_ns.get(context.worker, 0)
         if context.time_ns < due_ns:
             return Wait(due_ns)
         self._due_ns[context.worker] = context.time_ns + POLL_NS
         context.on_end.append(self._claim_ended)
-        return Call("claim", None, {"worker": name, "capabilities": [*self.skills]})
+        return Call("claim", None, {"worker": worker_name, "capabilities": [*self.skills]})
 
     def _status_ended(self, outcome: EventType) -> None:
         """Remember whether the last status failed; see `_probe`."""
@@ -278,7 +279,8 @@ class _Drain(Generator, Source):
         for task in board.acknowledged:
             if board.ledger.fate(board.tasks[task], board.ledger.now_s) is Fate.STILL_CLAIMED:
                 worker = board.ledger.entries[task].attempts[-1].worker
-                if worker.endswith(f"w{context.process}"):
+                is_own_claim = worker.endswith(f"w{context.process}")
+                if is_own_claim:
                     context.on_end.append(self._forget_owed)
                     return Call(DISCONNECT, task, {"worker": worker})
         return None

@@ -43,6 +43,8 @@ class _Draft:
         """Add a report, a status, a second submit, or the claim of a successor."""
         operations = self._operations
         random = self._random
+
+        # A successor can get the task after a failure that is retried, or after an unreported claim has expired.
         comes_back = (self._first_end == "fail" and operations.retries) if self._first_end else can_expire
         chance = random.random()
         if chance < 0.4 and comes_back and len(self._workers) == 1:

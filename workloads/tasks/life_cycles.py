@@ -64,15 +64,15 @@ def stale_heartbeats(operations: TaskOperations) -> Iterator[Script]:
     # Without a declared back-off, no wait is long enough to decide.
     if "heartbeat" not in operations.reports or KNOWN_BACK_OFF not in operations.promised.facts:
         return
-    repeated = together("a: heartbeat meanwhile", COMES_BACK)
+    heartbeats = together("a: heartbeat meanwhile", COMES_BACK)
     if operations.expires:
         reaped = [claim("a"), "wait until returned +0.2", "a: heartbeat"]
-        yield script(*reaped, repeated, cycles=(Cycle(State.EXPIRED, "heartbeat"),))
+        yield script(*reaped, heartbeats, cycles=(Cycle(State.EXPIRED, "heartbeat"),))
     if operations.expires and operations.is_fenced:
-        yield script(claim("a"), claim("b"), repeated)
-        yield script(*_between_claims(operations), "a: heartbeat", repeated)
+        yield script(claim("a"), claim("b"), heartbeats)
+        yield script(*_between_claims(operations), "a: heartbeat", heartbeats)
     if operations.can_repeat and operations.retries:
-        yield script(claim("a"), "a: fail", "a: heartbeat", repeated, cycles=(Cycle(State.FINISHED, "heartbeat"),))
+        yield script(claim("a"), "a: fail", "a: heartbeat", heartbeats, cycles=(Cycle(State.FINISHED, "heartbeat"),))
 
 
 def failed_long_claims(operations: TaskOperations) -> Iterator[Script]:
@@ -109,10 +109,12 @@ def _of_promises(operations: TaskOperations) -> Iterator[Script]:
     """Yield the scripts for the fields of a task, and for the promises that a queue adds."""
     promised = operations.promised
     if operations.expires and promises.EXACT_RETRIES in promised:
+        # Two timeouts use up both attempts, so no third claim may get the task.
         yield script(claim("a", "retries=1"), claim("b"), together("wait until returned +1", CLAIMS_MEANWHILE))
     elif operations.expires:
         yield script(claim("a"), claim("b"), COMES_BACK)
     if operations.expires and operations.is_fenced:
+        # The former worker's completion must not end the task.
         yield script(claim("a"), claim("b"), "a: complete", COMES_BACK)
     if promises.RETRY_LIMIT in promised:
         yield script(claim("a", "retries=1"), "a: fail", claim("b"), "b: fail", OBSERVE)

@@ -104,7 +104,8 @@ class TaskScripts(ScriptSource):
 
     def check_request(self, request: ScriptRequest, earlier: Sequence[ScriptRequest]) -> None:
         """Refuse a request about a task that does not exist yet, and one whose effect the queue leaves open."""
-        if earlier and request.f == "submit" and not request.id:
+        is_repeated_submit = earlier and request.f == "submit" and not request.id
+        if is_repeated_submit:
             may_be_completed = any(other.f == "complete" for other in earlier)
             needed_promise = promises.LASTING_IDS if may_be_completed else promises.UNIQUE_IDS
             if needed_promise not in self._operations.promised:
@@ -125,6 +126,7 @@ class TaskScripts(ScriptSource):
         """
         steps = [*given.steps]
         for position, step in enumerate(steps):
+            # Only a step that is one plain claim changes.
             if step.wait or [(request.f, request.manner) for request in step.requests] != [("claim", Manner.ONCE)]:
                 continue
             (request,) = step.requests
@@ -148,6 +150,7 @@ class TaskScripts(ScriptSource):
         at_once = self.at_once()
         yield Round([*life_cycles.beside_claims(operations, self.cycles)], at_once=at_once)
 
+        # Report on an expired claim both before and after the queue has taken its task back.
         before_return = ["expired", *(f"returned {offset:+}" for offset in self.sweep())]
         unclaimed = [*life_cycles.expired(operations, self.cycles, before_return)]
         returned = [*life_cycles.expired(operations, self.cycles, ["returned +0.2"])]
@@ -207,6 +210,8 @@ class TaskScripts(ScriptSource):
         """Return how many scripts can be played side by side. The claim of a race may get any task."""
         if are_races:
             return 1
+
+        # If a client can keep only one claim, a script needs two clients: a worker and its successor.
         return math.inf if self.holds_many else max(1, len(self._dispatcher.stage.pool.clients) // 2 - 1)
 
     def _drawn(self, random: Random, ttl: Ttl, faults: int = 0) -> list[Script]:

@@ -62,16 +62,19 @@ class ScriptTask(Target):
         self._entered_s = 0.0
         self._served: set[tuple[int, ScriptRequest]] = set()
         self._has_claim = asyncio.Event()
-        self._stays_from_s = math.inf
+        self._must_stay_from_s = math.inf
         self._open_submits = 0
 
     @property
     def wish(self) -> Wish | None:
         """The claim that the dispatcher should try to get now, if any."""
-        request = _polled_claim(self._step)
+        request = _dispatched_claim(self._step)
         is_waiting = self._task and not self.has_missed and not self._play.is_parked
         if request is None or not is_waiting or (self._position, request) in self._served:
             return None
+
+        # A probe takes any timeout and any client. A named actor keeps its client.
+        # Otherwise the clients that have had the task are avoided.
         if request.actor == ANY:
             return Wish(None, None, [claimed.client for claimed in self._claims])
         actors_claims = self._claims_of(request.actor)
@@ -81,7 +84,7 @@ class ScriptTask(Target):
     @property
     def must_stay(self) -> bool:
         """Whether the task may be in the queue, and the script's next request must find it there."""
-        return now_s() >= self._stays_from_s and not self.has_missed and not self._play.is_parked
+        return now_s() >= self._must_stay_from_s and not self.has_missed and not self._play.is_parked
 
     @property
     def timer(self) -> Timer | None:
@@ -99,13 +102,13 @@ class ScriptTask(Target):
         self._dispatcher.has_news.set()
         step = self._step
         following = self._play.script.steps[position + 1 : position + 2]
-        needs_task = bool(following and following[0].requests and not _polled_claim(following[0]))
-        if _polled_claim(step) or step.awaits(Milestone.FAULT_BEGINS):
-            self._stays_from_s = math.inf
+        needs_task = bool(following and following[0].requests and not _dispatched_claim(following[0]))
+        if _dispatched_claim(step) or step.awaits(Milestone.FAULT_BEGINS):
+            self._must_stay_from_s = math.inf
         elif needs_task and step.awaits(Milestone.EXPIRED, Milestone.RETURNED):
-            self._stays_from_s = await self.due_s(ScriptWait(Milestone.EXPIRING))
+            self._must_stay_from_s = await self.due_s(ScriptWait(Milestone.EXPIRING))
         elif needs_task and any(request.f in ("fail", "submit") for request in step.requests):
-            self._stays_from_s = now_s()
+            self._must_stay_from_s = now_s()
             async with self._dispatcher.sweep:
                 pass  # only wait until the dispatcher's open claims have returned
 
@@ -176,6 +179,8 @@ class ScriptTask(Target):
             has_task = claimed.timer.is_running or (claimed is self._claims[-1] and not is_awaited)
             if has_task and not claimed.ended_by:
                 await self._report(ScriptRequest(claimed.actor, "complete"))
+
+        # If the last claimant's process is gone, only a twin can end its claim.
         latest = self._claims[-1] if self._claims else None
         if latest and latest.process != latest.client.process and self._dispatcher.has_twins:
             is_long = latest.timer.is_running and latest.timer.ttl_s > self._times.usual_s
@@ -188,7 +193,7 @@ class ScriptTask(Target):
         self._dispatcher.tasks.pop(self.name, None)
 
     def give_up(self) -> None:
-        """Try again if a life cycle has not even begun. The final phase decides whether the task is lost."""
+        """Mark a life cycle that got no claim for another attempt. The final phase decides whether the task is lost."""
         self.has_missed = bool(self._play.script.cycles) and not self._claims
 
     def patience_s(self) -> float:
@@ -203,7 +208,10 @@ class ScriptTask(Target):
         return [claimed for claimed in self._claims if claimed.actor == actor]
 
     def _reserves_client(self, claimed: _Claimed) -> bool:
-        """Return whether a claim keeps its client from risky calls. In a walk, the next strike needs it."""
+        """Return whether a claim reserves its client, which keeps the client from risky calls.
+
+        A claim that is made during a fault does not: in a walk, the next fault needs the client for a new claim.
+        """
         return claimed.actor != ANY and not self._play.script.begins_in_fault
 
     def _fate(self) -> Fate:
@@ -247,7 +255,8 @@ class ScriptTask(Target):
         if self._play.script.begins_in_fault and request.actor != ANY:
             await self._claim_in_fault(request)
             return True
-        if request != _polled_claim(self._step):
+        is_in_race = request != _dispatched_claim(self._step)
+        if is_in_race:
             await self._dispatcher.claim(self._outsider(), self._times.usual_s)
             return is_settled()
         if request.manner is Manner.MEANWHILE:
@@ -293,6 +302,7 @@ class ScriptTask(Target):
         dispatcher = self._dispatcher
         is_new = self._task is None or request.id == "reused"
         if request.id == "reused":
+            # The id is free only after the first task has been claimed, and is completed or dead.
             if self._fate() not in (Fate.COMPLETED, Fate.USED_UP) or not self._board.ledger.entries[self.name].attempts:
                 self.has_missed = True
                 return
@@ -310,7 +320,8 @@ class ScriptTask(Target):
         answer = await self._deliver(Call("submit", self.name, msgspec.to_builtins(self._task), PATIENT_S))
         self._open_submits -= 1
         dispatcher.has_news.set()
-        if is_new and not answer.is_ok and len(self._step.requests) == 1:
+        has_failed_outside_race = is_new and not answer.is_ok and len(self._step.requests) == 1
+        if has_failed_outside_race:
             self.has_missed = True
 
     def _keeps_its_id(self) -> bool:
@@ -396,8 +407,10 @@ class ScriptTask(Target):
         if answer.is_ok and f == "heartbeat" and not mark:
             claimed.timer = Timer(answer.asked_s, now_s(), claimed.timer.ttl_s)
         if answer.outcome != "fail" and f == "heartbeat" and is_latest:
+            # The heartbeat may have renewed the claim, unless the claim had ended and the queue makes ends final.
             claimed.is_revived = not mark or promises.SINGLE_END not in self._promised
         if mark is AGAIN and claimed.ended_by == "fail" and claimed is self._claims[-1]:
+            # This shows whether the queue refuses such a report about a failed claim.
             self._dispatcher.refuses_after_failure.setdefault(f, answer.outcome == "fail")
         # Each report must be seen to work for a rightful worker, and one error may be bad luck.
         has_failed = not answer.is_ok if is_rightful else answer.is_undelivered
@@ -424,12 +437,13 @@ class ScriptTask(Target):
         return least_busy(outsiders)
 
     async def _deliver(self, call: Call) -> Answer:
+        """Send a call through the client that is reserved for the actor `a`, or else through an outsider."""
         client = self._play.actors.get("a") or self._outsider()
         async with client.turn():
             return await client.deliver(call, self._play.stage.pool.nodes)
 
 
-def _polled_claim(step: ScriptStep) -> ScriptRequest | None:
+def _dispatched_claim(step: ScriptStep) -> ScriptRequest | None:
     """Return the claim of a step that the dispatcher makes. The claims of a race are sent by the script itself."""
     for request in step.requests:
         is_polled = request.manner is Manner.UNTIL_GRANTED or (request.manner is Manner.MEANWHILE and step.wait)

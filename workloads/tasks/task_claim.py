@@ -143,7 +143,7 @@ class _Work(Source):
         self._features = features
         self._random = random
         # Such a queue never forgets a task, so a status always tells what has become of it.
-        self._can_look_up = promises.LASTING_STATUS in board.ledger.promised
+        self._has_lasting_status = promises.LASTING_STATUS in board.ledger.promised
         self._ids = itertools.count()
         self._results = itertools.count(1)
         self._workers: dict[int, str] = {}
@@ -250,7 +250,7 @@ class _Work(Source):
         chance = self._random.random()
         if board.is_lean:  # claims outnumber submits, so the queue stays nearly empty
             return chance < 0.2
-        if self._can_look_up:
+        if self._has_lasting_status:
             return chance < 0.4 and len(board.left) < BACKLOG * clients
         # If tasks seem to be missing, let further claims confirm that the queue is empty. Otherwise refill it at once:
         # on a slow server those claims take seconds, in which a fault would find nothing to lose.
@@ -273,7 +273,7 @@ class _Work(Source):
             return self._submit()
         skills = list(SKILLS[context.worker % len(SKILLS)]) if "capabilities" in features else []
         chance = self._random.random()
-        if chance < 0.15 and board.left and self._can_look_up:
+        if chance < 0.15 and board.left and self._has_lasting_status:
             return Call("status", self._random_unfinished())
         if chance < 0.25 and board.acknowledged and "status" in features:
             return Call("status", self._random.choice(board.acknowledged[-100:]))
@@ -346,10 +346,10 @@ class TaskClaimWorkload:
         self._features = features
         self._timeout_s = features.allowed_ttl_s(seconds_option(options, "timeout", TIMEOUT_S))
         is_timeout_known = features.ttl_s or "timeouts" in features or "timeout" in options
-        self._is_guess = features.expires and not is_timeout_known
+        self._is_timeout_guessed = features.expires and not is_timeout_known
 
         # An abandoned task must come back during the run only if its claim is known to expire soon.
-        expires_soon = features.expires and not self._is_guess and self._timeout_s <= AWAITED_S
+        expires_soon = features.expires and not self._is_timeout_guessed and self._timeout_s <= AWAITED_S
         comes_back = expires_soon and not features.is_at_most_once
         # A task is lost if it stays away for longer than a queue may need to hand it out, plus the timeout of a claim.
         wait_s = max(DISPATCH_S, features.redelivery_s or 0) + (self._timeout_s if comes_back else 0)
@@ -357,7 +357,9 @@ class TaskClaimWorkload:
         self._board = Board(ledger=self._delivery.new_ledger())
 
         # If the description does not say how long that takes, the final phase allows extra time.
-        has_unknown_timeout = (self._is_guess or "session" in features.endings) and not features.is_at_most_once
+        has_unknown_timeout = (
+            self._is_timeout_guessed or "session" in features.endings
+        ) and not features.is_at_most_once
         delay_s = RETURN_S if has_unknown_timeout or (comes_back and not features.redelivery_s) else 0.0
         self.traits = Traits(
             stores=("submit", "claim", "complete"),
@@ -400,7 +402,7 @@ class TaskClaimWorkload:
 
     def checkers(self) -> Sequence[Checker]:
         """Return the checkers for claim safety, and for liveness: tasks are claimable after the last heal."""
-        claims = Claims(self._features, self._timeout_s, self._is_guess)
+        claims = Claims(self._features, self._timeout_s, self._is_timeout_guessed)
         # Claims rightly find nothing while abandoned tasks have yet to come back.
         bound_s = self._delivery.wait_s + STUCK_S / 2
         live = Liveness(("submit", "claim"), bound_s, exclusive=("claim",))
