@@ -157,7 +157,6 @@ class TrialCalls:
         Raises:
             AnswerMissing: the block failed, and its result is `needed`.
         """
-        # Even an empty list marks the method as called.
         mistakes = self.mistakes.setdefault(method, [])
         self.last = method
         try:
@@ -174,13 +173,11 @@ class TrialCalls:
 
 def _mistake(error: BaseException, although: str, exchange: tuple[str, ...]) -> Mistake:
     """Return a mistake in words. It has a traceback only if the user's own code raised an unexpected exception."""
-    is_regular_outcome = isinstance(error, OpError) and not (isinstance(error, ClientError) and error.traceback)
-    if is_regular_outcome:
+    if isinstance(error, OpError) and not (isinstance(error, ClientError) and error.traceback):
         what, advice = _outcome(error)
         what += f", although {although}" if although else ""
         if not is_answered(exchange) or isinstance(error, ClientError):
             what += f": {error.error}"
-        # The advice is about descriptions, and only a described system has an exchange.
         return Mistake(f"{what}. {advice}" if exchange else what, exchange=exchange)
     return replace(_unexpected(error), exchange=exchange)
 
