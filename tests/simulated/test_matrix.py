@@ -5,11 +5,16 @@ import pytest
 from tests.seeds import seed_count
 from tests.simulated.matrix import VALID_SHARE, Draw, outcome, play, valid_share
 
+DRAWS = seed_count(soak=400, gate=24)
+SECONDS_PER_DRAW = 12.5
+"""The limit only ends a hang, so it grows with the series."""
 
+
+@pytest.mark.timeout(DRAWS * SECONDS_PER_DRAW)
 @pytest.mark.parametrize("is_heavy", [False, True], ids=["usual", "heavy"])
 def test_no_circumstance_changes_a_verdict(is_heavy):
     """No broken server passes, no correct one is accused, and nearly all correct ones are VALID."""
-    outcomes, wrong = play(seed_count(soak=400, gate=24), tell=print, is_heavy=is_heavy)
+    outcomes, wrong = play(DRAWS, tell=print, is_heavy=is_heavy)
     assert wrong == []
     assert valid_share(outcomes) >= VALID_SHARE
     assert outcomes["broken, invalid"] > 0
