@@ -54,6 +54,7 @@ def run(folder: Path, words: str, kind: str, *params: dict[str, Any], bug: str =
         ("consul", ["snapshot"]),
         ("nats --concurrency 1", ["move-leader"]),
         ("redis", ["compact", "snapshot"]),
+        ("redis:6.2.6", ["compact", "snapshot"]),
     ],
 )
 def test_the_server_confirms_each_action(tmp_path: Path, words: str, actions: list[str]) -> None:

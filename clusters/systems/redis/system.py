@@ -161,14 +161,18 @@ async def _in_background(
 ) -> dict[str, Any]:
     """Start a background job such as BGSAVE, and poll its fields in INFO until it has succeeded."""
     before = await ask(node.ip, PORT, "INFO persistence")
-    info = before
+    is_counted = count_field in before  # since Redis 7.0
     await ask(node.ip, PORT, command)
-    while info[count_field] == before[count_field] or info[busy_field] != "0":
+    while True:
         await asyncio.sleep(POLL_S)
         info = await ask(node.ip, PORT, "INFO persistence")
+        # Redis starts a job before it answers, except that it schedules a rewrite while another job runs.
+        has_begun = info[count_field] != before[count_field] if is_counted else info["aof_rewrite_scheduled"] == "0"
+        if has_begun and info[busy_field] == "0":
+            break
     if info[status_field] != "ok":
         raise OSError(f"{command} failed: {status_field} is {info[status_field]}")
-    return {count_field: int(info[count_field])}
+    return {count_field: int(info[count_field])} if is_counted else {status_field: "ok"}
 
 
 async def _knows_all(node: Node, others: int) -> bool:
