@@ -15,6 +15,7 @@ import pytest
 from kingslayer.api.errors import Indefinite, UsageError
 from kingslayer.team import UnreachableError
 from kingslayer.team.cli import actions
+from kingslayer.team.leaders.leaderships import Leaderships
 from kingslayer.team.service.engines import Facets
 from kingslayer.team.tasks import working
 from kingslayer.team.tasks.board import TaskInfo
@@ -215,6 +216,29 @@ def test_a_leader_s_command_is_not_started_again_for_ever(monkeypatch: pytest.Mo
 
     play(scene)
     assert run.call_count == 3
+
+
+def test_a_leader_that_is_cut_off_at_its_election_waits_to_lead_again(monkeypatch, tmp_path) -> None:
+    """Its lease runs out before its command has started."""
+    run = AsyncMock(return_value=7)
+    monkeypatch.setattr(actions, "_run_leader", run)
+    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
+    leading = Leaderships.leading
+
+    async def scene(facets: Facets) -> None:
+        team, network = linked(facets)
+
+        def cut_off_at_first(leaderships, name, epoch):
+            if epoch == 1:
+                network.cut()
+                asyncio.get_running_loop().call_later(10, network.cut, False)
+            return leading(leaderships, name, epoch)
+
+        monkeypatch.setattr(Leaderships, "leading", cut_off_at_first)
+        assert await actions.lead(team, "boss", ["false"], [], 3, 9, respawn=False) == 7
+
+    play(scene)
+    assert [call.args[2].epoch for call in run.call_args_list] == [2]
 
 
 def test_a_cancelled_task_is_taken_from_its_agent(wording) -> None:
