@@ -7,6 +7,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from msgspec.structs import replace
+
 from kingslayer.history.history import FaultWindow, History
 from kingslayer.history.op import ENDED, STATUS, Op
 from kingslayer.units import SECOND_NS
@@ -63,9 +65,11 @@ def lanes(
             continue
         if op.type == "invoke":
             last_request[op.node] = op
-        else:
+        elif op.type == "info":
             # A node that did not answer counts as silent from the time of the request.
-            answers.setdefault(op.node, []).append(last_request.get(op.node, op) if op.type == "info" else op)
+            answers.setdefault(op.node, []).append(replace(op, time=last_request.get(op.node, op).time))
+        else:
+            answers.setdefault(op.node, []).append(op)
 
     faults_by_node = {node: tuple(fault for fault in faults if node in fault.nodes_hit(answers)) for node in answers}
     return tuple(

@@ -208,6 +208,13 @@ def test_lanes_join_equal_answers() -> None:
     ]  # fmt: skip
 
 
+def test_a_lane_says_why_a_node_did_not_answer() -> None:
+    """The segment has the time of the request, and the error of its completion."""
+    events = [status(0, "n1", "invoke"), op(1, "status:n1", "info", "status", node="n1", error="timeout")]
+    (lane,) = build(None, History(events), Summary(verdict="unknown"), {}).lanes
+    assert [(part.role, part.start_ns, part.error) for part in lane.segments] == [(SILENT, 0, "timeout")]
+
+
 def test_an_old_answer_is_not_drawn_on() -> None:
     """Where nobody asked for long, nothing is known, and nothing is drawn."""
     events = [status(0, "n1", "ok", role="leader", term=2), status(60, "n1", "ok", role="leader", term=2)]
