@@ -75,7 +75,9 @@ async def move_leader(etcd: AdministeredEtcd, node: Node) -> dict[str, Any]:
     if (leader := next((node for node in nodes if node.name in leading), None)) is None:
         raise OSError("there is no leader to transfer the leadership from")
 
-    successor = next(node for node in nodes if node is not leader)
+    successor = next((node for node in nodes if node is not leader), None)
+    if successor is None:
+        raise OSError("there is no other node to transfer the leadership to")
     members = (await _ask(etcd, leader, "cluster/member/list"))["members"]
     if (
         successor_id := next((member["ID"] for member in members if member.get("name") == successor.name), None)
