@@ -53,17 +53,10 @@ class SshBackend(RemoteBackend):
         if not self._hosts:
             return Unavailable("no SSH hosts were given", "name your machines with --hosts")
         machines, errors = look_at(self._hosts)
-        if errors:
+        if unavailable := _why_unusable(machines, errors):
             for machine in machines:
                 machine.connection.close()
-            hints = dict.fromkeys(error.hint for error in errors)
-            return Unavailable("; ".join(error.message for error in errors), "; ".join(hints))
-
-        by_ip = {machine.ip: machine for machine in machines}
-        for machine in machines:
-            if (other := by_ip[machine.ip]) is not machine:
-                message = f"{machine.name} and {other.name} have the same address, {machine.ip}"
-                return Unavailable(message, "each node needs a host of its own")
+            return unavailable
         self._machines = machines
 
         reasons: dict[str, dict[str, list[str]]] = {}
@@ -174,3 +167,17 @@ def own_address(addresses: Sequence[str]) -> str:
         probe.connect((addresses[0], 9))  # for UDP, this only chooses a route, and sends nothing
         address: str = probe.getsockname()[0]
     return address
+
+
+def _why_unusable(machines: Sequence[ProbedHost], errors: Sequence[ClusterError]) -> Unavailable | None:
+    """Return why the probed hosts cannot form a cluster, or None if they can."""
+    if errors:
+        hints = dict.fromkeys(error.hint for error in errors)
+        return Unavailable("; ".join(error.message for error in errors), "; ".join(hints))
+
+    by_ip = {machine.ip: machine for machine in machines}
+    for machine in machines:
+        if (other := by_ip[machine.ip]) is not machine:
+            message = f"{machine.name} and {other.name} have the same address, {machine.ip}"
+            return Unavailable(message, "each node needs a host of its own")
+    return None
