@@ -147,10 +147,12 @@ def attach(image: str) -> tuple[str, int]:
     """Create a loop device with an unnamed image; return its path, and the descriptor that keeps it alive."""
     descriptor = os.open(image, os.O_RDWR | os.O_CREAT | os.O_TRUNC, 0o600)
     os.unlink(image)
-    try:
+    with contextlib.ExitStack() as opened:
+        opened.callback(os.close, descriptor)
         os.truncate(descriptor, BYTES)
         config = struct.pack("II", descriptor, 0) + LOOP_FLAGS.pack(LOOP_AUTOCLEAR)
         control = special(LOOP_CONTROL, stat.S_IFCHR, LOOP_CONTROL_NUMBERS)
+        opened.callback(os.close, control)
         for _ in range(TRIES):
             number = fcntl.ioctl(control, LOOP_GET_FREE)
             path = f"/dev/loop{number}"
@@ -167,8 +169,6 @@ def attach(image: str) -> tuple[str, int]:
         raise AgentRefusal(
             f"no loop device is available: another program took the free device first in each of {TRIES} attempts"
         )
-    finally:
-        os.close(descriptor)
 
 
 def special(path: str, kind: int, numbers: tuple[int, int]) -> int:
