@@ -133,7 +133,7 @@ class Repetition:
         return replace(bug, faults=()) if self.case.script and not _holds_at_fault(self.case.script) else bug
 
     def _would_suffice(self, clean_runs: int, clean_tries: int) -> bool:
-        """Return whether so many clean runs and tries would rule out luck, given the bug's earlier rate."""
+        """Return whether these numbers of clean runs and tries would rule out luck, at the bug's earlier rate."""
         earlier_rate = self.case.found.rate
         return earlier_rate.hits > 0 and clean_runs >= RUNS_MIN and earlier_rate.luck(clean_tries) <= self.luck_max
 
