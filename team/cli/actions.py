@@ -216,7 +216,6 @@ async def lead(
     failures = 0
     try:
         while True:
-            leadership = None
             try:
                 async with team.lead(name, lease_s, can, load_max) as leadership:
                     _tell(f"{team.me} leads {name} at epoch {leadership.epoch}")
@@ -245,8 +244,6 @@ async def lead(
                 continue
             except LeaseLostError:
                 pass
-            if leadership is None:  # the lease ran out before the command could start
-                continue
 
             # The lease was lost, or was about to run out.
             await _end_if_replaced(team, name, leadership.epoch)

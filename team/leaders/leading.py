@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import asynccontextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from typing import Final
 
 import msgspec
@@ -147,7 +147,14 @@ class AgentCandidate:
         self._roster.appear(can, [self._name], lease_s)
         try:
             await self._elections.enter(self._name)
-            async with self._leading(*await self._win(lease_s), load_max) as leadership:
+            state = await self._elections.look(self._name)
+            async with AsyncExitStack() as stack:
+                leadership = None
+                while leadership is None:
+                    state, key = await self._win(state, lease_s)
+                    # A winner that is cut off before its work has begun is a candidate again.
+                    with suppress(LeaseLostError, UnreachableError):
+                        leadership = await stack.enter_async_context(self._leading(state, key, load_max))
                 yield leadership
         finally:
             self._roster.withdraw(self._name)
@@ -165,9 +172,8 @@ class AgentCandidate:
             attending.cancel()
             await self._elections.resign(self._name, key)  # the work has ended, so another agent can begin at once
 
-    async def _win(self, lease_s: float) -> tuple[LeaderState, LeasedKey]:
-        """Wait until this agent leads. An unreachable service is an error only at the first request."""
-        state = await self._elections.look(self._name)
+    async def _win(self, state: LeaderState, lease_s: float) -> tuple[LeaderState, LeasedKey]:
+        """Wait until this agent leads, also while the service is unreachable. `state` is the last one that it saw."""
         logged_leader = None
         vacant_since_s = self._now_s()
         is_cut_off = False

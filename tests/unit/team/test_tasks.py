@@ -218,8 +218,10 @@ def test_a_leader_s_command_is_not_started_again_for_ever(monkeypatch: pytest.Mo
     assert run.call_count == 3
 
 
-def test_a_leader_that_is_cut_off_at_its_election_waits_to_lead_again(monkeypatch, tmp_path) -> None:
-    """Its lease runs out before its command has started."""
+@pytest.mark.parametrize("outage_s", [10, 20, 120])
+@pytest.mark.parametrize("lease_s", [3, LEASE_S])
+def test_a_leader_that_is_cut_off_at_its_election_waits_to_lead_again(monkeypatch, tmp_path, lease_s, outage_s):
+    """Its lease runs out, or a request fails, before its command has started."""
     run = AsyncMock(return_value=7)
     monkeypatch.setattr(actions, "_run_leader", run)
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
@@ -231,11 +233,11 @@ def test_a_leader_that_is_cut_off_at_its_election_waits_to_lead_again(monkeypatc
         def cut_off_at_first(leaderships, name, epoch):
             if epoch == 1:
                 network.cut()
-                asyncio.get_running_loop().call_later(10, network.cut, False)
+                asyncio.get_running_loop().call_later(outage_s, network.cut, False)
             return leading(leaderships, name, epoch)
 
         monkeypatch.setattr(Leaderships, "leading", cut_off_at_first)
-        assert await actions.lead(team, "boss", ["false"], [], 3, 9, respawn=False) == 7
+        assert await actions.lead(team, "boss", ["false"], [], lease_s, 9, respawn=False) == 7
 
     play(scene)
     assert [call.args[2].epoch for call in run.call_args_list] == [2]
