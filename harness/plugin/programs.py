@@ -9,7 +9,7 @@ import pytest
 
 from kingslayer.api.errors import HarnessError
 from kingslayer.harness.plugin.log import PytestLog
-from kingslayer.harness.plugin.runs import require_valid
+from kingslayer.harness.plugin.runs import passing_on_signals, require_valid
 from kingslayer.harness.signals.interrupt import Interrupted
 from kingslayer.harness.subjects.maelstrom.options import Options
 from kingslayer.harness.subjects.maelstrom.run import MaelstromResult, run
@@ -49,7 +49,8 @@ class Maelstrom:
         # Maelstrom has one option for the names of the nodes, and another for their number.
         values = {"nodes" if isinstance(nodes, str) else "node_count": nodes} | values
         try:
-            result = run(Options.parse(values), self._store, PytestLog())
+            with passing_on_signals(self._stop_session):
+                result = run(Options.parse(values), self._store, PytestLog())
         except Interrupted as error:
             self._stop_session(error.message)
             pytest.skip(error.message)

@@ -6,7 +6,8 @@ import hashlib
 import inspect
 import sys
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final
 
@@ -25,6 +26,7 @@ from kingslayer.harness.plugin.old_regressions import is_old_regression, nodes_o
 from kingslayer.harness.plugin.text import describe, failure_text, stopped_text, test_command, verdict_text
 from kingslayer.harness.run.observer import Result
 from kingslayer.harness.signals.interrupt import Interrupted, require_plain_caller
+from kingslayer.harness.signals.watchdog import Watchdog
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.subjects.cluster.configure import in_turn_s, read_options, resized
 from kingslayer.harness.subjects.cluster.driving.scenario import suited
@@ -201,7 +203,8 @@ class RunWorkload:
         start_s = time.monotonic()
         result = None
         try:
-            result = execute(config)
+            with passing_on_signals(self._stop_session):
+                result = execute(config)
         except Interrupted as error:
             self._stop_session(error.message)
             pytest.skip(error.message)
@@ -307,6 +310,17 @@ def _with_keywords(signature: inspect.Signature) -> inspect.Signature:
 
 
 vars(RunWorkload.__call__)["__signature__"] = _with_keywords(inspect.signature(RunWorkload.__call__))  # for help()
+
+
+@contextmanager
+def passing_on_signals(stop_session: Callable[[str], None]) -> Iterator[None]:
+    """Stop the session if a run in the block catches a signal, however that run ends."""
+    stops_before = Watchdog.stops_by_signal
+    try:
+        yield
+    finally:
+        if Watchdog.stops_by_signal > stops_before:
+            stop_session("stopped by a signal")
 
 
 def require_valid(result: Result, replay: str, stop_session: Callable[[str], None]) -> None:

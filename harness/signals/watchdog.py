@@ -20,7 +20,7 @@ from contextlib import suppress
 from pathlib import Path
 from traceback import FrameSummary
 from types import FrameType
-from typing import Any, Final
+from typing import Any, ClassVar, Final
 
 from kingslayer.api.errors import ContractError, place_of_frame
 from kingslayer.harness.signals.computing import is_computing
@@ -76,6 +76,9 @@ class Watchdog:
         blocked_s: how long code may block the loop.
     """
 
+    stops_by_signal: ClassVar[int] = 0
+    """How many watchdogs of this process a signal has stopped. A run's result does not show one after the verdict."""
+
     def __init__(
         self,
         loop: asyncio.AbstractEventLoop,
@@ -127,12 +130,18 @@ class Watchdog:
                     break
                 for number in numbers:
                     if number in STOPPING:
-                        self._stopped_s = self._stopped_s or time.monotonic()
-                        self._undelivered_signals += 1
-                        self._in_loop(self._deliver)
+                        self._receive()
                 continue
             self._look()
         reader.close()
+
+    def _receive(self) -> None:
+        """Note a stop signal, and pass it on to the loop."""
+        if self._stopped_s is None:
+            self._stopped_s = time.monotonic()
+            Watchdog.stops_by_signal += 1
+        self._undelivered_signals += 1
+        self._in_loop(self._deliver)
 
     def _look(self) -> None:
         """Interrupt code that blocks the loop, and end what takes too long after a stop."""

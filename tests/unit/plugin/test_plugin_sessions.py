@@ -263,6 +263,24 @@ def test_interrupted(pytester: pytest.Pytester) -> None:
     assert json.loads((history.parent / "verdict.json").read_text())["verdict"] == "unknown"
 
 
+@pytest.mark.parametrize(("name", "backend"), [("SIGINT", {}), ("SIGTERM", {"backend": "simulated"})])
+def test_a_signal_after_the_verdict_stops_the_session(pytester, name, backend):
+    """The run keeps its verdict, and the next test does not start."""
+    pytester.makepyfile(f"""
+        import signal
+        from kingslayer.harness.run import runner
+
+        def test_run(run_workload, monkeypatch):
+            monkeypatch.setattr(runner, "write_report", lambda *_: signal.raise_signal(signal.{name}))
+            run_workload(time_limit=0.5, **{backend})
+
+        def test_next(): ...
+    """)
+    result = pytester.runpytest(*MEMORY)
+    result.assert_outcomes(passed=1)
+    assert result.ret == pytest.ExitCode.INTERRUPTED
+
+
 def test_timed_out(pytester: pytest.Pytester) -> None:
     """After pytest-timeout has interrupted a run, the next test can use the same machines."""
     pytester.makepyfile("""
