@@ -123,6 +123,8 @@ def _change(standing: Standing) -> str:
             return f"inject the fault {promise.fault}"
         if why := why_not_read_back(runs_with_fault[0].summary):
             return why
+    if promise.is_about_faults and not any(run.faults for run in standing.tried):
+        return f"run the scenario {promise.scenario}" if promise.scenario else "inject a fault"
     if standing.is_hidden:
         return "fix the failures first, because a failed run is no evidence"
     if any(run.is_known and run.summary.anomalies for run in standing.tried):

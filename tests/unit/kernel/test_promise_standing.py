@@ -5,6 +5,7 @@ from itertools import groupby
 import pytest
 from msgspec.structs import replace
 
+from kingslayer.harness.batch.night.promises import by_change
 from kingslayer.history import checks
 from kingslayer.history.evidence import ALL, NO_FAULT, Evidence
 from kingslayer.history.verdict import Anomaly, Circumstances, FaultOutcome, Summary
@@ -64,6 +65,18 @@ def test_the_count_of_another_check_is_no_evidence():
     """The statuses of nodes are not those of tasks."""
     of_nodes = run(checks.passed("single leader", statuses=9), workload="task-claim")
     assert standing(tasks.STATUS, of_nodes).state is PromiseState.NOT_TESTED
+
+
+def test_a_known_bug_is_not_blamed_for_the_lack_of_faults():
+    """The advice to add the promise to the bug's case would excuse it for no reason."""
+
+    def advice(*faults):
+        known = PromiseRun("register", run(kind="stale read", faults=faults).summary, True)
+        (change,) = by_change([standing(cluster.RECOVERY, known)])
+        return change
+
+    assert cluster.RECOVERY.name not in advice()
+    assert cluster.RECOVERY.name in advice("kill")
 
 
 def test_what_does_not_apply_is_left_out():
