@@ -17,7 +17,7 @@ from kingslayer.checkers.races import trigger_of
 from kingslayer.checkers.situations import was_sent
 from kingslayer.checkers.struck_statements import with_statements
 from kingslayer.checkers.tasks.operations import REPORTS
-from kingslayer.history.history import NEVER_COMPLETES, History, Operation
+from kingslayer.history.history import NEVER_COMPLETES, History, RecordedOperation
 from kingslayer.history.onset import onset
 from kingslayer.history.op import freeze
 from kingslayer.history.verdict import LATE, Anomaly, Circumstances, Verdict
@@ -36,7 +36,7 @@ class CircumstanceReader:
         self._history = history
         self._faults = [fault for fault in history.faults if fault.kind != "idle" and not fault.why_harmless]
         self._late_calls: dict[Any, list[LateCall]] = defaultdict(list)
-        self._calls: dict[Any, list[Operation]] = defaultdict(list)
+        self._calls: dict[Any, list[RecordedOperation]] = defaultdict(list)
         holds = [hold for checker in checkers if isinstance(checker, Holders) for hold in checker.holds(history)]
         self._holds = {freeze(of_key[0].key): of_key for of_key in by_key(holds)}
         for hold in holds:
@@ -107,7 +107,7 @@ class CircumstanceReader:
         return _distinct(filter(None, names))
 
 
-def _belongs_to_proof(call: Operation, key: Any, first_ns: int, last_ns: int) -> bool:
+def _belongs_to_proof(call: RecordedOperation, key: Any, first_ns: int, last_ns: int) -> bool:
     """Return whether a call overlaps the time span of a proof. On a task or a script's key, earlier calls count too."""
     counts_earlier_calls = is_of_cycle(key) or call.invocation.f in REPORTS
     return call.begin_ns <= last_ns and (counts_earlier_calls or call.events[-1].time >= first_ns)

@@ -10,11 +10,11 @@ from msgspec import UNSET
 
 from kingslayer.checkers.words import show
 from kingslayer.history.columns import ABSENT, FAIL, NULL
-from kingslayer.history.history import History, Operation
+from kingslayer.history.history import History, RecordedOperation
 from kingslayer.history.op import freeze
 
 
-def failed_write(history: History, row: int) -> Operation | None:
+def failed_write(history: History, row: int) -> RecordedOperation | None:
     """Return the last failed operation whose value an answer shows, if no other operation can have written that value.
 
     A failed cas that reports what it saw was compared and refused, so it did not take effect.
@@ -43,7 +43,7 @@ def failed_write(history: History, row: int) -> Operation | None:
 
 def failed_calls(
     history: History, f: str, key: Any, rows: range, process: int | str | None = None
-) -> Iterator[Operation]:
+) -> Iterator[RecordedOperation]:
     """Yield the failed operations with a name that were invoked at a certain time, the last one first.
 
     Args:
@@ -62,7 +62,7 @@ def failed_calls(
             yield operation
 
 
-def _value_matcher(reader: Operation) -> Callable[[Any], bool]:
+def _value_matcher(reader: RecordedOperation) -> Callable[[Any], bool]:
     """Return a function that tells whether an answer shows a value: as a whole, as an element or in a text."""
     answer = None if reader.completion is None else reader.completion.value
     if reader.invocation.f == "cas":
@@ -81,7 +81,7 @@ def _value_matcher(reader: Operation) -> Callable[[Any], bool]:
     return is_shown
 
 
-def either_is_wrong(write: Operation) -> str:
+def either_is_wrong(write: RecordedOperation) -> str:
     """Return the sentence that blames the database or the client for a failed write whose value was read."""
     what = write.invocation.f
     value = write.invocation.value
@@ -92,7 +92,7 @@ def either_is_wrong(write: Operation) -> str:
     )
 
 
-def perhaps_done(call: Operation) -> str:
+def perhaps_done(call: RecordedOperation) -> str:
     """Return the sentence that says that a failed operation may have taken effect."""
     return (
         f"The {call.invocation.f} by {call.who} failed. If it took effect all the same, that explains the anomaly: "

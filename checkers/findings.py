@@ -51,7 +51,7 @@ class Finding(NamedTuple):
 
 
 class FromEvents(Protocol):
-    """Anything that was read from events, such as an Operation."""
+    """Anything that was read from events, such as a RecordedOperation."""
 
     @property
     def events(self) -> Sequence[Op]: ...

@@ -16,7 +16,7 @@ from kingslayer.checkers.locks.hold import Hold
 from kingslayer.checkers.situations import was_sent
 from kingslayer.history import checks
 from kingslayer.history.causes import Cause
-from kingslayer.history.history import History, Operation
+from kingslayer.history.history import History, RecordedOperation
 from kingslayer.history.op import freeze
 from kingslayer.history.verdict import Verdict
 
@@ -151,7 +151,7 @@ def played(history: History, holds: Sequence[Hold], late_ns: float = math.inf) -
                 yield Cycle(State.EXPIRED, call.invocation.f)
 
 
-def calls_by_state(holds: Iterable[Hold], late_ns: float = math.inf) -> Iterator[tuple[State, Operation]]:
+def calls_by_state(holds: Iterable[Hold], late_ns: float = math.inf) -> Iterator[tuple[State, RecordedOperation]]:
     """Yield each call that was sent about a hold, with the state in which it found the hold."""
     for of_key in by_key(holds):
         # On a virtual clock, a call and the next grant may have the same time, so the row breaks the tie.
@@ -170,7 +170,7 @@ class LateCall(NamedTuple):
     """
 
     hold: Hold
-    call: Operation
+    call: RecordedOperation
     state: State
     is_timely: bool = False
 
@@ -217,7 +217,7 @@ def _late_returns(holds: Iterable[Hold]) -> list[str]:
     return [note] if took_ns > 2 * ttl_ns else []
 
 
-def _state(hold: Hold, newest: Hold, call: Operation, late_ns: float) -> State:
+def _state(hold: Hold, newest: Hold, call: RecordedOperation, late_ns: float) -> State:
     """Return the state in which a call found its hold. `newest` is the last hold of that key before the call."""
     if any(end.row < call.row for end in hold.released):
         return State.FINISHED
@@ -233,7 +233,7 @@ def _state(hold: Hold, newest: Hold, call: Operation, late_ns: float) -> State:
     return State.EXPIRING if call.begin_ns - renewal.begin_ns > EXPIRING_SHARE * hold.ttl_ns else State.HELD
 
 
-def _last_renewal(hold: Hold, call: Operation) -> Operation:
+def _last_renewal(hold: Hold, call: RecordedOperation) -> RecordedOperation:
     """Return the last accepted renewal before a call, or else the grant."""
     earlier = [renewal for renewal in hold.renewed if renewal.row < call.row]
     return max([hold.grant, *earlier], key=lambda renewal: renewal.row)

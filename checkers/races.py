@@ -9,7 +9,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from kingslayer.history import checks
-from kingslayer.history.history import NEVER_COMPLETES, History, Operation
+from kingslayer.history.history import NEVER_COMPLETES, History, RecordedOperation
 from kingslayer.history.verdict import Verdict
 
 RACE: Final = "cycle-race"
@@ -36,14 +36,14 @@ def is_of_crowd(key: Any) -> bool:
     return isinstance(key, str) and key.startswith(CROWD)
 
 
-def twin_of(operation: Operation) -> int | None:
+def twin_of(operation: RecordedOperation) -> int | None:
     """Return the process for which a twin has sent this call; None if a client has sent it for itself."""
     value = operation.invocation.value
     process = value.get(TWIN_OF) if type(value) is dict else None
     return process if isinstance(process, int) else None
 
 
-def without_answer(operation: Operation) -> Operation:
+def without_answer(operation: RecordedOperation) -> RecordedOperation:
     """Return a twin's call as the checkers may use it: a success may have had its effect, and a failure had none.
 
     A service may ignore a request that comes from another client or through another node, whatever it answers. So only
@@ -71,7 +71,7 @@ class Races:
     def check(self, history: History) -> Verdict:
         """Return one check with the counts, and a gap for missing races and for a small crowd."""
         counts = Counter[str]()
-        latest: dict[str, Operation] = {}
+        latest: dict[str, RecordedOperation] = {}
         for operation in history.operations():
             key = operation.invocation.key
             if operation.invocation.f == "claim" and operation.answer:

@@ -13,7 +13,7 @@ from numpy.typing import NDArray
 
 from kingslayer.history.columns import OK, Columns
 from kingslayer.history.failures import Failure, failure_of
-from kingslayer.history.history import NEVER_COMPLETES, History, Operation
+from kingslayer.history.history import NEVER_COMPLETES, History, RecordedOperation
 from kingslayer.history.op import FINAL_READ, GIVES, freeze
 
 READS_AFTER_A_WRITE: Final = "reads_after_a_write"
@@ -46,17 +46,19 @@ def named(columns: Columns, fs: Collection[str]) -> NDArray[np.bool_]:
     return np.array([f in fs for f in columns.fs], dtype=np.bool_)[columns.f]
 
 
-def was_sent(request: Operation) -> bool:
+def was_sent(request: RecordedOperation) -> bool:
     """Return False if a client reported that a request never left it, such as one for a lock that it holds."""
     return failure_of(request.events[-1]) is not Failure.NOT_SENT
 
 
-def _was_answered_or_waited(request: Operation) -> bool:
+def _was_answered_or_waited(request: RecordedOperation) -> bool:
     """Return False for an error that says nothing about the key, such as a follower's status 503."""
     return failure_of(request.events[-1]) in (None, Failure.REFUSED, Failure.TIMEOUT)
 
 
-def contended(requests: Iterable[Operation], held: Iterable[tuple[Any, int, int]], *, by_key: bool = True) -> int:
+def contended(
+    requests: Iterable[RecordedOperation], held: Iterable[tuple[Any, int, int]], *, by_key: bool = True
+) -> int:
     """Count the requests that a server without exclusion would have granted while another client had their key.
 
     Such a request was open during a hold, and was refused, timed out or waited for the hold's end. A request that the

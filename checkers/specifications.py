@@ -17,7 +17,7 @@ from kingslayer.checkers.locks.hold import Hold
 from kingslayer.checkers.words import seconds
 from kingslayer.history import checks
 from kingslayer.history.effects import Effect
-from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History, Operation
+from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History, RecordedOperation
 from kingslayer.history.verdict import Verdict
 
 YES: Final = "yes"
@@ -64,7 +64,7 @@ class AnsweredRequest(NamedTuple):
         latest_ns: the time up to which the search has come.
     """
 
-    operation: Operation
+    operation: RecordedOperation
     request: str
     answer: str
     grant: int = NOBODY
@@ -98,7 +98,7 @@ def effects(rules: Iterable[Rule], standing: StrEnum, step: AnsweredRequest) -> 
     }
 
 
-def answer_to(call: Operation, hold: Hold) -> str | None:
+def answer_to(call: RecordedOperation, hold: Hold) -> str | None:
     """Return the service's answer to a call about a hold; None if the call failed before the service had looked."""
     if call in hold.gone:
         return NO
@@ -115,10 +115,10 @@ class Freedoms:
     - A hold that has met a wrong clock may last for any time. The final phase decides whether its key is stuck.
     """
 
-    def __init__(self, history: History, grants: Iterable[Operation]) -> None:
+    def __init__(self, history: History, grants: Iterable[RecordedOperation]) -> None:
         self.quiet = QuietPeriods(history)
         self._faults = history.faults
-        self._grants: dict[str | None, list[Operation]] = defaultdict(list)
+        self._grants: dict[str | None, list[RecordedOperation]] = defaultdict(list)
         for grant in sorted(grants, key=BEGIN):
             self._grants[grant.invocation.node].append(grant)
 
@@ -142,12 +142,12 @@ class Freedoms:
 
         return [step._replace(calm_since_ns=max(step.calm_since_ns, calm_since_ns(step))) for step in steps]
 
-    def has_met_fault(self, request: Operation) -> bool:
+    def has_met_fault(self, request: RecordedOperation) -> bool:
         """Return whether a request was open during a fault."""
         end_ns = request.events[-1].time
         return any(fault.inject_ns <= end_ns and request.begin_ns <= _end_ns(fault) for fault in self._faults)
 
-    def grants_since_ns(self, request: Operation) -> int:
+    def grants_since_ns(self, request: RecordedOperation) -> int:
         """Return since when the node of a request has had no excuse for withholding what is free."""
         end_ns = request.events[-1].time
         heals_ns = [_end_ns(fault) for fault in self._faults if fault.inject_ns <= end_ns]
@@ -244,7 +244,7 @@ def _reachable(
 
 def story_of(
     steps: Sequence[AnsweredRequest], wrong: AnsweredRequest, faults: Sequence[FaultWindow]
-) -> tuple[str, list[Operation]]:
+) -> tuple[str, list[RecordedOperation]]:
     """Return a sentence about an unexplained answer and the holders' requests before it, and all these operations."""
     earlier = [step for step in steps if step.grant != NOBODY and step.operation.row < wrong.operation.row]
     earlier.sort(key=lambda step: step.operation.row)

@@ -16,7 +16,7 @@ import msgspec
 from msgspec.structs import replace
 
 from kingslayer.checkers.words import seconds
-from kingslayer.history.history import NEVER_COMPLETES, History, Operation
+from kingslayer.history.history import NEVER_COMPLETES, History, RecordedOperation
 from kingslayer.history.op import STRUCK, freeze
 from kingslayer.history.verdict import Anomaly
 from kingslayer.primitives import roles
@@ -51,8 +51,8 @@ class Struck(msgspec.Struct, frozen=True, omit_defaults=True):
 class _Hit:
     node: str
     struck: Struck
-    open: list[Operation] = field(default_factory=list)
-    operation: Operation | None = None
+    open: list[RecordedOperation] = field(default_factory=list)
+    operation: RecordedOperation | None = None
 
     @property
     def effect_ns(self) -> int:
@@ -87,7 +87,7 @@ def with_statements(anomalies: Sequence[Anomaly], unreported: Sequence[Anomaly],
     return named
 
 
-def _match(hits: Sequence[_Hit], operations: Sequence[Operation]) -> None:
+def _match(hits: Sequence[_Hit], operations: Sequence[RecordedOperation]) -> None:
     """Give each hit the operation for which its statement was probably sent."""
     times_ns = [hit.struck.time_ns for hit in hits]
     for operation in operations:
@@ -113,7 +113,7 @@ def _match(hits: Sequence[_Hit], operations: Sequence[Operation]) -> None:
             hit.operation = (plausible or hit.open)[-1]
 
 
-def _key_of(operation: Operation) -> Any:
+def _key_of(operation: RecordedOperation) -> Any:
     """Return an operation's key. Only its answer tells the task of a claim."""
     value = operation.answer.value if operation.answer else None
     if isinstance(value, dict) and "task" in value:
@@ -122,7 +122,7 @@ def _key_of(operation: Operation) -> Any:
 
 
 def _suspects(
-    anomaly: Anomaly, hits: Sequence[_Hit], by_key: dict[Any, list[Operation]], history: History
+    anomaly: Anomaly, hits: Sequence[_Hit], by_key: dict[Any, list[RecordedOperation]], history: History
 ) -> list[_Hit]:
     """Score each hit as a cause of an anomaly. Return the hits with the best score, the earliest first."""
     witness = [history.events[index] for index in anomaly.witness if 0 <= index < len(history.events)]

@@ -9,7 +9,7 @@ from typing import Any, Final
 from msgspec import UNSET
 
 from kingslayer.checkers.models.model import Choices
-from kingslayer.history.history import History, Operation
+from kingslayer.history.history import History, RecordedOperation
 from kingslayer.history.op import INITIAL, Op
 from kingslayer.platforms.signals import Signals
 from kingslayer.text.long_values import Excerpts
@@ -71,7 +71,7 @@ def moments(history: History, *events: Op) -> list[str]:
     ]
 
 
-def periods(history: History, *operations: Operation) -> list[str]:
+def periods(history: History, *operations: RecordedOperation) -> list[str]:
     """Write from when to when each of some operations lasted, such as " (0.30 s to 0.40 s)". See `moments`."""
     texts = history.clock.texts(*(time for operation in operations for time in (operation.begin_ns, operation.end_ns)))
     return [
@@ -98,13 +98,13 @@ def show(value: Any, excerpts: Excerpts = _ALONE) -> str:
     return excerpts.cut(_json(value))
 
 
-def values_of(operations: Iterable[Operation]) -> Excerpts:
+def values_of(operations: Iterable[RecordedOperation]) -> Excerpts:
     """Return the values of some operations, so that a sentence shows how they differ."""
     values = (value for operation in operations for op in operation.events for value in (op.value, op.observed))
     return Excerpts(_json(value) for value in values if value not in (None, UNSET))
 
 
-def did(op: Operation, excerpts: Excerpts = _ALONE) -> str:
+def did(op: RecordedOperation, excerpts: Excerpts = _ALONE) -> str:
     """Write what a process did in an operation that took effect, such as "process 3 read 4"."""
     if op.invocation.process == INITIAL:
         value = show(op.invocation.value, excerpts)
@@ -113,7 +113,7 @@ def did(op: Operation, excerpts: Excerpts = _ALONE) -> str:
     return f"process {op.invocation.process} {_action(op.invocation, op.completion or op.invocation, excerpts)}"
 
 
-def no_order(history: History, ops: Sequence[Operation], wrong: Operation | None) -> str:
+def no_order(history: History, ops: Sequence[RecordedOperation], wrong: RecordedOperation | None) -> str:
     """Write that no order explains some operations.
 
     Args:

@@ -33,7 +33,7 @@ HINT = (
     "see `kingslayer docs nemeses`"
 )
 
-Link = tuple[str, str]
+DirectedLink = tuple[str, str]
 """A directed network link, as (sender, receiver)."""
 
 
@@ -156,7 +156,10 @@ def _check_frequency(what: str, count: int, total: int, probability: float) -> l
 
 
 async def send_bursts(
-    ends: Mapping[str, Endpoint], tallies: Mapping[Link, LinkStatistics], burst: Burst, few: Collection[Link] = ()
+    ends: Mapping[str, Endpoint],
+    tallies: Mapping[DirectedLink, LinkStatistics],
+    burst: Burst,
+    few: Collection[DirectedLink] = (),
 ) -> None:
     """Send test packets on each link, and add the measured losses and delays to that link's statistics.
 
@@ -184,7 +187,9 @@ async def send_bursts(
         tally.add(counts[sender, name], arrivals_by_receiver[name].get(ends[sender].ip))
 
 
-def objections(tallies: Mapping[Link, LinkStatistics], judge: Callable[[Link, LinkStatistics], list[str]]) -> list[str]:
+def objections(
+    tallies: Mapping[DirectedLink, LinkStatistics], judge: Callable[[DirectedLink, LinkStatistics], list[str]]
+) -> list[str]:
     """Apply `judge` to each link's test packet statistics, and return its error messages, prefixed with the link."""
     return [
         f"{sender} to {receiver}: {objection}"
@@ -195,7 +200,7 @@ def objections(tallies: Mapping[Link, LinkStatistics], judge: Callable[[Link, Li
 
 async def wait_healed(
     ends: Mapping[str, Endpoint],
-    links: Collection[Link],
+    links: Collection[DirectedLink],
     effects: PacketEffects,
     leftovers: Callable[[], Awaitable[list[str]]],
 ) -> dict[str, Any]:
@@ -209,7 +214,7 @@ async def wait_healed(
     Raises:
         FaultError: a link does not work.
     """
-    tallies: dict[Link, LinkStatistics] = {}
+    tallies: dict[DirectedLink, LinkStatistics] = {}
 
     async def find_mismatches() -> list[str]:
         # Packets that were on their way at the heal may still arrive, so each poll begins new tallies. A link that has
@@ -224,7 +229,7 @@ async def wait_healed(
     return evidence(tallies, await until(find_mismatches, "the links are not healed", HINT))
 
 
-def evidence(tallies: Mapping[Link, LinkStatistics], polls: int) -> dict[str, Any]:
+def evidence(tallies: Mapping[DirectedLink, LinkStatistics], polls: int) -> dict[str, Any]:
     """Return the packet counts and the median delay over all links, as evidence for the history."""
     every_link = tallies.values()
     medians = sorted(median for tally in every_link for median in tally.medians_ms)

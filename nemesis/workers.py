@@ -16,7 +16,7 @@ from typing import Annotated, Any, Final, Generic, Literal, NamedTuple, Protocol
 import msgspec
 
 from kingslayer.api.nodes import BasicNode
-from kingslayer.api.relays import Link
+from kingslayer.api.relays import ClientLink
 from kingslayer.nemesis.measure import PAUSE_S
 from kingslayer.nemesis.sites import END, CallAim, Sites, parts_of, site_of
 from kingslayer.nemesis.targets import Params
@@ -141,7 +141,7 @@ class WorkerGroup(Generic[W]):
     holder: Callable[[], str | None]
     nodes: dict[str, W] = field(default_factory=dict)
     spared: Callable[[], str | None] = lambda: None
-    relays: Mapping[str, Link] = field(default_factory=dict)
+    relays: Mapping[str, ClientLink] = field(default_factory=dict)
     reach_s: float = 0.0
     pause_s: float = 0.0
     breakpoint: Breakpoint | None = None

@@ -13,7 +13,7 @@ from typing import Any, Final
 from msgspec import UNSET, structs
 
 from kingslayer.history.effects import Effect
-from kingslayer.history.history import FaultWindow, History, Operation
+from kingslayer.history.history import FaultWindow, History, RecordedOperation
 from kingslayer.history.onset import SUSPECTS_MAX, Onset, hits, onset
 from kingslayer.history.op import ENDED, LOG, freeze
 from kingslayer.history.verdict import Anomaly
@@ -146,8 +146,8 @@ def _of_alarm(span: WitnessSpan, alarm_onset: Onset, faults: Sequence[FaultWindo
 
 def _of_stuck(
     spans: tuple[WitnessSpan, ...],
-    grant: Operation,
-    before: Sequence[Operation],
+    grant: RecordedOperation,
+    before: Sequence[RecordedOperation],
     faults: Sequence[FaultWindow],
     clock: TimeUnit,
 ) -> Clues:
@@ -217,7 +217,9 @@ def _named(title: str, faults: Sequence[FaultWindow], clock: TimeUnit) -> list[s
     return [f"{title}: {named[0]}."] if len(named) == 1 else [f"{title}:", *(f"- {line}" for line in named)]
 
 
-def _around(anomaly: Anomaly, wrong: WitnessSpan, history: History) -> tuple[list[Operation], list[Operation]]:
+def _around(
+    anomaly: Anomaly, wrong: WitnessSpan, history: History
+) -> tuple[list[RecordedOperation], list[RecordedOperation]]:
     """Return the operations on the anomaly's key that began before the wrong operation, and then the remaining ones.
 
     Only the clues to a stale read or a stuck lock use them, so both lists are empty for other kinds.
@@ -234,7 +236,7 @@ def _around(anomaly: Anomaly, wrong: WitnessSpan, history: History) -> tuple[lis
     return [history.operation(row) for row in before], [history.operation(row) for row in after]
 
 
-def _last_grant(before: Sequence[Operation]) -> list[Operation]:
+def _last_grant(before: Sequence[RecordedOperation]) -> list[RecordedOperation]:
     """Return the last grant of a lock, and the last thing that its process did with that lock."""
     grants = [op for op in before if op.answer and op.invocation.f in roles.CONTESTED_TAKES]
     if (grant := max(grants, key=lambda op: op.end_ns, default=None)) is None:
@@ -244,7 +246,9 @@ def _last_grant(before: Sequence[Operation]) -> list[Operation]:
     return [grant, *follow_ups[-1:]]
 
 
-def _last_right(before: Sequence[Operation], from_wrong: Sequence[Operation]) -> Operation | None:
+def _last_right(
+    before: Sequence[RecordedOperation], from_wrong: Sequence[RecordedOperation]
+) -> RecordedOperation | None:
     """Return the last operation on a register that succeeded before the wrong read began, with another value.
 
     The wrong read is `from_wrong[0]`. Return None if that is no successful read, or if the key is no register.
@@ -259,7 +263,7 @@ def _last_right(before: Sequence[Operation], from_wrong: Sequence[Operation]) ->
     return max(candidates, key=lambda op: op.end_ns, default=None)
 
 
-def _left(done: Operation) -> Any:
+def _left(done: RecordedOperation) -> Any:
     """Return the value of a register after an operation that has succeeded."""
     invocation = done.invocation
     if invocation.f == "cas" and isinstance(invocation.value, list | tuple) and invocation.value:
@@ -267,7 +271,7 @@ def _left(done: Operation) -> Any:
     return invocation.value if invocation.f == "write" or done.answer is None else done.answer.value
 
 
-def _seen(operations: Sequence[Operation]) -> Iterator[tuple[Operation, Any]]:
+def _seen(operations: Sequence[RecordedOperation]) -> Iterator[tuple[RecordedOperation, Any]]:
     """Yield the operations that saw a value of their register, each with that value."""
     for operation in operations:
         invocation = operation.invocation
@@ -285,7 +289,9 @@ def _seen(operations: Sequence[Operation]) -> Iterator[tuple[Operation, Any]]:
             yield operation, completion.observed
 
 
-def _lost(right: Operation, after: Sequence[Operation], faults: Sequence[FaultWindow], clock: TimeUnit) -> str:
+def _lost(
+    right: RecordedOperation, after: Sequence[RecordedOperation], faults: Sequence[FaultWindow], clock: TimeUnit
+) -> str:
     """Return a sentence if the value of the last right answer is gone for good; empty if it may only have been late.
 
     A later write may hide a value that was only late. So either the system has built on the old value, or servers

@@ -10,7 +10,7 @@ import re
 from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
-from kingslayer.history.history import History, Operation
+from kingslayer.history.history import History, RecordedOperation
 from kingslayer.history.leaders import statuses
 from kingslayer.history.op import ANSWERS, GUESS, RUN, freeze
 from kingslayer.history.scripts import played_scripts
@@ -93,9 +93,9 @@ def _is_about_a_hold(anomaly: Anomaly, history: History) -> bool:
     return anomaly.key is not None and any(op.f in roles.CONTESTED_TAKES and op.type == "ok" for op in events)
 
 
-def _calls_on(key: Any, last_event: int, history: History) -> list[Operation]:
+def _calls_on(key: Any, last_event: int, history: History) -> list[RecordedOperation]:
     """Return the operations on a key or task that began up to the event `last_event`."""
-    calls: list[Operation] = []
+    calls: list[RecordedOperation] = []
     for other_key, rows in history.by_key():
         if freeze(other_key) == freeze(key):
             count = int(history.columns.invoke[rows].searchsorted(last_event, side="right"))
@@ -113,7 +113,7 @@ def _calls_on(key: Any, last_event: int, history: History) -> list[Operation]:
     return sorted(calls + unanswered_claims[:_LOST_MAX], key=lambda call: call.row)
 
 
-def _task_of(call: Operation) -> Any:
+def _task_of(call: RecordedOperation) -> Any:
     """Return the id of the task that a call submits or names; None if there is none."""
     if call.invocation.f == "submit":
         value = call.invocation.value
@@ -124,28 +124,28 @@ def _task_of(call: Operation) -> Any:
     return value.get(field) if isinstance(value, dict) else None
 
 
-def _may_change(call: Operation) -> bool:
+def _may_change(call: RecordedOperation) -> bool:
     """Return whether a call may have had an effect. A wrong server may act on a holder's call that it refuses."""
     f = call.invocation.f
     is_refused = call.outcome == "fail" and f in (*roles.CONTESTED_TAKES, "cas", "write")
     return f not in _QUESTIONS and not is_refused
 
 
-def _near(calls: Sequence[Operation], proof_events: set[int]) -> Sequence[Operation]:
+def _near(calls: Sequence[RecordedOperation], proof_events: set[int]) -> Sequence[RecordedOperation]:
     """Return the calls without the oldest ones, so that at most _EARLIER_MAX changes precede the proof."""
     proof_start = min(proof_events)
     changes = [number for number, call in enumerate(calls) if call.invocation.index < proof_start and _may_change(call)]
     return calls[changes[-_EARLIER_MAX] :] if len(changes) > _EARLIER_MAX else calls
 
 
-def _most_relevant(calls: Sequence[Operation], proof_events: set[int]) -> list[Operation]:
+def _most_relevant(calls: Sequence[RecordedOperation], proof_events: set[int]) -> list[RecordedOperation]:
     """Return as many calls as a story has room for: the proof, some lost answers, changes, and then the latest."""
     unanswered = [call for call in calls if call.outcome == "info" and _may_change(call)]
     of_proof = [call for call in calls if call.invocation.index in proof_events]
     # A contended lock has dozens of lost answers, and the proof of a stuck one dozens of refusals.
     required_rows = {call.row for call in (*of_proof[:1], *of_proof[-_LINES_MAX:], *unanswered[-_LOST_MAX:])}
 
-    def rank(call: Operation) -> tuple[bool, bool, int]:
+    def rank(call: RecordedOperation) -> tuple[bool, bool, int]:
         return call.row in required_rows, _may_change(call) and call.outcome != "info", call.row
 
     return sorted(calls, key=rank)[-_CALLS_MAX:]

@@ -30,7 +30,7 @@ from kingslayer.checkers.locks.hold import conflicts
 from kingslayer.checkers.locks.kept import with_lost_state
 from kingslayer.checkers.promise_rules import PromiseRules
 from kingslayer.checkers.words import seconds
-from kingslayer.history.history import History, Operation
+from kingslayer.history.history import History, RecordedOperation
 from kingslayer.history.leaders import CAMPAIGN, LEADER, WATCH, Sighting, of_clients
 from kingslayer.history.op import freeze
 from kingslayer.history.verdict import Verdict
@@ -48,8 +48,8 @@ class ElectionReading(NamedTuple):
     """What the rules read of one election. `led` has those of the holds in which a client certainly led."""
 
     sightings: Sequence[Sighting]
-    campaigns: dict[str, Operation]
-    leader_reads: Sequence[Operation]
+    campaigns: dict[str, RecordedOperation]
+    leader_reads: Sequence[RecordedOperation]
     holds: Sequence[LeaseHold]
     led: Sequence[LeaseHold]
 
@@ -128,10 +128,10 @@ class Elections:
         return self._rules.findings(readings)
 
 
-def _calls(history: History) -> tuple[dict[Any, dict[str, Operation]], dict[Any, list[Operation]]]:
+def _calls(history: History) -> tuple[dict[Any, dict[str, RecordedOperation]], dict[Any, list[RecordedOperation]]]:
     """Return, by election, the first campaign of each id that did not fail, and the successful calls of `leader`."""
-    campaigns: dict[Any, dict[str, Operation]] = defaultdict(dict)
-    leader_reads: dict[Any, list[Operation]] = defaultdict(list)
+    campaigns: dict[Any, dict[str, RecordedOperation]] = defaultdict(dict)
+    leader_reads: dict[Any, list[RecordedOperation]] = defaultdict(list)
     for operation in history.operations((CAMPAIGN, LEADER)):
         invocation = operation.invocation
         outcome = operation.outcome
@@ -258,7 +258,7 @@ def unseen_leaders(reading: ElectionReading) -> Iterator[Finding]:
             )
 
 
-def _may_have_lapsed(hold: LeaseHold, leader_read: Operation) -> bool:
+def _may_have_lapsed(hold: LeaseHold, leader_read: RecordedOperation) -> bool:
     """Return whether a leadership may have expired before a read ended. A later renewal may still revive it."""
     earlier = [renewal for renewal in hold.renewals if renewal.end_ns <= leader_read.begin_ns]
     last_renewal = earlier[-1]

@@ -18,7 +18,7 @@ from kingslayer.checkers.words import seconds
 from kingslayer.history import checks
 from kingslayer.history.causes import Cause
 from kingslayer.history.failures import Failure
-from kingslayer.history.history import FaultWindow, History, Operation
+from kingslayer.history.history import FaultWindow, History, RecordedOperation
 from kingslayer.history.leaders import statuses
 from kingslayer.history.stalls import stalls
 from kingslayer.history.verdict import Verdict
@@ -192,14 +192,14 @@ def _longest_gap(period: _Period, served_ns: Sequence[int]) -> _Period:
     return max(gaps, key=lambda gap: gap.length_ns)
 
 
-def _is_within(op: Operation, period: _Period) -> bool:
+def _is_within(op: RecordedOperation, period: _Period) -> bool:
     """Return whether an operation began and ended in a period, on a node of its majority."""
     is_during = period.begin_ns <= op.begin_ns and op.events[-1].time < period.end_ns
     return is_during and op.invocation.node in period.majority
 
 
 def _outage(
-    history: History, begin_ns: int, end_ns: int, majority: Sequence[str], failed: Sequence[Operation]
+    history: History, begin_ns: int, end_ns: int, majority: Sequence[str], failed: Sequence[RecordedOperation]
 ) -> Symptom:
     """Return a time without successes as a symptom. It is undecided if anything but the system may be the cause."""
     begin, end = seconds(begin_ns, end_ns)
@@ -214,7 +214,7 @@ def _outage(
     return Symptom(seen, finding, doubt, Cause.TOO_SLOW if has_stalled else Cause.UNDECIDED)
 
 
-def _was_answered(failed: Operation) -> bool:
+def _was_answered(failed: RecordedOperation) -> bool:
     """Return whether a failed operation shows that its node was up.
 
     An error such as status 500 or a refusal does. A timeout, or a request that never left the client, does not.
@@ -223,7 +223,7 @@ def _was_answered(failed: Operation) -> bool:
 
 
 def _is_proved(
-    history: History, begin_ns: int, end_ns: int, majority: Sequence[str], failed: Sequence[Operation]
+    history: History, begin_ns: int, end_ns: int, majority: Sequence[str], failed: Sequence[RecordedOperation]
 ) -> bool:
     """Return whether nothing but the system can be the cause of an outage."""
     all_statuses = statuses(history)

@@ -21,7 +21,7 @@ from kingslayer.checkers.words import seconds, show
 from kingslayer.history import checks
 from kingslayer.history.causes import Cause
 from kingslayer.history.failures import Failure, failure_of
-from kingslayer.history.history import History, Operation
+from kingslayer.history.history import History, RecordedOperation
 from kingslayer.history.op import FINAL, RUN, TIMED_OUT, Op, freeze
 from kingslayer.history.stalls import stalls
 from kingslayer.history.unexpected import mistakes
@@ -46,7 +46,7 @@ class _Tries(NamedTuple):
         maybe_held: the keys that an exclusive operation of unknown outcome may have taken. None stands for any key.
     """
 
-    by_f_and_key: dict[tuple[str, Any], list[Operation]]
+    by_f_and_key: dict[tuple[str, Any], list[RecordedOperation]]
     answered: dict[Any, int]
     maybe_held: set[Any]
 
@@ -126,7 +126,7 @@ class Liveness:
 
     def _read_last_phase(self, history: History, begin: Op) -> _Tries:
         """Collect the operations that were invoked after `begin`."""
-        tries: dict[tuple[str, Any], list[Operation]] = defaultdict(list)
+        tries: dict[tuple[str, Any], list[RecordedOperation]] = defaultdict(list)
         answered: dict[Any, int] = {}
         maybe_held = set()
         rows = range(len(history.columns))
@@ -142,14 +142,14 @@ class Liveness:
                 tries[f, key].append(operation)
         return _Tries(tries, answered, maybe_held)
 
-    def _is_unsettled(self, history: History, tried: list[Operation]) -> bool:
+    def _is_unsettled(self, history: History, tried: list[RecordedOperation]) -> bool:
         """Return whether failed tries count despite a later answer on their key, such as that a task is done.
 
         They do if they lasted for the whole bound, unless that answer came from a node that they never asked.
         """
         return _lasted_ns(tried[0], tried[-1]) >= self._bound_ns and not _was_settled_elsewhere(history, tried)
 
-    def _symptom(self, history: History, begin: Op, tried: list[Operation], *, may_be_held: bool) -> Symptom:
+    def _symptom(self, history: History, begin: Op, tried: list[RecordedOperation], *, may_be_held: bool) -> Symptom:
         """Describe the tries of one operation on one key, none of which has succeeded."""
         last = tried[-1].events[-1]
         seen = (
@@ -191,7 +191,9 @@ class Liveness:
         works_elsewhere = any(other.answer and other.begin_ns >= begin.time for other in history.operations([last.f]))
         return Symptom(seen, _stuck(begin, patient)._replace(promise=self._expiry if works_elsewhere else None))
 
-    def _is_refused_by_cluster(self, begin: Op, tried: list[Operation], nodes_with_success: set[str | None]) -> bool:
+    def _is_refused_by_cluster(
+        self, begin: Op, tried: list[RecordedOperation], nodes_with_success: set[str | None]
+    ) -> bool:
         """Return whether enough nodes failed these tries to blame the cluster."""
         first = tried[0]
         asked = {op.invocation.node for op in tried}
@@ -208,19 +210,19 @@ def _what_was_tried(op: Op) -> str:
     return op.f if op.key is None else f"{op.f} on {show(op.key)}"
 
 
-def _lasted_ns(first: Operation, last: Operation) -> int:
+def _lasted_ns(first: RecordedOperation, last: RecordedOperation) -> int:
     """Return the time from the invocation of one operation to the completion of another."""
     assert last.completion is not None
     return last.completion.time - first.begin_ns
 
 
-def _is_impatient(op: Operation) -> bool:
+def _is_impatient(op: RecordedOperation) -> bool:
     """Return whether a try timed out sooner than PATIENCE_NS. A quick error from the server counts as an answer."""
     is_timeout = failure_of(op.events[-1]) is Failure.TIMEOUT
     return is_timeout and _lasted_ns(op, op) < PATIENCE_NS
 
 
-def _was_settled_elsewhere(history: History, tried: list[Operation]) -> bool:
+def _was_settled_elsewhere(history: History, tried: list[RecordedOperation]) -> bool:
     """Return whether the tries ended because a node that was not asked answered on their key: the task is done."""
     asked = {op.invocation.node for op in tried}
     last = tried[-1].invocation
@@ -228,13 +230,13 @@ def _was_settled_elsewhere(history: History, tried: list[Operation]) -> bool:
     return any(call.index > last.index and call.key == last.key and call.node not in asked for call in calls)
 
 
-def _asks_for_ungranted_ttl(history: History, tried: list[Operation]) -> bool:
+def _asks_for_ungranted_ttl(history: History, tried: list[RecordedOperation]) -> bool:
     """Return whether the tries ask for a time to live that was never granted, and no refusal names a holder.
 
     The service may then reject that time to live as too long or too short, which is no sign of a stuck key.
     """
 
-    def ttl_s(operation: Operation) -> Any:
+    def ttl_s(operation: RecordedOperation) -> Any:
         value = operation.invocation.value
         return value.get("ttl_s") if isinstance(value, dict) else None
 
@@ -244,7 +246,7 @@ def _asks_for_ungranted_ttl(history: History, tried: list[Operation]) -> bool:
     return not any(ttl_s(op) == ttl_s(tried[0]) for op in grants)
 
 
-def _stuck(begin: Op, tried: list[Operation]) -> Finding:
+def _stuck(begin: Op, tried: list[RecordedOperation]) -> Finding:
     """Return the anomaly for tries that all failed on a healthy cluster."""
     first = tried[0]
     last = tried[-1]

@@ -10,7 +10,7 @@ import numpy as np
 from kingslayer.checkers.evidence.pieces import EvidencePiece, JudgedRun, Pieces, place
 from kingslayer.checkers.situations import named
 from kingslayer.history.columns import OK
-from kingslayer.history.history import History, Operation
+from kingslayer.history.history import History, RecordedOperation
 from kingslayer.history.op import CANARY, FINAL_READ, freeze
 from kingslayer.promises.row import Promise
 
@@ -55,7 +55,7 @@ def of_queue(run: JudgedRun, _promise: Promise) -> Iterator[EvidencePiece]:
 def of_log(run: JudgedRun, _promise: Promise) -> Iterator[EvidencePiece]:
     """Yield each poll with the oldest acknowledged message that it got from each key."""
     history = run.history
-    sends: dict[tuple[Any, Any], Operation] = {}
+    sends: dict[tuple[Any, Any], RecordedOperation] = {}
     for send in history.operations(["send"]):
         if send.answer:
             sends[send.invocation.key, freeze(send.invocation.value)] = send

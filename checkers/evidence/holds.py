@@ -14,7 +14,7 @@ from kingslayer.checkers.evidence.pieces import Disconnects, EvidencePiece, is_r
 from kingslayer.checkers.leases.lifetimes import BEGIN, LeaseHold
 from kingslayer.checkers.life_cycles import by_key
 from kingslayer.history.failures import Failure, failure_of
-from kingslayer.history.history import History, Operation
+from kingslayer.history.history import History, RecordedOperation
 from kingslayer.history.leaders import LEADER
 from kingslayer.history.op import freeze
 from kingslayer.primitives import roles
@@ -26,8 +26,8 @@ QUESTIONS: Final = (*roles.HOLD_RENEWALS, *roles.HOLD_CHECKS)
 class _Visit(NamedTuple):
     """The request of a rival or an observer for a key that a renewal had reserved until some time."""
 
-    request: Operation
-    renewal: Operation
+    request: RecordedOperation
+    renewal: RecordedOperation
     until_ns: int
 
 
@@ -36,8 +36,8 @@ class _Succession(NamedTuple):
 
     hold: LeaseHold
     successor: LeaseHold
-    renewal: Operation
-    disconnect: Operation | None
+    renewal: RecordedOperation
+    disconnect: RecordedOperation | None
     may_be_released: bool
 
     @property
@@ -50,8 +50,8 @@ class _Denial(NamedTuple):
     """An answer that a hold had ended, with the release or the next grant that came before, if any."""
 
     hold: LeaseHold
-    call: Operation
-    end: Operation | None
+    call: RecordedOperation
+    end: RecordedOperation | None
 
 
 class HoldsOfRun:
@@ -63,7 +63,7 @@ class HoldsOfRun:
         self.serving = _ServingNodes(history)
         self._disconnects = Disconnects(history)
 
-        self._requests: dict[Any, list[Operation]] = defaultdict(list)
+        self._requests: dict[Any, list[RecordedOperation]] = defaultdict(list)
         self.marks_refusals = False
         for request in history.operations((*roles.EXCLUSIVE_TAKES, LEADER)):
             self._requests[freeze(request.invocation.key)].append(request)
@@ -119,7 +119,7 @@ class HoldsOfRun:
         self.successions.append(_Succession(hold, successor, last_renewal, disconnect, may_be_released))
 
 
-def read_backs(reading: HoldsOfRun) -> Iterator[Operation]:
+def read_backs(reading: HoldsOfRun) -> Iterator[RecordedOperation]:
     """Yield the answers that a server could not have given if it had lost a hold."""
     for evidence in (confirmations, observations, rivals_kept_out):
         yield from (piece.answer for piece in evidence(reading, None) if piece.is_read_back)
@@ -157,7 +157,7 @@ def denials_after_expiry(reading: HoldsOfRun, promise: Promise) -> Iterator[Evid
             yield EvidencePiece(promise, renewal, call, hold.exists_until_ns(renewal))
 
 
-def _is_overdue(reading: HoldsOfRun, hold: LeaseHold, renewal: Operation, call: Operation) -> bool:
+def _is_overdue(reading: HoldsOfRun, hold: LeaseHold, renewal: RecordedOperation, call: RecordedOperation) -> bool:
     """Return whether a hold must have expired before a call, and nothing else can have ended it."""
     doubtful = (*hold.maybe_renewed, *hold.releases)
     if any(other.row < call.row and other.outcome == "info" for other in doubtful):
@@ -258,17 +258,17 @@ class _ServingNodes:
                 earlier_ns = self._first_answers_ns.get(place, operation.end_ns)
                 self._first_answers_ns[place] = min(earlier_ns, operation.end_ns)
 
-    def has_served(self, request: Operation, by_ns: int) -> bool:
+    def has_served(self, request: RecordedOperation, by_ns: int) -> bool:
         """Return whether the node of a request had answered another one by some time, under the same faults."""
         period = self._period(request)
         is_before_faults = period == 0
         return is_before_faults or self._first_answers_ns.get((request.invocation.node, period), by_ns) < by_ns
 
-    def _period(self, request: Operation) -> int:
+    def _period(self, request: RecordedOperation) -> int:
         """Return the number of the period between fault events in which a request began; 0 is before all faults."""
         return bisect_right(self._edges_ns, request.begin_ns)
 
 
-def _has_seen_state(request: Operation) -> bool:
+def _has_seen_state(request: RecordedOperation) -> bool:
     """Return whether a request was refused with a report of what the service observed on its key."""
     return request.outcome == "fail" and request.events[-1].observed is not UNSET

@@ -11,7 +11,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from kingslayer.history.failures import Failure, failure_of
-from kingslayer.history.history import NEVER_COMPLETES, History, Operation
+from kingslayer.history.history import NEVER_COMPLETES, History, RecordedOperation
 from kingslayer.history.op import DISCONNECT, Op
 from kingslayer.primitives.primitive import Primitive
 from kingslayer.promises.row import Promise
@@ -32,8 +32,8 @@ class EvidencePiece(NamedTuple):
     """
 
     promise: Promise | None
-    state: Operation
-    answer: Operation
+    state: RecordedOperation
+    answer: RecordedOperation
     binds_until_ns: int = NEVER_COMPLETES
     is_read_back: bool = False
     is_wait: bool = False
@@ -88,13 +88,13 @@ def in_columns(history: History, pieces: Iterable[EvidencePiece]) -> Iterator[Pi
         yield Pieces(promise, made, asked, given, binds_until_ns, is_read_back.astype(np.bool_))
 
 
-def last_before(request: Operation, operations: Iterable[Operation]) -> Operation | None:
+def last_before(request: RecordedOperation, operations: Iterable[RecordedOperation]) -> RecordedOperation | None:
     """Return the last of some operations that had returned before a request was sent."""
     earlier = (operation for operation in operations if operation.ret < request.invoke)
     return max(earlier, key=lambda operation: operation.ret, default=None)
 
 
-def is_rejected(request: Operation, history: History) -> bool:
+def is_rejected(request: RecordedOperation, history: History) -> bool:
     """Return whether a request got an error that no fault explains. Some services say no in that way."""
     end = request.events[-1]
     is_before_faults = not history.faults or end.time < history.faults[0].inject_ns
@@ -105,12 +105,12 @@ class Disconnects:
     """The operations with which clients closed their connections."""
 
     def __init__(self, history: History) -> None:
-        self._by_client: dict[str, list[Operation]] = defaultdict(list)
+        self._by_client: dict[str, list[RecordedOperation]] = defaultdict(list)
         for disconnect in history.operations([DISCONNECT]):
             if disconnect.completion:
                 self._by_client[disconnect.who].append(disconnect)
 
-    def between(self, grant: Operation, next_grant: Operation) -> Operation | None:
+    def between(self, grant: RecordedOperation, next_grant: RecordedOperation) -> RecordedOperation | None:
         """Return the first disconnect of a holder between its grant and the next one."""
         disconnects = self._by_client[grant.who]
         return next((disconnect for disconnect in disconnects if grant.ret < disconnect.invoke < next_grant.ret), None)

@@ -14,7 +14,7 @@ from kingslayer.checkers.life_cycles import by_key
 from kingslayer.checkers.specifications import GRACE_NS
 from kingslayer.checkers.tasks.claim_holds import ClaimHold
 from kingslayer.checkers.tasks.operations import REPORTS, TaskHistory, TaskLog, TaskOp
-from kingslayer.history.history import NEVER_COMPLETES, History, Operation
+from kingslayer.history.history import NEVER_COMPLETES, History, RecordedOperation
 from kingslayer.primitives import tasks as promises
 from kingslayer.promises.row import Promise
 from kingslayer.units import SECOND_NS
@@ -24,17 +24,17 @@ class _Delivery(NamedTuple):
     """The first claim of an acknowledged task."""
 
     log: TaskLog
-    submit: Operation
-    grant: Operation
+    submit: RecordedOperation
+    grant: RecordedOperation
 
 
 class _LateReport(NamedTuple):
     """An answered report about a claim that had its `end` before, or else had been replaced by a `successor`."""
 
     hold: ClaimHold
-    report: Operation
+    report: RecordedOperation
     is_denied: bool
-    end: Operation | None = None
+    end: RecordedOperation | None = None
     successor: ClaimHold | None = None
 
 
@@ -74,7 +74,13 @@ class _Absences:
             self._refused[task].append(refusal)
 
     def evidence(
-        self, promise: Promise, log: TaskLog, state: Operation, *, since_ns: int = 0, until_ns: int = NEVER_COMPLETES
+        self,
+        promise: Promise,
+        log: TaskLog,
+        state: RecordedOperation,
+        *,
+        since_ns: int = 0,
+        until_ns: int = NEVER_COMPLETES,
     ) -> Iterator[EvidencePiece]:
         """Yield at most one claim that did not get the task, after `state` and between the two times.
 
@@ -141,7 +147,9 @@ def claims_of_reused_ids(reading: TasksOfRun, promise: Promise) -> Iterator[Evid
             yield EvidencePiece(promise, submit, grant)
 
 
-def _status_piece(promise: Promise, change: Operation, op: TaskOp, *, is_read_back: bool = False) -> EvidencePiece:
+def _status_piece(
+    promise: Promise, change: RecordedOperation, op: TaskOp, *, is_read_back: bool = False
+) -> EvidencePiece:
     """Return a status as evidence about an earlier change of its task."""
     # "No such task" says nothing about earlier faults: a deleted, finished task looks like a lost one.
     if op.status is None:
@@ -179,7 +187,7 @@ def claims_after_deadline(reading: TasksOfRun, promise: Promise) -> Iterator[Evi
                 yield piece._replace(binds_until_ns=min(piece.binds_until_ns, deadline_ns))
 
 
-def _renewals(hold: ClaimHold) -> list[Operation]:
+def _renewals(hold: ClaimHold) -> list[RecordedOperation]:
     """Return the grant of a claim, and its timely heartbeats."""
     return [hold.grant, *(op.operation for op in hold.renewals)]
 
@@ -263,7 +271,7 @@ def successive_claims(reading: TasksOfRun, promise: Promise) -> Iterator[Evidenc
         yield EvidencePiece(promise, hold.grant, grant)
 
 
-def _ends_before(hold: ClaimHold, grant: Operation) -> list[TaskOp]:
+def _ends_before(hold: ClaimHold, grant: RecordedOperation) -> list[TaskOp]:
     """Return the calls that may have ended a claim before another grant returned."""
     return [op for op in hold.ends if op.operation.invoke < grant.ret]
 
@@ -336,7 +344,7 @@ def stays_dead(reading: TasksOfRun, promise: Promise) -> Iterator[EvidencePiece]
 
 
 def _stays_finished(
-    promise: Promise, log: TaskLog, end: Operation, last_hold: ClaimHold, absences: _Absences
+    promise: Promise, log: TaskLog, end: RecordedOperation, last_hold: ClaimHold, absences: _Absences
 ) -> Iterator[EvidencePiece]:
     """Yield the last status that calls a task finished, or else a claim that did not get it."""
     finished_statuses = [op for op in log.statuses if op.status and op.status.state in ("completed", "failed")]
@@ -350,7 +358,7 @@ def _stays_finished(
         yield piece._replace(binds_until_ns=ONLY_NOW) if may_be_claimed else piece
 
 
-def _answered_submits(history: History, tasks: TaskHistory) -> Iterator[tuple[TaskLog, Operation]]:
+def _answered_submits(history: History, tasks: TaskHistory) -> Iterator[tuple[TaskLog, RecordedOperation]]:
     """Yield each submit that was accepted or rejected, with the log of its task."""
     for submit in history.operations(["submit"]):
         log = tasks.logs.get(submit.invocation.key)

@@ -10,7 +10,7 @@ from kingslayer.checkers.jobs.repeats import judged
 from kingslayer.checkers.jobs.runs import PROBE, SUBMIT, JobRun, runs_of
 from kingslayer.checkers.tasks.lost import asked_for
 from kingslayer.checkers.words import seconds
-from kingslayer.history.history import NEVER_COMPLETES, History, Operation
+from kingslayer.history.history import NEVER_COMPLETES, History, RecordedOperation
 from kingslayer.history.op import ENDED
 from kingslayer.history.verdict import Verdict
 
@@ -77,12 +77,12 @@ class AtLeastOnce:
         return Verdict(status="unknown", reasons=(reason,))
 
 
-def _end(runs: Sequence[JobRun]) -> Operation | None:
+def _end(runs: Sequence[JobRun]) -> RecordedOperation | None:
     """Return the first run in which a job reached its end."""
     return next((run.operation for run in runs if run.operation.answer), None)
 
 
-def _busy_until_ns(submission: Operation, runs: Sequence[JobRun]) -> int:
+def _busy_until_ns(submission: RecordedOperation, runs: Sequence[JobRun]) -> int:
     """Return until when a job made progress. A queue that repeats a job for ever must not prolong the wait."""
     if finished := _end(runs):
         return finished.end_ns
@@ -101,7 +101,7 @@ def _ready_ns(history: History, runs: Runs, workers: Sequence[str]) -> dict[str,
     return ready
 
 
-def _lost(submission: Operation, runs: Runs, probes: Sequence[Operation]) -> Finding:
+def _lost(submission: RecordedOperation, runs: Runs, probes: Sequence[RecordedOperation]) -> Finding:
     """Return the anomaly of a job that never finished, although the workers ran these later probes."""
     job = submission.invocation.key
     last_run = [run.operation for run in runs.get(job, ())][-1:]

@@ -18,7 +18,7 @@ from kingslayer.checkers.jobs.runs import SUBMIT, runs_of
 from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE
 from kingslayer.checkers.words import seconds
 from kingslayer.history.causes import Cause
-from kingslayer.history.history import NEVER_COMPLETES, History, Operation
+from kingslayer.history.history import NEVER_COMPLETES, History, RecordedOperation
 from kingslayer.history.op import ENDED, WATCHED
 from kingslayer.history.stalls import stalls
 from kingslayer.history.verdict import Verdict
@@ -31,7 +31,7 @@ SPARE: Final = 3
 class Firing(NamedTuple):
     """One run of the job, and the time for which it was due if it has told that."""
 
-    operation: Operation
+    operation: RecordedOperation
     worker: str
     due_s: float | None
 
@@ -89,7 +89,7 @@ class OncePerPeriod:
                 why = "But this period had already fired."
                 yield Finding("period fired twice", summary, events, wrong=second.operation, why=why)
 
-    def _surplus(self, firings: Sequence[Firing], submission: Operation | None) -> Iterator[Finding]:
+    def _surplus(self, firings: Sequence[Firing], submission: RecordedOperation | None) -> Iterator[Finding]:
         """Yield a finding for the first firing that exceeds the number of elapsed periods by more than SPARE."""
         for count, firing in enumerate(firings, 1):
             length_ns = firing.at_ns - (submission.begin_ns if submission else 0)

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 from msgspec import UNSET
 
-from kingslayer.history.history import History, Operation
+from kingslayer.history.history import History, RecordedOperation
 
 SUBMIT: Final = "submit"
 RUN: Final = "run"
@@ -31,7 +31,7 @@ class JobRun(NamedTuple):
         alive_ns: the job still ran at some moment after this time; None if there is no such time.
     """
 
-    operation: Operation
+    operation: RecordedOperation
     alive_ns: int | None
 
     @property
@@ -54,7 +54,7 @@ def runs_of(history: History) -> dict[str, list[JobRun]]:
     return dict(runs)
 
 
-def _alive_ns(history: History, operation: Operation) -> int | None:
+def _alive_ns(history: History, operation: RecordedOperation) -> int | None:
     """Return when the harness asked the last question that a running job answered; None if it answered none."""
     end = operation.completion
     if end is None or end.observed is UNSET:

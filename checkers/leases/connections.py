@@ -6,7 +6,7 @@ from bisect import bisect_left
 from collections import defaultdict
 
 from kingslayer.checkers.leases.lifetimes import QuietPeriods
-from kingslayer.history.history import History, Operation
+from kingslayer.history.history import History, RecordedOperation
 from kingslayer.history.op import DISCONNECT
 
 
@@ -20,7 +20,7 @@ class ClientConnections:
     def __init__(self, history: History) -> None:
         self._quiet = QuietPeriods(history)
         self._closes: dict[str, list[int]] = defaultdict(list)
-        last: dict[str, Operation] = {}
+        last: dict[str, RecordedOperation] = {}
         for operation in history.operations():
             last[operation.who] = operation
             if operation.invocation.f == DISCONNECT:
@@ -28,7 +28,7 @@ class ClientConnections:
         for who, operation in last.items():
             self._closes[who].append(operation.begin_ns)
 
-    def open_until_ns(self, operation: Operation) -> int:
+    def open_until_ns(self, operation: RecordedOperation) -> int:
         """Return until when the connection that carried an operation certainly stayed open."""
         closes = self._closes[operation.who]
         next_close_ns = closes[bisect_left(closes, operation.begin_ns)]

@@ -20,7 +20,7 @@ from kingslayer.checkers.leases.lifetimes import LeaseHold, ResourceWrite
 from kingslayer.checkers.locks.hold import UNLIMITED_NS
 from kingslayer.checkers.races import twin_of, without_answer
 from kingslayer.checkers.situations import contended
-from kingslayer.history.history import History, Operation
+from kingslayer.history.history import History, RecordedOperation
 from kingslayer.history.leaders import CAMPAIGN, RENEW, RESIGN
 from kingslayer.history.op import FORMER, Op, freeze
 from kingslayer.primitives import roles
@@ -104,7 +104,7 @@ def _ttl_ns(ttl_s: float | None) -> int:
     return UNLIMITED_NS if ttl_s is None else int(ttl_s * SECOND_NS)
 
 
-def _asks_for_more(hold: LeaseHold, call: Operation) -> bool:
+def _asks_for_more(hold: LeaseHold, call: RecordedOperation) -> bool:
     """Return whether a call asks for a longer time to live than the service has given this hold so far."""
     latest = hold.renewed[-1] if hold.renewed else hold.grant
     return hold.ttl_ns_of(call) > hold.ttl_ns_of(latest)
@@ -119,9 +119,9 @@ class _Reader:
         self._keys = history.columns.key.tolist()
         self._current: dict[tuple[int | str, int], LeaseHold] = {}
         self._former: dict[tuple[int | str, int], LeaseHold | None] = {}
-        self._refused: list[tuple[int, int, Operation]] = []
+        self._refused: list[tuple[int, int, RecordedOperation]] = []
 
-    def read(self, operation: Operation) -> None:
+    def read(self, operation: RecordedOperation) -> None:
         """Start a new hold, or add the operation to the hold that it is about."""
         invocation = operation.invocation
         key = self._keys[operation.row]
@@ -142,7 +142,7 @@ class _Reader:
         if hold is not None:
             self._add_call(hold, operation, operation.answer)
 
-    def _read_request(self, operation: Operation, key: int) -> None:
+    def _read_request(self, operation: RecordedOperation, key: int) -> None:
         """Record a grant, or a refusal that names the token of the present holder."""
         answer = operation.answer
         if answer is not None:
@@ -157,7 +157,7 @@ class _Reader:
             if type(token) is int:
                 self._refused.append((key, token, operation))
 
-    def _new_hold(self, operation: Operation, answer: Op) -> LeaseHold:
+    def _new_hold(self, operation: RecordedOperation, answer: Op) -> LeaseHold:
         """Return the hold that a successful campaign or acquire begins."""
         key = operation.invocation.key
         if answer.f == CAMPAIGN:
@@ -168,7 +168,7 @@ class _Reader:
         granted = self._history.value(answer, _Granted)
         return LeaseHold(operation, key=key, ttl_ns=_ttl_ns(granted.ttl_s), token=granted.token, ended=granted.ended)
 
-    def _add_call(self, hold: LeaseHold, operation: Operation, answer: Op | None) -> None:
+    def _add_call(self, hold: LeaseHold, operation: RecordedOperation, answer: Op | None) -> None:
         """Read what the client did with its hold. A release may end the hold whatever its outcome.
 
         `releases` are all attempts, and `released` the accepted ones. `seen` and `gone` are the answers that the hold

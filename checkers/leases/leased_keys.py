@@ -22,7 +22,7 @@ from kingslayer.checkers.leases.lifetimes import (
 from kingslayer.checkers.locks.kept import with_lost_state
 from kingslayer.checkers.promise_rules import PromiseRules
 from kingslayer.checkers.words import seconds, show
-from kingslayer.history.history import NEVER_COMPLETES, History, Operation
+from kingslayer.history.history import NEVER_COMPLETES, History, RecordedOperation
 from kingslayer.history.op import freeze
 from kingslayer.history.verdict import Verdict
 from kingslayer.primitives.leases import LEASE_FINAL_EXPIRY, LEASES
@@ -128,10 +128,10 @@ class _Lease:
     """
 
     hold: LeaseHold
-    attached: list[Operation] = field(default_factory=list)
+    attached: list[RecordedOperation] = field(default_factory=list)
     values: dict[Any, int] = field(default_factory=dict)
-    reads: list[Operation] = field(default_factory=list)
-    invented: list[Operation] = field(default_factory=list)
+    reads: list[RecordedOperation] = field(default_factory=list)
+    invented: list[RecordedOperation] = field(default_factory=list)
 
 
 def lease_holds(history: History) -> list[LeaseHold]:
@@ -141,7 +141,7 @@ def lease_holds(history: History) -> list[LeaseHold]:
 
 def _leases(history: History) -> list[_Lease]:
     """Return the leases whose grant was acknowledged, with the operations on each."""
-    by_lease: dict[Any, list[Operation]] = defaultdict(list)
+    by_lease: dict[Any, list[RecordedOperation]] = defaultdict(list)
     for operation in history.operations():
         by_lease[freeze(operation.invocation.key)].append(operation)
     leases = []
@@ -165,7 +165,7 @@ def _leases(history: History) -> list[_Lease]:
     return leases
 
 
-def _add(history: History, lease: _Lease, operation: Operation) -> None:
+def _add(history: History, lease: _Lease, operation: RecordedOperation) -> None:
     """Record what an operation that did not fail shows about its lease: that it existed, was renewed, or had ended."""
     hold = lease.hold
     f = operation.invocation.f

@@ -28,7 +28,7 @@ from msgspec import UNSET
 from kingslayer.checkers.findings import Finding, events_of
 from kingslayer.checkers.locks.hold import UNLIMITED_NS, Hold
 from kingslayer.checkers.words import seconds, show
-from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History, Operation
+from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History, RecordedOperation
 from kingslayer.history.op import STATUS, UNANSWERED, Op
 from kingslayer.history.stalls import stalls
 from kingslayer.history.verdict import Held
@@ -62,7 +62,7 @@ class CertainUntil(NamedTuple):
 
     until_ns: int
     why: str
-    proof: tuple[Operation, ...]
+    proof: tuple[RecordedOperation, ...]
 
     def until(self, time: str) -> str:
         """Return a phrase such as "until it gave it up at 2.5 s". `time` is `until_ns`, already formatted."""
@@ -78,7 +78,7 @@ class ResourceWrite(NamedTuple):
         fenced: whether the resource that checks fencing tokens accepted it; None if the client had no token.
     """
 
-    operation: Operation
+    operation: RecordedOperation
     sequence: int
     fenced: bool | None
 
@@ -103,13 +103,13 @@ class LeaseHold(Hold):
     noun: str = "lock"
     candidate: str = ""
     token: int | None = None
-    calls: list[Operation] = field(default_factory=list)
-    renewed: list[Operation] = field(default_factory=list)
-    released: list[Operation] = field(default_factory=list)
-    gone: list[Operation] = field(default_factory=list)
-    maybe_renewed: list[Operation] = field(default_factory=list)
-    seen: list[Operation] = field(default_factory=list)
-    releases: list[Operation] = field(default_factory=list)
+    calls: list[RecordedOperation] = field(default_factory=list)
+    renewed: list[RecordedOperation] = field(default_factory=list)
+    released: list[RecordedOperation] = field(default_factory=list)
+    gone: list[RecordedOperation] = field(default_factory=list)
+    maybe_renewed: list[RecordedOperation] = field(default_factory=list)
+    seen: list[RecordedOperation] = field(default_factory=list)
+    releases: list[RecordedOperation] = field(default_factory=list)
     connected_ns: int = NEVER_COMPLETES
     writes: list[ResourceWrite] = field(default_factory=list)
     froze: bool = False
@@ -146,7 +146,7 @@ class LeaseHold(Hold):
         return Held(self.grant.invocation.index, what, self.since_ns, self.until_ns)
 
     @property
-    def renewals(self) -> list[Operation]:
+    def renewals(self) -> list[RecordedOperation]:
         """The grant and all acknowledged renewals, in the order of their invocations."""
         return sorted([self.grant, *self.renewed], key=BEGIN)
 
@@ -160,17 +160,17 @@ class LeaseHold(Hold):
             all(release is gone or release.begin_ns > gone.end_ns for release in self.releases) for gone in self.gone
         )
 
-    def ttl_ns_of(self, call: Operation) -> int:
+    def ttl_ns_of(self, call: RecordedOperation) -> int:
         """Return the time to live that the grant or a renewal has started. An extension may ask for a longer one."""
         asked = call.invocation.value
         ttl_s = asked.get("ttl_s") if call.invocation.f == "extend" and type(asked) is dict else None
         return max(self.ttl_ns, int(ttl_s * SECOND_NS)) if isinstance(ttl_s, int | float) else self.ttl_ns
 
-    def ttl_of(self, renewal: Operation) -> str:
+    def ttl_of(self, renewal: RecordedOperation) -> str:
         """Return the time to live of the grant or a renewal as text, such as "3 s"."""
         return "an unlimited time" if self.ttl_ns == UNLIMITED_NS else f"{self.ttl_ns_of(renewal) / SECOND_NS:g} s"
 
-    def exists_until_ns(self, renewal: Operation) -> int:
+    def exists_until_ns(self, renewal: RecordedOperation) -> int:
         """Return until when the lease certainly exists, by its grant or by one renewal alone."""
         return min(self.connected_ns, renewal.begin_ns + int(self.ttl_ns_of(renewal) * (1 - CLOCKS_AGREE)))
 
@@ -196,7 +196,7 @@ class LeaseHold(Hold):
             evidence = seen
             until_ns = seen.begin_ns
             why = "until {} at least, as a later answer shows"
-        proof: tuple[Operation, ...] = (evidence,)
+        proof: tuple[RecordedOperation, ...] = (evidence,)
 
         release = min(self.releases, key=BEGIN, default=None)
         if release is not None and release.begin_ns < until_ns:
@@ -300,7 +300,7 @@ class LeaseReading:
     quiet: QuietPeriods
     late_ns: int
     is_final: bool = True
-    invented: Sequence[Operation] = ()
+    invented: Sequence[RecordedOperation] = ()
 
 
 def early_end(reading: LeaseReading) -> Iterator[Finding]:
@@ -338,8 +338,8 @@ def kept_promises(what: str, situations: Mapping[str, int]) -> str:
 class _EarlyEnd(NamedTuple):
     """A grant or a renewal, and an answer within its TTL that says that the lease has ended."""
 
-    renewal: Operation
-    gone: Operation
+    renewal: RecordedOperation
+    gone: RecordedOperation
 
 
 def _ended_early(hold: LeaseHold) -> _EarlyEnd | None:
@@ -357,7 +357,7 @@ def _ended_early(hold: LeaseHold) -> _EarlyEnd | None:
     return None
 
 
-def _lost(hold: LeaseHold, renewal: Operation, gone: Operation) -> Finding:
+def _lost(hold: LeaseHold, renewal: RecordedOperation, gone: RecordedOperation) -> Finding:
     """Return the anomaly of a lease that ended early: "denied" if the lease was seen again, else "lost early"."""
     ended, renewed = seconds(gone.end_ns, renewal.begin_ns)
     verb = "granted" if renewal is hold.grant else "renewed"
@@ -381,7 +381,7 @@ def _lost(hold: LeaseHold, renewal: Operation, gone: Operation) -> Finding:
     return Finding("denied", summary, events_of(renewal, gone, seen), hold.key, wrong=gone, holds=holds)
 
 
-def _seen_after(hold: LeaseHold, end: Operation) -> Operation | None:
+def _seen_after(hold: LeaseHold, end: RecordedOperation) -> RecordedOperation | None:
     """Return the first answer that shows the lease, to a question that was asked after `end` had returned."""
     later = (seen for seen in (*hold.seen, *hold.renewed) if seen.begin_ns > end.end_ns)
     return min(later, key=END, default=None)

@@ -10,7 +10,7 @@ from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.libraries.workers import name_of
 from kingslayer.checkers.words import seconds
 from kingslayer.history.causes import Cause
-from kingslayer.history.history import History, Operation
+from kingslayer.history.history import History, RecordedOperation
 from kingslayer.history.verdict import Held, Verdict
 
 GAP_NS: Final = 600_000_000
@@ -21,8 +21,8 @@ GAP_NS: Final = 600_000_000
 class _Reign:
     """An unbroken series of answers in which one worker says that it leads one term."""
 
-    first: Operation
-    last: Operation
+    first: RecordedOperation
+    last: RecordedOperation
 
     def held(self) -> Held:
         return Held(self.first.invocation.index, "believes that it leads", self.first.end_ns, self.last.begin_ns)

@@ -25,7 +25,7 @@ from kingslayer.checkers.locks.hold import Hold
 from kingslayer.checkers.tasks.lost import asked_for, can_explain, lost_task
 from kingslayer.checkers.words import seconds
 from kingslayer.compat import forwarding
-from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History, Operation
+from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History, RecordedOperation
 from kingslayer.history.op import TIMED_OUT
 from kingslayer.history.stalls import stalls
 from kingslayer.history.verdict import Verdict
@@ -98,12 +98,16 @@ class Delivery:
         )
         return verdict_of(self.name, [finding])
 
-    def _gone_ns(self, claims: Sequence[Operation], lives: Lives) -> list[int]:
+    def _gone_ns(self, claims: Sequence[RecordedOperation], lives: Lives) -> list[int]:
         """Return when the worker of each claim was known to be gone. Empty if claims do not expire."""
         return [life.gone_ns for claim in claims if self.expires and (life := lives.of(claim))]
 
     def _explains(
-        self, missing: Sequence[Operation], unknown_claims: Sequence[Operation], lives: Lives, deliveries: int
+        self,
+        missing: Sequence[RecordedOperation],
+        unknown_claims: Sequence[RecordedOperation],
+        lives: Lives,
+        deliveries: int,
     ) -> bool:
         """Return whether some claims of unknown outcome may have taken all these tasks."""
         expiring_claims = len(self._gone_ns(unknown_claims, lives))
@@ -113,8 +117,8 @@ class Delivery:
 
 
 def _since_each_restart(
-    history: History, missing: list[Operation], unknown: list[Operation], lives: Lives
-) -> Iterator[tuple[list[Operation], list[Operation]]]:
+    history: History, missing: list[RecordedOperation], unknown: list[RecordedOperation], lives: Lives
+) -> Iterator[tuple[list[RecordedOperation], list[RecordedOperation]]]:
     """Yield missing tasks with the claims that may have taken them: all, and those since each restart of the server."""
     yield missing, unknown
     for kill in history.faults:
@@ -215,13 +219,13 @@ class NextHolder:
             self.name, [Finding("stuck", summary + remark, evidence, why=f"But it {why}.", wrong=refusals[-1])]
         )
 
-    def gone_ns(self, call: Operation, lives: Lives) -> int:
+    def gone_ns(self, call: RecordedOperation, lives: Lives) -> int:
         """Return when the worker of a call was gone; NEVER_COMPLETES if a lock that the call left may stay taken."""
         must_end = self.expires or (self.lasts_for_ever and call.invocation.f in GRANTS and was_cancelled(call))
         return life.gone_ns if must_end and (life := lives.of(call)) else NEVER_COMPLETES
 
 
-def _waits(history: History, unsettled: Sequence[Operation], lives: Lives) -> dict[int, Operation]:
+def _waits(history: History, unsettled: Sequence[RecordedOperation], lives: Lives) -> dict[int, RecordedOperation]:
     """Return by row the acquires that timed out, and whose workers are gone.
 
     Empty unless cancellations are the only faults that can have made them hang, and the run ends without refusals.
@@ -232,7 +236,9 @@ def _waits(history: History, unsettled: Sequence[Operation], lives: Lives) -> di
     return {op.row: op for op in timed_out if lives.of(op)}
 
 
-def _futile_waits(history: History, waits: Sequence[Operation], since_ns: int, wait_s: float) -> list[Operation]:
+def _futile_waits(
+    history: History, waits: Sequence[RecordedOperation], since_ns: int, wait_s: float
+) -> list[RecordedOperation]:
     """Return the waits after the last success, heal and outage, if they cover `wait_s` without the stalls."""
     covered_until_ns = _calm_ns(history, since_ns)
     since_ns = covered_until_ns
@@ -244,7 +250,9 @@ def _futile_waits(history: History, waits: Sequence[Operation], since_ns: int, w
     return [wait for wait in waits if wait.events[-1].time > since_ns] if covered_ns >= wait_s * 1e9 else []
 
 
-def unsettled_calls(history: History, holds: Sequence[Hold], unreleased_rows: Collection[int]) -> list[Operation]:
+def unsettled_calls(
+    history: History, holds: Sequence[Hold], unreleased_rows: Collection[int]
+) -> list[RecordedOperation]:
     """Return the unanswered or undelivered calls that may have left a lock taken."""
     lives = Lives(history)
     settled = {release.row for hold in holds if hold.grant.row not in unreleased_rows for release in _releases(hold)}
@@ -272,7 +280,7 @@ def _may_fail(fault: FaultWindow, hold: Hold, rivals: Sequence[Hold]) -> bool:
     return hold.grant.begin_ns <= end_ns and not is_taken_over
 
 
-def _releases(hold: Hold) -> list[Operation]:
+def _releases(hold: Hold) -> list[RecordedOperation]:
     """Return the release that ended a hold, and its retries."""
     return [release for release in (hold.ending, *hold.retries) if release and release.invocation.f == "release"]
 
@@ -284,7 +292,7 @@ def is_given_back(history: History, hold: Hold) -> bool:
     return bool(is_released or _answered_retry(history, hold))
 
 
-def _answered_retry(history: History, hold: Hold) -> Operation | None:
+def _answered_retry(history: History, hold: Hold) -> RecordedOperation | None:
     """Return the release that was tried again last, if the library answered it, and no fault was in its way."""
     if not hold.retries:
         return None
@@ -303,13 +311,13 @@ def _answered_retry(history: History, hold: Hold) -> Operation | None:
     return retry if is_answered and not is_disturbed else None
 
 
-def told(call: Operation) -> str:
+def told(call: RecordedOperation) -> str:
     """Return a clause for messages that names a call that did not succeed, with its worker, its time and its error."""
     error = call.completion and call.completion.error
     return f'the {call.invocation.f} of {name_of(call)} at {seconds(call.begin_ns)[0]} ended with "{error}"'
 
 
-def _last_refusals(history: History, since_ns: int = 0) -> list[Operation]:
+def _last_refusals(history: History, since_ns: int = 0) -> list[RecordedOperation]:
     """Return the refused requests for a task, the lock or the leadership after the last success, heal and outage."""
     calm_ns = _calm_ns(history, since_ns)
     return [op for op in history.operations([*GRANTS]) if is_refusal(op) and op.begin_ns > calm_ns]
@@ -330,7 +338,7 @@ def _outage(history: History) -> list[str]:
     return [f"not all nodes of the server served until {until}, although no fault was active: is the machine too busy?"]
 
 
-def is_refusal(call: Operation) -> bool:
+def is_refusal(call: RecordedOperation) -> bool:
     """Return whether the library said no to a request for a task, a lock or the leadership. An error is no refusal."""
     return call.invocation.f in GRANTS and call.outcome == "fail" and call.events[-1].observed is not UNSET
 
@@ -348,7 +356,7 @@ def _deliveries(history: History) -> int:
     return 1 + max(redeliveries.values(), default=1)
 
 
-def _missing(history: History, lives: Lives, *, expires: bool) -> list[Operation]:
+def _missing(history: History, lives: Lives, *, expires: bool) -> list[RecordedOperation]:
     """Return for each task that still waits its submission, its worker's death, or the claim of a killed worker."""
     claims = holds_of(history, None)
     never_claimed = [op for op in history.operations(["submit"]) if op.answer and op.invocation.key not in claims]

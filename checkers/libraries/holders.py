@@ -17,7 +17,7 @@ from kingslayer.checkers.situations import contended
 from kingslayer.checkers.symptoms import judged
 from kingslayer.checkers.words import seconds
 from kingslayer.history.causes import Cause
-from kingslayer.history.history import NEVER_COMPLETES, History, Operation
+from kingslayer.history.history import NEVER_COMPLETES, History, RecordedOperation
 from kingslayer.history.verdict import Verdict
 
 GRANTS: Final = {
@@ -171,14 +171,14 @@ def _finding(history: History, task: str | None, holds: Sequence[Hold], first: H
     return Finding(kind, summary, events_of(*filter(None, evidence)), task, wrong=second.grant, why=f"But {why}.")
 
 
-def _is_between(call: Operation, first: Hold, second: Hold) -> bool:
+def _is_between(call: RecordedOperation, first: Hold, second: Hold) -> bool:
     """Return whether a call may have taken effect between the grants of two holds."""
     return call.events[-1].time >= first.grant.begin_ns and call.begin_ns <= second.grant.end_ns
 
 
-def _newcomer(history: History, begin_ns: int, end_ns: int) -> Operation | None:
+def _newcomer(history: History, begin_ns: int, end_ns: int) -> RecordedOperation | None:
     """Return the first operation of a worker that started between two times, more than LATE_NS after the first one."""
-    first_op_by_slot: dict[str | None, Operation] = {}
+    first_op_by_slot: dict[str | None, RecordedOperation] = {}
     for operation in history.operations():
         first_op_by_slot.setdefault(operation.invocation.node, operation)
     begin_ns = max(begin_ns, min(op.begin_ns for op in first_op_by_slot.values()) + LATE_NS)

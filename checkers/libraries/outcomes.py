@@ -11,7 +11,7 @@ from typing import Final
 from kingslayer.checkers.every_run.stats import op_table
 from kingslayer.checkers.libraries.workers import name_of
 from kingslayer.history.causes import Cause
-from kingslayer.history.history import NEVER_COMPLETES, History, Operation
+from kingslayer.history.history import NEVER_COMPLETES, History, RecordedOperation
 from kingslayer.history.op import HEAL, TIMED_OUT
 from kingslayer.history.verdict import Verdict
 
@@ -56,7 +56,7 @@ class Outcomes:
             )
         return Verdict(status="valid", reasons=reasons, situations={"calls": len(history.columns)})
 
-    def _hangs(self, history: History, troubled: Sequence[Operation]) -> Iterator[str]:
+    def _hangs(self, history: History, troubled: Sequence[RecordedOperation]) -> Iterator[str]:
         """Yield a remark on the first call that timed out although no fault was active during its wait."""
         for op in troubled:
             assert op.completion is not None
@@ -71,7 +71,7 @@ class Outcomes:
                 return
 
 
-def _mostly_unknown(history: History, troubled: Sequence[Operation]) -> Iterator[str]:
+def _mostly_unknown(history: History, troubled: Sequence[RecordedOperation]) -> Iterator[str]:
     """Yield a remark on each method whose calls mostly ended with an unknown outcome, not counting timeouts."""
     for f, counts in op_table(history).items():
         unknown = [op for op in troubled if (op.invocation.f, op.outcome) == (f, "info")]

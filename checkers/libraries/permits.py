@@ -15,7 +15,7 @@ from kingslayer.checkers.locks.hold import Hold
 from kingslayer.checkers.tasks.lost import asked_for
 from kingslayer.checkers.words import seconds
 from kingslayer.history import checks
-from kingslayer.history.history import NEVER_COMPLETES, History, Operation
+from kingslayer.history.history import NEVER_COMPLETES, History, RecordedOperation
 from kingslayer.history.verdict import Verdict
 
 
@@ -89,7 +89,7 @@ class AllPermits:
         why = f"But only {len(holders)} of {self.permits} permits were held."
         return verdict_of(self.name, [Finding("stuck", summary, evidence, why=why, wrong=refused[-1])])
 
-    def _doubts(self, history: History, holds: Sequence[Hold]) -> list[tuple[Operation, int]]:
+    def _doubts(self, history: History, holds: Sequence[Hold]) -> list[tuple[RecordedOperation, int]]:
         """Return the calls that may have left a permit taken, each with the time from which it must come back."""
         lives = Lives(history)
         succession = self.succession
@@ -105,7 +105,7 @@ class AllPermits:
 
     def _stuck_periods(
         self, history: History, holds: Sequence[Hold], since_ns: int
-    ) -> Iterator[tuple[list[Hold], list[Operation]]]:
+    ) -> Iterator[tuple[list[Hold], list[RecordedOperation]]]:
         """Yield the holds and the refusals of each time in which a permit was free, and no worker could get it."""
         slots = {op.invocation.node for op in history.operations() if op.begin_ns > since_ns}
         holds = [hold for hold in holds if hold.until_ns > since_ns]
@@ -117,9 +117,9 @@ class AllPermits:
                 yield holders, refused
 
 
-def _lone_refusals(operations: Sequence[Operation], since_ns: int) -> Iterator[list[Operation]]:
+def _lone_refusals(operations: Sequence[RecordedOperation], since_ns: int) -> Iterator[list[RecordedOperation]]:
     """Yield the refusals that overlap no other call, in groups between which something else happened."""
-    group: list[Operation] = []
+    group: list[RecordedOperation] = []
     busy_until_ns = since_ns
     for call, following in zip_longest(operations, operations[1:]):
         end_ns = call.completion.time if call.completion else NEVER_COMPLETES

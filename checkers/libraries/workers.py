@@ -7,7 +7,7 @@ from typing import Final
 
 import msgspec
 
-from kingslayer.history.history import NEVER_COMPLETES, History, Operation
+from kingslayer.history.history import NEVER_COMPLETES, History, RecordedOperation
 from kingslayer.history.op import GONE, SERVES
 
 CANCEL: Final = "cancel"
@@ -34,12 +34,12 @@ def served_ns(history: History) -> int:
     return NEVER_COMPLETES
 
 
-def name_of(operation: Operation) -> str:
+def name_of(operation: RecordedOperation) -> str:
     """Return who called an operation, for messages: "worker w3"."""
     return f"worker {operation.invocation.node}" if operation.invocation.node else operation.who
 
 
-def was_cancelled(operation: Operation) -> bool:
+def was_cancelled(operation: RecordedOperation) -> bool:
     """Return whether a fault has cancelled an operation."""
     return bool(operation.completion and str(operation.completion.error).startswith(CANCELLED))
 
@@ -72,18 +72,18 @@ class Lives:
                 life = history.value(event, Life)
                 self._by_slot[event.node].append(msgspec.structs.replace(life, gone_ns=event.time))
 
-    def of(self, operation: Operation) -> Life | None:
+    def of(self, operation: RecordedOperation) -> Life | None:
         """Return the life of the worker that called an operation; None if that worker may still run."""
         lives = self._by_slot.get(operation.invocation.node, ())
         return next((life for life in lives if life.born_ns <= operation.begin_ns <= life.gone_ns), None)
 
-    def is_in_doubt(self, operation: Operation) -> bool:
+    def is_in_doubt(self, operation: RecordedOperation) -> bool:
         """Return whether an operation has an unknown outcome, and may have reached the server."""
         if operation.outcome != "info" or (life := self.of(operation)) is None:
             return operation.outcome == "info"
         return not (life.is_unheard or self.is_undelivered(operation))
 
-    def is_undelivered(self, operation: Operation) -> bool:
+    def is_undelivered(self, operation: RecordedOperation) -> bool:
         """Return whether an operation has an unknown outcome only to its worker: the relay has dropped its request."""
         life = self.of(operation) if operation.outcome == "info" else None
         end_ns = operation.events[-1].time

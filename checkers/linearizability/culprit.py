@@ -18,7 +18,7 @@ from kingslayer.checkers.linearizability.operations import Interval, Operations,
 from kingslayer.checkers.linearizability.search import decide
 from kingslayer.checkers.models import Model, ModelOp
 from kingslayer.checkers.models.register import observed, written
-from kingslayer.history.history import NEVER_COMPLETES, History, Operation
+from kingslayer.history.history import NEVER_COMPLETES, History, RecordedOperation
 
 _OPERATIONS: Final = 10_000  # with more operations than this, the search for a culprit is skipped
 _MOST_CAS: Final = 16  # at most this many cas operations are tried as the culprit
@@ -119,7 +119,7 @@ def _about(op: ModelOp, wanted: Callable[[Any], bool]) -> ModelOp | None:
     return ModelOp("read", observed(op)) if reads else None
 
 
-def would_explain(history: History, model: Model, failed: Operation, end: int, budget: SearchBudget) -> bool:
+def would_explain(history: History, model: Model, failed: RecordedOperation, end: int, budget: SearchBudget) -> bool:
     """Return whether an object has a linearization if a failed operation took effect all the same.
 
     Args:

@@ -31,7 +31,7 @@ from kingslayer.checkers.specifications import (
 )
 from kingslayer.checkers.words import show
 from kingslayer.history.checks import Check, not_checked
-from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History, Operation
+from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History, RecordedOperation
 from kingslayer.history.verdict import Verdict
 from kingslayer.primitives import roles
 from kingslayer.primitives.lock import LOCK_EXPIRY
@@ -76,7 +76,7 @@ class HoldAnswers:
         all_holds = [*self.holds(history)]
         freedoms = Freedoms(history, (hold.grant for hold in all_holds))
         waits = Waits(self.specification, freedoms, all_holds)
-        requests_by_key: dict[str, list[Operation]] = defaultdict(list)
+        requests_by_key: dict[str, list[RecordedOperation]] = defaultdict(list)
         for operation in history.operations((*roles.EXCLUSIVE_TAKES, "leader")):
             if is_of_cycle(operation.invocation.key):
                 requests_by_key[operation.invocation.key].append(operation)
@@ -84,7 +84,7 @@ class HoldAnswers:
         granted_ttls_s = {asked_ttl_s(hold.grant) for hold in all_holds}
         limit_reached_ns = _first_full_ns(requests_by_key.values(), granted_ttls_s, freedoms)
 
-        def may_exceed_limit(request: Operation) -> bool:
+        def may_exceed_limit(request: RecordedOperation) -> bool:
             """Return whether a limit on the number of holds, or on the time to live, may explain a refusal."""
             return _is_refusal(request) and (
                 request.end_ns >= limit_reached_ns or asked_ttl_s(request) not in granted_ttls_s
@@ -117,7 +117,7 @@ class HoldAnswers:
 
 
 def _first_full_ns(
-    requests_by_key: Iterable[Sequence[Operation]], granted_ttls_s: set[float], freedoms: Freedoms
+    requests_by_key: Iterable[Sequence[RecordedOperation]], granted_ttls_s: set[float], freedoms: Freedoms
 ) -> int:
     """Return when a healthy service first refused a key that nobody had used. It may limit the number of its holds.
 
@@ -131,7 +131,7 @@ def _first_full_ns(
     return min(times_ns, default=NEVER_COMPLETES)
 
 
-def _is_refusal(request: Operation) -> bool:
+def _is_refusal(request: RecordedOperation) -> bool:
     """Return whether the service itself said no, as opposed to a request that failed on its way."""
     return request.outcome == "fail" and request.events[-1].observed is not UNSET
 
@@ -151,7 +151,7 @@ def _steps_of_holders(holds: Sequence[LeaseHold]) -> Iterator[AnsweredRequest]:
                 )
 
 
-def _steps_of_others(operations: Sequence[Operation], holds: Sequence[LeaseHold]) -> Iterator[AnsweredRequest]:
+def _steps_of_others(operations: Sequence[RecordedOperation], holds: Sequence[LeaseHold]) -> Iterator[AnsweredRequest]:
     """Yield the requests that got no grant, and what observers were told."""
     for operation in operations:
         if operation.invocation.f == "leader":
@@ -162,7 +162,7 @@ def _steps_of_others(operations: Sequence[Operation], holds: Sequence[LeaseHold]
             yield AnsweredRequest(operation, TAKE, NO)
 
 
-def _observed(operation: Operation, holds: Sequence[LeaseHold]) -> Iterator[AnsweredRequest]:
+def _observed(operation: RecordedOperation, holds: Sequence[LeaseHold]) -> Iterator[AnsweredRequest]:
     """Yield the answer of `leader` as a check of the leadership that it names, or else of the latest one.
 
     Only leaderships that were granted before the question count. Without one, there is nothing to check.

@@ -22,7 +22,7 @@ from kingslayer.checkers.tasks.operations import REPORTS
 from kingslayer.history import checks
 from kingslayer.history.effects import Effect
 from kingslayer.history.failures import Failure, failure_of
-from kingslayer.history.history import History, Operation
+from kingslayer.history.history import History, RecordedOperation
 from kingslayer.history.verdict import Verdict
 from kingslayer.primitives import roles
 from kingslayer.primitives.primitive import Primitive
@@ -122,7 +122,7 @@ def _holders_of(run: JudgedRun, primitive: Primitive) -> Holders | None:
 def _never_worked(history: History, holds: Sequence[Hold]) -> Iterator[str]:
     """Yield a sentence for each operation that never succeeded for a rightful holder, despite tries outside faults."""
     quiet = QuietPeriods(history)
-    tries: dict[str, list[Operation]] = defaultdict(list)
+    tries: dict[str, list[RecordedOperation]] = defaultdict(list)
     for state, call in calls_by_state(holds):
         if state in RIGHTFUL and call.invocation.f in _REQUESTS:
             tries[call.invocation.f].append(call)
@@ -142,11 +142,11 @@ def _never_worked_after_restart(history: History, holds: Sequence[Hold]) -> Iter
     """
     restarts = [fault for fault in history.faults if fault.has(Effect.RESTARTS) and fault.end_ns is not None]
 
-    def spans_restart(first: Operation, later: Operation) -> bool:
+    def spans_restart(first: RecordedOperation, later: RecordedOperation) -> bool:
         hitting = (fault for fault in restarts if fault.may_hit(later.invocation.node or ""))
         return any(first.end_ns <= fault.inject_ns and (fault.end_ns or 0) <= later.begin_ns for fault in hitting)
 
-    tries: dict[str, list[Operation]] = defaultdict(list)
+    tries: dict[str, list[RecordedOperation]] = defaultdict(list)
     for hold in (hold for hold in holds if restarts and is_of_cycle(hold.key)):
         for call in hold.calls:
             is_rightful = call.begin_ns <= hold.expiry_ns and all(end.row >= call.row for end in hold.released)

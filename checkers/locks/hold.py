@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, Protocol, TypeVar
 
-from kingslayer.history.history import NEVER_COMPLETES, Operation
+from kingslayer.history.history import NEVER_COMPLETES, RecordedOperation
 
 UNLIMITED_NS: Final = 1 << 61
 """The time to live of a hold that never expires."""
@@ -53,19 +53,19 @@ class Hold:
         gone: the operations whose answer says that the hold had ended.
     """
 
-    grant: Operation
+    grant: RecordedOperation
     expiry_ns: int = 0
     alive_ns: int = NEVER_COMPLETES
-    ending: Operation | None = None
+    ending: RecordedOperation | None = None
     disturbed_ns: int = NEVER_COMPLETES
-    retries: list[Operation] = field(default_factory=list)
+    retries: list[RecordedOperation] = field(default_factory=list)
     is_undelivered: bool = False
     key: Any = None
     ttl_ns: int = UNLIMITED_NS
-    calls: Sequence[Operation] = ()
-    renewed: Sequence[Operation] = ()
-    released: Sequence[Operation] = ()
-    gone: Sequence[Operation] = ()
+    calls: Sequence[RecordedOperation] = ()
+    renewed: Sequence[RecordedOperation] = ()
+    released: Sequence[RecordedOperation] = ()
+    gone: Sequence[RecordedOperation] = ()
 
     @property
     def holder(self) -> str:
@@ -78,7 +78,7 @@ class Hold:
         return self.grant.end_ns
 
     @property
-    def late(self) -> Operation | None:
+    def late(self) -> RecordedOperation | None:
         """The ending, if it gives something back that the worker may have lost by then.
 
         On a service that does not check owners, such a call may end the next worker's hold. A renewal cannot do that,
@@ -92,7 +92,7 @@ class Hold:
         return self.ending if self.retries or may_be_after_loss else None
 
     @property
-    def completion(self) -> Operation | None:
+    def completion(self) -> RecordedOperation | None:
         """The ending, if it certainly completed the task."""
         if self.ending is None or self.ending.invocation.f != "complete":
             return None

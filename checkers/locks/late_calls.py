@@ -15,7 +15,7 @@ from itertools import accumulate
 from kingslayer.checkers.excuses import Symptom, SymptomKind
 from kingslayer.checkers.locks.hold import Hold, conflicts
 from kingslayer.checkers.words import seconds
-from kingslayer.history.history import NEVER_COMPLETES, Operation
+from kingslayer.history.history import NEVER_COMPLETES, RecordedOperation
 
 
 class HoldDisturbance:
@@ -39,7 +39,7 @@ class HoldDisturbance:
             return NEVER_COMPLETES
         return min(hold.expiry_ns, hold.ending.end_ns if hold.ending else NEVER_COMPLETES)
 
-    def symptoms(self, name_of: Callable[[Operation], str]) -> list[Symptom]:
+    def symptoms(self, name_of: Callable[[RecordedOperation], str]) -> list[Symptom]:
         """Disturb the holds. Return a symptom for each conflict that only a call of unknown outcome explains."""
         calls = [call for hold in self._holds for call in (hold.late, *hold.retries) if call]
         symptoms = []

@@ -14,7 +14,7 @@ from kingslayer.checkers.locks.hold import UNLIMITED_NS
 from kingslayer.checkers.locks.specification import HoldSpecification
 from kingslayer.checkers.specifications import GRACE_NS, REFUSALS_MAX, Freedoms
 from kingslayer.checkers.words import seconds, show
-from kingslayer.history.history import NEVER_COMPLETES, Operation
+from kingslayer.history.history import NEVER_COMPLETES, RecordedOperation
 from kingslayer.primitives import roles
 from kingslayer.units import SECOND_NS
 
@@ -31,7 +31,7 @@ class Waits:
         successions = (pair for of_key in by_key(all_holds) for pair in pairwise(of_key))
         self._takeovers = [(old, new) for old, new in successions if not old.releases and old.holder != new.holder]
 
-    def forgotten_waiter(self, holds: Sequence[LeaseHold], requests: Sequence[Operation]) -> Finding | None:
+    def forgotten_waiter(self, holds: Sequence[LeaseHold], requests: Sequence[RecordedOperation]) -> Finding | None:
         """Find a request that waited in vain while its key was free.
 
         All requests of unknown outcome must be such waiters, because any other one may have taken the key.
@@ -57,7 +57,7 @@ class Waits:
             "waiter not woken", summary, events_of(hold.grant, waiter, *hold.released[:1], next_grant), hold.key
         )
 
-    def in_vain(self, holds: Sequence[LeaseHold], requests: Sequence[Operation]) -> Iterator[str]:
+    def in_vain(self, holds: Sequence[LeaseHold], requests: Sequence[RecordedOperation]) -> Iterator[str]:
         """Yield a doubt if a key was overdue, and requests for it still timed out or failed."""
         overdue_requests = 0
         first_unknown = next((request for request in requests if request.outcome == "info"), None)
@@ -81,7 +81,7 @@ class Waits:
                 )
                 return
 
-    def _has_waited_while_free(self, holds: Sequence[LeaseHold], request: Operation) -> bool:
+    def _has_waited_while_free(self, holds: Sequence[LeaseHold], request: RecordedOperation) -> bool:
         """Return whether a blocking request was still open long after its key had to be free."""
         hold = _newest(holds, request)
         can_wait = request.invocation.f in roles.WAITING_TAKES
@@ -92,7 +92,7 @@ class Waits:
         free_ns = max(request.begin_ns, self._free_ns(hold, request))
         return _ended_ns(request) >= free_ns + _nap_ns(hold, request) + WAKE_NS
 
-    def _free_ns(self, hold: LeaseHold, request: Operation) -> int:
+    def _free_ns(self, hold: LeaseHold, request: RecordedOperation) -> int:
         """Return by when a hold had to leave its key free for the node of a request."""
         specification = self._specification
         calm_ns = self._freedoms.grants_since_ns(request)
@@ -108,7 +108,7 @@ class Waits:
         return min(reaped_ns, started_ns + specification.granted_after_ns(ttl_ns))
 
 
-def _nap_ns(hold: LeaseHold, waiter: Operation) -> int:
+def _nap_ns(hold: LeaseHold, waiter: RecordedOperation) -> int:
     """Return how long a waiter may sleep: its own TTL, or the longer TTL of a hold that was released meanwhile."""
     waiter_ttl_ns = int(asked_ttl_s(waiter) * SECOND_NS)
     if not hold.released:
@@ -118,24 +118,24 @@ def _nap_ns(hold: LeaseHold, waiter: Operation) -> int:
     return waiter_ttl_ns if hold.ttl_ns == UNLIMITED_NS else max(waiter_ttl_ns, hold.ttl_ns)
 
 
-def asked_ttl_s(request: Operation) -> float:
+def asked_ttl_s(request: RecordedOperation) -> float:
     """Return the time to live that a request asks for; 0 if it names none."""
     value = request.invocation.value
     ttl_s = value.get("ttl_s") if type(value) is dict else None
     return ttl_s if isinstance(ttl_s, int | float) else 0.0
 
 
-def _ended_ns(request: Operation) -> int:
+def _ended_ns(request: RecordedOperation) -> int:
     """Return when a client stopped waiting, whatever the outcome."""
     return request.events[-1].time
 
 
-def _last_renewal(hold: LeaseHold) -> Operation:
+def _last_renewal(hold: LeaseHold) -> RecordedOperation:
     """Return the grant or renewal that was sent last, including renewals of unknown outcome."""
     return max((*hold.renewals, *hold.maybe_renewed), key=BEGIN)
 
 
-def _newest(holds: Sequence[LeaseHold], request: Operation) -> LeaseHold:
+def _newest(holds: Sequence[LeaseHold], request: RecordedOperation) -> LeaseHold:
     """Return the last hold that was asked for before a request ended."""
     earlier = (hold for hold in holds if hold.grant.begin_ns < _ended_ns(request))
     return max(earlier, key=attrgetter("since_ns"), default=holds[0])

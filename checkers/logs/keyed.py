@@ -24,7 +24,7 @@ from kingslayer.checkers.logs.cover import Cover
 from kingslayer.checkers.logs.logged_holds import ENDS, ROLES, Client, HoldReader, LoggedHold, details_of
 from kingslayer.checkers.words import moments
 from kingslayer.history.causes import Cause
-from kingslayer.history.history import NEVER_COMPLETES, History, Operation
+from kingslayer.history.history import NEVER_COMPLETES, History, RecordedOperation
 from kingslayer.history.verdict import Verdict
 
 _GRANTS: Final = {**GRANTS, "campaign": GRANTS["lead"]}
@@ -112,7 +112,7 @@ class OneHolderPerKey:
 
     def check(self, history: History) -> Verdict:
         """Report the first anomaly of each key and kind. The verdict is unknown without a certain hold."""
-        by_key: dict[int, list[Operation]] = defaultdict(list)
+        by_key: dict[int, list[RecordedOperation]] = defaultdict(list)
         keys = history.columns.key.tolist()
         columns = history.columns
         for operation in history.operations((self.grant, "renew", "submit", *ENDS, *ROLES)):
@@ -151,7 +151,9 @@ class OneHolderPerKey:
             self.name, findings, engine=ENGINE, proved=proved, reasons=notes, situations={"holds": certain_holds}
         )
 
-    def _check_key(self, history: History, operations: list[Operation], reader: HoldReader, seen: _Seen) -> None:
+    def _check_key(
+        self, history: History, operations: list[RecordedOperation], reader: HoldReader, seen: _Seen
+    ) -> None:
         """Check the operations on one key, and add the anomalies, doubts and counts to `seen`."""
         grants = [operation for operation in operations if operation.invocation.f == self.grant and operation.answer]
         if self.grant == "claim" and _is_resubmitted(operations, grants):
@@ -187,7 +189,9 @@ class OneHolderPerKey:
         if reader.foreign_renewals > foreign_renewals_before:
             self._check_renewers(history, operations, seen)
 
-    def _check_runs(self, history: History, operations: list[Operation], claims: list[Operation], seen: _Seen) -> None:
+    def _check_runs(
+        self, history: History, operations: list[RecordedOperation], claims: list[RecordedOperation], seen: _Seen
+    ) -> None:
         """Look for a task that was completed twice, or claimed again after its completion."""
         completions = [
             operation for operation in operations if operation.invocation.f == "complete" and operation.answer
@@ -221,7 +225,7 @@ class OneHolderPerKey:
         else:
             seen.doubts.append(f"{finding.summary}. If both records are of one run, leave one out; {_REDELIVERY}")
 
-    def _check_renewers(self, history: History, operations: list[Operation], seen: _Seen) -> None:
+    def _check_renewers(self, history: History, operations: list[RecordedOperation], seen: _Seen) -> None:
         """Check a key again, with the clients that only renew as holders. Their grants may be older than the log."""
         everybody: set[Client] = {operation.invocation.process for operation in operations}
         holds = HoldReader(history, self.grant, self.ttl_s, everybody, reentrant=self.reentrant).holds(operations)
@@ -246,7 +250,7 @@ class OneHolderPerKey:
             hint = _NO_TTL if any(hold.ttl_s is None for hold in pair) else "Include the grants and the ends"
             seen.doubts.append(f"{self._finding(history, *pair).summary}. {hint}. {_HELPED}")
 
-    def _regranted(self, history: History, hold: LoggedHold, again: Operation) -> str:
+    def _regranted(self, history: History, hold: LoggedHold, again: RecordedOperation) -> str:
         """Return the doubt about a client that was granted what it already held."""
         noun_template = _GRANTS[self.grant][1]
         what = noun_template.format(again.invocation.key)
@@ -322,10 +326,10 @@ def _certain_conflict(holds: Sequence[LoggedHold]) -> tuple[Hold, Hold] | None:
     return next(((first, second) for first, second in pairs if first.completion_before(second)), None)
 
 
-def _broken_fencing(history: History, grants: Sequence[Operation]) -> list[Finding]:
+def _broken_fencing(history: History, grants: Sequence[RecordedOperation]) -> list[Finding]:
     """Return the grants whose token did not grow. A client may get its last token again."""
     last_token: dict[Client, int] = {}
-    new_tokens: list[tuple[int, Operation]] = []
+    new_tokens: list[tuple[int, RecordedOperation]] = []
     for grant in sorted(grants, key=lambda op: op.end_ns):
         who = grant.invocation.process
         token = details_of(history, grant).token
@@ -338,7 +342,7 @@ def _broken_fencing(history: History, grants: Sequence[Operation]) -> list[Findi
     return wrong_tokens([LeaseHold(grant, key=key, token=token) for token, grant in new_tokens])
 
 
-def _is_resubmitted(operations: Sequence[Operation], claims: Sequence[Operation]) -> bool:
+def _is_resubmitted(operations: Sequence[RecordedOperation], claims: Sequence[RecordedOperation]) -> bool:
     """Return whether several tasks may have had this name. The first submission may be older than the history."""
     submits = [
         operation for operation in operations if operation.invocation.f == "submit" and operation.outcome != "fail"
@@ -346,16 +350,16 @@ def _is_resubmitted(operations: Sequence[Operation], claims: Sequence[Operation]
     return len(submits) > 1 or any(claim.end_ns < submit.begin_ns for submit in submits for claim in claims)
 
 
-def _is_of_one_client(operations: Sequence[Operation]) -> bool:
+def _is_of_one_client(operations: Sequence[RecordedOperation]) -> bool:
     return all(earlier.invocation.process == other.invocation.process for earlier, other in pairwise(operations))
 
 
-def _are_copies(first: Operation, other: Operation) -> bool:
+def _are_copies(first: RecordedOperation, other: RecordedOperation) -> bool:
     """Return whether two operations may be one record that was logged or exported twice."""
     return (first.who, first.begin_ns) == (other.who, other.begin_ns)
 
 
-def _twice(history: History, verb: str, first: Operation, second: Operation, rule: str) -> Finding:
+def _twice(history: History, verb: str, first: RecordedOperation, second: RecordedOperation, rule: str) -> Finding:
     """Return the anomaly "job ran twice" for two claims or two completions of a task."""
     task = first.invocation.key
     first_at, second_at = moments(history, first.events[-1], second.events[-1])

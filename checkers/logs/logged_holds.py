@@ -13,7 +13,7 @@ import msgspec
 
 from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE
 from kingslayer.checkers.locks.hold import Hold
-from kingslayer.history.history import NEVER_COMPLETES, History, Operation
+from kingslayer.history.history import NEVER_COMPLETES, History, RecordedOperation
 
 ENDS: Final = frozenset(("release", "resign", "complete", "fail"))
 ROLES: Final = frozenset(("follower", "candidate"))
@@ -42,7 +42,7 @@ class LoggedHold(Hold):
     """
 
     ttl_s: float | None = None
-    renewal: Operation | None = None
+    renewal: RecordedOperation | None = None
     doubted_ns: int = NEVER_COMPLETES
 
     def undoubted(self) -> LoggedHold:
@@ -69,7 +69,7 @@ class LoggedHold(Hold):
         return replace(self, alive_ns=(self.renewal or self.grant).begin_ns, ending=ending)
 
 
-def details_of(history: History, operation: Operation) -> Details:
+def details_of(history: History, operation: RecordedOperation) -> Details:
     """Return the time to live and the token of a grant."""
     event = operation.completion or operation.invocation
     return history.value(event, Details) if isinstance(event.value, dict) else _NO_DETAILS
@@ -98,18 +98,18 @@ class HoldReader:
         self._ttl_s = ttl_s
         self._askers = askers
         self._reentrant = reentrant
-        self.regrants: list[tuple[LoggedHold, Operation]] = []
+        self.regrants: list[tuple[LoggedHold, RecordedOperation]] = []
         self.foreign_ends = 0
         self.foreign_renewals = 0
         self.lacks_ttl = False
 
-    def holds(self, operations: Sequence[Operation]) -> list[LoggedHold]:
+    def holds(self, operations: Sequence[RecordedOperation]) -> list[LoggedHold]:
         """Return the holds of one key, given its operations in the order of their invocations."""
         holds: list[LoggedHold] = []
         held: dict[Client, LoggedHold] = {}
         may_hold: set[Client] = set()
-        foreign_ends: list[Operation] = []
-        stray_ends: list[Operation] = []
+        foreign_ends: list[RecordedOperation] = []
+        stray_ends: list[RecordedOperation] = []
         unanswered_end_ns: dict[Client, int] = {}
 
         for operation in self._with_ties_ordered(operations, held):
@@ -159,7 +159,9 @@ class HoldReader:
         """
         return self._grant == "campaign" and who in self._askers
 
-    def _granted(self, operation: Operation, hold: LoggedHold | None, *, is_answered: bool) -> LoggedHold | None:
+    def _granted(
+        self, operation: RecordedOperation, hold: LoggedHold | None, *, is_answered: bool
+    ) -> LoggedHold | None:
         """Renew the client's present hold, or return a new one."""
         begin_ns = operation.invocation.time
         answer = (operation.completion or operation.invocation).value
@@ -187,8 +189,8 @@ class HoldReader:
         return LoggedHold(operation, expiry_ns, ttl_s=ttl_s)
 
     def _with_ties_ordered(
-        self, operations: Sequence[Operation], held: Mapping[Client, LoggedHold]
-    ) -> Iterable[Operation]:
+        self, operations: Sequence[RecordedOperation], held: Mapping[Client, LoggedHold]
+    ) -> Iterable[RecordedOperation]:
         """Return the operations in an order that does not depend on that of lines with the same time.
 
         Args:
@@ -201,13 +203,13 @@ class HoldReader:
         return (operation for time_ns, moment in moments for operation in self._in_turn(moment, time_ns, held))
 
     def _in_turn(
-        self, moment: Iterable[Operation], time_ns: int, held: Mapping[Client, LoggedHold]
-    ) -> Iterator[Operation]:
+        self, moment: Iterable[RecordedOperation], time_ns: int, held: Mapping[Client, LoggedHold]
+    ) -> Iterator[RecordedOperation]:
         """Yield the operations that share one timestamp, client by client.
 
         A holder ends its hold before it gets a new grant. Any other client gets its grant first.
         """
-        by_client: dict[Client, tuple[list[Operation], list[Operation], list[Operation]]] = {}
+        by_client: dict[Client, tuple[list[RecordedOperation], list[RecordedOperation], list[RecordedOperation]]] = {}
         for operation in sorted(moment, key=lambda op: op.end_ns, reverse=True):
             f = operation.invocation.f
             grants, renewals, ends = by_client.setdefault(operation.invocation.process, ([], [], []))
@@ -234,7 +236,7 @@ def _only_claimer(holds: Sequence[LoggedHold], may_hold: set[Client], helper: Cl
     return unended[0].grant.invocation.process if len(unended) == 1 else helper
 
 
-def _disturb(holds: Sequence[LoggedHold], foreign_ends: Sequence[Operation]) -> None:
+def _disturb(holds: Sequence[LoggedHold], foreign_ends: Sequence[RecordedOperation]) -> None:
     """Record in each hold the earliest time at which a call of a client without a hold may have ended it."""
     first_unanswered_ns = next((op.begin_ns for op in foreign_ends if not op.answer), NEVER_COMPLETES)
     next_end = 0
@@ -254,7 +256,7 @@ def _disturb(holds: Sequence[LoggedHold], foreign_ends: Sequence[Operation]) -> 
             hold.disturbed_ns = foreign_ends[next_end].begin_ns
 
 
-def _doubt(holds: Sequence[LoggedHold], ends: Sequence[Operation]) -> None:
+def _doubt(holds: Sequence[LoggedHold], ends: Sequence[RecordedOperation]) -> None:
     """Lower each hold's `doubted_ns` to the first of these ends that may have followed its grant and last renewal."""
     latest_ns = [*accumulate((end.end_ns for end in ends), max)]
     for hold in holds:

@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.linearizability.operations import require_known
 from kingslayer.checkers.words import show
-from kingslayer.history.history import NEVER_COMPLETES, History, Operation
+from kingslayer.history.history import NEVER_COMPLETES, History, RecordedOperation
 from kingslayer.history.op import FINAL, FINAL_READ, RUN, freeze, freeze_all, thaw
 from kingslayer.history.verdict import Verdict
 
@@ -31,7 +31,7 @@ class _Final(NamedTuple):
     """
 
     begin_ns: int
-    reads: list[Operation]
+    reads: list[RecordedOperation]
     lacks: list[str]
 
 
@@ -139,17 +139,17 @@ def stable_latencies_ns(history: History) -> list[int]:
     return latencies_ns + [0] * len(stable)
 
 
-def _elements(op: Operation) -> set[Any]:
+def _elements(op: RecordedOperation) -> set[Any]:
     """Return the elements that an operation proves to exist."""
     if op.answer is None:
         return set()
     return {freeze(op.invocation.value)} if op.invocation.f in ADDS else {*freeze_all(op.answer.value or ())}
 
 
-def _first_known(history: History) -> dict[Any, Operation]:
+def _first_known(history: History) -> dict[Any, RecordedOperation]:
     """Return for each added element the operation whose answer first proved it, in the order of these answers."""
     unproved = {freeze(op.invocation.value) for op in history.operations(ADDS) if op.outcome != "fail"}
-    known: dict[Any, Operation] = {}
+    known: dict[Any, RecordedOperation] = {}
     for op in sorted(history.operations(), key=attrgetter("ret")):
         proved = unproved & _elements(op)
         known |= dict.fromkeys(proved, op)
@@ -170,7 +170,7 @@ def _require(history: History, name: str, fs: Sequence[str], value_type: Any, ty
             )
 
 
-def _where(read: Operation) -> str:
+def _where(read: RecordedOperation) -> str:
     return f"on {read.invocation.node}" if read.invocation.node else f"of {read.who}"
 
 

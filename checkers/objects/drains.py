@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from kingslayer.checkers.models.model import unreadable
 from kingslayer.checkers.words import DRAIN
-from kingslayer.history.history import History, Operation
+from kingslayer.history.history import History, RecordedOperation
 from kingslayer.history.op import Op
 
 
@@ -43,7 +43,7 @@ def expanded(history: History, puts: str, takes: str) -> History:
     return history.rewritten(events)
 
 
-def _removals(drain: Operation, takes: str, removals_max: int) -> tuple[int, list[Op]]:
+def _removals(drain: RecordedOperation, takes: str, removals_max: int) -> tuple[int, list[Op]]:
     """Return the number of removals of a drain, and their completions if it has one."""
     end = drain.completion
     if end is None or end.type == "info":

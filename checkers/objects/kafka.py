@@ -13,7 +13,7 @@ from kingslayer.checkers.edn_maps import as_dict
 from kingslayer.checkers.findings import Finding, events_of, first_of_each, verdict_of
 from kingslayer.checkers.transactions.levels import refuse_levels
 from kingslayer.checkers.words import show
-from kingslayer.history.history import History, Operation
+from kingslayer.history.history import History, RecordedOperation
 from kingslayer.history.op import freeze
 from kingslayer.history.verdict import Verdict
 
@@ -89,7 +89,7 @@ class Kafka:
         return Verdict(status="unknown", engine="offsets", reasons=(reason,))
 
 
-def _kept(op: Operation, positions: dict[str, int]) -> dict[str, int]:
+def _kept(op: RecordedOperation, positions: dict[str, int]) -> dict[str, int]:
     """Return the positions of a consumer that an operation certainly leaves as they are."""
     f = op.invocation.f
     keys = op.invocation.value
@@ -100,7 +100,7 @@ def _kept(op: Operation, positions: dict[str, int]) -> dict[str, int]:
     return positions if f == "send" or (f in _FS and op.answer) else {}
 
 
-def _take(op: Operation, logs: Mapping[str, _Log], positions: dict[str, int]) -> None:
+def _take(op: RecordedOperation, logs: Mapping[str, _Log], positions: dict[str, int]) -> None:
     """Add an operation to the logs. `positions` has the offsets from which its process polls, where they are known."""
     asked = op.invocation
     answer = op.answer
@@ -132,7 +132,7 @@ class _Entry(NamedTuple):
 
     offset: int
     message: Any
-    op: Operation
+    op: RecordedOperation
     did: str
 
     def __str__(self) -> str:
@@ -145,11 +145,11 @@ class _Log:
     def __init__(self) -> None:
         self.confirmed: list[_Entry] = []
         self.polled: set[int] = set()
-        self._sends: dict[Any, Operation] = {}
+        self._sends: dict[Any, RecordedOperation] = {}
         self._times_sent: Counter[Any] = Counter()
         self._polls: list[tuple[int, list[_Entry]]] = []
 
-    def add_send(self, op: Operation, message: Any, offset: int | None) -> None:
+    def add_send(self, op: RecordedOperation, message: Any, offset: int | None) -> None:
         """Record a send; `offset` is None if the answer gave none. A failed send never replaces an earlier one."""
         if op.outcome != "fail" or freeze(message) not in self._sends:
             self._sends[freeze(message)] = op
@@ -157,7 +157,7 @@ class _Log:
         if offset is not None:
             self.confirmed.append(_Entry(index(offset), message, op, "stored"))
 
-    def add_poll(self, op: Operation, start: int | None, pairs: list[Any]) -> None:
+    def add_poll(self, op: RecordedOperation, start: int | None, pairs: list[Any]) -> None:
         """Record the pairs (offset, message) that a poll returned. `start` is None if its position is unknown."""
         if pairs:
             self._polls.append((start or 0, [_Entry(index(at), message, op, "polled") for at, message in pairs]))

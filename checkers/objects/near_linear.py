@@ -24,7 +24,7 @@ from kingslayer.checkers.models import Model
 from kingslayer.checkers.models.model import unreadable
 from kingslayer.checkers.situations import reads_after_writes
 from kingslayer.checkers.words import LINEARIZABLE, did, moments, not_decided, periods, show
-from kingslayer.history.history import FAIL, INFO, NEVER_COMPLETES, History, Operation
+from kingslayer.history.history import FAIL, INFO, NEVER_COMPLETES, History, RecordedOperation
 from kingslayer.history.op import INITIAL, Op, freeze
 from kingslayer.history.verdict import Verdict, merge
 
@@ -147,7 +147,12 @@ class Object:
         return f"{what} before {show(late_start.value) if late_start.process == INITIAL else self.did(late)}{began}"
 
     def finding(
-        self, kind: str, summary: str, proof: Sequence[int], named: Sequence[int] = (), failed: Iterable[Operation] = ()
+        self,
+        kind: str,
+        summary: str,
+        proof: Sequence[int],
+        named: Sequence[int] = (),
+        failed: Iterable[RecordedOperation] = (),
     ) -> Finding:
         """Return an anomaly of the object.
 
@@ -174,7 +179,7 @@ class Object:
         wrong = self.history.events[int(self.ret[at].max())]
         return Finding(kind, summary, [self.history.events[row] for row in rows.tolist()], self.key, wrong=wrong)
 
-    def _would_explain(self, model: Model, failed: Operation, end: int) -> bool:
+    def _would_explain(self, model: Model, failed: RecordedOperation, end: int) -> bool:
         """Return whether the object is linearizable up to the event row `end` if a failed operation took effect."""
         budget = SearchBudget(time.monotonic, time.monotonic() + _BLAME_TIME_S, _WITNESS_CONFIGURATIONS)
         return would_explain(self.history, model, failed, end, budget)

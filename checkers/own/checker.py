@@ -14,7 +14,7 @@ from kingslayer.checkers.own.steps import KeyJudge
 from kingslayer.checkers.own.verdicts import well_formed
 from kingslayer.history import checks
 from kingslayer.history.causes import Cause
-from kingslayer.history.history import History, Operation
+from kingslayer.history.history import History, RecordedOperation
 from kingslayer.history.verdict import Verdict
 from kingslayer.primitives.catalog import BUILT_IN
 from kingslayer.primitives.primitive import Primitive
@@ -89,7 +89,9 @@ class OwnPromise:
 
         return KeyJudge(self._promise, self._rule, self._roles, history, operations).results()
 
-    def _by_function(self, rule: HistoryRule, operations: Mapping[Request, Operation]) -> list[Finding | EvidencePiece]:
+    def _by_function(
+        self, rule: HistoryRule, operations: Mapping[Request, RecordedOperation]
+    ) -> list[Finding | EvidencePiece]:
         """Return one result for each answer, however often the function names it."""
         promise = self._promise
         results: dict[Request, Finding | EvidencePiece] = {}

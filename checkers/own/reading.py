@@ -9,14 +9,14 @@ from typing import Any
 
 from msgspec import UNSET
 
-from kingslayer.history.history import History, Operation
+from kingslayer.history.history import History, RecordedOperation
 from kingslayer.primitives.primitive import Primitive
 from kingslayer.primitives.requests import Request
 from kingslayer.primitives.signatures import NUMBER
 from kingslayer.units import SECOND_NS
 
 
-def read_requests(history: History, primitive: Primitive) -> dict[Request, Operation]:
+def read_requests(history: History, primitive: Primitive) -> dict[Request, RecordedOperation]:
     """Return each request with its operation. Those that failed before a server had looked are left out."""
     looked_at = [op for op in history.operations() if op.outcome != "fail" or op.events[-1].observed is not UNSET]
     requests = {_request_of(operation): operation for operation in looked_at}
@@ -29,7 +29,7 @@ def read_requests(history: History, primitive: Primitive) -> dict[Request, Opera
     return {_about_its_task(request, by_server_id): operation for request, operation in requests.items()}
 
 
-def _request_of(operation: Operation) -> Request:
+def _request_of(operation: RecordedOperation) -> Request:
     invocation = operation.invocation
     arguments = dict(invocation.value or {})
     grant = arguments.pop(NUMBER, None)

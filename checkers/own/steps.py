@@ -13,7 +13,7 @@ from kingslayer.checkers.specifications import NO, NOBODY, UNKNOWN, YES, Answere
 from kingslayer.checkers.words import show
 from kingslayer.history import checks
 from kingslayer.history.effects import Effect
-from kingslayer.history.history import NEVER_COMPLETES, History, Operation
+from kingslayer.history.history import NEVER_COMPLETES, History, RecordedOperation
 from kingslayer.options.limits import cut
 from kingslayer.primitives.operation import Role
 from kingslayer.primitives.requests import Request, Requests
@@ -39,7 +39,7 @@ class KeyJudge:
         rule: StepRule | ModelRule,
         roles: Mapping[str, Role],
         history: History,
-        operations: Mapping[Request, Operation],
+        operations: Mapping[Request, RecordedOperation],
     ) -> None:
         self.unjudged_keys = 0
         self._promise = promise

@@ -11,10 +11,10 @@ from itertools import pairwise
 
 from kingslayer.checkers.findings import Finding, events_of
 from kingslayer.checkers.words import seconds
-from kingslayer.history.history import Operation
+from kingslayer.history.history import RecordedOperation
 
 
-def asked_for(wait_s: float, refusals: Sequence[Operation]) -> bool:
+def asked_for(wait_s: float, refusals: Sequence[RecordedOperation]) -> bool:
     """Return whether workers kept asking for `wait_s`.
 
     A gap between two refusals counts for at most a tenth of `wait_s`, so that a stall cannot fill the wait.
@@ -38,7 +38,12 @@ def can_explain(deliveries: Iterable[float], *, expiring: int, lasting: int) -> 
 
 
 def lost_task(
-    task: str, story: str, evidence: Iterable[Operation], empty: Sequence[Operation], missing: int, remark: str = ""
+    task: str,
+    story: str,
+    evidence: Iterable[RecordedOperation],
+    empty: Sequence[RecordedOperation],
+    missing: int,
+    remark: str = "",
 ) -> Finding:
     """Return the finding of a lost task.
 

@@ -19,7 +19,7 @@ from kingslayer.api.facets import Claim, Task, TaskStatus
 from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE
 from kingslayer.checkers.races import REUSE, SECOND_USE, trigger_of, twin_of, without_answer
 from kingslayer.checkers.words import seconds
-from kingslayer.history.history import NEVER_COMPLETES, History, Operation
+from kingslayer.history.history import NEVER_COMPLETES, History, RecordedOperation
 from kingslayer.history.op import DISCONNECT, Op
 from kingslayer.primitives import roles
 from kingslayer.primitives import tasks as promises
@@ -78,7 +78,7 @@ class TaskOp(msgspec.Struct, frozen=True, gc=False):
         status: the status that was returned; None also if the service knew no such task.
     """
 
-    operation: Operation
+    operation: RecordedOperation
     f: str
     begin: int
     end: int
@@ -285,7 +285,7 @@ class TaskHistory:
         return log
 
 
-def _read(history: History, operation: Operation) -> TaskOp:
+def _read(history: History, operation: RecordedOperation) -> TaskOp:
     """Decode and validate an operation's request and answer.
 
     A failed claim found no task only if it reports what it observed. Otherwise it may not have reached the queue.

@@ -13,7 +13,7 @@ from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.situations import reads_after_writes
 from kingslayer.checkers.transactions.levels import refuse_levels
 from kingslayer.checkers.words import show
-from kingslayer.history.history import History, Operation
+from kingslayer.history.history import History, RecordedOperation
 from kingslayer.history.op import freeze
 from kingslayer.history.verdict import Verdict
 
@@ -33,7 +33,7 @@ class _Read(NamedTuple):
         slack: by how much rounding may have changed the total.
     """
 
-    operation: Operation
+    operation: RecordedOperation
     balances: dict[str, Amount | None]
     total: Amount
     slack: Amount
@@ -119,7 +119,7 @@ class Bank:
             this_read = [read.operation]
             both = [usual_read.operation, read.operation]
             who = read.operation.who
-            anomalies: list[tuple[str, str, list[Operation]]] = []
+            anomalies: list[tuple[str, str, list[RecordedOperation]]] = []
             if nil_accounts := [account for account, balance in read.balances.items() if balance is None]:
                 anomalies.append(
                     ("wrong accounts", f"{who} saw nil as the balance of account {nil_accounts[0]}", this_read)
@@ -154,7 +154,7 @@ class Bank:
                 yield Finding(name, summary, events_of(*operations), wrong=read.operation)
 
 
-def _read(history: History, operation: Operation) -> _Read:
+def _read(history: History, operation: RecordedOperation) -> _Read:
     """Parse the balances that a read returned. In a list, the index is the account."""
     answer = operation.answer
     assert answer is not None

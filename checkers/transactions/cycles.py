@@ -11,7 +11,7 @@ from kingslayer.checkers.transactions.graph import CycleEdge
 from kingslayer.checkers.transactions.levels import Edge, ForbiddenCycle, Level
 from kingslayer.checkers.transactions.records import READ
 from kingslayer.checkers.words import show
-from kingslayer.history.history import Operation
+from kingslayer.history.history import RecordedOperation
 from kingslayer.history.verdict import Link
 
 _REASONS: Final = {
@@ -115,7 +115,7 @@ def _finding(facts: Facts, steps: Sequence[CycleEdge], stage: ForbiddenCycle) ->
     )
 
 
-def _because(step: CycleEdge, names: Mapping[int, str], operations: Mapping[int, Operation], key: str) -> str:
+def _because(step: CycleEdge, names: Mapping[int, str], operations: Mapping[int, RecordedOperation], key: str) -> str:
     """Return the report's sentence on why the source of an edge precedes its target."""
     source, target = (f"{names[number]} ({operations[number].who})" for number in (step.source, step.target))
     parts = (operations[step.target].answer or operations[step.target].invocation).value

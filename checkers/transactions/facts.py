@@ -73,7 +73,7 @@ class Facts:
         undecided: for each key whose writes cannot be told apart, why. Such a key proves nothing.
         committed: bool[transactions], which certainly took effect.
         failed: bool[transactions], which certainly did not.
-        begin, end: int64[transactions], as in kingslayer.history.history.Operation `invoke` and `ret`.
+        begin, end: int64[transactions], as in kingslayer.history.history.RecordedOperation `invoke` and `ret`.
         process: int64[transactions].
         operation: returns the events of a transaction.
     """

@@ -19,7 +19,7 @@ from kingslayer.checkers.transactions.levels import refuse_levels
 from kingslayer.checkers.transactions.records import Numbers, numbered
 from kingslayer.checkers.transactions.succession import spans
 from kingslayer.checkers.words import show
-from kingslayer.history.history import OK, History, Operation
+from kingslayer.history.history import OK, History, RecordedOperation
 from kingslayer.history.lines import without_collections
 from kingslayer.history.op import freeze
 from kingslayer.history.verdict import Verdict
@@ -392,7 +392,7 @@ class _Replay:
                 # The read saw the old revision, but had to see no key (revision 0). The deleter is unknown (-1).
                 yield self._finding(int(reads.part[read]), self._names[reads.key[read]], int(expected[read]), 0, -1)
 
-    def _reader(self, part: int) -> Operation:
+    def _reader(self, part: int) -> RecordedOperation:
         return self._history.operation(int(self._told.transactions.row[self._told.of[part]]))
 
     def _may_be_gone(self, key: str, part: int) -> bool:

@@ -12,7 +12,7 @@ from kingslayer.checkers.transactions.levels import refuse_levels
 from kingslayer.checkers.transactions.records import transactions_of
 from kingslayer.checkers.words import show
 from kingslayer.compat import forwarding
-from kingslayer.history.history import History, Operation
+from kingslayer.history.history import History, RecordedOperation
 from kingslayer.history.op import freeze, thaw
 from kingslayer.history.verdict import Verdict
 
@@ -56,7 +56,7 @@ class LongFork:
             reads.pop(number, None)
 
         # Group the reads by the keys that they cover. Each read is reduced to the keys whose write it saw.
-        groups: dict[Any, list[tuple[frozenset[Any], Operation]]] = defaultdict(list)
+        groups: dict[Any, list[tuple[frozenset[Any], RecordedOperation]]] = defaultdict(list)
         for number, seen in reads.items():
             keys = frozenset(key for key, value in seen.items() if freeze(value) != self._initial)
             groups[frozenset(seen)].append((keys, history.operation(number)))
@@ -74,7 +74,7 @@ class LongFork:
         )
 
 
-def _forks(reads: list[tuple[frozenset[Any], Operation]]) -> Iterator[Finding]:
+def _forks(reads: list[tuple[frozenset[Any], RecordedOperation]]) -> Iterator[Finding]:
     """Yield a finding where each of two reads saw a write that the other missed.
 
     Comparing neighbours by size is enough: if each read is a subset of the next one, all reads are ordered.

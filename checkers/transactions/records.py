@@ -11,7 +11,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from kingslayer.checkers._kernels.transactions import flatten, number_all
-from kingslayer.history.history import OK, History, Operation
+from kingslayer.history.history import OK, History, RecordedOperation
 from kingslayer.history.lines import events_at
 from kingslayer.history.op import Op, freeze_all
 
@@ -64,7 +64,7 @@ class TransactionTable(NamedTuple):
     initial: Any = None
     is_complete: bool = True
 
-    def operation(self, number: int) -> Operation:
+    def operation(self, number: int) -> RecordedOperation:
         """Return the events of a transaction."""
         return self.history.operation(int(self.rows[number]))
 

@@ -16,7 +16,7 @@ from kingslayer.api.facets import FROM_NOW
 from kingslayer.checkers._kernels import deliveries as kernel
 from kingslayer.checkers.watches.deliveries import Deliveries
 from kingslayer.history.effects import Effect
-from kingslayer.history.history import History, Operation
+from kingslayer.history.history import History, RecordedOperation
 from kingslayer.history.op import INJECT, freeze
 
 BEFORE_ALL: Final = int(np.iinfo(np.int64).min)
@@ -36,7 +36,7 @@ class WatchedWrite(msgspec.Struct, frozen=True, gc=False):
         revision: the revision that the service acknowledged; None for an unknown outcome.
     """
 
-    operation: Operation
+    operation: RecordedOperation
     key: str
     name: Any
     revision: int | None
@@ -54,7 +54,7 @@ class RecordedWatch(msgspec.Struct, frozen=True, gc=False):
         progress: its progress notifications, each with the number of changes before it, and its revision.
     """
 
-    operation: Operation
+    operation: RecordedOperation
     prefix: str
     start: int | None
     changes: list[list[Any]]
@@ -82,14 +82,14 @@ class WatchHistory:
 
     deliveries: Deliveries
     with_values: bool = True
-    from_now: list[Operation] = field(default_factory=list)
-    expired: list[Operation] = field(default_factory=list)
+    from_now: list[RecordedOperation] = field(default_factory=list)
+    expired: list[RecordedOperation] = field(default_factory=list)
     writes: list[WatchedWrite] = field(default_factory=list)
     watches: list[RecordedWatch] = field(default_factory=list)
     late: list[RecordedWatch] = field(default_factory=list)
     notified: list[RecordedWatch] = field(default_factory=list)
     refused: list[RecordedWatch] = field(default_factory=list)
-    looks: list[tuple[Operation, int]] = field(default_factory=list)
+    looks: list[tuple[RecordedOperation, int]] = field(default_factory=list)
     compactions: list[tuple[int, int]] = field(default_factory=list)
 
     @cached_property
@@ -184,7 +184,7 @@ def _revision(value: Any) -> int:
     return value
 
 
-def _put(parsed: WatchHistory, operation: Operation) -> None:
+def _put(parsed: WatchHistory, operation: RecordedOperation) -> None:
     invocation = operation.invocation
     answer = operation.answer
     if operation.outcome == "fail":
@@ -195,7 +195,7 @@ def _put(parsed: WatchHistory, operation: Operation) -> None:
     parsed.writes.append(WatchedWrite(operation, _text(invocation.key), name_of(invocation.value), revision))
 
 
-def _delete(parsed: WatchHistory, operation: Operation) -> None:
+def _delete(parsed: WatchHistory, operation: RecordedOperation) -> None:
     answer = operation.answer
     revision = None if answer is None else answer.value["revision"]
     if operation.outcome == "fail" or (answer is not None and revision is None):  # there was nothing to delete
@@ -205,18 +205,18 @@ def _delete(parsed: WatchHistory, operation: Operation) -> None:
     parsed.writes.append(WatchedWrite(operation, _text(operation.invocation.key), None, revision))
 
 
-def _look(parsed: WatchHistory, operation: Operation) -> None:
+def _look(parsed: WatchHistory, operation: RecordedOperation) -> None:
     """Record the answer of a `revision` operation, which asks for the newest revision."""
     if operation.answer is not None:
         parsed.looks.append((operation, _revision(operation.answer.value)))
 
 
-def _compact(parsed: WatchHistory, operation: Operation) -> None:
+def _compact(parsed: WatchHistory, operation: RecordedOperation) -> None:
     if operation.outcome != "fail":
         parsed.compactions.append((operation.invoke, _revision(operation.invocation.value)))
 
 
-def _watch(parsed: WatchHistory, operation: Operation) -> None:
+def _watch(parsed: WatchHistory, operation: RecordedOperation) -> None:
     """Validate a watch, and add it to the lists that fit its outcome."""
     completion = operation.completion
     if completion is None or completion.type == "info":
@@ -255,7 +255,7 @@ def _watch(parsed: WatchHistory, operation: Operation) -> None:
         parsed.late.append(watch)
 
 
-_READERS: Final[dict[str, Callable[[WatchHistory, Operation], None]]] = {
+_READERS: Final[dict[str, Callable[[WatchHistory, RecordedOperation], None]]] = {
     "put": _put,
     "delete": _delete,
     "revision": _look,

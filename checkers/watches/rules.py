@@ -14,7 +14,7 @@ from kingslayer.checkers.findings import Finding, events_of
 from kingslayer.checkers.watches.known_changes import Change, KnownChanges, watching, wrote
 from kingslayer.checkers.watches.operations import BEFORE_ALL, RecordedWatch, WatchHistory
 from kingslayer.checkers.words import seconds
-from kingslayer.history.history import NEVER_COMPLETES, Operation
+from kingslayer.history.history import NEVER_COMPLETES, RecordedOperation
 
 _UNCOUNTED: Final = -1
 
@@ -189,7 +189,7 @@ class _Step(NamedTuple):
     revision: int
     grows: bool
     key: str
-    operation: Operation
+    operation: RecordedOperation
 
 
 def revisions_grow(history: WatchHistory, known: KnownChanges) -> Iterator[Finding]:
@@ -219,7 +219,7 @@ def _steps(history: WatchHistory, known: KnownChanges) -> Iterator[_Step]:
 
 def _told(
     history: WatchHistory, known: KnownChanges, steps: Sequence[_Step]
-) -> tuple[NDArray[np.int64], NDArray[np.int64], list[Operation]]:
+) -> tuple[NDArray[np.int64], NDArray[np.int64], list[RecordedOperation]]:
     """Return the answers that revealed a revision, sorted by completion: event indexes, revisions and operations."""
     completed = [step for step in steps if step.ret != NEVER_COMPLETES]
     ret = _column(completed, "ret")
@@ -242,7 +242,7 @@ def _column(items: Sequence[Any], name: str) -> NDArray[np.int64]:
     return np.fromiter(map(attrgetter(name), items), np.int64, len(items))
 
 
-def _went_back(known: KnownChanges, step: _Step, newest: int, earlier: Operation) -> Finding:
+def _went_back(known: KnownChanges, step: _Step, newest: int, earlier: RecordedOperation) -> Finding:
     operation = step.operation
     began, told = seconds(operation.begin_ns, earlier.end_ns)
     did = f"called {operation.invocation.f} on {step.key}" if step.key else "asked for the newest revision"

@@ -1,7 +1,7 @@
 cimport cython
 
 @cython.final
-cdef class Call:
+cdef class DueCall:
     cdef readonly object callback, context, at_s
     cdef readonly tuple args
     cdef bint is_cancelled
@@ -18,8 +18,8 @@ cdef class Agenda:
     cdef list _times
     cdef bint _is_awake, _must_stop
 
-    cdef Call add(self, Call call)
-    cdef Call _add_timer(self, Call call)
+    cdef DueCall add(self, DueCall call)
+    cdef DueCall _add_timer(self, DueCall call)
     cpdef double soon_after(self, double time_s, double steps=*) except? -1
     cdef _take_timers(self)
     cdef _round(self)
@@ -31,7 +31,7 @@ cdef class Gate:
     cdef int _stops
     cdef list _waiting
 
-    cdef run(self, Call call)
+    cdef run(self, DueCall call)
 
 @cython.final
 cdef class Pipe:

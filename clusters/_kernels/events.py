@@ -23,7 +23,7 @@ BUFFER_BYTES_MAX = 1 << 16
 """A writer is asked to pause when more than this has not arrived yet."""
 
 
-class Call:
+class DueCall:
     """A call that is due at the time `at_s`, or at once if that is None. It is its own handle, as asyncio needs one."""
 
     def __init__(self, callback: Callable[..., Any], args: Any, context: Context, at_s: Any) -> None:
@@ -69,8 +69,8 @@ class Agenda:
         self._step_s = step_s
         self._draw = draw
         self.shift_s = 0.0
-        self.calls: deque[Call] = deque()
-        self._timers: dict[float, list[Call]] = {}
+        self.calls: deque[DueCall] = deque()
+        self._timers: dict[float, list[DueCall]] = {}
         self._times: list[float] = []  # those of the timers, as a heap
         self.nobody = Context()
         self._is_awake = False
@@ -80,7 +80,7 @@ class Agenda:
         """Let somebody call `work` soon."""
         raise NotImplementedError
 
-    def failed(self, call: Call, error: BaseException) -> None:
+    def failed(self, call: DueCall, error: BaseException) -> None:
         """Take the error of a call that belongs to no process."""
         raise NotImplementedError
 
@@ -97,31 +97,31 @@ class Agenda:
         return Future(loop=self)  # type: ignore[arg-type]
 
     def call_soon(self, callback: Any, *args: Any, context: Any = None) -> Any:
-        return self.add(Call(callback, args, copy_context() if context is None else context, None))
+        return self.add(DueCall(callback, args, copy_context() if context is None else context, None))
 
     def call_at(self, when: Any, callback: Any, *args: Any, context: Any = None) -> Any:
         context = copy_context() if context is None else context
-        return self._add_timer(Call(callback, args, context, when - self.shift_s))
+        return self._add_timer(DueCall(callback, args, context, when - self.shift_s))
 
     def call_later(self, delay: Any, callback: Any, *args: Any, context: Any = None) -> Any:
         context = copy_context() if context is None else context
-        return self._add_timer(Call(callback, args, context, self.now_s + delay))
+        return self._add_timer(DueCall(callback, args, context, self.now_s + delay))
 
-    def _add_timer(self, call: Call) -> Call:
+    def _add_timer(self, call: DueCall) -> DueCall:
         call.shift_s = self.shift_s  # its `when` is on the clock of its owner
         return self.add(call)
 
     def inside(self, when: float, callback: Callable[..., Any], *args: Any) -> None:
         """Call something in the process that runs now, at a true time."""
-        self.add(Call(callback, args, copy_context(), when))
+        self.add(DueCall(callback, args, copy_context(), when))
 
     def outside(self, when: float, callback: Callable[..., Any], *args: Any) -> None:
         """Call something that belongs to no process, at a true time."""
-        self.add(Call(callback, args, self.nobody, when))
+        self.add(DueCall(callback, args, self.nobody, when))
 
     def in_process(self, process: Gate | None, callback: Callable[..., Any], *args: Any) -> None:
         """Call something in a process, in the next round. None is the harness."""
-        self.add(Call(callback, args, self.nobody if process is None else process.context, None))
+        self.add(DueCall(callback, args, self.nobody if process is None else process.context, None))
 
     def soon_after(self, time_s: float, steps: float = 2) -> float:
         """Return a random multiple of the time step, from 1 to about `steps` steps after `time_s`."""
@@ -147,7 +147,7 @@ class Agenda:
         """Let `work` return after this round."""
         self._must_stop = True
 
-    def add(self, call: Call) -> Call:
+    def add(self, call: DueCall) -> DueCall:
         """Put a call into its place, and return it."""
         if call.at_s is None:
             self.calls.append(call)
@@ -163,7 +163,7 @@ class Agenda:
 
     def _take_timers(self) -> Any:
         """Add the timers that are due to the next round. If it would be empty, let time pass."""
-        call: Call
+        call: DueCall
         while self._times and (not self.calls or self._times[0] <= self.now_s):
             when = heappop(self._times)
             for call in self._timers.pop(when):
@@ -175,7 +175,7 @@ class Agenda:
     def _round(self) -> Any:
         """Make the calls that are queued now. Calls that they add wait for the next round."""
         for _ in range(len(self.calls)):
-            call: Call = self.calls.popleft()
+            call: DueCall = self.calls.popleft()
             if call.is_cancelled:
                 continue
             gate: Gate | None = call.context.get(OWNER)
@@ -204,9 +204,9 @@ class Gate:
         self.is_watched = False
         self._agenda = agenda
         self._stops = 0
-        self._waiting: list[Call] = []
+        self._waiting: list[DueCall] = []
 
-    def watch(self, call: Call) -> None:
+    def watch(self, call: DueCall) -> None:
         """Make a call, and look for mistakes of the program."""
         raise NotImplementedError
 
@@ -224,7 +224,7 @@ class Gate:
         self._agenda.calls.extendleft(reversed(self._waiting))
         self._waiting = []
 
-    def run(self, call: Call) -> Any:
+    def run(self, call: DueCall) -> Any:
         """Make a call that is due, or keep it while the process is paused. Drop the timers of a dead process."""
         if self._stops and self.is_alive:
             self._waiting.append(call)
@@ -296,7 +296,7 @@ class Pipe:
         at_s: float = self._link.tcp_arrival_s(agenda.now_s, size) if self._link.effects else agenda.now_s
         # Nothing may overtake what was sent before.
         self._latest_s = max(self._latest_s, agenda.soon_after(at_s))
-        agenda.add(Call(self._arrive, (what,), agenda.nobody, self._latest_s))
+        agenda.add(DueCall(self._arrive, (what,), agenda.nobody, self._latest_s))
 
     def _arrive(self, what: Any) -> None:
         """Deliver data or a function. Hold it back if the link is cut, or if earlier items are still held."""
@@ -320,7 +320,7 @@ class Pipe:
         The results of threads come in the next round too, so a program handles both in one round.
         """
         if type(what) is not bytes:
-            self._agenda.add(Call(what, (), self._agenda.nobody, None))
+            self._agenda.add(DueCall(what, (), self._agenda.nobody, None))
             return
         self.arrived += len(what)
         if self.is_full:
@@ -328,7 +328,7 @@ class Pipe:
         if self.is_refused:
             self.reader.send_reset()
         else:
-            self._agenda.add(Call(self._read, (what,), self._context, None))
+            self._agenda.add(DueCall(self._read, (what,), self._context, None))
 
     def _read(self, data: bytes) -> None:
         if self.protocol is None:

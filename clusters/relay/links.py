@@ -52,7 +52,7 @@ class Usage(NamedTuple):
 
 
 class RelayLink:
-    """Implements relays.Link. It is made in the thread of the relays, and used from the run's."""
+    """Implements relays.ClientLink. It is made in the thread of the relays, and used from the run's."""
 
     def __init__(self, way: Way) -> None:
         self._way = way

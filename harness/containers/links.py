@@ -15,7 +15,7 @@ from kingslayer.clusters.backends.remote_node import RemoteNode
 from kingslayer.clusters.packages import images
 from kingslayer.harness.containers.find import Container, look_at, require_same_start, running
 from kingslayer.harness.containers.helpers import enter_all, helper, helper_of
-from kingslayer.nemesis.link_tests import Burst, Link, LinkStatistics, evidence, objections, send_bursts
+from kingslayer.nemesis.link_tests import Burst, DirectedLink, LinkStatistics, evidence, objections, send_bursts
 from kingslayer.nemesis.measure import until
 from kingslayer.nemesis.packet_effects import PacketEffects
 
@@ -37,7 +37,7 @@ class ContainerNetwork:
     """The links that a fault hits on one network, and their ends by name."""
 
     name: str
-    links: Sequence[Link]
+    links: Sequence[DirectedLink]
     ends: Mapping[str, ContainerEndpoint]
 
     async def wait_open(self, ended: PacketEffects, what: str) -> None:
@@ -54,7 +54,7 @@ class ContainerNetwork:
         """Wait until test packets show the effects, and return the evidence; else raise FaultError."""
         tallies = {link: LinkStatistics() for link in self.links}
 
-        def judge(_: Link, tally: LinkStatistics) -> list[str]:
+        def judge(_: DirectedLink, tally: LinkStatistics) -> list[str]:
             if effects is CUT:
                 return ["packets arrive"] if tally.arrived else []
             return tally.shaped(effects, 0.0)
@@ -86,13 +86,13 @@ def check_network(container: Container) -> None:
         )
 
 
-def links_between(these: Sequence[Container], those: Sequence[Container]) -> dict[str, list[Link]]:
+def links_between(these: Sequence[Container], those: Sequence[Container]) -> dict[str, list[DirectedLink]]:
     """Return the links between two groups of containers in both directions, by network.
 
     Raises:
         UsageError: there are none; or both groups are the same, and one of its containers has none.
     """
-    links: dict[str, set[Link]] = {}
+    links: dict[str, set[DirectedLink]] = {}
     for one, other in ((one, other) for one in these for other in those if one.id != other.id):
         for network in one.addresses.keys() & other.addresses.keys():
             links.setdefault(network, set()).update([(one.name, other.name), (other.name, one.name)])

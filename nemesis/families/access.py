@@ -16,7 +16,7 @@ from kingslayer.nemesis.family import Family
 from kingslayer.nemesis.link_tests import (
     HINT,
     Burst,
-    Link,
+    DirectedLink,
     LinkStatistics,
     evidence,
     objections,
@@ -117,7 +117,7 @@ class AccessFault:
             await send_bursts(ends, tallies, burst, open_links)
             dropped = await self._dropped()
 
-            def judge(link: Link, tally: LinkStatistics) -> list[str]:
+            def judge(link: DirectedLink, tally: LinkStatistics) -> list[str]:
                 if not self._is_affected(link):
                     return tally.healed(NO_EFFECTS)
                 return tally.cut(dropped[link]) if params.cut else tally.shaped(params, burst.spread_ms)
@@ -149,26 +149,26 @@ class AccessFault:
 
         return await wait_healed(self._endpoints(), self._links(), self._params, leftovers)
 
-    async def _dropped(self) -> Mapping[Link, int]:
+    async def _dropped(self) -> Mapping[DirectedLink, int]:
         """Return how many packets the fault's firewall rules have dropped, by (sender, receiver)."""
-        dropped: dict[Link, int] = {}
+        dropped: dict[DirectedLink, int] = {}
         for name in self._targets:
             for direction, counts in (await self._nodes[name].packets.shaped_clients()).links.items():
                 dropped[(CLIENTS, name) if direction == FROM else (name, CLIENTS)] = counts["dropped"]
         return dropped
 
-    def _is_affected(self, link: Link) -> bool:
+    def _is_affected(self, link: DirectedLink) -> bool:
         """Return whether the fault acts on this direction of a link."""
         sender, _ = link
         direction = FROM if sender == CLIENTS else TO
         return direction in self._params.links()
 
-    def _links(self) -> list[Link]:
+    def _links(self) -> list[DirectedLink]:
         """Return both directions of each link. Clients send first, since a firewall may let only replies in."""
         return [(CLIENTS, name) for name in self._targets] + [(name, CLIENTS) for name in self._targets]
 
     def _endpoints(self) -> dict[str, Endpoint]:
-        """Return everything that can send and receive test packets, by the name that it has in a Link."""
+        """Return everything that can send and receive test packets, by the name that it has in a DirectedLink."""
         return {CLIENTS: self._harness(), **self._nodes}
 
     def _harness(self) -> Endpoint:

@@ -19,7 +19,7 @@ from kingslayer.nemesis.grudge import Grudge, Shape, check_order, grudge, possib
 from kingslayer.nemesis.link_tests import (
     HINT,
     Burst,
-    Link,
+    DirectedLink,
     LinkStatistics,
     evidence,
     objections,
@@ -141,7 +141,7 @@ class PacketFault(Combining):
 
         return await wait_healed(self._nodes, self._links(), self._params, leftovers)
 
-    def _links(self) -> list[Link]:
+    def _links(self) -> list[DirectedLink]:
         """Return the affected links that test packets can measure: those that no active partition has cut."""
         cut = cut_by(self.neighbours())
         return [

@@ -12,7 +12,7 @@ from kingslayer.api.facets import Task
 from kingslayer.checkers.locks import specification as holds
 from kingslayer.checkers.specifications import NO, NOBODY, YES, AnsweredRequest
 from kingslayer.checkers.tasks import specification as tasks
-from kingslayer.history.history import Operation
+from kingslayer.history.history import RecordedOperation
 from kingslayer.history.op import Op
 from kingslayer.primitives.registry import resolve
 from tests.generated.servers import service_of
@@ -168,7 +168,7 @@ def walk(case, random):
         may_be_last = "retries" in service.features and len(grants) > retries
         is_repeat = number in ended
         yield AnsweredRequest(
-            Operation(0, *events, 0, 1),
+            RecordedOperation(0, *events, 0, 1),
             request,
             answer,
             number,

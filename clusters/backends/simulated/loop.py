@@ -15,7 +15,7 @@ from typing import Any, Final
 from weakref import WeakKeyDictionary
 
 from kingslayer.api.errors import place_of_frame
-from kingslayer.clusters._kernels.events import Agenda, Call
+from kingslayer.clusters._kernels.events import Agenda, DueCall
 from kingslayer.clusters.backends.simulated import tcp
 from kingslayer.clusters.backends.simulated.calls import simulated_calls
 from kingslayer.clusters.backends.simulated.process import PROCESS, SimulatedProcess
@@ -75,7 +75,7 @@ class SimulatedLoop(Agenda, asyncio.SelectorEventLoop):  # type: ignore[misc]  #
     def wake(self) -> None:
         self._next_work = asyncio.SelectorEventLoop.call_soon(self, self.work, context=Context())
 
-    def failed(self, call: Call, error: BaseException) -> None:
+    def failed(self, call: DueCall, error: BaseException) -> None:
         self.call_exception_handler({"message": f"Exception in callback {call.callback}", "exception": error})
 
     def create_task(self, work: Coroutine[Any, Any, Any], **options: Any) -> asyncio.Task[Any]:  # type: ignore[override]

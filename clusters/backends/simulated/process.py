@@ -18,7 +18,7 @@ from typing import Any, Final, NoReturn, Protocol
 from weakref import WeakSet
 
 from kingslayer.api.errors import describe, place_of_frame
-from kingslayer.clusters._kernels.events import OWNER, Agenda, Call, Gate
+from kingslayer.clusters._kernels.events import OWNER, Agenda, DueCall, Gate
 from kingslayer.clusters.backends.simulated.clock import Clock
 from kingslayer.clusters.backends.simulated.modules import OwnModules
 from kingslayer.clusters.backends.simulated.storage import File, Storage
@@ -145,7 +145,7 @@ class SimulatedProcess(Gate):
         elif self.is_alive:
             self._machine.ended(_code_of(error))
 
-    def watch(self, call: Call) -> None:
+    def watch(self, call: DueCall) -> None:
         """Make a call of a user's program, with the program's own modules and its machine's monotonic clock."""
         assert self._modules is not None
         self._loop.shift_s = self.clock.show_s("monotonic") - self._loop.now_s  # loop.time() is time.monotonic()
@@ -155,7 +155,7 @@ class SimulatedProcess(Gate):
         finally:
             self._loop.shift_s = 0.0
 
-    def _watch(self, call: Call) -> None:
+    def _watch(self, call: DueCall) -> None:
         """Make a call, and refuse the misuse that calls.py cannot see: busy loops, and the C functions in _REAL."""
         now_s = self._loop.now_s
         self._busy_calls = self._busy_calls + 1 if now_s == self._busy_s else 0

@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 
 from kingslayer.api.parts import Arrivals
-from kingslayer.api.relays import Link
+from kingslayer.api.relays import ClientLink
 from kingslayer.harness.subjects.maelstrom.network import MaelstromNetwork
 from kingslayer.harness.subjects.maelstrom.processes import Processes
 
@@ -27,7 +27,7 @@ class ProgramGroup:
         self.processes = processes
         self._initialize = initialize
         self.nodes = {name: ProgramNode(name, self) for name in processes.names}
-        self.relays: Mapping[str, Link] = {}
+        self.relays: Mapping[str, ClientLink] = {}
 
     async def leader(self) -> None:
         """Return None: the protocol does not say who leads."""

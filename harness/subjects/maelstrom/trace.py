@@ -19,7 +19,7 @@ from typing import Any, Final
 import msgspec
 
 from kingslayer.harness.subjects.maelstrom.network import HEADER, Body, Packet
-from kingslayer.history.history import History, Operation
+from kingslayer.history.history import History, RecordedOperation
 from kingslayer.history.traffic import Message
 from kingslayer.history.verdict import Anomaly
 from kingslayer.reports.proof import guilty
@@ -87,7 +87,7 @@ def first_messages(history: History, journal: Iterable[Packet]) -> tuple[Message
     )
 
 
-def _ways(op: Operation, packets: Sequence[Packet], goals: Collection[str | None]) -> Iterator[Packet]:
+def _ways(op: RecordedOperation, packets: Sequence[Packet], goals: Collection[str | None]) -> Iterator[Packet]:
     """Yield the messages that spread an operation's key and value among the nodes, those towards `goals` first.
 
     A message counts if it contains all the numbers of the key and the value.

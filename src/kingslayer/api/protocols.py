@@ -27,7 +27,7 @@ from kingslayer.api.capabilities import (
 from kingslayer.api.facets import Facet
 from kingslayer.api.nodes import BasicNode, Node
 from kingslayer.api.parts import Endpoint
-from kingslayer.api.relays import Link
+from kingslayer.api.relays import ClientLink
 from kingslayer.compat import forwarding
 from kingslayer.history.history import History
 from kingslayer.history.op import Call
@@ -201,7 +201,7 @@ class NodeGroup(Protocol[N]):
         """The nodes by name, in order."""
 
     @property
-    def relays(self) -> Mapping[str, Link]:
+    def relays(self) -> Mapping[str, ClientLink]:
         """The links through which clients connect, by node or worker. Empty unless a fault of the run needs them."""
 
     async def leader(self) -> str | None:

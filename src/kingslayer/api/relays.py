@@ -50,7 +50,7 @@ class Echo(NamedTuple):
     waited_ms: float
 
 
-class Link(Protocol):
+class ClientLink(Protocol):
     """The path from some clients to their server, through a relay."""
 
     async def disturb(self, trouble: Trouble) -> None:

@@ -133,7 +133,7 @@ class FaultWindow:
         return self.active_ns is None or not isinstance(named, list | tuple) or node in named
 
 
-class Operation(msgspec.Struct, frozen=True, gc=False):
+class RecordedOperation(msgspec.Struct, frozen=True, gc=False):
     """One operation of a client.
 
     Attributes:
@@ -293,7 +293,7 @@ class History:
         ok, fail, info = (int(np.count_nonzero(outcome == code)) for code in (OK, FAIL, INFO))
         return OpCounts(invoke=len(outcome), ok=ok, fail=fail, info=info)
 
-    def operations(self, fs: Collection[str] | None = None) -> Iterator[Operation]:
+    def operations(self, fs: Collection[str] | None = None) -> Iterator[RecordedOperation]:
         """Yield the clients' operations in the order of their invocations.
 
         Args:
@@ -308,11 +308,11 @@ class History:
         codes = [code for code, f in enumerate(columns.fs) if f in fs]
         return self._operations(np.flatnonzero(np.isin(columns.f, codes)))
 
-    def operation(self, row: int) -> Operation:
+    def operation(self, row: int) -> RecordedOperation:
         """Return the operation in `row` of the columns."""
         return next(self._operations(np.array([row])))
 
-    def _operations(self, rows: NDArray[np.intp]) -> Iterator[Operation]:
+    def _operations(self, rows: NDArray[np.intp]) -> Iterator[RecordedOperation]:
         columns = self.columns
         events = self.events
         # For a large share of the history, decoding all events in bulk is faster than decoding them one by one.
@@ -323,7 +323,7 @@ class History:
         rets = np.where(columns.outcome[rows] == INFO, NEVER_COMPLETES, completes)
         parts = (part.tolist() for part in (rows, invokes, completes, rets))
         for row, invoke, complete, ret in zip(*parts, strict=True):
-            yield Operation(row, events[invoke], None if complete == NEVER else events[complete], invoke, ret)
+            yield RecordedOperation(row, events[invoke], None if complete == NEVER else events[complete], invoke, ret)
 
     def invocation(self, row: int) -> Op:
         """Return the invocation of the operation in `row` of the columns."""
@@ -491,7 +491,7 @@ def _effects(op: Op, otherwise: frozenset[str] | None) -> frozenset[str] | None:
 
 __all__ = [
     "FAIL", "INFO", "NEVER", "NEVER_COMPLETES", "OK", "Columns", "FaultWindow", "History", "HistoryWarning", "Missed",
-    "Operation",
+    "RecordedOperation",
 ]  # fmt: skip
 
 forwarding.restore(__name__)

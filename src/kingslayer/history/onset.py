@@ -10,7 +10,7 @@ from typing import Any, Final, NamedTuple
 
 import numpy as np
 
-from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History, Operation
+from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History, RecordedOperation
 from kingslayer.history.op import ENDED, LOG, NEMESIS, WORKERS, Op
 from kingslayer.history.verdict import Anomaly, Blame
 
@@ -56,7 +56,7 @@ def onset(anomaly: Anomaly, history: History) -> Onset:
     return Onset(right_ns, wrong_ns, wrong.node, (*distinct,)[:SUSPECTS_MAX])
 
 
-def hits(anomaly: Anomaly, history: History) -> list[tuple[FaultWindow, Operation]]:
+def hits(anomaly: Anomaly, history: History) -> list[tuple[FaultWindow, RecordedOperation]]:
     """Return the faults that hit a worker's call in the witness, each with that call."""
     if not history.faults or not any(op.f == WORKERS for op in history.non_client_events):
         return []
@@ -66,7 +66,7 @@ def hits(anomaly: Anomaly, history: History) -> list[tuple[FaultWindow, Operatio
     return [(fault, call) for fault, call in first_hits if call][:SUSPECTS_MAX]
 
 
-def _has_hit(fault: FaultWindow, call: Operation) -> bool:
+def _has_hit(fault: FaultWindow, call: RecordedOperation) -> bool:
     """Return whether a fault struck inside a call, or was active during a call whose outcome is unknown."""
     end = call.events[-1]
     if fault.active_ns is None or end.time < fault.inject_ns:
