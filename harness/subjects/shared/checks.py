@@ -16,7 +16,7 @@ from kingslayer.harness.run.observer import Result
 from kingslayer.harness.run.remarks import exception_remarks, missed_remarks, stall_remarks
 from kingslayer.harness.run.runner import Run, Subject, write_report
 from kingslayer.harness.signals.interrupt import Interrupted, require_plain_caller
-from kingslayer.harness.signals.watchdog import BLOCKED_S
+from kingslayer.harness.signals.watchdog import BLOCKED_S, Watchdog
 from kingslayer.harness.subjects.shared.progress import ProgressLines
 from kingslayer.harness.subjects.shared.variation import SEED
 from kingslayer.history.verdict import Summary
@@ -110,14 +110,18 @@ def complete(prepare: Callable[[], tuple[Subject, Path]], depth: int) -> Summary
         HarnessError: the run cannot be done.
     """
     __tracebackhide__ = True
+    stops_before = Watchdog.stops_by_signal
     try:
         subject, store = prepare()
         run = Run(subject, store, ProgressLines(subject.name()), has_report=False)
-        return _required_valid(run.complete(BLOCKED_S), depth + 3)
+        summary = _required_valid(run.complete(BLOCKED_S), depth + 3)
     except Interrupted:
         raise KeyboardInterrupt from None
     except HarnessError as error:
         raise error.with_traceback(None) from None  # our frames would hide the message
+    if Watchdog.stops_by_signal > stops_before:  # the signal came after the verdict
+        raise KeyboardInterrupt
+    return summary
 
 
 def _required_valid(result: Result, stacklevel: int) -> Summary:

@@ -18,6 +18,7 @@ import pytest
 
 from kingslayer import AnomalyFound, ContractError, Inconclusive, UsageError, Workers
 from kingslayer.harness.check import check, report
+from kingslayer.harness.run import runner
 from kingslayer.harness.run.store import RunFolder
 from tests.wording import gives
 
@@ -219,3 +220,10 @@ def test_ctrl_c_ends_a_run_whose_functions_hang() -> None:
     with pytest.raises(KeyboardInterrupt):
         Workers(queue(claim=claim), time_limit=1000).check_claims()
     over.set()
+
+
+def test_ctrl_c_after_the_verdict_is_not_lost(monkeypatch) -> None:
+    """The caller must not go on to its next check."""
+    monkeypatch.setattr(runner, "_store", lambda *_, **__: signal.raise_signal(signal.SIGINT))
+    with pytest.raises(KeyboardInterrupt):
+        Workers(queue(), time_limit=1).check_claims()
