@@ -202,7 +202,7 @@ class Watchdog:
         raise blocked
 
     def _quit(self) -> None:
-        """End the process with the code of the verdict, if there is one. Another process removes what is left."""
+        """End the process with the code of the verdict, unless it is 0. Another process removes what is left."""
         code = self._stop.exit_code
         with suppress(OSError):
             if code is None:
@@ -218,7 +218,7 @@ class Watchdog:
                 stderr=subprocess.DEVNULL,
                 start_new_session=True,
             )
-        os._exit(130 if code is None else code)
+        os._exit(code or 130)  # never 0, because this may be pytest with other tests that failed or did not run
 
 
 def _is_importing(frame: FrameType | None) -> bool:

@@ -124,11 +124,11 @@ def test_a_run_that_does_not_end_after_a_signal_is_cancelled(monkeypatch: pytest
         watched(work(computes=True))
 
 
-@pytest.mark.parametrize(("verdict", "code"), [(None, 130), (1, 1)])
+@pytest.mark.parametrize(("verdict", "code"), [(None, 130), (0, 130), (1, 1)])
 def test_a_process_that_cannot_end_is_ended(
     monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str], verdict: int | None, code: int
 ) -> None:
-    """If nothing can interrupt the code, another process removes what is left. The verdict stands."""
+    """If nothing can interrupt the code, another process removes what is left. The exit code is never 0."""
     stop = Stop()
     stop.exit_code = verdict
     monkeypatch.setattr(watchdog, "QUIT_S", 0.05)
