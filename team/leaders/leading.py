@@ -152,9 +152,10 @@ class AgentCandidate:
                 leadership = None
                 while leadership is None:
                     state, key = await self._win(state, lease_s)
-                    # A winner that is cut off before its work has begun is a candidate again.
-                    with suppress(LeaseLostError, UnreachableError):
+                    try:
                         leadership = await stack.enter_async_context(self._leading(state, key, load_max))
+                    except (LeaseLostError, UnreachableError) as error:  # no work has begun yet
+                        LOG.warning("%s. Still waiting to lead %s", error.message, self._name)
                 yield leadership
         finally:
             self._roster.withdraw(self._name)
