@@ -123,10 +123,10 @@ def _change(standing: Standing) -> str:
             return f"inject the fault {promise.fault}"
         if why := why_not_read_back(runs_with_fault[0].summary):
             return why
-    if promise.is_about_faults and not any(run.faults for run in standing.tried):
-        return f"run the scenario {promise.scenario}" if promise.scenario else "inject a fault"
     if standing.is_hidden:
         return "fix the failures first, because a failed run is no evidence"
+    if promise.is_about_faults and not any(run.faults for run in standing.tried):
+        return f"run the scenario {promise.scenario}" if promise.scenario else "inject a fault"
     if any(run.is_known and run.summary.anomalies for run in standing.tried):
         return f'a known bug may prevent its test; fix that, or add "{promise.name}" to the promises of its case'
     if promise.scenario and not promise.fault:
