@@ -439,6 +439,7 @@ NAMES: dict[str, str | Adapted] = {
     "kingslayer.checkers.libraries.delivery:Succession": "kingslayer.checkers.libraries.delivery:NextHolder",
     "kingslayer.generator.base:SECOND_NS": "kingslayer.units:SECOND_NS",
     # 0.6.0
+    "kingslayer.api.relays:Link": "kingslayer.api.relays:ClientLink",
     "kingslayer.history.history:Operation": "kingslayer.history.history:RecordedOperation",
 }
 """Functions, classes and constants that moved, as `module:name`, and renamed members, as `module:Class.member`.
