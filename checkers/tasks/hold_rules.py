@@ -40,7 +40,7 @@ def overlapping_claims(reading: TaskReading) -> Iterator[Finding]:
     """Find the claims that were valid at the same time."""
     # A queue that gives one task to everybody has a quadratic number of conflicts.
     for first, second in islice(conflicts(reading.holds), MAX_REPORTED):
-        yield _conflict(reading.log, first, second)
+        yield _conflict(reading, first, second)
 
 
 @_blames_ids
@@ -117,7 +117,7 @@ def claims_after_completion(reading: TaskReading) -> Iterator[Finding]:
         yield Finding("claimed after its completion", summary, events, log.id)
 
 
-def _conflict(log: TaskLog, first: ClaimHold, second: ClaimHold) -> Finding:
+def _conflict(reading: TaskReading, first: ClaimHold, second: ClaimHold) -> Finding:
     """Return the anomaly of two claims that overlap.
 
     If one may have expired before the other was granted, the grant was right, and the mistake was to accept a report
@@ -132,8 +132,8 @@ def _conflict(log: TaskLog, first: ClaimHold, second: ClaimHold) -> Finding:
     # A late heartbeat that was accepted before the second claim had made the first one valid again.
     is_within_revival = _revival_before(first, second) and second.op.end < first.revived_ns
     if stale is None or stale.confirmation is None or is_within_revival:
-        return _double_claim(log, first, second)
-    return _stale_report(log, first, second, stale.confirmation)
+        return _double_claim(reading, first, second)
+    return _stale_report(reading.log, first, second, stale.confirmation)
 
 
 def _revival_before(first: ClaimHold, second: ClaimHold) -> list[TaskOp]:
@@ -152,8 +152,9 @@ def _both_granted(log: TaskLog, first: ClaimHold, second: ClaimHold) -> str:
     return f"task {log.id} was {first.op.granted} and {second.op.granted}"
 
 
-def _double_claim(log: TaskLog, first: ClaimHold, second: ClaimHold) -> Finding:
+def _double_claim(reading: TaskReading, first: ClaimHold, second: ClaimHold) -> Finding:
     """Return the anomaly of a claim that was granted while the first one was valid."""
+    log = reading.log
     summary = f"{_both_granted(log, first, second)}, although the first claim had neither expired nor been given back"
     if first.timeout_s:
         summary += f" (a claim lasts for at least {first.timeout_s:g} s)"
@@ -162,7 +163,7 @@ def _double_claim(log: TaskLog, first: ClaimHold, second: ClaimHold) -> Finding:
 
     # A request in between is the likely cause, and tells which promise is broken.
     promise = None
-    if late_request := _accepted_between(log, first, second):
+    if late_request := _accepted_between(reading, first, second):
         proof.append(late_request)
         summary += f"; in between, the service accepted a late `{late_request.f}` ({late_request.span})"
         promise = promises.UNIQUE_IDS if late_request.f == "submit" else promises.FENCED_REPORTS
@@ -189,11 +190,18 @@ def _stale_report(log: TaskLog, first: ClaimHold, second: ClaimHold, late_report
     return Finding(kind, summary, events_of(first.op, second.op, late_report, *accepted), log.id, wrong=late_report)
 
 
-def _accepted_between(log: TaskLog, first: ClaimHold, second: ClaimHold) -> TaskOp | None:
-    """Return a second submit, or a former worker's failure, that was accepted between two claims."""
-    failures = [op for op in (*log.ends, *log.repeats) if op.f == "fail" and op not in first.reports]
+def _accepted_between(reading: TaskReading, first: ClaimHold, second: ClaimHold) -> TaskOp | None:
+    """Return a second submit, or a former worker's failure, that was accepted between two claims.
+
+    Once the task has gone to a third worker, the first claim is broken already, and no later request is the cause.
+    """
+    log = reading.log
+    next_grant_ns = min([second.op.end, *(grant.end for grant in log.grants if grant.end > first.op.end)])
+    timely_ends = [op for hold in reading.holds for op in hold.ends[:1] if op.end < hold.promised_ns]
+    rightful = [*first.reports, *timely_ends]
+    failures = [op for op in (*log.ends, *log.repeats) if op.f == "fail" and op not in rightful]
     for op in (*log.submits[1:], *failures):
-        if op.succeeded and first.op.end <= op.begin < second.op.end:
+        if op.succeeded and first.op.end <= op.begin < next_grant_ns:
             return op
     return None
 

@@ -208,6 +208,25 @@ def test_the_answer_to_a_former_worker_and_its_effect_are_separate(without, line
     assert kinds(claims.check(drawn)) + kinds(TaskAnswers(claims).check(drawn)) == found
 
 
+@pytest.mark.parametrize(
+    ("lines", "is_blamed"),
+    [
+        (["next t w2 0 @ 14-15", "fail t w1 0 @ 16-17", "next t w3 0 @ 18-19"], True),
+        (["next t w2 0 @ 4-5", "fail t w2 0 @ 6-7", "next t w3 0 @ 8-9"], False),
+        (["next t w2 0 @ 4-5", "fail t w1 0 @ 6-7", "next t w3 0 @ 8-9"], False),
+        (["next t w2 0 @ 4-5", "fail t w2 0 @ 6-7", "submit t @ 8-9", "next t w3 0 @ 10-11"], False),
+        (["submit t @ 6-7", "next t w3 0 @ 8-9"], True),
+    ],
+)
+def test_a_request_is_blamed_only_for_a_double_claim_that_it_can_have_caused(lines, is_blamed):
+    """Otherwise one double claim would also break the promise about late reports, or about ids."""
+    drawn = draw("submit t @ 0-1", "next t w1 0 @ 2-3", *lines)
+    verdict = Claims(Features(**QUEUE, without=["owner_check"], promises=["unique_ids"])).check(drawn)
+    assert "double claim" in kinds(verdict)
+    blamed = {anomaly.promise for anomaly in (*verdict.anomalies, *verdict.unreported)}
+    assert bool(blamed & {"tasks.fenced_reports", "tasks.unique_ids"}) == is_blamed
+
+
 REQUESTS = st.tuples(
     st.sampled_from(["take", "renew", "release"]),
     st.sampled_from([YES, NO]),
