@@ -104,7 +104,9 @@ class Ledger:
         self._unknown_timeout_s: float | None = None  # the longest that a claim of unknown outcome has asked for
         self._expires = expires
         needed = (promises.FENCED_REPORTS, promises.EXCLUSION, promises.FINAL_COMPLETION)
-        self._is_fenced = all(promise in self.promised for promise in needed)
+        # A queue that hands out duplicates may still honour the first claim. `promised` keeps a promise that
+        # `without` withdraws by its full name.
+        self._is_fenced = all(promise in self.promised and promise.name not in features.without for promise in needed)
 
     def note_request(self, f: str, task: str | None, value: Any, outcome: EventType, sent_s: float) -> None:
         """Note when a request was sent, and which timeout it asked for. `task` is the task that it names or got."""

@@ -120,10 +120,15 @@ class SystemInfo:
             ContractError: those of any facet are wrong.
         """
         features = self._declared(facet)
-        # Without this promise a late report counts, and the rules of the other promises must know that.
-        if facet == "tasks" and f"tasks.{FENCED_REPORTS}" in self.withdrawn():
-            return msgspec.structs.replace(features, without=[*features.without, FENCED_REPORTS])
-        return features
+        if facet != "tasks":
+            return features
+
+        # Without some promises a late report counts, and the rules of the other promises must know that.
+        withdrawn = self.withdrawn()
+        more = [entry for entry in withdrawn if str(entry).startswith("tasks.") and entry not in features.without]
+        if f"tasks.{FENCED_REPORTS}" in withdrawn:
+            more.append(FENCED_REPORTS)
+        return msgspec.structs.replace(features, without=[*features.without, *more]) if more else features
 
     def _declared(self, facet: str) -> Features:
         """Validate the features of all facets, and return those of `facet` as the System states them."""

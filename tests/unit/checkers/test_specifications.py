@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 from msgspec import UNSET
 
 from kingslayer import Features, workloads
+from kingslayer.api.system_info import SystemInfo
 from kingslayer.checkers.leases.holds import LOCKS, holds
 from kingslayer.checkers.locks import specification as of_holds
 from kingslayer.checkers.locks.answers import HoldAnswers
@@ -16,6 +17,7 @@ from kingslayer.checkers.specifications import NO, YES, AnsweredRequest, first_u
 from kingslayer.checkers.tasks import specification as of_tasks
 from kingslayer.checkers.tasks.answers import TaskAnswers
 from kingslayer.checkers.tasks.checker import Claims
+from kingslayer.checkers.tasks.ledger import Attempt, Ledger
 from kingslayer.primitives.registry import resolve
 from tests.source import ROOT
 from tests.unit.checkers.drawn_tasks import draw
@@ -225,6 +227,30 @@ def test_a_request_is_blamed_only_for_a_double_claim_that_it_can_have_caused(lin
     assert "double claim" in kinds(verdict)
     blamed = {anomaly.promise for anomaly in (*verdict.anomalies, *verdict.unreported)}
     assert bool(blamed & {"tasks.fenced_reports", "tasks.unique_ids"}) == is_blamed
+
+
+@pytest.mark.parametrize(
+    ("without", "counts"),
+    [
+        ([], False),
+        (["exclusion"], True),
+        (["tasks.exclusion"], True),
+        (["tasks.final_completion"], True),
+        (["tasks.exclusion under restart"], False),
+    ],
+)
+def test_the_first_workers_completion_counts_on_a_queue_with_duplicates(without, counts):
+    """The task is not owed again if the worker of its duplicate goes silent."""
+    ledger = Ledger(Features(**QUEUE, without=without), expires=True)
+    ledger.note_claim("t", Attempt(worker="w1", asked=1, granted=2))
+    ledger.note_claim("t", Attempt(worker="w2", asked=3, granted=4))
+    ledger.note_report("t", "w1", "complete", "ok")
+    assert ledger.entries["t"].is_completed == counts
+
+
+def test_the_features_of_tasks_have_what_the_whole_system_withdraws_of_them():
+    info = SystemInfo(without=["tasks.exclusion", "lock.exclusion"])
+    assert info.features_of("tasks").without == ["tasks.exclusion"]
 
 
 REQUESTS = st.tuples(
