@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass
+from itertools import product
 from typing import Any, Final
 
 from kingslayer.api.errors import UsageError
@@ -93,9 +94,11 @@ def links_between(these: Sequence[Container], those: Sequence[Container]) -> dic
         UsageError: there are none; or both groups are the same, and one of its containers has none.
     """
     links: dict[str, set[DirectedLink]] = {}
-    for one, other in ((one, other) for one in these for other in those if one.id != other.id):
-        for network in one.addresses.keys() & other.addresses.keys():
-            links.setdefault(network, set()).update([(one.name, other.name), (other.name, one.name)])
+    for container, peer in product(these, those):
+        if container.id == peer.id:
+            continue
+        for network in container.addresses.keys() & peer.addresses.keys():
+            links.setdefault(network, set()).update([(container.name, peer.name), (peer.name, container.name)])
     if not links:
         names = ", ".join(dict.fromkeys(container.name for container in (*these, *those)))
         raise UsageError(
