@@ -77,7 +77,7 @@ class Watchdog:
     """
 
     stops_by_signal: ClassVar[int] = 0
-    """How many watchdogs of this process a signal has stopped. A run's result does not show one after the verdict."""
+    """Counts the runs that got a stop signal. Callers compare it to notice a signal that came after the verdict."""
 
     def __init__(
         self,

@@ -174,7 +174,7 @@ class AgentCandidate:
             await self._elections.resign(self._name, key)  # the work has ended, so another agent can begin at once
 
     async def _win(self, state: LeaderState, lease_s: float) -> tuple[LeaderState, LeasedKey]:
-        """Wait until this agent leads, also while the service is unreachable. `state` is the last one that it saw."""
+        """Wait until this agent leads, even if the service is unreachable. `state` is the election as last read."""
         logged_leader = None
         vacant_since_s = self._now_s()
         is_cut_off = False
