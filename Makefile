@@ -161,7 +161,7 @@ fuzz: .venv/.kernels
 readers: .venv/.kernels
 	$(UV_INSTALL) --quiet --group fuzz
 	for reader in edn csv json log holds; do \
-	$(BIN)/python -m tests.unit.kernel.formats.fuzz_readers $$reader $(or $(SECONDS),600) || exit; done
+	$(BIN)/python -m tests.unit.formats.fuzz_readers $$reader $(or $(SECONDS),600) || exit; done
 
 # Small mistakes in the checkers of leases and liveness, the excuses and the judge, each of which must fail a test (15 minutes).
 mutants: .venv/.kernels

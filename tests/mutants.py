@@ -10,7 +10,7 @@ recorder, stalls, and two modules of the agent. mutmut changes only functions, s
 the table itself.
 It leaves out all other checkers, among them linearizability, transactions, elections, watches and tasks. The first two
 decide in compiled kernels, which mutmut cannot change. All five are compared with brute-force oracles instead,
-and unit/checkers/test_forward_mutations.py breaks the search for a linearization on purpose.
+and unit/checkers/linearizability/test_forward_mutations.py breaks the search for a linearization on purpose.
 """
 
 from __future__ import annotations

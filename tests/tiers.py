@@ -28,25 +28,29 @@ SLOW_FILES = {
         services unknown_leaders walks
     """,
     "unit/checkers/": """
-        counter forward_against_oracle levels limits models_witness public_histories stacks_and_queues weaker_forms
-        claims_oracle elections_oracle function_checkers kinds model_files mutex queue shared_locks unique_register
-        views write_order
+        claims_oracle counter elections_oracle forward_against_oracle function_checkers kinds levels limits
+        model_files models_witness mutex public_histories queue shared_locks stacks_and_queues unique_register views
+        weaker_forms write_order
     """,
-    "unit/clusters/": "fetch simulated simulated_runs simulated_transports sources",
-    "unit/clusters/coordinator/": "coordinator_start coordinator_versions",
-    "unit/clusters/described/": "described_members",
+    "unit/clusters/": "described_members fetch simulated simulated_runs simulated_transports sources",
+    "unit/coordinator/": "coordinator_start coordinator_versions",
+    "unit/formats/": "*",
+    "unit/generator/": "generator",
     "unit/harness/": """
-        *_runs campaign generator handovers hosts hunt interrupt leader_only life_cycles lock_workload maelstrom_parts
-        mangled_histories mute_nodes night plain_services pool progress replica_watch runner shared_locks_and_periods
-        silent_nodes times_to_live worker_programs workers_evidence wrong_systems wrong_verdicts
-        broken_replicas every_subject exact workers_of_functions
+        broken_replicas campaign ci_recipes every_subject exact handovers hosts hunt interrupt job_queue_runs
+        leader_only maelstrom_parts mangled_histories manners mute_nodes night plugin_sessions pool progress
+        replica_watch runner served_runs session_page session_promises shared_locks_and_periods short_suite
+        shrink_runs silent_nodes suite_by_shape worker_programs workers_evidence workers_of_functions workers_runs
+        wrong_systems wrong_verdicts
     """,
-    "unit/kernel/formats/": "*",
     "unit/nemesis/": "scenario_plans",
-    "unit/plugin/": "ci_recipes session_page session_promises manners plugin_sessions short_suite suite_by_shape",
     "unit/team/": "*",
+    "unit/workloads/": """
+        election_runs life_cycles list_runs lock_workload membership_runs plain_services task_runs times_to_live
+        transaction_runs watch_and_lease_runs
+    """,
 }
-"""The files test_NAME.py whose tests are all slow, by folder. `pytest --costs 20` shows what each file costs."""
+"""The files test_NAME.py whose tests are all slow, below each folder. `pytest --costs 20` shows their costs."""
 QUICK_ON_REAL_NODES = "real/test_etcd_under_faults.py"
 
 
@@ -56,7 +60,7 @@ def mark_of(path: Path) -> str | None:
     name = Path(os.path.relpath(path, Path(__file__).parent)).as_posix()
     if name.startswith("soak/"):
         return "soak"
-    slow = (f"{folder}test_{each}.py" for folder, names in SLOW_FILES.items() for each in names.split())
+    slow = (f"{folder}*test_{each}.py" for folder, names in SLOW_FILES.items() for each in names.split())
     return "slow" if name != QUICK_ON_REAL_NODES and any(fnmatch(name, each) for each in slow) else None
 
 

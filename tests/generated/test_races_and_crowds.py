@@ -10,8 +10,8 @@ from kingslayer.promises.standing import PromiseRun, PromiseState, standings
 from tests.generated import racy
 from tests.generated.cases import cases
 from tests.generated.servers import WORKLOADS
-from tests.unit.harness.test_plain_services import FORMS
-from tests.unit.harness.test_plain_services import config as plain
+from tests.unit.workloads.test_plain_services import FORMS
+from tests.unit.workloads.test_plain_services import config as plain
 
 
 def summary_of(config, store):

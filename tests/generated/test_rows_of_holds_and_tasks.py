@@ -37,9 +37,9 @@ from kingslayer.promises.standing import PromiseRun, PromiseState, standings
 from tests.generated import racy
 from tests.generated.cases import FULLEST, case, cases
 from tests.generated.servers import WORKLOADS, run
-from tests.unit.harness import test_life_cycles as written
 from tests.unit.harness.plain_services import FORMS
-from tests.unit.harness.test_plain_services import config as plain
+from tests.unit.workloads import test_life_cycles as written
+from tests.unit.workloads.test_plain_services import config as plain
 
 WRONG = cases()[1]
 USUAL = RunConfig(system="memory", backend="simulated", nodes=3, nemesis=(), seed=1, rate=100.0, time_limit_s=8.0)

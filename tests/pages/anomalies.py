@@ -35,7 +35,7 @@ from kingslayer.reports.data import tints_of
 from kingslayer.reports.kinds import kinds, plain_name
 from kingslayer.text.time_format import UNTIMED
 from tests.source import ROOT
-from tests.unit.checkers import test_examples_of_the_page as models
+from tests.unit.checkers.models import test_examples_of_the_page as models
 
 FOLDER = ROOT / "docs" / "anomalies"
 MADE = "<!-- Written by `make pictures`, from reports/kinds.toml. -->\n"

@@ -8,7 +8,7 @@ from axe_playwright_python.sync_playwright import Axe
 from playwright.sync_api import expect
 
 from tests.pages import stage
-from tests.unit.plugin.test_session_page import MEMORY, MIXED
+from tests.unit.harness.plugin.test_session_page import MEMORY, MIXED
 
 SEVERAL_PROMISES = """
 def test_stale_release(run_workload):

@@ -161,7 +161,7 @@ def test_a_pause_does_not_accuse_a_maelstrom_program_on_macos(tmp_path: Path) ->
 
 @pytest.mark.soak
 @pytest.mark.timeout(1800)
-@pytest.mark.parametrize("tests", ["tests/unit/checkers", "tests/unit/kernel/formats"])
+@pytest.mark.parametrize("tests", ["tests/unit/checkers", "tests/unit/formats"])
 @pytest.mark.parametrize("system", SYSTEMS)
 def test_unit_tests_pass(system: str, tests: str) -> None:
     """Checkers and formats give the same results everywhere."""

@@ -21,8 +21,8 @@ from kingslayer.harness.run.store import RunFolder
 from tests.real import rough_night
 from tests.real.dask_fleet import Loopback, loopback
 from tests.real.waiting import until_now
-from tests.unit.harness.test_nothing_lost import LOCKS
-from tests.unit.harness.test_progress import fault
+from tests.unit.harness.batch.test_nothing_lost import LOCKS
+from tests.unit.harness.subjects.cluster.driving.test_progress import fault
 from tests.wording import gives
 
 MEMORY = RunConfig(system="memory", time_limit_s=2.0, rate=50.0)

@@ -19,7 +19,7 @@ from kingslayer.api.protocols import Backend
 from kingslayer.clusters.packages.foreign_image import unpack_image
 from kingslayer.clusters.systems.described.servers import Launch
 from tests.real.web_containers import IMAGE, ensure_image
-from tests.unit.clusters.described.described import NODES, described
+from tests.unit.clusters.systems.described.described import NODES, described
 from tests.wording import gives
 
 pytestmark = pytest.mark.docker

@@ -21,7 +21,7 @@ from kingslayer.harness.subjects.maelstrom.faults import plan_faults
 from kingslayer.harness.subjects.maelstrom.options import Options
 from kingslayer.options.config import RunConfig
 from tests.source import ROOT
-from tests.unit.harness.test_maelstrom_parts import NODE
+from tests.unit.harness.subjects.maelstrom.test_maelstrom_parts import NODE
 from tests.wording import gives
 
 

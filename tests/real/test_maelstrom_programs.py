@@ -14,7 +14,7 @@ from kingslayer.harness.batch.children import COMMAND
 from kingslayer.harness.plugin.programs import Maelstrom
 from kingslayer.harness.subjects.maelstrom.workloads import WORKLOADS
 from tests.real.waiting import until_now
-from tests.unit.harness.test_maelstrom_parts import NODE
+from tests.unit.harness.subjects.maelstrom.test_maelstrom_parts import NODE
 
 
 @pytest.mark.parametrize("workload", WORKLOADS)

@@ -33,7 +33,7 @@ from kingslayer.history.causes import Cause
 from kingslayer.options.config import ADAPTABLE, RunConfig
 from tests.simulated.heavy import Weight, adapting
 from tests.unit.harness.plain_services import FORMS, Plain
-from tests.unit.harness.test_progress import fault
+from tests.unit.harness.subjects.cluster.driving.test_progress import fault
 
 VALID_SHARE = 0.95
 WORKLOADS = {"tasks": "task-claim", "leases": "lease"}

@@ -15,8 +15,8 @@ from kingslayer import ContractError, Inconclusive, Server, Workers
 from tests import job_queue
 from tests.unit.harness.file_libraries import AsyncSweeping, Beating, Sweeping
 from tests.unit.harness.served_locks import SERVER, TIMEOUT_S, Lock
-from tests.unit.harness.test_shared_locks_and_periods import Shared, TwoSteps
-from tests.unit.harness.test_workers_evidence import Tokens, found
+from tests.unit.harness.subjects.library.test_shared_locks_and_periods import Shared, TwoSteps
+from tests.unit.harness.subjects.library.test_workers_evidence import Tokens, found
 from tests.wording import gives
 
 pytestmark = pytest.mark.filterwarnings("ignore:the run is valid")

@@ -36,9 +36,9 @@ from kingslayer.formats import detect
 from kingslayer.history.history import History
 from kingslayer.history.op import Op
 from tests.unit.checkers import keyspace_oracle
-from tests.unit.checkers import test_forward_against_oracle as general
 from tests.unit.checkers.agreement import verdict_of
 from tests.unit.checkers.brute_force import is_linearizable
+from tests.unit.checkers.linearizability import test_forward_against_oracle as general
 from tests.unit.checkers.model_specs import DrainSpec, KvSpec, PiecesSpec, PriorityQueueSpec
 from tests.unit.checkers.object_histories import crowded_history, small_history
 from tests.unit.checkers.object_specs import (

@@ -10,8 +10,8 @@ from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.subjects.cluster.configure import configure
 from kingslayer.history.failures import Failure
 from kingslayer.history.lines import scanned
+from tests.unit.checkers.every_run.test_liveness import STUCK, check, phase
 from tests.unit.checkers.histories import SECOND_NS, Did, fault, history
-from tests.unit.checkers.test_liveness import STUCK, check, phase
 from tests.unit.harness.evidence_systems import Intercepted
 from tests.unit.harness.silent import Silent
 from tests.wording import gives

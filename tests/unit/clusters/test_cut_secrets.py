@@ -9,7 +9,7 @@ from kingslayer.api.errors import ContractError
 from kingslayer.clusters.backends import remote_node
 from kingslayer.clusters.processes.line_program import STDERR_BYTES
 from kingslayer.text import secrets
-from tests.unit.clusters.described.test_client_programs import use
+from tests.unit.clusters.systems.described.test_client_programs import use
 
 SECRET = "MadeUp4711"
 LOG = f"the first line of a log, with {SECRET}, and the rest of that log".encode()

@@ -19,7 +19,7 @@ from kingslayer.reports.html import render
 from kingslayer.reports.logs import merge
 from kingslayer.reports.text import explain
 from tests.pages.anomalies import examples
-from tests.unit.checkers.test_examples_of_the_page import history
+from tests.unit.checkers.models.test_examples_of_the_page import history
 from tests.unit.reports.sample import sample
 
 EPOCH_NS = int(datetime(2026, 3, 14, 9, 0, tzinfo=UTC).timestamp()) * 10**9
