@@ -14,6 +14,7 @@ from kingslayer.history.verdict import LATE, Circumstances
 from kingslayer.nemesis import FAMILIES
 
 MESSAGE_CHARS_MAX: Final = 120
+LOST_STATE: Final = "lost state"
 _OF_JSON: Final = re.compile(r'"(?:msg|message)": ?"((?:[^"\\]|\\.)*)"')
 _VARYING: Final = re.compile(r"""(?<!\w)(?:"[^"]*"|'[^']*')|\w*\d(?:[\w.:/-]*\w)?|\b[a-f]{8,}\b""")
 """Matches the parts of a log line that vary between runs: quoted names, and words with digits."""
@@ -33,6 +34,7 @@ class AnomalyTraits(NamedTuple):
         promise: the name of the promise that it breaks.
         message, place: for a crash or an alarm, the server's words as `normalized` returns them, and the function.
         published: the name of the published bug whose signature it has.
+        is_plain_exit: the server has raised no alarm, so `message` has its exit code and its last line.
     """
 
     promise: str
@@ -41,6 +43,14 @@ class AnomalyTraits(NamedTuple):
     message: str = ""
     place: str = ""
     published: str = ""
+    is_plain_exit: bool = False
+
+    @property
+    def is_hold_lost_at_restart(self) -> bool:
+        """Whether a script has seen what a kept hold would report as "lost state"."""
+        is_of_hold = self.promise.partition(".")[0] in ("lock", "election", "lease")
+        has_met_restart = "kill" in with_plain_families(self.circumstances.faults)
+        return is_of_hold and has_met_restart and self.kind in _EARLY_ENDS
 
 
 class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -101,6 +111,8 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
         """A phrase for all that the bug excuses while it is known."""
         if self.published:
             return f"every anomaly with the signature of {self.published}"
+        if self.is_known_by_trigger and self.trigger:
+            return f"every {' or '.join(self.kinds)} {self.trigger}, and other views of the same harm"
         what = " or ".join(self.kinds) if self._is_limited_to_kinds else "anomaly"
         promises = " or ".join(self.promises) or "any promise"
         return f"every {what} that breaks {promises} {self.trigger or 'in any way'}"
@@ -129,7 +141,7 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
         """Return whether an anomaly meets all conditions. If the bug is known, that excuses the anomaly."""
         if self.published:
             return anomaly.published == self.published
-        if self.promises and anomaly.promise not in self.promises:
+        if not self._may_break_promise_of(anomaly):
             return False
         if self._is_limited_to_kinds and not self._meets_released_conditions(anomaly):
             return False
@@ -143,6 +155,25 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
         )
 
     @property
+    def is_known_by_trigger(self) -> bool:
+        """Whether it has the form of release 0.6.0, in which a bug was some harm together with its trigger."""
+        return bool(self.promises) and self._is_limited_to_kinds and not self.requests
+
+    def _may_break_promise_of(self, anomaly: AnomalyTraits) -> bool:
+        if not self.promises or anomaly.promise in self.promises:
+            return True
+        if not (self.is_known_by_trigger and self.trigger):
+            return False
+
+        # After one trigger, chance decides who notices the harm first, and so which promise of the facet is broken.
+        facets = {promise.partition(".")[0] for promise in self.promises}
+        return anomaly.promise.partition(".")[0] in facets or self._is_same_loss(anomaly)
+
+    def _is_same_loss(self, anomaly: AnomalyTraits) -> bool:
+        """Return whether release 0.6.0, which had no scripts across faults, saw this anomaly as the bug's loss."""
+        return LOST_STATE in self.kinds and anomaly.is_hold_lost_at_restart
+
+    @property
     def _is_limited_to_kinds(self) -> bool:
         return bool(self.kinds) and not self.any_kind
 
@@ -151,16 +182,30 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
         seen = anomaly.circumstances
         if self.faults and with_plain_families(seen.faults or seen.earlier_faults).isdisjoint(self.faults):
             return False
+        if self.is_known_by_trigger and self._is_same_loss(anomaly):
+            return True
+
         # For a bug with a trigger, all kinds that show a hold ending too early count as one kind.
         is_early_end = anomaly.kind in _EARLY_ENDS and not _EARLY_ENDS.isdisjoint(self.kinds)
         return anomaly.kind in self.kinds or (bool(self.trigger) and is_early_end)
 
     def _is_same_crash(self, anomaly: AnomalyTraits) -> bool:
         """Compare the messages and the places. If a stack trace was cut off, the message alone decides."""
+        if self.is_known_by_trigger:
+            # Release 0.6.0 joined a plain exit to the bug of an alarm, and took the message from that alarm alone.
+            is_exit_ignored = anomaly.is_plain_exit and len(self.kinds) > 1
+            message = "" if is_exit_ignored else anomaly.message
+            return _may_be_same(self.message, message) and _may_be_same(self.place, anomaly.place)
+
         if self.message and self.message != anomaly.message:
             return False
         is_cut_off = bool(self.message) and not anomaly.place
         return is_cut_off or self.place in ("", anomaly.place)
+
+
+def _may_be_same(mine: str, theirs: str) -> bool:
+    """Compare two messages or places, of which one may be missing."""
+    return mine == theirs or not (mine and theirs)
 
 
 def _with_plain_requests(requests: Sequence[str]) -> set[str]:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final
 
@@ -13,9 +14,10 @@ from msgspec.structs import replace
 
 from kingslayer.api.errors import UsageError
 from kingslayer.compat.format_version import FORMAT
-from kingslayer.harness.findings.bug import AnomalyTraits, Bug
+from kingslayer.harness.findings.bug import LOST_STATE, AnomalyTraits, Bug
 from kingslayer.harness.findings.signatures import Signature
 from kingslayer.harness.run.store import RunFolder
+from kingslayer.harness.subjects.cluster.evidence.certainty import KNOWN_BUGS
 from kingslayer.history.history import History
 from kingslayer.history.verdict import Anomaly
 from kingslayer.nemesis.schedule.write import table
@@ -25,6 +27,8 @@ from kingslayer.options.settings_files import read_toml
 from kingslayer.text.text_files import read_text
 
 ANY_VERSION: Final = "*"
+SHARED_BYTES_MAX: Final = 30_000
+"""Windows allows 32,767 characters in an environment variable."""
 _OF_SIGNATURE: Final = ("place", "logged", "after", "workloads", "options")
 _HINT: Final = "`kingslayer docs how-to-fix` describes the file"
 
@@ -74,7 +78,10 @@ class Known(msgspec.Struct, frozen=True):
 
     def excuses(self, traits: AnomalyTraits, anomaly: Anomaly, config: RunConfig, history: History) -> bool:
         """Return whether an anomaly of this system meets all conditions."""
-        is_same = self.bug.explains(traits) if self.bug else anomaly.kind == self.kind
+        if self.bug:
+            is_same = self.bug.explains(traits)
+        else:
+            is_same = anomaly.kind == self.kind or (self.kind == LOST_STATE and traits.is_hold_lost_at_restart)
         return is_same and self.signature.fit(anomaly, config, history)
 
 
@@ -85,6 +92,35 @@ class _File(msgspec.Struct, forbid_unknown_fields=True):
 def is_same_system(one: str, other: str) -> bool:
     """Return whether two names mean one system. The path of a description has many spellings."""
     return one == other or (one.endswith(".toml") and os.path.abspath(one) == os.path.abspath(other))
+
+
+@contextmanager
+def shared_with_runs(known: Sequence[Known]) -> Iterator[None]:
+    """Keep known and published bugs from ending the runs of a block early, in this process and in new children."""
+    conditions = [replace(entry, note="", replay="", source="") for entry in known]
+    encoded = msgspec.json.encode(conditions)
+    if len(encoded) > SHARED_BYTES_MAX:  # any anomaly may then be known, which only costs time
+        encoded = msgspec.json.encode([Known("", ANY_VERSION, bug=Bug())])
+
+    before = os.environ.get(KNOWN_BUGS)
+    os.environ[KNOWN_BUGS] = os.fsdecode(encoded)
+    try:
+        yield
+    finally:
+        if before is None:
+            os.environ.pop(KNOWN_BUGS, None)
+        else:
+            os.environ[KNOWN_BUGS] = before
+
+
+def shared_with(config: RunConfig) -> list[Known] | None:
+    """Return the bugs that `shared_with_runs` has passed to a run; None if each anomaly fails that run."""
+    encoded = os.environ.get(KNOWN_BUGS)
+    if not encoded:
+        return None
+    # On another machine, a description has another path. The mark of another system only costs time.
+    entries = msgspec.json.decode(os.fsencode(encoded), type=list[Known])
+    return [replace(entry, system=config.system) for entry in entries]
 
 
 def read_known(path: Path, warn: Callable[[str], None] = lambda text: None) -> list[Known]:

@@ -98,6 +98,19 @@ def sightings_of(
     if not summary.anomalies:
         return []
     record, history = _stored(summary)
+    return sightings_in(history, record, config, summary, known, with_published=with_published)
+
+
+def sightings_in(
+    history: History,
+    record: RunRecord | None,
+    config: RunConfig,
+    summary: Summary,
+    known: Sequence[Known],
+    *,
+    with_published: bool,
+) -> list[BugSighting]:
+    """Return what `sightings_of` does, for a history that is in memory."""
     # A batch knows the test of a library by its pytest id. Only the record names the library and the workload.
     tested_config = record.config if record and not config.workload else config
     entries = [entry for entry in known if entry.is_about(config) or entry.is_about(tested_config)]
@@ -108,11 +121,14 @@ def sightings_of(
     for number, anomaly in enumerate(_with_circumstances(summary, record, history), 1):
         assert anomaly.circumstances
         published_bug = published.matching(anomaly, tested_config, history)
+        alarm = normalized(anomaly.logged or _quoted_line(anomaly, history))
+        last_words = "" if alarm else _last_words(anomaly, history)
         traits = AnomalyTraits(
             promise=promise_broken_by(anomaly, PromiseRun(tested_config.workload, summary)).name,
             kind=anomaly.kind,
             circumstances=anomaly.circumstances,
-            message=normalized(anomaly.logged or _quoted_line(anomaly, history)) or _last_words(anomaly, history),
+            message=alarm or last_words,
+            is_plain_exit=bool(last_words),
             place=anomaly.place or "",
             published=published_bug.name if published_bug else "",
         )
@@ -122,7 +138,21 @@ def sightings_of(
                 system=config.system, version=config.version, note=published_bug.note, source=published.SOURCE
             )
         sightings.append(BugSighting(config, summary, number, traits, excuse))
-    return sightings
+    return [_as_aftermath(sighting, sightings) for sighting in sightings]
+
+
+def _as_aftermath(sighting: BugSighting, of_run: Sequence[BugSighting]) -> BugSighting:
+    """Let a mark of release 0.6.0 also excuse an anomaly whose proof shares an operation with that of its bug."""
+    if sighting.known or sighting.anomaly.key is None:
+        return sighting
+
+    witness = set(sighting.anomaly.witness)
+    for other in of_run:
+        bug = other.known.bug if other.known else None
+        is_same_incident = other.anomaly.key == sighting.anomaly.key and not witness.isdisjoint(other.anomaly.witness)
+        if is_same_incident and bug and bug.is_known_by_trigger:
+            return sighting._replace(known=other.known)
+    return sighting
 
 
 def _width(entry: Known) -> tuple[bool, bool, bool]:

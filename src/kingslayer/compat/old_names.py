@@ -331,6 +331,8 @@ MODULES = {
     "kingslayer.checkers.tasks.evidence": "kingslayer.checkers.evidence.tasks",
     # 0.6.0
     "kingslayer.harness.subjects.cluster.evidence.panics": "kingslayer.harness.subjects.cluster.evidence.certainty",
+    # 0.7.0
+    "kingslayer.harness.subjects.cluster.evidence.early_check": "kingslayer.harness.findings.early_check",
     # workloads/ got a folder for each kind of primitive
     "kingslayer.workloads.append": "kingslayer.workloads.data.append",
     "kingslayer.workloads.canaries": "kingslayer.workloads.data.canaries",

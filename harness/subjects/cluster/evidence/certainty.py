@@ -2,6 +2,7 @@
 
 An anomaly is true whatever happens later. So a run that takes long lets the usual checkers judge a copy of its history
 so far, with the nodes' exits, stalls and logs. A child process does that, so that the clients keep their timing.
+A known bug is no proof, because its test would pass without the remaining faults.
 """
 
 from __future__ import annotations
@@ -36,7 +37,11 @@ HISTORY_BYTES_MAX: Final = 64 << 20
 """These two limit what one early check takes from the machine."""
 COPY: Final = ".so-far"
 FETCHED: Final = "fetched.jsonl"
-_CHILD: Final = f"import sys; sys.path[:] = sys.argv[2:]; from {__package__}.early_check import main; main()"
+KNOWN_BUGS: Final = "KINGSLAYER_KNOWN_BUGS"
+"""The environment variable in which a session or a batch tells the child which bugs fail no test."""
+_CHILD: Final = (
+    "import sys; sys.path[:] = sys.argv[2:]; from kingslayer.harness.findings.early_check import main; main()"
+)
 
 
 class Proof(msgspec.Struct, frozen=True):

@@ -6,7 +6,7 @@ import pytest
 
 from kingslayer import workloads
 from kingslayer.checkers.circumstances import with_circumstances
-from kingslayer.harness.findings.bug import Bug
+from kingslayer.harness.findings.bug import AnomalyTraits, Bug
 from kingslayer.harness.findings.known import Known
 from kingslayer.harness.findings.rates import Rate
 from kingslayer.harness.findings.sightings import grouped, sightings_of
@@ -55,6 +55,38 @@ def test_a_bug_is_narrowed_only_by_what_each_reproduction_had(reproductions, tri
 def test_a_released_mark_excuses_no_further_kind():
     released = Bug(promises=("lock.exclusion",), kinds=("double grant",))
     assert [released.explains(seen(kind).traits) for kind in ("double grant", "early grant")] == [True, False]
+
+
+@pytest.mark.parametrize(
+    ("promise", "kind"),
+    [("lock.exclusion", "double grant"), ("lock.lasts", "lost early"), ("durability.crash", "lost state")],
+)
+def test_a_released_mark_excuses_each_view_of_its_harm_after_its_trigger(promise, kind):
+    released = Bug(promises=(promise,), kinds=(kind,), faults=("kill",))
+    for view in ("double grant", "lost early"):
+        assert released.explains(seen(view, faults=("kill",)).traits)
+        assert not released.explains(seen(view, faults=("pause",)).traits)
+    assert not released.explains(seen("broken fencing", faults=("kill",)).traits)
+
+
+@pytest.mark.parametrize("any_kind", [False, True])
+def test_only_a_released_mark_excuses_the_rest_of_its_incident(any_kind):
+    late = Circumstances(life_cycles=("release when finished",))
+    anomalies = (
+        Anomaly(checker="", kind="lost early", summary="", key="k", witness=(1, 2), circumstances=late),
+        Anomaly(checker="", kind="revived", summary="", key="k", witness=(2, 3), circumstances=Circumstances()),
+        Anomaly(checker="", kind="revived", summary="", key="k", witness=(4, 5), circumstances=Circumstances()),
+    )
+    bug = Bug(promises=("lock.exclusion",), kinds=("double grant",), life_cycle=late.life_cycles[0], any_kind=any_kind)
+    config = RunConfig(system="mine", workload="lock")
+    sightings = sightings_of(config, Summary(verdict="invalid", anomalies=anomalies), [Known("mine", "*", bug=bug)])
+    assert [bool(sighting.known) for sighting in sightings] == [not any_kind, not any_kind, False]
+
+
+def test_a_released_mark_of_a_panic_keeps_its_plain_exits():
+    released = Bug(promises=("cluster.no_crash",), kinds=("panic", "server crashed"), message="no log", place="open")
+    assert released.explains(AnomalyTraits("cluster.no_crash", "server crashed", message="code 2", is_plain_exit=True))
+    assert not released.explains(AnomalyTraits("cluster.no_crash", "panic", message="another one"))
 
 
 def test_an_unreported_anomaly_is_shown_if_it_has_another_trigger():
