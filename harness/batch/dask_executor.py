@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import secrets
 import signal
 import time
@@ -22,6 +23,7 @@ from kingslayer.harness.batch.remote.fleet import REFRESH_S, DaskFleet
 from kingslayer.harness.batch.remote.roster import Attempts, DaskWorker, may_be_workers_fault
 from kingslayer.harness.batch.remote.slot import Done, Mismatch, RunRequest
 from kingslayer.harness.batch.remote.snapshots import BuildSnapshot
+from kingslayer.harness.subjects.cluster.evidence.certainty import KNOWN_BUGS
 from kingslayer.nemesis.schedule.language import SUFFIX
 from kingslayer.options.config import RunConfig
 
@@ -115,7 +117,8 @@ class DaskExecutor:
         snapshot = self._fleet.snapshots.of(config)
         paths = [config.schedule] if config.schedule else [name for name in config.nemesis if name.endswith(SUFFIX)]
         schedule_bytes = b"".join(Path(name).read_bytes() for name in paths)
-        request = msgspec.json.encode(RunRequest(config, schedule_bytes, snapshot.expected, self._keeps_valid))
+        known = os.environ.get(KNOWN_BUGS, "")
+        request = msgspec.json.encode(RunRequest(config, schedule_bytes, snapshot.expected, self._keeps_valid, known))
         limit_s = 2 * hard_timeout_s(config)  # the thread may still be busy with a run of another driver
 
         try:

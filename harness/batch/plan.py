@@ -27,6 +27,7 @@ from kingslayer.harness.batch.repeats import CASE_S, Repetition, repeat
 from kingslayer.harness.batch.sessions.record import Replayed
 from kingslayer.harness.findings import cases
 from kingslayer.harness.findings.checkout import on_build
+from kingslayer.harness.findings.known import shared_with_runs
 from kingslayer.harness.subjects.kinds import is_simulated, kind_of
 from kingslayer.options.config import CLUSTER, OPTIONS, RunConfig
 
@@ -78,7 +79,7 @@ def run_batch(plan: Plan, store: Path, executor: ExecutorConfig, log: Callable[[
     """
     case_folders = [cases.FOLDER, plan.known_file.parent / cases.FOLDER, *filter(None, [plan.to])]
     known = cases.known_bugs(plan.known_file, log, *case_folders)
-    with executor.connected(log) as connected, ExitStack() as pool_stack:
+    with shared_with_runs(known), executor.connected(log) as connected, ExitStack() as pool_stack:
         pool = pool_stack.enter_context(plan.pool(connected, store, log))
         with open_journal(store, plan.identity, plan.seed, fingerprint(plan.configs())) as journal:
             log(journal.greeting())

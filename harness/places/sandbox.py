@@ -26,6 +26,7 @@ class SandboxJob(msgspec.Struct, frozen=True):
         parts: the parts that the nodes must have for the faults, see parts.Parts.
         answers: see clusters/packages/answers.py.
         services: the names of the machines besides the nodes.
+        known: the caller's value of the variable KNOWN_BUGS. An exact run never ends early, and needs none.
     """
 
     config: RunConfig
@@ -36,6 +37,7 @@ class SandboxJob(msgspec.Struct, frozen=True):
     parts: tuple[str, ...]
     answers: bytes
     services: tuple[str, ...] = ()
+    known: str | msgspec.UnsetType = msgspec.UNSET
 
 
 class Sandbox(ABC):

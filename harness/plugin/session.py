@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Mapping
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -21,6 +21,7 @@ from kingslayer import nemesis, workloads
 from kingslayer.api.errors import ClusterError, HarnessError
 from kingslayer.api.protocols import System
 from kingslayer.api.system_info import info_of
+from kingslayer.harness.findings.known import shared_with_runs
 from kingslayer.harness.plugin import cases, options
 from kingslayer.harness.plugin.downloads import Downloads
 from kingslayer.harness.plugin.live import LiveProgress
@@ -474,12 +475,17 @@ def open_session(pytest_config: pytest.Config, chosen: Mapping[str, Any]) -> Clu
         config = configure(options.system(pytest_config), values)
         config = replace(config, adapts=left_open(options.of_runs(pytest_config, with_defaults=False)))
         plan_run(config)  # wrong names of faults are reported before anything starts
-        options.known(pytest_config)  # and so is a malformed known.toml
+        known = options.known(pytest_config)  # and so is a malformed known.toml
         testbed = Session.open(config, PytestLog(), is_local=False, keeps_network=True)
     except ClusterError as error:
         pytest.exit(str(error), returncode=error.exit_code)
     except HarnessError as error:
         raise pytest.UsageError(str(error)) from None
+
+    sharing = ExitStack()
+    sharing.enter_context(shared_with_runs(known))
+    pytest_config.add_cleanup(sharing.close)
+
     matrix = options.is_on(pytest_config, "--cluster-matrix")
     live = LiveProgress(pytest_config, testbed.system)
     session = ClusterSession(testbed, config, options.store(pytest_config), values, live, matrix=matrix)

@@ -17,6 +17,7 @@ from kingslayer.harness.batch.shrink.failure import Choice, read_failure, unshru
 from kingslayer.harness.findings import cases
 from kingslayer.harness.findings.cases import Found, RegressionCase
 from kingslayer.harness.findings.checkout import on_build, runnable
+from kingslayer.harness.findings.known import shared_with_runs
 from kingslayer.harness.run.commits import commit_of, short
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.signals.interrupt import Interrupted
@@ -66,7 +67,7 @@ def until_decided(
     log(
         one_line(f"testing: {config.binary or config.image or config.system_and_version()}{_at('', commit_of(config))}")
     )
-    with ExecutorConfig(jobs).pool(store, log) as pool:
+    with shared_with_runs(known), ExecutorConfig(jobs).pool(store, log) as pool:
         for outcome in repeat(pool, [repetition], time.monotonic() + (seconds or SECONDS)):
             log(one_line(f"{len(repetition.outcomes):>4}  {_progress(repetition, outcome)}"))
             if repetition.hits or gives_up(repetition):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 import signal
 import tempfile
@@ -25,6 +26,7 @@ from kingslayer.harness.batch.remote.fingerprints import Fingerprint
 from kingslayer.harness.batch.remote.inputs import BuildInputs
 from kingslayer.harness.run.runner import write_report
 from kingslayer.harness.run.store import RUN, VERDICT, RunFolder
+from kingslayer.harness.subjects.cluster.evidence.certainty import KNOWN_BUGS
 from kingslayer.harness.subjects.kinds import kind_of
 from kingslayer.history.verdict import Summary
 from kingslayer.nemesis.schedule.language import SUFFIX
@@ -48,12 +50,18 @@ class ExpectedBuild(msgspec.Struct, frozen=True):
 
 
 class RunRequest(msgspec.Struct, frozen=True):
-    """One run for a worker. `faults` is the content of its schedule file, if it has one."""
+    """One run for a worker.
+
+    Attributes:
+        faults: the content of its schedule file, if it has one.
+        known: the driver's value of the variable KNOWN_BUGS.
+    """
 
     config: RunConfig
     faults: bytes
     expected: ExpectedBuild
     keeps_valid: bool
+    known: str = ""
 
 
 class Done(msgspec.Struct, frozen=True, tag=True):
@@ -116,6 +124,7 @@ def _answer(request: RunRequest, executor: LocalExecutor, store: Path, root: str
     if mismatch := _compare(config, request.expected, is_sent=bool(root)):
         return mismatch
 
+    os.environ[KNOWN_BUGS] = request.known  # each run on real nodes is a new child of this process
     outcome = executor.run(config)
     assert outcome is not None, "nothing stops this executor"
     # Somebody may have deployed another build while the run started.

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import os
 import secrets
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import asynccontextmanager
@@ -43,6 +44,7 @@ from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.configure import as_stored, read_options, with_options
 from kingslayer.harness.subjects.cluster.default_backend import best_backend
 from kingslayer.harness.subjects.cluster.driving.scenario import unmixed, why_unplayable, workloads_of
+from kingslayer.harness.subjects.cluster.evidence.certainty import KNOWN_BUGS
 from kingslayer.harness.subjects.cluster.given_scripts import check_scripts, with_own_faults
 from kingslayer.harness.subjects.cluster.open_files import allow_open_files
 from kingslayer.harness.subjects.cluster.registry import (
@@ -620,6 +622,7 @@ def _job(testbed: Session, prepared: Prepared, store: Path, answered: answers.An
     files = files_for(config, testbed.system, testbed.paths, store)
     return SandboxJob(
         config=config,
+        known=msgspec.UNSET if config.exact else os.environ.get(KNOWN_BUGS, msgspec.UNSET),
         folder=str(Path.cwd()),
         cache=str(cache_folder().parent),
         server_files=tuple(map(str, files.of_servers)),

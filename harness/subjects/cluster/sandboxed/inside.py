@@ -28,6 +28,7 @@ from kingslayer.harness.run.runner import Run, Subject
 from kingslayer.harness.run.store import HISTORY
 from kingslayer.harness.signals.computing import computing
 from kingslayer.harness.signals.stop import Stop
+from kingslayer.harness.subjects.cluster.evidence.certainty import KNOWN_BUGS
 from kingslayer.harness.subjects.cluster.session import Session
 
 PIECE_BYTES: Final = 1 << 20
@@ -48,6 +49,8 @@ def serve(job: SandboxJob, backend: Backend, send: Callable[[bytes], None], want
     # The host has installed the system. With the answers that it recorded then, `install` needs no Docker here.
     (store / "answers").write_bytes(job.answers)
     os.environ.update({answers.VARIABLE: str(store / "answers"), "XDG_CACHE_HOME": job.cache})
+    if job.known:
+        os.environ[KNOWN_BUGS] = job.known
     os.makedirs(job.folder, exist_ok=True)
     os.chdir(job.folder)
     sender = _Sender(send, store)
