@@ -7,12 +7,14 @@ the agent only lets its own test packets pass.
 
 from __future__ import annotations
 
+import contextlib
+
 from kingslayer.clusters.agent.firewall import address
 from kingslayer.clusters.agent.machine import Machine, Part
 from kingslayer.clusters.agent.packet_queues import PacketQueues
-from kingslayer.clusters.agent.packets import NODE_QUEUES, shape_rules
+from kingslayer.clusters.agent.packets import NODE_QUEUES, shape_rules, silent_cut_rules
 from kingslayer.clusters.agent.probes import PORT
-from kingslayer.clusters.agent.processes import tool
+from kingslayer.clusters.agent.processes import AgentRefusal, tool
 
 IN = "KINGSLAYER-IN"
 OUT = "KINGSLAYER-OUT"
@@ -49,6 +51,9 @@ class ForeignLinks(Part):
         change(
             "mangle", [f"-A {chain} {rule}" for chain in links for rule in shape_rules(matches[chain], links[chain])]
         )
+        if OUT in links:
+            with contextlib.suppress(AgentRefusal):  # a kernel without NFQUEUE can still cut the link
+                change("mangle", [f"-I {OUT} {rule}" for rule in silent_cut_rules(matches[OUT], links[OUT])])
 
     def do_restore(self) -> None:
         """End the effects. Test packets still pass the container's firewall."""

@@ -6,7 +6,7 @@ import contextlib
 
 from kingslayer.clusters.agent.firewall import CUT, address
 from kingslayer.clusters.agent.machine import Machine, Part
-from kingslayer.clusters.agent.processes import AgentRefusal, tool
+from kingslayer.clusters.agent.tcp import reset_connections
 
 
 class Links(Part):
@@ -15,18 +15,19 @@ class Links(Part):
     def __init__(self, machine: Machine) -> None:
         super().__init__(machine)
         self.firewall = machine.firewall
+        self.unheard: set[str] = set()
 
     def do_cut(self, sources: list[str]) -> None:
         self.firewall.set({CUT: [f"-s {source}/32 -j DROP" for source in sorted(set(map(address, sources)))]})
+        self.unheard = set(sources)
 
     def do_dropped(self) -> dict[str, int]:
         return self.firewall.dropped(CUT)
 
     def do_reset_connections(self) -> None:
-        """Destroy the sockets to other nodes. If the node lacks the tool for it, TCP reconnects later by itself."""
-        if self.machine.peers:
-            with contextlib.suppress(AgentRefusal):
-                tool(["ss", "-K", "-t", "-H", " or ".join(f"dst {peer}" for peer in self.machine.peers)])
+        """Reset the connections to other nodes, except on links that another partition still cuts."""
+        with contextlib.suppress(OSError):  # without raw sockets, TCP recovers later by itself
+            reset_connections(set(self.machine.peers) - self.unheard)
 
     def heal(self) -> None:
-        self.firewall.set({CUT: []})
+        self.do_cut([])

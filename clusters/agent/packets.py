@@ -5,12 +5,14 @@ Both directions of a client's link are handled on this node, so nothing changes 
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Mapping
 from typing import Any
 
 from kingslayer.clusters.agent.firewall import FROM_CLIENTS, SHAPE, TO_CLIENTS, address
 from kingslayer.clusters.agent.machine import Machine, Part
 from kingslayer.clusters.agent.packet_queues import MARK, PacketQueues, ShapedLink
+from kingslayer.clusters.agent.probes import PORT
 from kingslayer.clusters.agent.processes import AgentRefusal
 
 FROM = "from-clients"
@@ -78,6 +80,10 @@ class Packets(Part):
             rules[chain] += shape_rules(where, link)
         self.firewall.set(rules)
 
+        if TO in queues.links and (silent := silent_cut_rules(places[TO][1], queues.links[TO])):
+            with contextlib.suppress(AgentRefusal):  # a kernel without NFQUEUE can still cut the link
+                self.firewall.set({TO_CLIENTS: [*silent, *rules[TO_CLIENTS]]})
+
 
 def shape_rules(where: str, link: ShapedLink) -> list[str]:
     """Return the rules that drop packets of a link, or pass them to its queue.
@@ -95,6 +101,17 @@ def shape_rules(where: str, link: ShapedLink) -> list[str]:
     if link.queued():
         rules.append(f"{where} -j NFQUEUE --queue-num {link.queue} --queue-bypass")
     return rules
+
+
+def silent_cut_rules(where: str, link: ShapedLink) -> list[str]:
+    """Return the rules that precede `shape_rules` on an outgoing link, so that a cut gives the sender no error.
+
+    DROP makes `sendto` of UDP fail with EPERM, which no network does. A queue that nobody reads drops in silence.
+    Test packets still go to DROP, which counts them.
+    """
+    if link.effects["loss"] < 1:
+        return []
+    return [f"{where} -p udp ! --sport {PORT} -j NFQUEUE --queue-num {link.queue}"]
 
 
 def coming_from(source: str) -> str:

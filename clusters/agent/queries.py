@@ -8,19 +8,19 @@ On the machine of a service, this part runs the relay of statement_relay.py, whi
 
 from __future__ import annotations
 
-import contextlib
 import random
 import signal
 import socket
 import struct
 import time
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any
 
 from kingslayer.clusters.agent.condition import lines
 from kingslayer.clusters.agent.firewall import ANSWERS, QUERIES, RELAYED, address
 from kingslayer.clusters.agent.machine import Machine, Part
 from kingslayer.clusters.agent.packet_queues import ACCEPT, PACKET_HEADER, PAYLOAD, PacketQueues, ShapedLink
 from kingslayer.clusters.agent.processes import AgentRefusal, signal_all
+from kingslayer.clusters.agent.tcp import RST, TcpSegment
 
 if TYPE_CHECKING:
     import selectors
@@ -29,56 +29,12 @@ if TYPE_CHECKING:
     from kingslayer.clusters.agent.statement_relay import StatementRelay
 
 QUEUE = 6711
-RST = 4
 SO_ORIGINAL_DST = 80
 LISTEN_POLL_S = 0.03
 FOLLOWS_S = 0.05
 """A query continues a request if it comes this soon after an answer, and the server has told nobody else anything."""
 GATHER_S = 0.5
 """The time from the first held query to the pause, in which further requests are caught between their queries."""
-
-
-class TcpSegment(NamedTuple):
-    """The headers of a TCP packet."""
-
-    source: str
-    target: str
-    source_port: int
-    target_port: int
-    sequence: int
-    acknowledged: int
-    has_data: bool
-
-    @classmethod
-    def of(cls, packet: bytes) -> TcpSegment:
-        """Read the start of an IPv4 packet. Raises struct.error if it is too short."""
-        version_and_length, size, source, target = struct.unpack_from(">BxH8x4s4s", packet)
-        tcp_start = (version_and_length & 15) * 4
-        source_port, target_port, sequence, acknowledged, data_offset = struct.unpack_from(">HHIIB", packet, tcp_start)
-        addresses = socket.inet_ntoa(source), socket.inet_ntoa(target)
-        has_data = size > tcp_start + (data_offset >> 4) * 4
-        return cls(*addresses, source_port, target_port, sequence, acknowledged, has_data)
-
-    def reply(self) -> TcpSegment:
-        """Return the headers that the sender expects next from the other end."""
-        ports = self.target_port, self.source_port
-        return TcpSegment(self.target, self.source, *ports, self.acknowledged, self.sequence, has_data=False)
-
-    def reset(self) -> bytes:
-        """Return a packet that takes the place of this one, and resets the connection at its receiver."""
-        addresses = socket.inet_aton(self.source) + socket.inet_aton(self.target)
-        tcp = struct.pack(">HHIIBBH", self.source_port, self.target_port, self.sequence, 0, 5 << 4, RST, 0)
-        pseudo_header = addresses + struct.pack(">HH", socket.IPPROTO_TCP, 20)
-        tcp += checksum(pseudo_header + tcp) + bytes(2)
-        # IPv4 with a header of 20 bytes, a total length of 40, and a TTL of 64.
-        ip = struct.pack(">BxH4xBB", 0x45, 40, 64, socket.IPPROTO_TCP)
-        return ip + checksum(ip + addresses) + addresses + tcp
-
-
-def checksum(data: bytes) -> bytes:
-    """Return the Internet checksum of an even number of bytes."""
-    # 2**16 is 1 modulo 0xFFFF, so the remainder of the whole number is the ones' complement sum of its 16-bit words.
-    return (-int.from_bytes(data, "big") % 0xFFFF).to_bytes(2, "big")
 
 
 def _original_target(connection: socket.socket) -> tuple[str, int]:
@@ -297,9 +253,8 @@ class Queries(Part):
         self.counts["hits"] += 1
 
         # Reset the service's end, too. Otherwise it would keep an open transaction's locks until it retransmits.
-        with contextlib.suppress(OSError), socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_RAW) as raw:
-            raw.sendto(segment.reply().reset(), (segment.source, 0))
-        return segment.reset()
+        segment.reply().send(RST)
+        return segment.packet(RST)
 
     def _holds(self, connection: tuple[str, int]) -> bool:
         """Note a query, and return whether to hold it. After one hit, all queries of that connection are held."""

@@ -35,12 +35,19 @@ Nodes = Sequence[RemoteNode]
 
 SILENT_CLIENT = """
 import socket, sys
-connection = socket.create_connection((sys.argv[1], 8000), timeout=20)
-open("connected", "w").close()
+ips = [sys.argv[1]] * 2
 try:
-    print("closed" if connection.recv(1) == b"" else "data")
-except ConnectionError as error:
-    print(type(error).__name__)
+    socket.socket(socket.AF_INET6).close()
+    ips[1] = f"::ffff:{ips[1]}"
+except OSError:
+    pass
+connections = [socket.create_connection((ip, 8000), timeout=20) for ip in ips]
+open("connected", "w").close()
+for connection in connections:
+    try:
+        print("closed" if connection.recv(1) == b"" else "data")
+    except ConnectionError as error:
+        print(type(error).__name__)
 """
 
 
@@ -119,7 +126,7 @@ async def cut_connections(_: Backend, nodes: Nodes) -> None:
 
     await until(connected, "the client is connected")
     await client.links.reset_connections()
-    assert await silent == (0, "ConnectionAbortedError\n")
+    assert await silent == (0, "ConnectionResetError\n" * 2)
     await server.links.reset_connections()
     writer.write(b"GET / HTTP/1.0\r\n\r\n")
     assert (await reader.read()).startswith(b"HTTP/1.0 200")
@@ -128,8 +135,32 @@ async def cut_connections(_: Backend, nodes: Nodes) -> None:
 
 
 def test_a_reset_cuts_the_connections_between_nodes_only(on_backend: Run) -> None:
-    """A reset closes a node's connections to other nodes at once. The harness's connections stay open."""
+    """Idle connections to other nodes get ECONNRESET at once, also on IPv6 sockets. Those of the harness stay open."""
     on_backend(cut_connections, nodes=2)
+
+
+async def reset_while_connecting(_: Backend, nodes: Nodes) -> None:
+    server, client = nodes
+    await server.links.cut([client.ip])
+    connecting = asyncio.create_task(client.run(["python3", "-c", SILENT_CLIENT, server.ip], timeout_s=30))
+
+    async def has_tried() -> bool:
+        return (await server.links.dropped())[client.ip] > 0
+
+    await until(has_tried, "the client has sent its SYN")
+    await client.links.reset_connections()
+    assert "ConnectionResetError" in (await connecting)[1]
+
+    await client.packets.shape_clients(server.ip, {"to-clients": {"loss": 1}})
+    await server.links.cut([client.ip])
+    send = f"import socket; socket.socket(type=socket.SOCK_DGRAM).sendto(b'x', ('{server.ip}', 9))"
+    assert await client.run(["python3", "-c", send]) == (0, "")
+    assert await server.links.dropped() == {client.ip: 0}
+
+
+def test_cut_links_give_only_the_errors_of_a_network(on_backend: Run) -> None:
+    """A reset ends a `connect` that waits for its next try. A datagram into a cut link is lost without EPERM."""
+    on_backend(reset_while_connecting, nodes=2)
 
 
 async def nothing(*_: Any) -> None:

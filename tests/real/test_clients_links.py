@@ -106,7 +106,7 @@ async def odd_moments(backend: Backend, nodes: Sequence[RemoteNode]) -> None:
     other = value | {"nodes": ["n2"], "delay_ms": 20, "duplicate": 0.5, "direction": "to-clients"}
     await nemesis.invoke(Call("inject", 3, other))
     await nemesis.invoke(Call("heal", 3, {"kind": "access"}))
-    assert [(await node.packets.shaped_clients()).rules for node in nodes] == [2, 0], (
+    assert [(await node.packets.shaped_clients()).rules for node in nodes] == [3, 0], (
         "one heal leaves the other fault on"
     )
     await nodes[0].wipe()

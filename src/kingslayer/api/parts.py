@@ -26,7 +26,7 @@ class Links(Protocol):
         """Return for each address that is cut off how many of its packets were dropped since `cut`."""
 
     async def reset_connections(self) -> None:
-        """Close the server's TCP connections to other nodes, so that they reconnect at once after a heal."""
+        """Reset the server's TCP connections to other nodes, so that they reconnect at once after a heal."""
 
 
 class Shaping(msgspec.Struct, frozen=True):
