@@ -18,6 +18,7 @@ _COMMIT = re.compile(r"(commit|end)( work| transaction)?")
 _END = re.compile(r"(commit|end|abort|rollback|prepare transaction)\b(?!.* to )")
 _USES_TABLE = re.compile(r"(insert|update|delete|merge)\b|(select|with)\b.* from [\w.\"]+( |,|$)")
 _LOCKS_ROWS = re.compile(r"\b(update|delete|merge|for (key )?share|on conflict)\b")
+_TABLE = re.compile(r"\b(?:from|join|into|using|(?<!for )(?<!key )(?<!do )update) (?:only )?(?:[\w\"]+\.)*\"?(\w+)")
 _NEVER_WAITS = re.compile(r"\b(skip locked|nowait)\b")
 
 
@@ -39,6 +40,7 @@ class Conflicts:
         self._is_read_only = False
         self._has_locks = False
         self._has_written = False
+        self._held_names: set[str] = set()  # all words of the statements that have locked or inserted rows
 
     def error_at(self, sql: str) -> bytes:
         """Note a statement without comments and values. Return the fields of a conflict's error; b"" for none."""
@@ -61,6 +63,8 @@ class Conflicts:
             can_fail = self._level == "serializable" and self._has_written and _COMMIT.fullmatch(sql)
             self.end_transaction()
             return DEPENDENCIES if can_fail else b""
+        elif sql.startswith("lock "):
+            self._note_held(sql)
         elif _USES_TABLE.match(sql) and not self._is_read_only:
             return self._use_table(sql)
         return b""
@@ -68,16 +72,25 @@ class Conflicts:
     def _use_table(self, sql: str) -> bytes:
         """Note a statement's locks and writes, and return the conflict error that it may get, or b""."""
         locks_rows = bool(_LOCKS_ROWS.search(sql))
-        may_deadlock = self._has_locks and locks_rows and not _NEVER_WAITS.search(sql)
+        # No other transaction can lock or change a row that this one holds, as in an UPDATE after a SELECT FOR UPDATE.
+        # Without the values, only a row of another table is certainly another row.
+        locks_new_rows = locks_rows and self._held_names.isdisjoint(_TABLE.findall(sql))
+        may_deadlock = self._has_locks and locks_new_rows and not _NEVER_WAITS.search(sql)
         if self._is_open:
             self._has_locks |= locks_rows
             self._has_written |= not sql.startswith(("select", "with"))
+        if locks_rows or "insert into" in sql:
+            self._note_held(sql)
 
-        if locks_rows and self._level in ("serializable", "repeatable"):
+        if locks_new_rows and self._level in ("serializable", "repeatable"):
             return SERIALIZATION
         if self._level == "serializable":
             return DEPENDENCIES
         return DEADLOCK if may_deadlock else b""
+
+    def _note_held(self, sql: str) -> None:
+        if self._is_open:
+            self._held_names.update(re.findall(r"\w+", sql))
 
 
 def _level_in(text: str) -> str:

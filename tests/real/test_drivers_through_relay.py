@@ -217,7 +217,7 @@ def test_a_refusal_discards_a_redis_transaction(statement, over_redis):
         ("BEGIN ISOLATION LEVEL REPEATABLE READ", "SELECT n FROM t", None),
         ("SET default_transaction_isolation = 'repeatable read'", DELETE, "40001"),
         ("BEGIN", DELETE, None),
-        ("BEGIN; UPDATE t SET n = 1", DELETE, "40P01"),
+        ("BEGIN; CREATE TABLE u (n int); UPDATE u SET n = 1; DROP TABLE u", DELETE, "40P01"),
         ("BEGIN; UPDATE t SET n = 1", "SELECT n FROM t FOR UPDATE SKIP LOCKED", None),
         ("UPDATE t SET n = 1", DELETE, None),
     ],
