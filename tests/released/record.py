@@ -184,6 +184,27 @@ CASES = {
     f"{WITHOUT_FAULTS} --workload txn-register --option bug=txn-own-writes-unseen": "triage --yes --ticket=T-1",
 }
 """Invalid runs, each with the command that makes its case."""
+SCRIPT_BY_HAND = """\
+script = \"""
+a: try_acquire
+b: try_acquire ttl=long until granted
+a: release
+b: extend
+\"""
+
+[run]
+system = "memory"
+seed = 1
+options = { bug = "lock-foreign-release" }
+"""
+BUDGETED = (
+    "-qpno:cacheprovider",
+    *SESSION.split(),
+    *("--cluster-store=sessions", "--cluster-budget=1h", "--cluster-jobs=1", "--cluster-nemesis=none"),
+    *("--cluster-option=bug=txn-own-writes-unseen", "-k", "bank or txn-register"),
+)
+"""The arguments of a pytest session that can resume."""
+ON_ONE_NODE = "--nodes 1 --nemesis kill --concurrency 4 --rate 15 --time-limit 4 --seed 1 --backend netns"
 PORT = 17400
 NODE = ("-m", "kingslayer.clusters.systems.coordinator.node", "--node=1", "--entries=20")
 
@@ -503,6 +524,59 @@ def standings():
     shutil.rmtree("standings/.pytest_cache", ignore_errors=True)
 
 
+def scripts():
+    """Write a run with scripts across a kill, the open case of a shrunk script, and a case as users write it."""
+    words = "run memory --workload lock --nodes 1 --concurrency 6 --rate 5 --time-limit 3 --interval 2 --seed 1"
+    assert kingslayer(f"{words} --nemesis kill --option cycles=faults") == 0
+    keep("scripts-lock-valid")
+
+    Path("scripts").mkdir()
+    with chdir("scripts"):
+        Path("by-hand.case.toml").write_text(SCRIPT_BY_HAND)
+        assert kingslayer("replay --jobs 1 by-hand.case.toml") == 1
+        subprocess.run([KINGSLAYER, *SHRINK.split(), "--for=2m", "store/latest"], check=True)
+        (shrunk_case,) = Path("regressions").iterdir()
+        assert kingslayer(f"triage --yes --ticket=T-1 {shrunk_case}") == 0
+        assert "script = " in shrunk_case.read_text()
+        shutil.rmtree("store")
+
+
+def withdrawals():
+    """Write the description of a lock service that forgets by design, and a run in which it does."""
+    subprocess.run([KINGSLAYER, "new", "system", "withdrawals", "--kind", "lock"], check=True)
+    server = Path("withdrawals/withdrawals_server.py")
+    server.write_text(re.sub(r"sqlite3\.connect\([^,]+,", 'sqlite3.connect(":memory:",', server.read_text()))
+    description = Path("withdrawals/kingslayer.toml")
+    without = ["durability.crash", "lock.tokens", "lock.exclusion under restart", "lock.lasts under kill, power"]
+    description.write_text(f"without = {json.dumps(without)}\n{description.read_text()}")
+
+    subprocess.run([KINGSLAYER, "run", description, *ON_ONE_NODE.split()], check=True)
+    keep("withdrawals-valid")
+
+
+def primitives():
+    """Write two primitives of examples/, each with a run in its folder: checking the run needs their code."""
+    only = shutil.ignore_patterns("README.md", "endings", "recurring", ".*", "store", "__pycache__")
+    shutil.copytree(CHECKOUT / "examples/own", "primitives", ignore=only)
+    for name in ("ids", "semaphore"):
+        with chdir(f"primitives/{name}"):
+            subprocess.run([KINGSLAYER, "run", "--workload", name, *ON_ONE_NODE.split()], check=True)
+            shutil.copytree("store/latest", "run")
+            shutil.rmtree("store")
+
+
+def budgeted():
+    """Write a pytest session with a budget that was interrupted after a valid and an invalid run."""
+
+    def has_two_runs():
+        return any(path.read_text().count("\n") >= 2 for path in Path("sessions").glob("session-*/runs.jsonl"))
+
+    Path("budgeted").mkdir()
+    Path("budgeted/pytest.ini").write_text("[pytest]\n")
+    with chdir("budgeted"), running(sys.executable, "-Bm", "pytest", *BUDGETED, until=has_two_runs):
+        pass
+
+
 def exact():
     """Write the folder of an exact run. It names the cache folder, so set XDG_CACHE_HOME to a neutral path."""
     words = "run etcd:3.5.16 --exact --nodes 1 --nemesis none --time-limit 1 --rate 30 --concurrency 3 --seed 7"
@@ -512,7 +586,8 @@ def exact():
 
 def seal():
     """Remove what can be made again and what names this machine, and write the checksums of the rest."""
-    shutil.rmtree("store", ignore_errors=True)
+    for folder in ("store", *Path().rglob("__pycache__"), *Path().rglob(".pytest_cache")):
+        shutil.rmtree(folder, ignore_errors=True)
     for path in [path for path in Path().rglob("*") if path.is_symlink() or path.suffix == ".html"]:
         path.unlink()
     for log in Path().glob("*/data/log"):  # mostly zeros
@@ -533,6 +608,6 @@ if __name__ == "__main__":
     os.chdir(sys.argv[1])
     parts = "runs maelstrom points descriptions libraries seeds night hunt coordinator team shrunk"
     parts += " scenarios episodes programs events services session triaged cycles promises"
-    parts += " races cases statements standings exact seal"
+    parts += " races cases statements standings scripts withdrawals primitives budgeted exact seal"
     for part in sys.argv[2:] or parts.split():
         globals()[part]()

@@ -24,8 +24,11 @@ from kingslayer import check
 from kingslayer.clusters.systems.described.description import read_description
 from kingslayer.clusters.systems.shared.members import MemberSystem
 from kingslayer.compat.format_version import decoded
+from kingslayer.harness.batch.night.journal import open_journal
 from kingslayer.harness.batch.sessions.record import SessionRecord
-from kingslayer.harness.findings.cases import read_case
+from kingslayer.harness.findings.cases import open_cases, read_case
+from kingslayer.harness.findings.sightings import sightings_of
+from kingslayer.harness.plugin.nightly import _Identity
 from kingslayer.harness.replays import replay
 from kingslayer.harness.run import last_phase, runner
 from kingslayer.harness.run.store import RunFolder
@@ -45,6 +48,7 @@ HERE = Path(__file__).parent
 V0_1, V0_2, V0_3, V0_4 = (HERE / commit for commit in ("c82282b", "3372335", "b72c505", "59a9ef6d"))
 V0_5 = HERE / "1ca0d290"
 V0_6 = HERE / "48dc91f9"
+V0_7 = HERE / "1729b09b"
 SEEDS = json.loads((V0_1 / "seeds.json").read_text())
 RUNS = {f"{path.parts[-4]}-{path.parts[-2]}": path for path in sorted(HERE.glob("*/runs/*/1"))}
 RENAMED = {"b1d8bbb-register-invalid": {"lost update"}}
@@ -129,7 +133,10 @@ def test_a_run_without_an_end_was_killed_only_if_it_has_no_verdict(gone, tmp_pat
     [
         name
         for name in RUNS
-        if re.search("invalid|maelstrom|coord|points|server|own|programs|exact|parts|walk|cycles|races|statem", name)
+        if re.search(
+            "invalid|maelstrom|coord|points|server|own|programs|exact|parts|walk|cycles|races|statem|scripts|withdr",
+            name,
+        )
     ],
 )
 def test_a_run_is_reported_and_exported(name, tmp_path, monkeypatch):
@@ -269,6 +276,64 @@ def test_a_case_finds_its_bug_again(path, tmp_path, monkeypatch):
     assert kingslayer(f"replay --jobs 1 {path.name}") == 1
     summaries = [RunFolder(verdict.parent).summary() for verdict in Path("store").rglob("verdict.json")]
     assert {anomaly.kind for summary in summaries for anomaly in summary.anomalies} & {*case.bug.kinds}
+
+
+@pytest.mark.parametrize("path", sorted(V0_7.glob("scripts/**/*.case.toml")), ids=lambda path: path.stem)
+@pytest.mark.slow
+def test_a_script_finds_its_bug_again(path, tmp_path, monkeypatch):
+    """Its steps and its mark are read, and the replay shows the bug of the shrunk case."""
+    monkeypatch.chdir(tmp_path)
+    stored, case = tomllib.loads(path.read_text()), read_case(path)
+    assert ([*case.script], case.known) == (stored["script"].splitlines(), stored.get("known", ""))
+    assert holds(as_json([case.bug, case.found]), [stored.get("bug", {}), stored.get("found", {})])
+
+    shutil.copy(path, tmp_path)
+    assert kingslayer(f"replay --jobs 1 {path.name}") == 1
+    run = RunFolder(Path("store/latest"))
+    sightings = sightings_of(run.record().config, run.summary(), open_cases([V0_7 / "scripts"]))
+    assert any(sighting.known for sighting in sightings)
+
+
+@pytest.mark.parametrize("name", ["scripts-lock-valid", "withdrawals-valid"])
+def test_a_run_keeps_its_evidence_and_its_withdrawals(name):
+    """Each cell of the grid that had evidence still has some."""
+    folder = RUNS[f"{V0_7.name}-{name}"]
+    stored = RunFolder(folder).summary()
+    summary, _ = check(folder, "", None, pytest.fail)
+    assert summary.withdrawn == stored.withdrawn
+    assert stored.evidence
+    for promise, cells in stored.evidence.items():
+        assert cells.keys() <= summary.evidence[promise].keys()
+
+
+def test_a_description_withdraws_what_it_did():
+    stored = RunFolder(RUNS[f"{V0_7.name}-withdrawals-valid"]).record()
+    assert read_description(str(V0_7 / "withdrawals/kingslayer.toml")).info.withdrawn() == stored.expected.without
+
+
+@pytest.mark.parametrize("name", ["ids", "semaphore"])
+def test_a_users_primitive_judges_its_run_again(name, tmp_path, monkeypatch):
+    """The user's code still loads, and finds evidence for its promise."""
+    monkeypatch.chdir(shutil.copytree(V0_7 / "primitives", tmp_path / "primitives") / name)
+    stored = RunFolder(Path("run")).summary()
+    assert holds(as_json(stored), stored_json(Path("run/verdict.json")))
+
+    summary, _ = check(Path("run"), "", None, pytest.fail)
+    assert (summary.verdict, summary.own_promises) == ("valid", stored.own_promises)
+    assert summary.evidence.keys() >= stored.own_promises.keys() != set()
+
+
+def test_the_journal_of_an_interrupted_session_opens(tmp_path, monkeypatch):
+    """Its runs, its page and its bug are there. pytest itself resumes only with the kingslayer that began."""
+    monkeypatch.chdir(shutil.copytree(V0_7 / "budgeted", tmp_path / "budgeted"))
+    (folder,) = Path("sessions").glob("session-*")
+    start = stored_json(folder / "unfinished.json")
+    with open_journal(Path("sessions"), _Identity(**start["night"]), 99, start["build"], "session-") as journal:
+        assert (journal.folder, journal.seed) == (folder, start["seed"])
+        assert [outcome.summary.verdict for outcome in journal.outcomes] == ["invalid", "valid"]
+
+    assert kingslayer(f"report {folder}") == kingslayer(f"triage --yes --ticket T-1 {folder}") == 0
+    assert [entry.kind for entry in open_cases([Path("regressions")])] == ["internal contradiction"]
 
 
 @pytest.mark.slow
