@@ -157,8 +157,10 @@ class ProgramServers:
         self._library_folders = _library_folders(description, chosen)
         self._env: dict[str, str] = {}
         self._commands = commands_of(description)
-        # What replaces a word of the command on the nodes, such as an absolute path for a relative one.
-        self._words_on_node: dict[str, Sequence[str]] = {}
+        # What replaces a word of the command on the nodes. A program may become several words, with its loader.
+        # An argument stays one word, even if it is the program of another command.
+        self._programs_on_node: dict[str, Sequence[str]] = {}
+        self._arguments_on_node: dict[str, str] = {}
         self.paths: list[Path] = []
         self.builds: dict[str, str] = {}
         for name in (templates.fill(file, chosen) for file in description.server.files):
@@ -179,8 +181,9 @@ class ProgramServers:
 
     def launch(self, values: Values, nodes: Sequence[Node]) -> Launch:
         """Return the command and environment of a node's server, with paths rewritten to those the node can see."""
-        words = _command_for(self._commands, values)
-        argv = [argument for word in words for argument in self._words_on_node.get(word, (word,))]
+        program, *arguments = _command_for(self._commands, values)
+        argv = [*self._programs_on_node.get(program, (program,))]
+        argv += [self._arguments_on_node.get(word, word) for word in arguments]
         # `_env` puts the project's folder on PYTHONPATH, in place of the working folder. `python server.py` does not
         # import from the working folder, so it does not get that variable.
         return Launch(argv, {} if _runs_script(argv) else self._env)
@@ -200,14 +203,14 @@ class ProgramServers:
         self.builds["binary"] = sha256(path)
         is_already_exposed = any(path.resolve().is_relative_to(exposed) for exposed in self.paths)
         if is_already_exposed:
-            self._words_on_node.setdefault(program, (str(path.parent.resolve() / path.name),))
+            self._programs_on_node.setdefault(program, (str(path.parent.resolve() / path.name),))
             return
 
         try:
             installed = copy_binary(path, self._library_folders)
         except UsageError as error:
             raise UsageError(f"{where}: {error.message}", error.hint) from None
-        self._words_on_node[program] = installed.command
+        self._programs_on_node[program] = installed.command
         self.paths += installed.paths
 
     def _expose_environment(self, program: str, path: Path) -> bool:
@@ -228,7 +231,7 @@ class ProgramServers:
             return False
 
         self.paths += needed_paths
-        self._words_on_node[program] = (str(path),)
+        self._programs_on_node[program] = (str(path),)
         return True
 
     def _expose_argument(self, word: str) -> None:
@@ -247,8 +250,12 @@ class ProgramServers:
             is_local = ("." in relative_path or "/" in relative_path) and path.is_file()
 
         if is_local:
-            self._words_on_node.setdefault(word, (f"{flag}{path.resolve()}",))
-            self.paths.append(path.resolve())
+            # .venv/bin/python is a link, and its target knows nothing of the environment's packages.
+            unresolved = path.parent.resolve() / path.name
+            environment = virtual_environment_of(unresolved) if path.parent.name == "bin" else []
+            path = unresolved if environment else path.resolve()
+            self._arguments_on_node[word] = f"{flag}{path}"
+            self.paths += environment or [path]
 
 
 class ImageServers:
