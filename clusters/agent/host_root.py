@@ -20,12 +20,12 @@ if TYPE_CHECKING:
     from kingslayer.clusters.agent.machine import Machine
 
 HOST = "/host"
-_SCRATCH = ("tmp", "var/tmp")
+_SCRATCH = ("/tmp", "/var/tmp")  # noqa: S108 (each node has its own)
 _OF_THE_NETWORK = ("/etc/hosts", "/etc/hostname", "/etc/resolv.conf")
 
 
-def prepare(inodes: dict[str, int]) -> None:
-    """Check that the mounted folders are the user's, by their inodes, and let nothing write to them."""
+def prepare(inodes: dict[str, int], links: dict[str, str]) -> None:
+    """Check by their inodes that the mounts are the user's, let nothing write to them, and create the links to them."""
     for path, inode in inodes.items():
         if os.stat(HOST + path).st_ino != inode:
             raise AgentRefusal(f"the Docker engine has another {path} than this process, so it would run another build")
@@ -44,9 +44,14 @@ def prepare(inodes: dict[str, int]) -> None:
                 with contextlib.suppress(OSError):  # another mount hides it already
                     call("umount2", os.fsencode(point), DETACH)
 
+    for link, target in links.items():
+        os.makedirs(os.path.dirname(HOST + link), exist_ok=True)
+        os.symlink(target, HOST + link)
+
     for name in _SCRATCH:
-        os.makedirs(f"{HOST}/{name}", exist_ok=True)
-        os.chmod(f"{HOST}/{name}", 0o1777)  # noqa: S103 (as on any machine)
+        folder = HOST + os.path.join(os.path.dirname(name), links.get(name, name))  # /tmp may be a link to a disk
+        os.makedirs(folder, exist_ok=True)
+        os.chmod(folder, 0o1777)  # noqa: S103 (as on any machine)
 
 
 def enter(machine: Machine, wanted: list[str]) -> None:

@@ -179,10 +179,17 @@ class NodeAgent:
         self.search_path = search_path
 
     def do_use_host(
-        self, inodes: dict[str, int], wanted: list[str], search_path: str, owned: str, user: int, groups: list[int]
+        self,
+        inodes: dict[str, int],
+        links: dict[str, str],
+        wanted: list[str],
+        search_path: str,
+        owned: str,
+        user: int,
+        groups: list[int],
     ) -> None:
         """Let servers run in the files of the user's machine, as the owner of the path `owned`; see host_root.py."""
-        host_root.prepare(inodes)
+        host_root.prepare(inodes, links)
         if owned:
             owner = os.stat(host_root.HOST + owned).st_uid
             # An engine with a user namespace has other numbers than the harness, for the groups too.

@@ -55,6 +55,9 @@ class DockerBackend(RemoteBackend):
 
     Args:
         run_id: a short hex string that no other run has.
+
+    Attributes:
+        view: what the nodes see of this machine, if they run the programs of a project.
     """
 
     name = "docker"
@@ -64,6 +67,7 @@ class DockerBackend(RemoteBackend):
         self.run_id = run_id
         if "microsoft" in platform.release():  # on WSL 2, the engine inherits the same filters as this process
             self.lacks = seccomp.lacks()
+        self.view: HostView | None = None
         self._network = f"kingslayer-{run_id}"
         self._run: ActiveRun | None = None
         self._begun: set[asyncio.Future[Any]] = set()
@@ -93,7 +97,9 @@ class DockerBackend(RemoteBackend):
         harness, addresses = subnets.split(await self._in_thread(self._prepare), len(names))
         options = node_options(paths, parts)
         view = HostView(self.project, paths) if self.project else None
+        self.view = view
         if view:
+            view.warn_of_gaps()
             options = [*dict.fromkeys([*options, *view.options(), "--cap-add=SYS_ADMIN", *MOUNT_OPTIONS])]
 
         async def start(name: str, ip: str) -> RemoteNode:

@@ -62,7 +62,7 @@ def copy_binary(path: Path, library_folders: Sequence[str] = ()) -> Installed:
         raise UsageError(f"{path} was built for macOS, and the nodes run Linux", hint)
     if not head.startswith(b"\x7fELF"):
         raise UsageError(f"{path} is not a Linux executable", "give the server's executable file, not an archive")
-    libraries = _libraries(path, library_folders)
+    libraries = libraries_of(path, library_folders)
 
     def fill(folder: Path) -> None:
         copies = {f"bin/{path.name}": path} | {f"lib/{name}": file for name, file in libraries.items()}
@@ -91,7 +91,7 @@ def _head(path: Path) -> bytes:
         ) from error
 
 
-def _libraries(path: Path, folders: Sequence[str]) -> dict[str, Path]:
+def libraries_of(path: Path, folders: Sequence[str] = ()) -> dict[str, Path]:
     """Return the shared libraries of a program, its loader included, by the names under which it asks for them."""
     if not IS_LINUX:  # the nodes must have them
         return {}

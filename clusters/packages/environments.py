@@ -11,6 +11,7 @@ from typing import Final
 from urllib.parse import unquote, urlsplit
 
 from kingslayer.clusters.packages.answers import answered_by_caller
+from kingslayer.clusters.packages.places import MixedFolders, real
 
 _SYSTEM_PREFIXES: Final = (Path("/"), Path("/usr"), Path("/usr/local"))
 """Every node has its own."""
@@ -32,19 +33,25 @@ def virtual_environment_of(program: Path) -> list[Path]:
     homes = re.findall(r"(?m)^home\s*=\s*(/.*?)\s*$", settings.read_text(errors="replace"))
     interpreters = [(venv / "bin/python").resolve(), *(Path(home, "python") for home in homes)]  # uv's home is a link
     folders = [venv, *(prefix for interpreter in interpreters for prefix in installation_of(interpreter))]
-    for site_packages in venv.glob("lib/*/site-packages"):
-        folders += _editable_sources(site_packages)
+    folders += editable_sources(venv)
     return [path for path in dict.fromkeys(folders) if path.exists()]
 
 
 def modules_in(folder: Path) -> list[Path]:
     """Return the modules and packages that Python can import from a folder."""
-    packages = {file.parent for file in folder.glob("*/*.py") if file.parent.name.isidentifier()}
+    # One script in ~/Documents does not make that folder a package.
+    pattern = "*/__init__.py" if real(folder) in MixedFolders() else "*/*.py"
+    packages = {file.parent for file in folder.glob(pattern) if file.parent.name.isidentifier()}
     return sorted(path for path in {*folder.glob("*.py"), *packages} if path.exists())
 
 
+def editable_sources(prefix: Path) -> list[Path]:
+    """Return the source folders of the packages that a Python has installed in editable mode."""
+    folders = [*prefix.glob("lib/*/site-packages"), *prefix.glob("local/lib/*/dist-packages")]
+    return [source for folder in folders for source in _editable_sources(folder)]
+
+
 def _editable_sources(site_packages: Path) -> Iterator[Path]:
-    """Yield the source folders of the packages that are installed in editable mode."""
     for file in site_packages.glob("*.pth"):
         yield from (Path(line) for line in file.read_text(errors="replace").splitlines() if line.startswith("/"))
     for file in site_packages.glob("*.dist-info/direct_url.json"):  # setuptools uses an import hook instead of a path

@@ -18,6 +18,7 @@ from kingslayer.api.protocols import System
 from kingslayer.clusters.packages.environments import installation_of, virtual_environment_of
 
 SHIM_TIMEOUT_S: Final = 30
+_VERSION_MANAGERS: Final = ("asdf", "goenv", "jenv", "mise", "nodenv", "pyenv", "rbenv")
 
 
 @dataclass(frozen=True)
@@ -29,6 +30,7 @@ class Project:
         description: the description's name, for messages; "" for a system in Python.
         listed, local: the paths of `files`, and the globs of `local_files`.
         programs: the first word of each command that a node runs outside of an image.
+        named: the paths in these commands, and in their variables and configuration files.
     """
 
     folder: Path
@@ -36,13 +38,18 @@ class Project:
     listed: Sequence[Path] = ()
     local: Sequence[str] = ()
     programs: Sequence[str] = ()
+    named: Sequence[Path] = ()
 
     def search_path(self) -> str:
         """Return the PATH on which a node of this machine finds the programs that the user's shell finds."""
-        path = os.environ.get("PATH", os.defpath)
-        pythons = [name for name in self.programs if name.startswith("python")]
-        behind_shims = [_behind_shim(shutil.which(name) or "", self.folder) for name in pythons]
-        return os.pathsep.join([*dict.fromkeys(filter(None, behind_shims)), path])
+        folders = os.environ.get("PATH", os.defpath).split(os.pathsep)
+        # A start script often calls Python.
+        for name in dict.fromkeys([*self.programs, "python3"]):
+            found = None if "/" in name else shutil.which(name, path=os.pathsep.join(folders))
+            if found and (behind := _behind_shim(Path(found), self.folder)):
+                position = [*map(Path, folders)].index(Path(found).parent)
+                folders.insert(position, behind)
+        return os.pathsep.join(folders)
 
     def visible_paths(self) -> list[Path]:
         """Return what a node of this machine must see, even if it lies in a folder that is closed to other users."""
@@ -84,14 +91,23 @@ def project_of(system: System) -> Project | None:
 
 
 @functools.cache
-def _behind_shim(python: str, folder: Path) -> str:
-    """Return the folder of the interpreter that a shim of pyenv, asdf or mise starts; "" for any other program.
+def _behind_shim(program: Path, folder: Path) -> str:
+    """Return the folder of the program that a shim of pyenv, asdf, mise or rustup starts; "" for any other program.
 
     A shim chooses by the working folder and by HOME, and both are different on a node.
     """
-    if Path(python).parent.name != "shims":
+    rustup = program.with_name("rustup")
+    if rustup.exists() and rustup.samefile(program):
+        argv = [str(rustup), "which", program.name]
+    elif program.parent.name != "shims":
         return ""
-    argv = [python, "-Ic", "import sys; print(sys.executable)"]
+    elif program.name.startswith("python"):
+        argv = [str(program), "-Ic", "import sys; print(sys.executable)"]
+    elif (manager := program.parent.parent.name.lstrip(".")) in _VERSION_MANAGERS:
+        argv = [manager, "which", program.name]
+    else:
+        return ""
+
     try:
         done = subprocess.run(argv, cwd=folder, capture_output=True, text=True, timeout=SHIM_TIMEOUT_S)  # noqa: S603
     except (OSError, subprocess.TimeoutExpired):

@@ -2,6 +2,7 @@
 
 import json
 import os
+import socket
 import subprocess
 import sys
 
@@ -116,6 +117,31 @@ def test_a_late_write_into_the_project_accuses_nobody(tmp_path):
     assert gives(done.stdout, "mine_server.py.snapshot", "{folder}", "netns")
 
 
+PRIES = """import socket
+for reach, path in ((open, "{0}/note"), (socket.socket(socket.AF_UNIX).connect, "{0}/s")):
+    try:
+        reach(path)
+        print("reached", path, flush=True)
+    except OSError as error:
+        print(error, flush=True)
+"""
+
+
+def test_a_server_in_docker_reaches_no_private_file_or_socket(tmp_path):
+    """Both lie beside the project. The run names the line that would grant the file."""
+    folder = new_system(tmp_path, "--kind=lock")
+    (tmp_path / "note").touch(0o600)
+    edit(folder / "mine_server.py", "mutex = ", f"{PRIES.format(tmp_path)}mutex = ")
+    with socket.socket(socket.AF_UNIX) as listener:
+        listener.bind(f"{tmp_path}/s")
+        listener.listen()
+        words = ("--backend=docker", "--nodes=1", "--nemesis=none", "--seed=1", "--time-limit=1")
+        done = as_user(folder, "kingslayer", "run", *words)
+
+    assert (folder / "store/latest/nodes/n1/server.log").read_text().count("[Errno 2]") == 2
+    assert f'files=["{tmp_path}/note"]' in "".join(done.stdout.split())
+
+
 AS_MEMBER = """
 import os, pathlib, runpy, sys, types
 from kingslayer.clusters.backends import host_view
@@ -130,8 +156,8 @@ runpy.run_path(sys.argv.pop(1), run_name="__main__")
 def test_a_server_in_docker_has_the_users_groups(tmp_path):
     """A user namespace has no further groups, so the view is told of a user who has one."""
     folder = new_system(tmp_path, "--kind=lock")
-    (folder / "cache").mkdir()
-    os.chown(folder / "cache", 1001, 100)
+    (folder / "cache/owner").mkdir(parents=True)
+    os.chown(folder / "cache/owner", 1001, 100)
     edit(folder / "mine_server.py", "mutex = ", "import os; print(os.getuid(), os.getgroups(), flush=True)\nmutex = ")
 
     words = ("run", "--backend=docker", "--nodes=1", "--nemesis=none", "--time-limit=1")

@@ -34,6 +34,7 @@ from kingslayer.clusters.systems.described.digests import Digests
 from kingslayer.clusters.systems.described.first_calls import PATIENCE_S, complete_old_tasks, require_answers
 from kingslayer.clusters.systems.described.idle_keys import idle_keys
 from kingslayer.clusters.systems.described.members import DescribedMembers
+from kingslayer.clusters.systems.described.named_paths import named_paths
 from kingslayer.clusters.systems.described.roles import LeaderFinder, LoggedRoles
 from kingslayer.clusters.systems.described.servers import (
     JOINS,
@@ -66,6 +67,8 @@ if TYPE_CHECKING:
 POLL_S: Final = 0.05
 READY_S: Final = 3.0
 """The timeout of one `ready` check."""
+HEAD_START_SHARE: Final = 0.1
+"""The share of `timeout_s` for which the next node waits for one that may only become ready through `setup`."""
 RESTARTS_MAX: Final = 2
 """The maximum number of restarts during a boot. Replicas may crash when they create their tables concurrently."""
 
@@ -117,6 +120,7 @@ class DescribedSystem:
         )
         setup = description.server.setup
         self._setup = None if setup is None else step_of(setup, description, description.where("server", "setup"))
+        self._setup_needs_all_nodes = not templates.names_in(setup).isdisjoint(("peers", "others"))
 
         self._clients = DescribedClients(description, self.values, lambda: {node.name: node.ip for node in self._nodes})
         self.facets = self._clients.facets
@@ -229,11 +233,23 @@ class DescribedSystem:
         names = [templates.fill(name, self._chosen) for table in tables for name in table.files]
         listed = [Path(os.path.normpath(description.folder / name)) for name in names]
 
-        commands = [table.start for table in tables if table.start and not table.image]
-        programs = [templates.fill(templates.words_of(command, "")[0], self._chosen) for command in commands]
+        commands = []
+        texts = []
+        for table in tables:
+            if table.start and not table.image:
+                others = [table.first, table.join] if isinstance(table, ServerTable) else [table.init]
+                commands += [templates.words_of(command, "") for command in (table.start, *others) if command]
+                texts += [*map(str, table.env.values()), *table.config.values()]
+        texts += [word for words in commands for word in words]
+        values = {**self._chosen, "here": str(description.folder)}
+        named = named_paths(texts, values)
+        if self._upgrades and self.next_version:
+            named += named_paths(texts, values | {"version": self.next_version})
+
+        programs = [templates.fill(words[0], self._chosen) for words in commands]
         if any(table.system == postgres.NAME for table in description.services.values()):
             programs.append(postgres.NAME)
-        return Project(description.folder, description.file, listed, description.server.local_files, programs)
+        return Project(description.folder, description.file, listed, description.server.local_files, programs, named)
 
     def compose_files(self) -> Sequence[Path]:
         """Return the system's Compose files, if it has any."""
@@ -404,6 +420,55 @@ class DescribedSystem:
                 await compose.run_once(name, self._nodes[0], limit_s)
 
     async def _start_all(self, nodes: Sequence[Node]) -> None:
+        """Start the servers, and form the cluster.
+
+        With `first`, `setup` either prepares the first node for the others, or adds the others when they run. The
+        description does not say which. So if the likelier order fails, try the other one, and keep it for later boots.
+        """
+        has_two_orders = self.description.server.first is not None and self._setup is not None and len(nodes) > 1
+        if not has_two_orders:
+            await self._start_in_groups(nodes)
+            return
+
+        orders = [self._start_in_groups, self._start_before_setup]
+        likelier, other = reversed(orders) if self._setup_needs_all_nodes else orders
+        other_moment = "before the other nodes start" if self._setup_needs_all_nodes else "after all nodes have started"
+        try:
+            await likelier(nodes)
+        except ClusterError as error:
+            if await nodes[0].state() == "dead":
+                raise
+            await _concurrently(node.wipe() for node in nodes)
+            try:
+                await other(nodes)
+            except ClusterError as other_error:
+                error.hint += f"\nwith `setup` {other_moment}, the boot failed, too: {other_error.message}"
+                raise error from None
+
+            self._setup_needs_all_nodes = not self._setup_needs_all_nodes
+            logging.getLogger(__name__).warning(
+                "warning: %s. `setup` now runs %s. To skip the first try, use {peers} or {others} in `setup` if it "
+                "needs the other nodes, and only then",
+                error.message,
+                other_moment,
+            )
+
+    async def _start_before_setup(self, nodes: Sequence[Node]) -> None:
+        """Start the servers one after the other, and then let `setup` join them."""
+        assert self._setup is not None
+        timeout_s = self.description.server.timeout_s
+        loop = asyncio.get_running_loop()
+        for node in nodes[:-1]:
+            await self._configure_and_start(node)
+            deadline_s = loop.time() + HEAD_START_SHARE * timeout_s
+            while not await self.ready(node) and loop.time() < deadline_s:
+                await asyncio.sleep(POLL_S)
+        await self._configure_and_start(nodes[-1])
+
+        await self._retry_step(nodes[0], self._setup, "setup", timeout_s)
+        await _concurrently(self._retry_step(node, self._ready, "ready", READY_S) for node in nodes)
+
+    async def _start_in_groups(self, nodes: Sequence[Node]) -> None:
         """Start the servers. If the first node has a command of its own, the others join it one after the other."""
         server = self.description.server
         compose = self._compose_boot()

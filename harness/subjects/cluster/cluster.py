@@ -46,6 +46,7 @@ from kingslayer.api.protocols import (
     Traffic,
 )
 from kingslayer.api.system_info import info_of
+from kingslayer.clusters.backends.host_view import HostView
 from kingslayer.clusters.backends.remote_backend import RemoteBackend
 from kingslayer.clusters.backends.remote_node import RemoteNode
 from kingslayer.clusters.backends.subnets import NODES_MAX
@@ -53,6 +54,7 @@ from kingslayer.clusters.packages.project import project_of
 from kingslayer.clusters.relay.addresses import loopback, ports_of
 from kingslayer.clusters.relay.links import RelayLink, Way, linked
 from kingslayer.clusters.systems.described.receipts import Receipts
+from kingslayer.clusters.systems.shared.server import log_tail
 from kingslayer.harness.signals.hooks import LIMITS_S, TookTooLong, call, hook, is_users, limited
 from kingslayer.harness.signals.interrupt import certainly, unless
 from kingslayer.harness.signals.stop import Stop
@@ -219,7 +221,30 @@ class Cluster:
                 message = f"{error.message}. This machine cannot connect to {', '.join(blocked)}"
                 hint = "open these ports in any firewall between this machine and the nodes"
                 raise ClusterError(message, hint) from error
+            await self._explain_view(error)
             raise
+        except ContractError as error:
+            await self._explain_view(error)
+            raise
+
+    async def _explain_view(self, error: ClusterError | ContractError) -> None:
+        """Add to the error of a boot in Docker how the server gets more files of this machine."""
+        view: HostView | None = getattr(self.backend, "view", None)
+        if view is None:
+            return
+
+        outputs = [error.message, error.hint]
+        for node in self.machines.values():
+            with suppress(ClusterError):
+                outputs.append(await log_tail(node))
+
+        if missed := view.missed_in("\n".join(outputs)):
+            error.message += f". {missed}"
+        elif isinstance(error, ClusterError):
+            error.hint += (
+                "\nDocker nodes see only the system, your repository and its toolchain. "
+                f"If the server needs more, {view.how_to_grant(['PATH'])}"
+            )
 
     async def check_programs(self) -> None:
         """Check that no simulated server has made a call that the simulator forbids.

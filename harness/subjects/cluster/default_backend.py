@@ -1,7 +1,7 @@
 """Chooses the backend of a run that names none: the one with the most faults on which the server boots.
 
 The first backend of a system that works here is usually that one. The exception is netns without root, which has no
-power failures, and only one user for an image. Docker has both, and its nodes see the files of this host, but only
+power failures, and only one user for an image. Docker has both, and its nodes see the user's build, but only
 read-only. A child process tries whether the engine can show them, and whether the server boots there.
 """
 

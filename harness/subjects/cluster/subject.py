@@ -49,6 +49,7 @@ from kingslayer.harness.subjects.cluster.evidence import (
     answers,
     antithesis,
     data_folders,
+    hidden_files,
     logs,
     node_checks,
     recovery,
@@ -235,6 +236,7 @@ class ClusterSubject(Subject):
 
         sizes = self._faults.log_sizes if self._faults else ()
         await run.briefly(logs.fetch_logs(cluster, run.folder, run.recorder, run.observer.warn, sizes))
+        hidden_files.record(cluster, run.folder, run.recorder)
         refused_writes.record(cluster, run.folder, run.recorder, families_of(self.schedule))
         await run.briefly(antithesis.record(cluster, earlier_starts, run.folder, run.recorder))
 

@@ -6,6 +6,7 @@ from typing import Final
 
 import msgspec
 
+HIDDEN_FILE: Final = "hidden file"
 MISSING_SERVICE: Final = "missing service"
 OLD_DATA: Final = "old data"
 REFUSED_WRITE: Final = "refused write"
@@ -30,7 +31,7 @@ class Doubt(msgspec.Struct, frozen=True):
 
     Attributes:
         text: what is open, and the line of the description that settles it.
-        kind: MISSING_SERVICE, OLD_DATA or REFUSED_WRITE; "" if it explains no anomaly.
+        kind: HIDDEN_FILE, MISSING_SERVICE, OLD_DATA or REFUSED_WRITE; "" if it explains no anomaly.
     """
 
     text: str
@@ -38,8 +39,8 @@ class Doubt(msgspec.Struct, frozen=True):
 
     def explains(self, anomaly_kind: str) -> bool:
         """Return whether a correct server could show this kind of anomaly because of the doubt."""
-        if self.kind == REFUSED_WRITE:
-            return True  # the file may have been the data, or a lock that the nodes share
+        if self.kind in (HIDDEN_FILE, REFUSED_WRITE):
+            return True  # the file may have been the settings, the data, or a lock that the nodes share
         if self.kind == MISSING_SERVICE:
             return anomaly_kind in _NEED_EXPIRY
         return self.kind == OLD_DATA and anomaly_kind in _NEVER_SENT

@@ -1,0 +1,235 @@
+"""Decides which files of this machine a server in Docker sees.
+
+The server runs as the user, so it can read each file and connect to each socket that it sees. But a file that it
+misses may change the build: the shell then takes the next `python3` on the PATH, and the loader the next library.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import sys
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from kingslayer.api.errors import UsageError
+from kingslayer.clusters.packages.binaries import libraries_of
+from kingslayer.clusters.packages.environments import (
+    editable_sources,
+    installation_of,
+    modules_in,
+    virtual_environment_of,
+)
+from kingslayer.clusters.packages.places import MixedFolders, is_of_the_machine, real
+from kingslayer.clusters.packages.project import Project
+
+_SYSTEM: Final = (
+    "/usr", "/etc", "/bin", "/sbin", "/lib", "/lib32", "/lib64", "/libx32", "/nix/store", "/gnu/store", "/snap",
+    "/home/linuxbrew/.linuxbrew",
+)  # fmt: skip
+_LIBRARIES: Final = ("lib", "lib64", "libexec")
+_OF_AN_INSTALLATION: Final = ("bin", *_LIBRARIES, "conf", "include", "share", "ssl", "pyvenv.cfg")
+_BEHIND_SHIMS: Final = ("bin", "libexec", "plugins", "pyenv.d", "rbenv.d", "installs", "version", "versions")
+_SCRATCH: Final = (Path("/tmp"), Path("/var/tmp"))  # noqa: S108
+_SHEBANG_BYTES_MAX: Final = 256
+
+
+class VisibleFiles:
+    """The system's programs and libraries, a project's repository and toolchain, and what its description names.
+
+    Args:
+        paths: the files that the system has installed.
+    """
+
+    def __init__(self, project: Project, paths: Sequence[Path]) -> None:
+        self._mixed = MixedFolders()
+        self._search_path = project.search_path()
+        self._granted = {real(path) for path in (project.listed if project.description else paths)}
+        self._shown: set[Path] = set()
+        self._links: dict[Path, str] = {}
+        self._programs: set[Path] = set()
+
+        for name in (*_SYSTEM, *_library_folders(), sys.prefix, sys.base_prefix):
+            self._add(Path(name))
+        self._add_repository(project.folder)
+
+        for path in (*paths, *project.listed, *filter(_is_input, project.named)):
+            self._add(path)
+            self._add_program(path)
+        # A start script often calls Python.
+        for name in (*project.programs, "python3"):
+            self._add_command(name, project.folder)
+        if not project.description:
+            self._add_program(Path(sys.executable))
+
+        for name in dict.fromkeys(self._search_path.split(os.pathsep)):
+            if os.path.isabs(name) and os.path.isdir(name):
+                self._add_search_folder(Path(name))
+
+    @property
+    def mounts(self) -> list[Path]:
+        """The real paths that are shown with all that is in them. None lies in another."""
+        return sorted(path for path in self._shown if not self._is_mounted(path.parent))
+
+    @property
+    def links(self) -> dict[Path, str]:
+        """The targets of the symbolic links that lead to the mounts, but lie outside of them."""
+        return {link: target for link, target in self._links.items() if not self._is_mounted(link)}
+
+    def hides(self, path: Path) -> bool:
+        """Return whether this machine has a path, but the server does not see it, or sees only a part of it."""
+        if not os.path.exists(path):
+            return False
+        has_links = all(link in self._links or self._is_mounted(link) for link in _links_to(path))
+        return not (has_links and self._is_mounted(real(path)))
+
+    def _is_mounted(self, path: Path) -> bool:
+        return path in self._shown or not self._shown.isdisjoint(path.parents)
+
+    def _add(self, path: Path) -> None:
+        """Show a path, with the links that lead to it. Of a mixed folder, show only programs and libraries."""
+        if not os.path.exists(path):
+            return
+        self._links |= _links_to(path)
+        path = real(path)
+        if is_of_the_machine(path) or self._is_mounted(path):
+            return
+
+        if path in self._granted:
+            self._shown.add(path)
+        elif path in self._mixed:
+            if os.path.isdir(path / "bin"):  # it is the prefix of an installation, as ~/.local can be
+                self._add_programs_in(path / "bin")
+                self._add_parts(path, _LIBRARIES)
+        elif any(home.is_relative_to(path) for home in self._mixed.homes):  # as with /usr/home
+            self._add_entries([entry for entry in _entries(path) if entry not in self._mixed])
+        elif os.path.isdir(path / "conda-meta"):  # its .condarc may have the tokens of channels
+            self._add_entries([entry for entry in _entries(path) if "condarc" not in entry.name])
+        else:
+            self._shown.add(path)
+
+    def _add_entries(self, entries: Sequence[Path]) -> None:
+        """Show entries of a real folder as a mount of that folder would: a link does not bring its target."""
+        for entry in entries:
+            if os.path.islink(entry):
+                self._links[entry] = os.readlink(entry)
+            else:
+                self._add(entry)
+
+    def _add_parts(self, folder: Path, names: Sequence[str]) -> None:
+        for name in names:
+            if real(folder / name) not in self._mixed:
+                self._add(folder / name)
+
+    def _add_repository(self, folder: Path) -> None:
+        self._links |= _links_to(folder)
+        folder = real(folder)
+        if folder in self._mixed:
+            self._add_entries(modules_in(folder))
+        else:
+            self._add(self._mixed.repository_of(folder))
+
+    def _add_command(self, name: str, folder: Path) -> None:
+        """Show the program that the first word of a command names."""
+        if found := shutil.which(folder / name if "/" in name else name, path=self._search_path):
+            self._add_program(Path(found).absolute())
+
+    def _add_program(self, program: Path) -> None:
+        """Show a program with its environment, and its interpreter or its libraries. Ignore any other file."""
+        if program in self._programs or not _is_program(program):
+            return
+        self._programs.add(program)
+        self._add(program)
+
+        environment = virtual_environment_of(program) or virtual_environment_of(real(program))
+        if not environment:
+            environment = installation_of(real(program))
+            if program.name.startswith("python"):
+                environment += editable_sources(real(program).parent.parent)
+        for path in environment:
+            self._add(path)
+
+        with suppress(OSError, UsageError):  # the server's start will report an unreadable file or a missing library
+            with program.open("rb") as file:
+                first_line = file.readline(_SHEBANG_BYTES_MAX)
+            if first_line.startswith(b"#!"):
+                for word in os.fsdecode(first_line[2:]).split():  # such as /usr/bin/env and node
+                    self._add_command(word, program.parent)
+            elif first_line.startswith(b"\x7fELF"):
+                for library in libraries_of(program).values():
+                    self._add(library)
+
+    def _add_search_folder(self, folder: Path) -> None:
+        """Show what a start script needs to call the programs in a folder of the PATH."""
+        self._add_runtime(real(folder))
+        self._add_programs_in(folder)
+        if folder.name == "shims" and real(folder.parent) not in self._mixed:
+            self._add_parts(folder.parent, _BEHIND_SHIMS)
+
+        for link in filter(os.path.islink, _entries(real(folder))):
+            if _is_program(link) and self.hides(link):
+                self._add(link)
+                self._add_runtime(real(link).parent)
+
+    def _add_runtime(self, programs: Path) -> None:
+        """If a folder of programs belongs to an installation, show the parts that they need to run."""
+        for prefix in installation_of(programs / "any"):
+            self._add_parts(prefix, _LIBRARIES if prefix in self._mixed else _OF_AN_INSTALLATION)
+
+    def _add_programs_in(self, folder: Path) -> None:
+        """Show the programs in a folder, but no other files or sockets."""
+        self._links |= _links_to(folder)
+        folder = real(folder)
+        if self._is_mounted(folder):
+            return
+
+        entries = _entries(folder)
+        programs = [entry for entry in entries if _is_program(entry)]
+        if programs == entries and folder not in self._mixed:
+            self._add(folder)  # one mount instead of hundreds
+        else:
+            self._add_entries(programs)
+
+
+def _is_input(path: Path) -> bool:
+    """Return whether a path that a description mentions is meant for reading. Sockets need an entry in `files`.
+
+    /tmp/server.pid may be left from another start. A node must be able to write its own.
+    """
+    is_temporary = path.parent in _SCRATCH or real(path).is_relative_to("/run")
+    is_file_or_folder = os.path.isfile(path) or os.path.isdir(path)
+    return is_file_or_folder and not is_temporary
+
+
+def _is_program(path: Path) -> bool:
+    return os.path.isfile(path) and os.access(path, os.X_OK)
+
+
+def _entries(folder: Path) -> list[Path]:
+    try:
+        return sorted(folder.iterdir())
+    except OSError:
+        return []
+
+
+def _links_to(path: Path) -> dict[Path, str]:
+    """Return the symbolic links that the kernel follows to open a path that exists, each with its target."""
+    links = {}
+    for step in filter(os.path.islink, (path, *path.parents)):
+        link = real(step.parent) / step.name
+        target = os.readlink(link)
+        links[link] = target
+        links |= _links_to(link.parent / target)
+    return links
+
+
+def _library_folders() -> list[str]:
+    """Return the folders in which the system's loader looks, such as /opt/cuda/lib64."""
+    folders = []
+    for file in (Path("/etc/ld.so.conf"), *Path("/etc/ld.so.conf.d").glob("*.conf")):
+        with suppress(OSError):
+            folders += re.findall(r"(?m)^/\S+", file.read_text(errors="replace"))
+    return folders
