@@ -13,6 +13,7 @@ from typing import Final, Literal, Self
 
 from msgspec.structs import replace
 
+from kingslayer.api.features import FINAL_EXPIRY
 from kingslayer.checkers.given_scripts import GivenScripts
 from kingslayer.harness.batch.builds import fingerprint
 from kingslayer.harness.batch.driver import drive
@@ -31,6 +32,7 @@ from kingslayer.history.history import History
 from kingslayer.history.onset import onset
 from kingslayer.history.scripts import Lines, played_scripts
 from kingslayer.options.config import RunConfig
+from kingslayer.primitives.lock import LOCK_FINAL_EXPIRY
 from kingslayer.primitives.operation import Role
 from kingslayer.primitives.registry import every
 from kingslayer.reports.words import amount
@@ -78,6 +80,13 @@ class Repetition:
     others: list[BugSighting] = field(default_factory=list)
     unjudged: list[Outcome] = field(default_factory=list)
     running: list[RunConfig] = field(default_factory=list)
+
+    def __post_init__(self) -> None:
+        # In release 0.6.0 each described lock promised a final expiry, so a case of that release still tests it.
+        bug = self.case.bug
+        is_described_lock = self.config.system.endswith(".toml") and self.config.workload == "lock"
+        if is_described_lock and bug.is_known_by_trigger and LOCK_FINAL_EXPIRY.name in bug.promises:
+            self.config = replace(self.config, options={FINAL_EXPIRY: "yes"} | self.config.options)
 
     @classmethod
     def in_batch(cls, case: RegressionCase, config: RunConfig, *, is_nightly: bool) -> Self:
@@ -215,6 +224,10 @@ class Repetition:
             promise = sighting.traits.promise
             if promise in self.case.bug.promises:
                 return f"the script broke {promise} ({sighting.traits.kind}), but not under the conditions in [bug]"
+        main_promise = self.case.bug.promises[0] if self.case.bug.promises else ""
+        is_promised = not summary.promises or main_promise in summary.promises
+        if main_promise == LOCK_FINAL_EXPIRY.name and not is_promised:
+            return f'the system does not promise {main_promise}; add promises = ["{FINAL_EXPIRY}"], or remove the case'
         if not chances.tests(self._tested_bug, outcome.config, summary):
             what = " under ".join([*self.case.bug.promises[:1], *self.case.bug.faults[:1]]) or "any promise"
             return f"no answer put {what} to the test; is it withdrawn, or are the holds too short for the outage?"

@@ -8,6 +8,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 
+from kingslayer.harness.plugin import options
 from kingslayer.harness.plugin.github import inert
 from kingslayer.harness.run.observer import Progress, Result
 from kingslayer.text.printable import visible
@@ -38,3 +39,11 @@ class PytestLog:
     def verdict(self, result: Result) -> None:
         """Keep the result, in case a timeout ends the run. The test's outcome shows the verdict."""
         self.last_result = result
+
+
+class StartLog(PytestLog):
+    """The log of a session's start. No test could show its warnings, so they go to the terminal."""
+
+    def warn(self, text: str) -> None:
+        """Print a warning, once in each session."""
+        logging.getLogger(options.__name__).warning("warning: %s", inert(visible(text)))

@@ -25,7 +25,7 @@ from kingslayer.harness.findings.known import shared_with_runs
 from kingslayer.harness.plugin import cases, options
 from kingslayer.harness.plugin.downloads import Downloads
 from kingslayer.harness.plugin.live import LiveProgress
-from kingslayer.harness.plugin.log import PytestLog
+from kingslayer.harness.plugin.log import PytestLog, StartLog
 from kingslayer.harness.plugin.one_by_one import RunInChild
 from kingslayer.harness.plugin.own_tests import may_use_cluster
 from kingslayer.harness.plugin.runs import RunWorkload
@@ -476,7 +476,7 @@ def open_session(pytest_config: pytest.Config, chosen: Mapping[str, Any]) -> Clu
         config = replace(config, adapts=left_open(options.of_runs(pytest_config, with_defaults=False)))
         plan_run(config)  # wrong names of faults are reported before anything starts
         known = options.known(pytest_config)  # and so is a malformed known.toml
-        testbed = Session.open(config, PytestLog(), is_local=False, keeps_network=True)
+        testbed = Session.open(config, StartLog(), is_local=False, keeps_network=True)
     except ClusterError as error:
         pytest.exit(str(error), returncode=error.exit_code)
     except HarnessError as error:

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from kingslayer.api.errors import ContractError
 from kingslayer.api.facets import Lock
-from kingslayer.api.features import FULL, Features
+from kingslayer.api.features import FINAL_EXPIRY, FULL, Features
 from kingslayer.api.plain_values import identifier
 from kingslayer.api.protocols import Checker, Client
 from kingslayer.checkers.every_run.liveness import Liveness
@@ -129,12 +129,15 @@ class LockWorkload(HoldingWorkload):
     Args:
         options: ttl_s, the longest time to live in seconds. Clients also request 1/3 and 2/3 of it.
             hot_keys, the number of extra locks that a client holds for just one write.
+            final_expiry, whether a description that does not mention this promise makes it.
     """
 
     name = "lock"
     summary = "clients take locks with a time to live; one client holds each at a time, and fencing tokens grow"
     facets: Sequence[str] = ("lock",)
-    options: Mapping[str, Sequence[str]] = MappingProxyType({**HoldingWorkload.options, "hot_keys": HOT_KEYS})
+    options: Mapping[str, Sequence[str]] = MappingProxyType(
+        {**HoldingWorkload.options, "hot_keys": HOT_KEYS, FINAL_EXPIRY: ("no", "yes")}
+    )
     hold_fs = LOCKS
     usual_ttl_s = 3.0
     renewal = "extend"

@@ -12,10 +12,11 @@ from typing import Annotated, Any, Final, Literal
 import msgspec
 
 from kingslayer.api.errors import ContractError, UsageError
+from kingslayer.api.features import Features
 from kingslayer.api.protocols import Node
 from kingslayer.api.system_info import FAILOVER_MAX_S, SystemInfo
 from kingslayer.clusters.systems.described import templates
-from kingslayer.clusters.systems.described.features import take_features
+from kingslayer.clusters.systems.described.features import leaves_expiry_open, take_features, with_lazy_expiry
 from kingslayer.clusters.systems.described.own import OwnTable, take_own_tables
 from kingslayer.clusters.systems.described.requests import HttpDefaults
 from kingslayer.clusters.systems.described.tables import NAME, PAGE, VERSION, require_known, table
@@ -128,6 +129,14 @@ class _File(msgspec.Struct, kw_only=True):
     files: dict[Literal["log", "database"], list[str]] = {}
 
 
+KEY_PLACES: Final = {
+    **dict.fromkeys(Features.__struct_fields__, "to the table of its operations, such as [client.lock]"),
+    **dict.fromkeys(ServerTable.__struct_fields__, "to [server]"),
+    **dict.fromkeys(_File.__struct_fields__, "to the top of the file, above the first table"),
+}
+"""Where a misplaced key must go."""
+
+
 @dataclass(frozen=True)
 class Description:
     """The parsed TOML file that says how to start a system and talk to it.
@@ -143,6 +152,8 @@ class Description:
         renamed: the table and key names to show in errors, if `server` was built from a [services.NAME] table.
         secrets: the environment variable of each secret placeholder.
         own: the primitives that `extends` adds, with their requests.
+        used_placeholders: the names of the placeholders that occur anywhere in the file.
+        leaves_expiry_open: its lock neither promises nor withdraws `final_expiry`, which then counts as withdrawn.
     """
 
     file: str
@@ -164,6 +175,8 @@ class Description:
     renamed: Mapping[str, str] = field(default_factory=dict)
     secrets: Mapping[str, str] = field(default_factory=dict)
     own: Sequence[OwnTable] = ()
+    used_placeholders: frozenset[str] = frozenset()
+    leaves_expiry_open: bool = False
 
     @property
     def options(self) -> Mapping[str, Sequence[str]]:
@@ -268,6 +281,7 @@ def read_description(file: str) -> Description:
         )
 
     document = table(content, _File, file)
+    used_placeholders = frozenset(templates.names_in(content))  # the steps below take the content apart
     raw_client = {} if document.client is None else document.client
     primitives = primitives_of(document.extends or (), lambda: Path(file).parent, f"{file}: extends")
     own_tables = take_own_tables(raw_client, primitives)
@@ -281,6 +295,9 @@ def read_description(file: str) -> Description:
     digest_lines = _take_digest_lines(document, file)
     program_facets = [facet for facet in client.facets if client.program and facet != LEADERSHIP]
     features = take_features(requests, program_facets, file)
+    is_expiry_open = "lock" in features and leaves_expiry_open(features["lock"], document.without)
+    if "lock" in features:
+        features["lock"] = with_lazy_expiry(features["lock"])
 
     description = Description(
         file=file,
@@ -306,6 +323,8 @@ def read_description(file: str) -> Description:
         services=_services(document, file),
         secrets=_secrets(document, file),
         own=own_tables,
+        used_placeholders=used_placeholders,
+        leaves_expiry_open=is_expiry_open,
     )
     templates.check(
         description.server.peer, (*OF_ONE_NODE, "version", *description.options), description.where("server", "peer")

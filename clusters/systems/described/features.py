@@ -28,8 +28,9 @@ from kingslayer.clusters.systems.described.tables import require_keys, table
 from kingslayer.clusters.systems.described.templates import names_in
 from kingslayer.primitives import roles
 from kingslayer.primitives.catalog import BUILT_IN, facets_with_parts, functions_of, has_sessions, parts_of
-from kingslayer.primitives.lock import LOCK
+from kingslayer.primitives.lock import LOCK, LOCK_FINAL_EXPIRY
 from kingslayer.primitives.primitive import Trait
+from kingslayer.primitives.registry import resolve
 from kingslayer.primitives.tasks import TASKS
 
 PAGE: Final = "`kingslayer docs reference-features`"
@@ -85,11 +86,17 @@ def take_features(requests: dict[str, Any], of_program: Sequence[str], file: str
             requests.pop(facet, None)
         if mistake := declared.mistake(facet):
             raise UsageError(f"{where} {mistake}", f"see {PAGE}")
-        by_facet[facet] = _with_lazy_expiry(declared) if facet == "lock" else declared
+        by_facet[facet] = declared
     return by_facet
 
 
-def _with_lazy_expiry(features: Features) -> Features:
+def leaves_expiry_open(lock: Features, withdrawn: Sequence[str]) -> bool:
+    """Return whether a lock could promise FINAL_EXPIRY, and its description does not mention that promise."""
+    is_mentioned = with_lazy_expiry(lock) == lock or LOCK_FINAL_EXPIRY.name in (*withdrawn, *lock.without)
+    return LOCK_FINAL_EXPIRY in resolve("lock", lock) and not is_mentioned
+
+
+def with_lazy_expiry(features: Features) -> Features:
     """Withdraw the promise FINAL_EXPIRY from a lock, unless the description mentions that promise.
 
     Many locks over SQL renew by the owner alone. That succeeds only if nobody else has had the lock, so it is safe.

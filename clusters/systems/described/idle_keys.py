@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from typing import Final
 
-from kingslayer.clusters.systems.described.description import Description
+from kingslayer.clusters.systems.described.description import KEY_PLACES, Description
 from kingslayer.clusters.systems.described.operations import NEVER_REFUSED
+
+_ORDINARY_NAMES: Final = ("name", "version", "server", "client", "status", "members", "peer", "join", "config", "env")
+"""These keys of a description may well be variables or files of a server, too."""
 
 
 def idle_keys(description: Description) -> Iterator[str]:
@@ -55,3 +59,37 @@ def idle_keys(description: Description) -> Iterator[str]:
     if isinstance(status, dict) and not status.get("request"):
         for key in sorted(status.keys() - {"id", "roles", "atomic", "request"}):
             yield no_effect("status", key, "there is no `request`, so the client program answers")
+
+    yield from _misplaced_keys(description)
+    if description.leaves_expiry_open:
+        yield (
+            f"{description.where('client.lock')} does not say whether an expired lock can be extended, so the suite "
+            'does not test lock.final_expiry; add promises = ["final_expiry"], or without = ["final_expiry"]'
+        )
+
+
+def _misplaced_keys(description: Description) -> Iterator[str]:
+    """Look into the tables that take any key. In TOML, an appended line belongs to the table above it."""
+    for name in description.options:
+        if name not in description.used_placeholders:
+            advice = f"move it {KEY_PLACES[name]}" if name in KEY_PLACES else "use it, or remove it"
+            yield f"{description.where('options', name)} has no effect, because nothing uses {{{name}}}; {advice}"
+
+    tables: dict[str, Iterable[str]] = {
+        "small": description.info.small,
+        "server.env": description.server.env,
+        "server.config": description.server.config,
+        "server.log_patterns": description.server.log_patterns,
+        "client.env": description.client.env,
+        "client.headers": description.client.headers,
+    }
+    for name, service in description.services.items():
+        tables[f"services.{name}.env"] = service.env
+        tables[f"services.{name}.config"] = service.config
+        tables[f"services.{name}.options"] = service.options
+
+    for section, keys in tables.items():
+        for key in keys:
+            if key in KEY_PLACES and key not in (*_ORDINARY_NAMES, *description.options):
+                advice = f"if you mean kingslayer's setting, move it {KEY_PLACES[key]}"
+                yield f"{description.where(section, key)} is only an entry of that table; {advice}"

@@ -168,7 +168,7 @@ class Session:
         if testbed.why_backend:
             observer.phase(testbed.why_backend)
         if is_users(system):
-            _warn_of_misspellings(system, observer)
+            _warn_of_ignored_settings(system, observer)
 
         paths = _install_versions(system, config)
         if testbed.sandbox:
@@ -386,8 +386,15 @@ def _announce_faults(
         )
 
 
-def _warn_of_misspellings(system: System, observer: Observer) -> None:
+def _warn_of_ignored_settings(system: System, observer: Observer) -> None:
     """Warn about attributes of a user's class that look like settings, and would be ignored silently."""
+    info = info_of(system)
+    if info.is_described:  # it warns of its own keys
+        return
+
+    facets = {*system.facets, *(name.partition("=")[0] for name in system.facets)}
+    for name in sorted(info.features.keys() - facets):
+        observer.warn(f"{type(system).__name__}: features[{name!r}] is ignored, because `facets` has no such entry")
     for name, meant in misspellings(system).items():
         what = f"{type(system).__name__}.{name} is ignored"
         observer.warn(f"{what}; if you mean {meant}, write `info = SystemInfo({meant}=…)` in the class")

@@ -158,25 +158,22 @@ class SystemInfo:
             )
 
 
-_FIELDS: Final = tuple(
-    field.name
-    for field in fields(SystemInfo)
-    if field.name
-    not in (
-        "small",
-        "detects_damage",
-        "sparse_digests",
-        "features",
-        "digest_lines",
-        "available",
-        "exclusive_s",
-        "open_session_s",
-        "stateless",
-        "silent_session_s",
-        "without",
-        "extends",
-    )
+_ONLY_IN_INFO: Final = (
+    "small",
+    "detects_damage",
+    "sparse_digests",
+    "features",
+    "digest_lines",
+    "available",
+    "exclusive_s",
+    "open_session_s",
+    "stateless",
+    "silent_session_s",
+    "without",
+    "extends",
 )
+"""An older class may use these names for something else, so its attributes of these names only get a warning."""
+_FIELDS: Final = tuple(field.name for field in fields(SystemInfo) if field.name not in _ONLY_IN_INFO)
 """Before 0.3.0, a system stated these facts in attributes of their own. That still works."""
 
 
@@ -188,7 +185,7 @@ def info_of(system: object) -> SystemInfo:
 
 
 def misspellings(system: object) -> dict[str, str]:
-    """Return the attributes of a system that look like a field of SystemInfo but are none, each with that field.
+    """Return the attributes of a system that look like a field of SystemInfo but have no effect, each with that field.
 
     The attribute `info` is included if it is a dict with a key that looks like a field. Any other `info` is ignored.
     """
@@ -203,8 +200,27 @@ def misspellings(system: object) -> dict[str, str]:
             or [word for word in distinctive_fields if name.lower().startswith(word[:_STEM_CHARS])]
         )
     }
+    field_by_typo |= _ignored_attributes(system)
+
     info = getattr_static(system, "info", None)
     for key in info if isinstance(info, Mapping) else ():
-        if similar := get_close_matches(str(key).lower(), _FIELDS, 1, 0.8):
+        if similar := get_close_matches(str(key).lower(), (*_FIELDS, *_ONLY_IN_INFO), 1, 0.8):
             return field_by_typo | {"info": similar[0]}
     return field_by_typo
+
+
+def _ignored_attributes(system: object) -> dict[str, str]:
+    """Return the attributes that resemble a field which only `info` can set, unless `info` does set that field."""
+    info = info_of(system)
+    unset = [name for name in _ONLY_IN_INFO if getattr(info, name) == getattr(SystemInfo(), name)]
+    ignored = {}
+    for name in dir(system):
+        value = getattr_static(system, name, None)
+        is_method = callable(value) or isinstance(value, classmethod)
+        if name.startswith("_") or is_method:
+            continue
+        if similar := get_close_matches(name.lower(), unset, 1, 0.9):
+            ignored[name] = similar[0]
+        elif name in ("without", "extends") and value != getattr(info, name):  # such as one beside an inherited `info`
+            ignored[name] = name
+    return ignored

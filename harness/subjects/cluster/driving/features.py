@@ -5,13 +5,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack, suppress
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from msgspec.structs import replace
 
 from kingslayer.api.errors import Definite, OpError
 from kingslayer.api.facet_values import TRIAL_PREFIX, Task
-from kingslayer.api.features import Features, facts_of
+from kingslayer.api.features import FINAL_EXPIRY, Features, facts_of
 from kingslayer.harness.run.worker import CONNECT_S
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.evidence import recovery
@@ -19,6 +19,9 @@ from kingslayer.options.config import RunConfig
 from kingslayer.primitives.catalog import BUILT_IN, has_sessions
 from kingslayer.promises.facts import WHOLE_PROTOCOL
 from kingslayer.workloads.workload import Workload
+
+if TYPE_CHECKING:
+    from kingslayer.clusters.systems.described.system import DescribedSystem
 
 POLL_S: Final = 0.05
 FREED_WITHIN_S: Final = 0.4
@@ -33,7 +36,7 @@ async def features_of(cluster: Cluster, config: RunConfig, workload: Workload) -
     releases a lock.
     """
     facet = config.facet(workload.facets[0]) if workload.facets else ""
-    features = cluster.info.features_of(facet)
+    features = _declared(cluster, config, facet)
     if facet not in cluster.info.features:
         return None
     if features.ends or not cluster.info.is_described:
@@ -105,3 +108,12 @@ async def _until_granted(take: Callable[[], Awaitable[None]]) -> None:
         with suppress(Definite):
             return await take()
         await asyncio.sleep(POLL_S)
+
+
+def _declared(cluster: Cluster, config: RunConfig, facet: str) -> Features:
+    """Return the features that a system states. The option `final_expiry` decides what a description leaves open."""
+    features = cluster.info.features_of(facet)
+    is_wanted = cluster.info.is_described and config.options.get(FINAL_EXPIRY) == "yes"
+    if is_wanted and cast("DescribedSystem", cluster.system).description.leaves_expiry_open:
+        return replace(features, without=[name for name in features.without if name != FINAL_EXPIRY])
+    return features

@@ -112,3 +112,13 @@ def test_a_dict_in_place_of_system_info_is_a_misspelling(info, meant):
     """An attribute or a method `info` that means something else is not."""
     system = type("Mine", (), {"info": info})()
     assert (misspellings(system), info_of(system)) == (meant, SystemInfo())
+
+
+@pytest.mark.parametrize(
+    ("name", "value"), [("extends", "checks.py"), ("without", ["lock.tokens"]), ("stateless", True), ("exclusive_s", 2)]
+)
+def test_an_attribute_that_only_system_info_can_set_is_reported(name, value):
+    """It is not if `info` repeats it, and neither is a method of that name."""
+    assert misspellings(type("Mine", (), {name: value})()) == {name: name}
+    assert not misspellings(type("Mine", (), {name: value, "info": SystemInfo(**{name: value})})())
+    assert not misspellings(type("Mine", (), {name: lambda self: value})())
