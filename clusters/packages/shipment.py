@@ -32,6 +32,10 @@ _OF_TOOLS: Final = re.compile(
 _log = logging.getLogger(__name__)
 
 
+class UnlistedFiles(UsageError):
+    """A description does not say whether its hidden files may leave this machine. No test is to blame for that."""
+
+
 class Shipment:
     """Chooses among the entries of folders, and remembers what it has left out."""
 
@@ -81,7 +85,7 @@ class Shipment:
         return f"not sent to {receiver}: {', '.join(names[:NAMED_MAX])}{more}" if names else ""
 
     def require_decisions(self, sent: Iterable[Path], receiver: str) -> None:
-        """Raise UsageError if a description says nothing about a hidden file.
+        """Raise UnlistedFiles if a description says nothing about a hidden file.
 
         The file may hold a secret, so it must not be sent. It may also hold settings, so the server must not lack it.
         """
@@ -97,7 +101,7 @@ class Shipment:
 
         if undecided and project.description:
             names = json.dumps(undecided, ensure_ascii=False)
-            raise UsageError(
+            raise UnlistedFiles(
                 f"{project.description} does not say whether {', '.join(undecided)} may go to {receiver}",
                 f"in [server], add files = {names} to send that, or local_files = {names} to keep it here",
             )

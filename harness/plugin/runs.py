@@ -16,6 +16,7 @@ import pytest
 
 from kingslayer.api.errors import AnomalyFound, ClusterError, ContractError, Inconclusive, UsageError
 from kingslayer.clusters.backends.choice import SIMULATED, backend_name
+from kingslayer.clusters.packages.shipment import UnlistedFiles
 from kingslayer.compat import forwarding
 from kingslayer.harness.batch import search
 from kingslayer.harness.findings import cases
@@ -215,6 +216,8 @@ class RunWorkload:
             ) from None
         except ClusterError as error:
             raise Inconclusive(failure_text(error, replay), cause=error.cause) from None
+        except UnlistedFiles as error:
+            pytest.exit(str(error), returncode=error.exit_code)
         except (UsageError, ContractError) as error:
             raise error.with_traceback(None) from None  # the test is wrong: our frames would hide the message
         finally:

@@ -10,6 +10,7 @@ from typing import Final
 import pytest
 
 from kingslayer.api.errors import ClusterError, HarnessError
+from kingslayer.clusters.packages.shipment import UnlistedFiles
 from kingslayer.harness.batch.place import ExecutorConfig
 from kingslayer.harness.batch.pool import MANY_RUNS
 from kingslayer.harness.batch.remote.fleet import DaskFleet
@@ -54,6 +55,13 @@ def require_scheduler(config: pytest.Config) -> None:
         raise pytest.UsageError(str(error).replace("--scheduler", FLAG)) from None
     config.stash[_FLEET] = fleet
     config.add_cleanup(fleet.close)
+
+    try:
+        fleet.snapshots.of(config.stash[options.SESSION_CONFIG])
+    except UnlistedFiles as error:
+        pytest.exit(str(error), returncode=error.exit_code)
+    except HarnessError as error:
+        raise pytest.UsageError(str(error)) from None
 
 
 @contextmanager

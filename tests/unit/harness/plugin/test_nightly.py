@@ -317,3 +317,24 @@ def test_a_night_shrinks_only_within_its_time(monkeypatch):
     assert results.verdicts == {"invalid": 3}
     assert read_case(Path(results.new[0].case)).found.shrunk
     assert not Path("regressions").exists()
+
+
+@pytest.mark.netns
+def test_a_hidden_file_ends_the_session_before_its_first_test(pytester, tmp_path):
+    """The exit code is that of a wrong description. The warnings of the start reach the terminal, too."""
+    server = '[server]\nstart = "sleep 9"\nready = 7000\n[client]\nspeaks = "redis"\nport = 7000'
+    pytester.makefile(".toml", kingslayer=f'[options]\nwithout = ["lock.tokens"]\n{server}')
+    (pytester.path / ".env").touch()
+    with loopback(tmp_path / "dask") as fleet:
+        words = ["--cluster=1", "--cluster-backend=netns", f"--cluster-scheduler={fleet.address}"]
+        result = pytester.runpytest_subprocess(*words)
+    assert result.ret == 2
+    assert "local_files" in result.stderr.str()
+    assert "[options] without" in result.stderr.str()
+
+
+def test_a_session_prints_the_warning_about_an_ignored_attribute(pytester):
+    memory = "from kingslayer.clusters.systems.memory.system import Memory"
+    pytester.makepyfile(mine=f'{memory}\nclass Mine(Memory):\n    extends = "checks.py"')
+    result = pytester.runpytest_subprocess("--cluster=1", "--cluster-system=mine:Mine", "--collect-only")
+    assert "Mine.extends" in result.stderr.str()
