@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from kingslayer.checkers.models.model import Model, ModelOp, State, answer, failed, unreadable
+from kingslayer.checkers.transactions.records import contradicts_its_call
 from kingslayer.history.op import Op, freeze
 
 _FS: Final = {f"{mark}{f}": name for name in ("read", "write") for f in (name, name[0]) for mark in ("", ":")}
@@ -35,7 +36,12 @@ def _interpret(invocation: Op, completion: Op | None) -> ModelOp | None:
     """
     answered = answer(completion)
     if invocation.f == "txn" or isinstance(invocation.value, list):
-        return None if failed(completion) else ModelOp("txn", _transaction(answered or invocation, answered is None))
+        if failed(completion):
+            return None
+        parts = _transaction(answered or invocation, answered is None)
+        if answered and contradicts_its_call(invocation.value, answered.value):
+            raise unreadable(answered, f"the reads and writes of its invocation, event {invocation.index}")
+        return ModelOp("txn", parts)
     if invocation.f == "write":
         return None if failed(completion) else ModelOp("write", _registers(invocation))
     return None if answered is None else ModelOp("read", _registers(answered))

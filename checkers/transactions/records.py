@@ -14,6 +14,7 @@ from kingslayer.checkers._kernels.transactions import flatten, number_all
 from kingslayer.history.history import OK, History, RecordedOperation
 from kingslayer.history.lines import events_at
 from kingslayer.history.op import Op, freeze_all
+from kingslayer.options.limits import cut
 
 Numbers = NDArray[np.int64]
 
@@ -97,7 +98,7 @@ def transactions_of(history: History, write: str) -> TransactionTable:
         write: the name of its writes, "w" or "append".
 
     Raises:
-        HistoryError: an operation is not a valid transaction.
+        HistoryError: an operation is not a valid transaction, or its completion contradicts its invocation.
     """
     columns = history.columns
     is_ok = columns.outcome == OK
@@ -106,9 +107,35 @@ def transactions_of(history: History, write: str) -> TransactionTable:
         parts = _parts([event.value for event in events], write)
     except (KeyError, TypeError, ValueError):
         raise _malformed(history, events, write) from None
+    for call, end in zip(events_at(history.events, columns.invoke), events, strict=True):
+        if contradicts_its_call(call.value, end.value):
+            what = f"{cut(str(end.value))} has other reads or writes than its invocation, {cut(str(call.value))}"
+            raise history.malformed(end, what)
+
     # Only a successful transaction tells what it read, so drop the reads of the others.
     parts = parts if is_ok.all() else parts.chosen(~parts.is_read | is_ok[parts.number])
     return TransactionTable(history, parts, np.arange(len(columns)), write == "append")
+
+
+def contradicts_its_call(asked: Any, done: Sequence[Any]) -> bool:
+    """Return whether a well-formed transaction has other reads or writes than its invocation asked for.
+
+    An invocation may leave open what its client decides later: all parts, or a key or a value, which is then null.
+    """
+    if not asked or not isinstance(asked, list | tuple):
+        return False
+    for asked_part, part in zip(asked, done, strict=False):
+        if asked_part == part:
+            continue
+        if not isinstance(asked_part, list | tuple) or len(asked_part) < 2:
+            return False  # the invocation lists something else, such as the keys
+
+        is_read = part[0] in READ
+        if is_read != (asked_part[0] in READ) or asked_part[1] not in (None, part[1]):
+            return True
+        if not is_read and len(asked_part) > 2 and asked_part[2] not in (None, part[2]):
+            return True
+    return len(asked) != len(done)
 
 
 def _parts(transactions: Sequence[Any], write: str) -> MicroOperations:
