@@ -172,7 +172,10 @@ def read_case(path: Path, near: Path | None = None) -> RegressionCase:
         raise UsageError(f"{path} has both `nemesis` and [[fault]] tables", "remove one of them")
 
     if file.script is not None:
-        script = lines_of(file.script)
+        try:
+            script = lines_of(file.script)
+        except UsageError as error:
+            raise UsageError(f"{path}: {error.message}", error.hint) from None
         with located(path, script):
             config = _with_script(path, file, config, script)
         return RegressionCase(path.resolve(), file.bug, config, file.found, file.known, script)

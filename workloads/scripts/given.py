@@ -32,14 +32,15 @@ def given_script(lines: Lines, source: ScriptSource) -> Script:
     if not parsed.requests:
         raise UsageError("the script has no request", f"begin with a line such as `a: {source.changes[0]}`")
 
+    earlier_requests: list[ScriptRequest] = []
     for number, step in enumerate(parsed.steps):
-        earlier = Script(parsed.steps[:number])
         try:
-            _check_wait(step, earlier, source)
+            _check_wait(step, Script(parsed.steps[:number]), source)
             for request in step.requests:
-                _check_request(request, step, earlier.requests, source)
+                _check_request(request, step, earlier_requests, source)
         except UsageError as error:
             raise ScriptMistake.at(lines, step.line, error) from None
+        earlier_requests += step.requests
     return source.adapted(parsed._replace(prefix=_prefix_of(parsed), is_given=True))
 
 
@@ -62,7 +63,7 @@ def _check_wait(step: ScriptStep, earlier: Script, source: ScriptSource) -> None
         is_in_fault = fault_steps and fault_steps[-1].is_fault
         if not is_in_fault:
             raise UsageError("no fault has begun", "put a line such as `partition leader` before it")
-    elif not earlier.requests:
+    elif not any(other.requests for other in earlier.steps):
         raise UsageError("there is no hold to wait for", f"put `a: {source.changes[0]}` before it")
     elif moment not in (Milestone.AGED, Milestone.SETTLED) and not source.times.expires:
         raise UsageError("the holds of this service do not expire within a run", "wait until aged or settled")

@@ -11,6 +11,7 @@ import msgspec
 from kingslayer.api.errors import UsageError
 from kingslayer.history.history import FaultWindow, History
 from kingslayer.history.op import RUN, SCRIPT
+from kingslayer.options.limits import SCRIPT_PARTS_MAX
 
 Lines = tuple[str, ...]
 """A script as text, with one step in each line."""
@@ -79,9 +80,17 @@ def faults_in(lines: Lines) -> Lines:
 
 
 def lines_of(text: str) -> Lines:
-    """Return the steps in a text, without comments and extra spaces. A newline or a semicolon ends a step."""
-    steps = re.split("[;\n]", re.sub("#.*", "", text))
-    return tuple(" ".join(step.split()) for step in steps if step.strip())
+    """Return the steps in a text, without comments and extra spaces. A newline or a semicolon ends a step.
+
+    Raises:
+        UsageError: the script is too long.
+    """
+    steps = [step for step in re.split("[;\n]", re.sub("#.*", "", text)) if step.strip()]
+    parts = sum(step.count("|") + 1 for step in steps)
+    if parts > SCRIPT_PARTS_MAX:
+        message = f"the script has {parts:,} requests, waits and faults, but the limit is {SCRIPT_PARTS_MAX:,}"
+        raise UsageError(message, "split it into several cases")
+    return tuple(" ".join(step.split()) for step in steps)
 
 
 def given_in(options: Mapping[str, Any]) -> list[Lines]:

@@ -25,6 +25,9 @@ DIGITS_MAX: Final = 4_000
 STEPS_MAX: Final = 100_000
 """Faults of one run."""
 
+SCRIPT_PARTS_MAX: Final = 5_000
+"""Requests, waits and faults of one script. Each is checked against all earlier ones."""
+
 ACTIVE_FAULTS_MAX: Final = 500
 """Faults of a schedule that are active at once."""
 

@@ -20,6 +20,7 @@ from kingslayer.harness.batch.night import formats
 from kingslayer.harness.batch.night.plan import Night, read_toml
 from kingslayer.harness.batch.night.results import Results
 from kingslayer.harness.check import check, export
+from kingslayer.harness.findings.cases import read_case
 from kingslayer.harness.findings.known import Known, add_known, read_known
 from kingslayer.harness.signals import deadline
 from kingslayer.harness.subjects.maelstrom import processes
@@ -64,6 +65,7 @@ def test_the_table_of_limits_is_the_codes():
         "levels": limits.DEPTH_MAX,
         "digits": limits.DIGITS_MAX,
         "steps": limits.STEPS_MAX,
+        "requests": limits.SCRIPT_PARTS_MAX,
         "faults": limits.ACTIVE_FAULTS_MAX,
         "seconds": limits.RUN_S_MAX,
         "nodes": OPTIONS["nodes"].most,
@@ -227,3 +229,13 @@ def test_failed_tasks_leave_the_search_but_not_for_a_client_that_is_behind():
     assert tasks.next("w", [], 0, 5) is late
     tasks.give(late, "w", 0)
     assert copy.next("w", [], 0, 5).worker is None
+
+
+@pytest.mark.parametrize("separator", [";", "|"], ids=["steps", "actors"])
+def test_a_script_past_its_limit_is_refused(separator, tmp_path):
+    path = tmp_path / "long.case.toml"
+    requests = [f"a{number}: try_acquire" for number in range(limits.SCRIPT_PARTS_MAX + 1)]
+    path.write_text(f"script = '{separator.join(requests)}'\n")
+    with pytest.raises(UsageError) as raised:
+        read_case(path)
+    assert gives(raised.value.message, path.name, "5,001", "5,000")
