@@ -8,6 +8,7 @@ from typing import Any, Final
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from kingslayer.checkers.situations import was_sent
 from kingslayer.history import checks
 from kingslayer.history.history import NEVER_COMPLETES, History, RecordedOperation
 from kingslayer.history.verdict import Verdict
@@ -76,7 +77,7 @@ class Races:
             key = operation.invocation.key
             if operation.invocation.f == "claim" and operation.answer:
                 key = operation.answer.value.get("task")
-            if not trigger_of(key):
+            if not trigger_of(key) or not was_sent(operation):
                 continue
 
             previous = latest.get(key)

@@ -17,7 +17,7 @@ from kingslayer.checkers.symptoms import judged
 from kingslayer.checkers.words import seconds
 from kingslayer.history import checks
 from kingslayer.history.causes import Cause
-from kingslayer.history.failures import Failure
+from kingslayer.history.failures import Failure, was_held_back
 from kingslayer.history.history import FaultWindow, History, RecordedOperation
 from kingslayer.history.leaders import statuses
 from kingslayer.history.stalls import stalls
@@ -69,6 +69,7 @@ class Availability:
     every node of the majority in each half of the outage, and each of those nodes reported its status in both. The time
     after an earlier fault is not counted for as long as that fault lasted, because retransmissions back off. An outage
     is undecided if a machine stalled, if the nodes went on applying entries, or if another kind of fault came before.
+    An operation that never left kingslayer is no try.
 
     Args:
         stores: the operations that need a majority. Without any, all do.
@@ -116,7 +117,7 @@ class Availability:
             if len(failed) < TRIES_MIN:
                 continue
 
-            outage = _outage(history, gap.begin_ns, gap.end_ns, gap.majority, failed)
+            outage = _outage(history, gap, failed)
             outlasts_holds = gap.length_ns >= bound_ns + self.holds_s * SECOND_NS
             if self.is_promised and outlasts_holds:
                 outages.append(outage)
@@ -198,18 +199,22 @@ def _is_within(op: RecordedOperation, period: _Period) -> bool:
     return is_during and op.invocation.node in period.majority
 
 
-def _outage(
-    history: History, begin_ns: int, end_ns: int, majority: Sequence[str], failed: Sequence[RecordedOperation]
-) -> Symptom:
+def _outage(history: History, gap: _Period, unsuccessful: Sequence[RecordedOperation]) -> Symptom:
     """Return a time without successes as a symptom. It is undecided if anything but the system may be the cause."""
+    begin_ns, end_ns, majority = gap
     begin, end = seconds(begin_ns, end_ns)
+    failed = [op for op in unsuccessful if not was_held_back(op.events[-1])]
+    if len(failed) < TRIES_MIN:
+        seen = f"{' '.join(majority)} were a connected majority, but no change succeeded from {begin} to {end}"
+        return Symptom(seen, doubt=f"only {len(failed)} of {len(unsuccessful):,} requests left kingslayer")
+
     seen = (
         f"{' '.join(majority)} were a connected majority, but none of {len(failed):,} changes succeeded "
         f"from {begin} to {end}"
     )
     finding = Finding("outage", seen, events_of(failed[0], failed[-1]), wrong=failed[-1], why="But a majority was up.")
     is_proved = _is_proved(history, begin_ns, end_ns, majority, failed)
-    doubt = "" if is_proved else "a stall, a slow node or an earlier fault may be the cause"
+    doubt = "" if is_proved else "a stall, a slow node, waiting clients or an earlier fault may be the cause"
     has_stalled = any(stall.begin_ns < end_ns and begin_ns < stall.end_ns for stall in stalls(history))
     return Symptom(seen, finding, doubt, Cause.TOO_SLOW if has_stalled else Cause.UNDECIDED)
 

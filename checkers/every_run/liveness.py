@@ -20,7 +20,7 @@ from kingslayer.checkers.symptoms import judged
 from kingslayer.checkers.words import seconds, show
 from kingslayer.history import checks
 from kingslayer.history.causes import Cause
-from kingslayer.history.failures import Failure, failure_of
+from kingslayer.history.failures import Failure, failure_of, was_held_back
 from kingslayer.history.history import History, RecordedOperation
 from kingslayer.history.op import FINAL, RUN, TIMED_OUT, Op, freeze
 from kingslayer.history.stalls import stalls
@@ -68,9 +68,9 @@ class Liveness:
     Why it is sound: no fault is active any more, each node had just served, the operation succeeded before the first
     fault, and the workload's bound is much longer than any election, lease or reconnection. After the bound, every node
     was asked, so the leader was, too; and it was asked with a generous timeout, while the other clients waited. Where
-    clients never left their node, as before version 0.2.0, that node must have done the operation. Tries that timed out
-    sooner than PATIENCE_NS do not count, and neither do tries that began before a machine's last stall was over. If the
-    failures prove nothing, or the last phase was cut off, the verdict is unknown.
+    clients never left their node, as before version 0.2.0, that node must have done the operation. A try does not count
+    if it never left kingslayer, timed out sooner than PATIENCE_NS, or began before a machine's last stall was over. If
+    the failures prove nothing, or the last phase was cut off, the verdict is unknown.
 
     Args:
         fs: the operations' names.
@@ -167,10 +167,12 @@ class Liveness:
 
         # The tries must span the bound, also without those that a stall or a short timeout may have spoilt.
         last_stall_end_ns = max((stall.end_ns for stall in stalls(history)), default=0)
-        after_stalls = [op for op in tried if op.begin_ns >= last_stall_end_ns]
+        sent = [op for op in tried if not was_held_back(op.events[-1])]
+        after_stalls = [op for op in sent if op.begin_ns >= last_stall_end_ns]
         patient = [op for op in after_stalls if not _is_impatient(op)]
         for counted, why, cause in (
             (tried, f"they took less than {self._bound_ns / SECOND_NS:g} s", Cause.UNDECIDED),
+            (sent, "too few of them left kingslayer", Cause.UNDECIDED),
             (after_stalls, "the machine stalled meanwhile", Cause.TOO_SLOW),
             (
                 patient,

@@ -7,6 +7,7 @@ from typing import Any
 from kingslayer.checkers.findings import Finding, verdict_of
 from kingslayer.checkers.linearizability.operations import require_known
 from kingslayer.checkers.words import show
+from kingslayer.history.failures import was_held_back
 from kingslayer.history.history import History
 from kingslayer.history.stalls import stalls
 from kingslayer.history.verdict import Verdict
@@ -74,7 +75,7 @@ class SuccessShare:
 
     def check(self, history: History) -> Verdict:
         """Count the operations that did not succeed."""
-        ended = [(op, op.completion) for op in history.operations() if op.completion]
+        ended = [(op, end) for op in history.operations() if (end := op.completion) and not was_held_back(end)]
         failed = [(op, end) for op, end in ended if end.type != "ok"]
         ok = len(ended) - len(failed)
         if not failed or ok / len(ended) >= self._share:

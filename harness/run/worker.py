@@ -23,6 +23,7 @@ from kingslayer.api.errors import (
     HarnessError,
     Indefinite,
     NotLeader,
+    NotSent,
     classify,
     describe,
     is_programming_error,
@@ -343,8 +344,9 @@ class Worker:
             await contained(client.open)
         except (Exception, asyncio.CancelledError) as raised:  # a client may fail to connect with any error
             reason = raised
+        cause = reason.__cause__ if reason else None
         if self._clear_deadline():
-            reason = TimeoutError("timed out")
+            reason = TimeoutError("no answer in time")
         if reason is None:
             return True
 
@@ -356,7 +358,9 @@ class Worker:
         record = self._recorder.record
         began_ns = record(process, "invoke", call.f, self._node, call.key, call.value)
         error = f"no connection: {str(reason) or type(reason).__name__}"
-        if isinstance(reason, Exception) and is_unexpected(reason):
+        if isinstance(cause, NotSent):  # the client knows what it was waiting for
+            error = cause.error
+        elif isinstance(reason, Exception) and is_unexpected(reason):
             error = f"open raised {describe(reason)}"
         record(process, "fail", call.f, self._node, call.key, call.value, msgspec.UNSET, error, Failure.NOT_SENT)
         if isinstance(reason, Exception):

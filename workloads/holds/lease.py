@@ -115,7 +115,7 @@ class LeaseClient(FacetClient):
             return {"id": identifier(granted.id), "ttl_s": granted.ttl_s}
         lease = self._ids.get(call.key)
         if lease is None:
-            raise NotSent("there is no lease of this name")
+            raise NotSent("not sent: there is no lease of this name")
         if call.f == "attach":
             await self._facet.attach(_key(call.key), call.value, lease)
             return call.value

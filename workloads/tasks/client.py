@@ -308,7 +308,7 @@ class TaskClient(FacetClient):
         has_server_ids = "server_ids" in self._features
         is_unknown = has_server_ids and name not in self._board.ids
         if is_unknown or not self._board.has_id(name):
-            raise NotSent("the task has no id of its own")
+            raise NotSent("not sent: the task has no id of its own")
         return self._board.ids[name] if has_server_ids else name.removesuffix(SECOND_USE)
 
     async def _status(self, task: str) -> Any:

@@ -301,7 +301,7 @@ class QueueChannel(HttpChannel):
             return value
         if method.name == "acknowledge":
             if self._delivery is None:
-                raise NotSent("there is no message to acknowledge, because this client has not dequeued one")
+                raise NotSent("this client has dequeued no message that it could acknowledge")
             arguments = self._delivery
         return await super().ask(method, arguments)
 

@@ -7,10 +7,11 @@ unknown.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import re
 import time
 import types
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, Literal, NamedTuple
 
@@ -32,6 +33,11 @@ LATE_S: Final = 3.0
 """How long a reusable program may go on with a request that has timed out.
 
 After a partition, TCP may take a minute to send the request again. A new process reaches the server sooner.
+"""
+PROBE_SHARE: Final = 1 / 6
+"""One late program of each node gets only this share of LATE_S, so that a fresh one soon asks that node.
+
+A node may lose the requests of all its clients at one moment. Nobody would then see that it serves again.
 """
 NEXT_S: Final = 0.02
 """How long a client program may block in one `next` request, which polls a stream such as a watch."""
@@ -153,10 +159,9 @@ class _Process(LineProgram):
         self.has_served = False
         self._deadline: asyncio.TimerHandle | None = None
 
-    def kill_unless_answered(self) -> None:
-        """Kill the program if it does not answer its pending request within LATE_S."""
-        if self.conversation.is_pending:
-            self._deadline = asyncio.get_running_loop().call_later(LATE_S, self.kill)
+    def kill_unless_answered(self, within_s: float) -> None:
+        """Kill the program if it does not answer its pending request in time."""
+        self._deadline = asyncio.get_running_loop().call_later(within_s, self.kill)
 
     def kill(self) -> None:
         """Kill the program. A pending request gets an unknown outcome, because it may have reached the server."""
@@ -210,6 +215,7 @@ class Starting(dict[bytes, list[tuple[_Process, asyncio.TimerHandle]]]):
         super().__init__()
         self._loading: dict[_Process, float] = {}
         self._load_s = LOAD_MAX_S
+        self._next_probe_s: dict[bytes, float] = {}
 
     async def start(self, command: Command, request: bytes) -> _Process:
         """Wait for a free CPU, start a program, and send it its first request."""
@@ -221,7 +227,8 @@ class Starting(dict[bytes, list[tuple[_Process, asyncio.TimerHandle]]]):
             }
             if len(self._loading) < cpu_count():
                 break
-            await asyncio.sleep(NEXT_S)
+            with _held_back("other client programs were still starting"):
+                await asyncio.sleep(NEXT_S)
         process = _Process(command, request)
         self._loading[process] = time.monotonic()
         return process
@@ -236,6 +243,21 @@ class Starting(dict[bytes, list[tuple[_Process, asyncio.TimerHandle]]]):
     def leave(self, request: bytes, process: _Process) -> None:
         """Add a program to the pool, and kill it unless it is taken within OPEN_S."""
         self.setdefault(request, []).append((process, asyncio.get_running_loop().call_later(OPEN_S, process.kill)))
+
+    def leave_after_use(self, request: bytes, process: _Process) -> None:
+        """Add a program whose last operation has an unknown outcome, and limit the time for its answer."""
+        # The flag tells the next `open` that the program's last answer belongs to an operation.
+        process.has_served = True
+        self.leave(request, process)
+        if not process.conversation.is_pending:
+            return
+
+        now_s = time.monotonic()
+        if now_s < self._next_probe_s.get(request, now_s):
+            process.kill_unless_answered(LATE_S)
+        else:
+            self._next_probe_s[request] = now_s + LATE_S
+            process.kill_unless_answered(PROBE_SHARE * LATE_S)
 
     def take(self, request: bytes) -> _Process | None:
         """Remove and return a live program that was sent this `open` request, if there is one."""
@@ -271,6 +293,9 @@ class ProgramChannel:
         process = pooled or await self._starting.start(self._command, request)
         try:
             await process.started()
+            if process.has_served:
+                with _held_back("the client program was still busy with an earlier request"):
+                    await process.conversation.wait_idle()
             answer = await process.conversation.answer()
             self._starting.has_answered(process)
             # A program from the pool may have answered an old operation, or have failed to connect a while ago.
@@ -301,10 +326,7 @@ class ProgramChannel:
             return
 
         if self._command.is_reusable and process.conversation.is_uncertain:
-            # The flag tells the next `open` that the program's last answer belongs to an operation.
-            process.has_served = True
-            process.kill_unless_answered()
-            self._starting.leave(request_line(self._facet, "open", self._node), process)
+            self._starting.leave_after_use(request_line(self._facet, "open", self._node), process)
         else:
             process.kill()  # a graceful shutdown could release a lock without the history recording it
             await asyncio.wait([process.life])
@@ -348,12 +370,21 @@ class ProgramChannel:
             ContractError: the program has exited, or has violated the protocol.
         """
         if self._process is None:
-            raise NotSent("the request was not sent, because the client program is not running")
+            raise NotSent("not sent: the client program is not running")
         line = request_line(self._facet, name, arguments)
         record_exchange("request", line)
         answer = await self._process.conversation.ask(line)
         record_exchange("answer", answer)
         return result_of(answer)
+
+
+@contextlib.contextmanager
+def _held_back(why: str) -> Iterator[None]:
+    """Mark a wait that is not the node's doing. If the wait is cut short, the error has a NotSent as its cause."""
+    try:
+        yield
+    except (asyncio.CancelledError, Indefinite) as error:
+        raise error from NotSent(f"not sent: {why}")
 
 
 def _with_one_timeout(submit: Arguments) -> Arguments:

@@ -69,7 +69,7 @@ class Receipts:
         hold_name = _name_of(arguments[renewal.hold], arguments)
         is_renewal = method.name == renewal.method
         if is_renewal and hold_name not in self.by_hold:
-            raise NotSent("another process has the receipt of this hold")
+            raise NotSent("not sent: another process has the receipt of this hold")
         # An unknown hold may have been renewed, so its receipt counts as possibly outdated.
         receipt = self.by_hold.get(hold_name) or _Receipt(unanswered=1)
 

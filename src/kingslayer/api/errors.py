@@ -139,7 +139,10 @@ class Definite(OpError):
 
 
 class NotSent(Definite):
-    """The request never left the client, so it says nothing about the server's state."""
+    """The request never left the client, so it says nothing about the server's state.
+
+    If the client did not even try to connect, the message begins with "not sent" or "this client": see `was_held_back`.
+    """
 
 
 class NotLeader(Definite):

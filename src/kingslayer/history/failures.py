@@ -1,4 +1,4 @@
-"""How an operation went wrong. Checkers decide by this, and never by the wording of an error."""
+"""How an operation went wrong. Checkers decide by this, and never by the wording of a server's error."""
 
 from __future__ import annotations
 
@@ -8,7 +8,11 @@ from typing import Final
 
 from kingslayer.history.op import Op
 
-_NOT_SENT_PREFIXES: Final = ("no connection", "not sent", "this client ")
+_HELD_BACK_PREFIXES: Final = ("not sent", "this client ")
+"""How kingslayer's own errors begin if it did not even try to reach the node."""
+_NOT_SENT_PREFIXES: Final = ("no connection", *_HELD_BACK_PREFIXES)
+_OLD_WAITS: Final = ("no connection: timed out", "no connection: the client was closed")
+"""Before 0.8.0, these were also the errors of a client that had waited for its program, and not for the node."""
 _TIMEOUT_WORDS: Final = re.compile("time|deadline|cancel", re.IGNORECASE)
 
 
@@ -16,7 +20,7 @@ class Failure(StrEnum):
     """The values of `Op.failure`.
 
     Attributes:
-        NOT_SENT: the request never left the client.
+        NOT_SENT: the request never left the client: it was held back, or the node accepted no connection.
         NOT_LEADER: the node refused the request because it does not lead. That says nothing about the key.
         REFUSED: any other failure that certainly had no effect.
         TIMEOUT: the client stopped waiting.
@@ -49,3 +53,14 @@ def failure_of(event: Op) -> Failure | None:
     if not error or _TIMEOUT_WORDS.search(error):
         return Failure.TIMEOUT
     return Failure.ERROR
+
+
+def was_held_back(event: Op) -> bool:
+    """Return whether the operation that has this last event never left kingslayer, so that it is no evidence at all.
+
+    A connection that the node refused or did not answer is different: it shows that the node did not serve.
+    """
+    if failure_of(event) is not Failure.NOT_SENT:
+        return False
+    error = event.error or ""
+    return error.startswith(_HELD_BACK_PREFIXES) or error in _OLD_WAITS

@@ -4,6 +4,7 @@ import pytest
 
 from kingslayer.api.errors import Definite, ErrorReply, Indefinite, NotLeader, NotSent, classify
 from kingslayer.checkers.every_run.stats import errors_without_fault
+from kingslayer.checkers.races import RACE, Races
 from kingslayer.checkers.situations import contended, was_sent
 from kingslayer.clusters.processes.frames import portable
 from kingslayer.harness.subjects.cluster import session
@@ -99,3 +100,11 @@ def test_a_run_quotes_its_errors_without_a_fault(workload, tmp_path):
     assert quoted in result.summary.reasons
     stored = (result.folder.path / "history.jsonl").read_bytes()
     assert scanned(stored, len(stored))
+
+
+@pytest.mark.parametrize(("failure", "races"), [(Failure.REFUSED, 1), (Failure.NOT_SENT, 0)])
+def test_an_unsent_request_races_with_nothing(failure, races):
+    granted = Did("try_acquire", f"{RACE}1", None, "ok", {}, 1, 3)
+    rival = Did("try_acquire", f"{RACE}1", None, "fail", None, 2, 2.5, failure=failure)
+    found = Races().check(history([granted, rival])).checks
+    assert sum(sum(result.counts.values()) for result in found) == races

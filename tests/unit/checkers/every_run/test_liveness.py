@@ -235,3 +235,9 @@ def test_a_stuck_key_breaks_the_expiry_only_while_other_keys_serve(served_s, pro
     events = history([phase(9, 24), STUCK, tries("take", "other", "ok", 0, served_s)])
     (found,) = Liveness(("take",), 10.0, expiry=LOCK_EXPIRY).check(events).anomalies
     assert found.promise == promise
+
+
+@pytest.mark.parametrize(("error", "verdict"), [("no connection: refused", "invalid"), ("not sent: busy", "unknown")])
+def test_a_try_that_never_left_kingslayer_proves_nothing(error, verdict):
+    unsent = [attempt._replace(error=error, failure="not-sent") for attempt in tries("take", "k", "fail", 14, 19.1)]
+    assert check(phase(9, 24), STUCK[0], unsent).status == verdict

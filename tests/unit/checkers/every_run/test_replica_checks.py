@@ -120,6 +120,30 @@ def test_an_outage_without_proof_is_undecided():
     assert PROMISED.check(history([KILL, *writes(), stall(5, 9)])).status == "unknown"
 
 
+@pytest.mark.parametrize(
+    ("error", "verdict"),
+    [
+        ("no connection: refused", "invalid"),
+        ("no connection: no answer in time", "invalid"),
+        ("not sent: busy", "unknown"),
+        ("this client does not hold it", "unknown"),
+        ("no connection: timed out", "unknown"),  # as 0.7.0 recorded a busy client program
+    ],
+)
+@pytest.mark.parametrize("lost_until_s", [0, 6])
+def test_an_operation_that_never_left_kingslayer_proves_no_outage(error, verdict, lost_until_s):
+    """The nodes report their status throughout. They may have lost the first requests."""
+    value = {"role": "follower", "term": 1}
+    statuses = [
+        Did("status", None, None, "ok", value, at, at + 0.1, f"status:{node}", node)
+        for at in range(24)
+        for node in NODES[:2]
+    ]
+    lost = [write for write in writes(kind="info") if write.begin < lost_until_s]
+    unsent = [write._replace(failure="not-sent") for write in writes(error=error) if write.begin > lost_until_s]
+    assert PROMISED.check(history([KILL, *lost, *unsent, *statuses])).status == verdict
+
+
 @given(st.sets(st.integers(2, 21), max_size=4), st.sets(st.sampled_from(NODES), min_size=1))
 def test_availability_agrees_with_a_count_of_seconds(up, dead):
     """An outage is eight failovers in a row without a success, while at most one of three nodes is dead."""

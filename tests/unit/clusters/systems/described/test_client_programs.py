@@ -9,6 +9,7 @@ import re
 import signal
 import subprocess
 import sys
+import time
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -18,6 +19,12 @@ from kingslayer.api.errors import ClientError, ContractError, Definite, Indefini
 from kingslayer.api.facets import Change, Committed, ElectionEvent, Entry, Grant, Leadership, Range, Task
 from kingslayer.clusters.systems.described import first_calls, program
 from kingslayer.clusters.systems.described.methods import methods_of
+from kingslayer.generator.base import Context
+from kingslayer.harness.run.recorder import Recorder
+from kingslayer.harness.run.worker import Worker
+from kingslayer.history.failures import was_held_back
+from kingslayer.history.history import History
+from kingslayer.history.op import Call
 from kingslayer.primitives.catalog import BUILT_IN
 from tests.real.waiting import until_now
 from tests.source import ROOT
@@ -317,3 +324,26 @@ def test_a_program_whose_connection_may_hold_locks_is_not_reused(ends, tmp_path)
         assert living(tmp_path) == []
 
     asyncio.run(main())
+
+
+@pytest.mark.parametrize("is_cut_off", [False, True], ids=["replaced", "timed out"])
+def test_an_operation_that_waits_for_a_busy_program_is_held_back(is_cut_off, tmp_path, monkeypatch):
+    """The node's first late program is replaced long before the others would be."""
+    monkeypatch.setattr(program, "LATE_S", 9999)
+    monkeypatch.setattr(program, "PROBE_SHARE", 1e-5)
+    recorder = Recorder(tmp_path / "history.jsonl", time.monotonic_ns)
+
+    async def main():
+        make = await after_a_timeout(tmp_path, "register", "reuse = true", lambda client: client.read("slow"))
+        worker = Worker(Context(0, 0, 1, 1), None, lambda _: make(NODES[0], {}), recorder, 1.0)
+        worker.bind()
+        if is_cut_off:
+            asyncio.get_running_loop().call_later(0.01, worker.cut_off, 0)
+        assert await worker.perform(Call("read", "k")) == "fail"
+        await asyncio.gather(*asyncio.all_tasks() - {asyncio.current_task()})  # until the program is gone
+
+    asyncio.run(main())
+    recorder.close()
+    end = History.load(tmp_path / "history.jsonl").events[-1]
+    assert was_held_back(end)
+    assert gives(end.error, "busy")
