@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections import defaultdict
-from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from enum import StrEnum
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple, TypeVar
 
 from kingslayer.checkers.leases.lifetimes import BEGIN, QuietPeriods
 from kingslayer.checkers.locks.hold import Hold
@@ -265,15 +265,8 @@ def story_of(
     return story, [step.operation for step in quoted]
 
 
-def hints_at_limit(history: History, accused: Collection[Any], long_keys: Collection[Any]) -> tuple[str, ...]:
-    """Return a hint if only the keys with a long time to live have anomalies, and no fault can be the cause."""
-    if history.faults or not accused or any(key not in long_keys for key in accused):
-        return ()
-    return ("only long holds went wrong; if the server shortens a long time to live, give its limit as ttl_max_s",)
-
-
-def explained(checker: str, answers: int, reasons: tuple[str, ...] = ()) -> Verdict:
+def explained(checker: str, answers: int) -> Verdict:
     """Return the verdict of a specification that has explained this many answers, and failed on none."""
     if not answers:
         return Verdict(status="valid", checks=(checks.gap(checker, "no script was played"),))
-    return Verdict(status="valid", situations={"explained_answers": answers}, reasons=reasons)
+    return Verdict(status="valid", situations={"explained_answers": answers})

@@ -59,6 +59,9 @@ def clues(anomaly: Anomaly, history: History, events: Events, faults: Sequence[F
 
     time_clues = _by_time(anomaly, history, events, faults, spans)
     key_story = story(anomaly, timed, history, events)
+    if anomaly.ttl_limit_s:
+        return Clues(spans, (), tuple(key_story))
+
     hit_calls = hits(anomaly, history)
     if not hit_calls:
         return replace(time_clues, sentences=(*time_clues.sentences, *key_story))

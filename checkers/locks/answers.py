@@ -12,8 +12,6 @@ from msgspec import UNSET
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.leases.lifetimes import LeaseHold
 from kingslayer.checkers.life_cycles import by_key, is_of_cycle
-from kingslayer.checkers.locks.hold import UNLIMITED_NS
-from kingslayer.checkers.locks.kept import is_kept
 from kingslayer.checkers.locks.specification import CHECK, RELEASE, RENEW, TAKE, HoldSpecification, KeyState
 from kingslayer.checkers.locks.waits import Waits, asked_ttl_s
 from kingslayer.checkers.races import is_of_crowd
@@ -26,7 +24,6 @@ from kingslayer.checkers.specifications import (
     answer_to,
     explained,
     first_unexplained,
-    hints_at_limit,
     story_of,
 )
 from kingslayer.checkers.words import show
@@ -110,10 +107,7 @@ class HoldAnswers:
 
         if findings or doubts:
             return verdict_of(self.name, findings, one_for_each=["kind"], checks=doubts[:1])
-        usual_holds = (hold for hold in all_holds if not is_of_cycle(hold.key) and not is_kept(hold.key))
-        usual_ttl_ns = max((hold.ttl_ns for hold in usual_holds), default=UNLIMITED_NS)
-        keys_with_long_ttl = [hold.key for hold in all_holds if hold.ttl_ns > usual_ttl_ns]
-        return explained(self.name, answer_count, hints_at_limit(history, accused_keys, keys_with_long_ttl))
+        return explained(self.name, answer_count)
 
 
 def _first_full_ns(

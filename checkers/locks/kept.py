@@ -7,8 +7,6 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
-from msgspec.structs import replace
-
 from kingslayer.checkers.every_run.durability import Seen, StateSeen, verdict_on_restarts
 from kingslayer.checkers.evidence.holds import HoldsOfRun, read_backs
 from kingslayer.checkers.findings import Finding, first_of_each
@@ -22,7 +20,6 @@ from kingslayer.primitives import roles
 KEPT: Final = "kept-hold"
 """Begins the key of a kept hold."""
 _EARLY_ENDS: Final = ("lost early", "denied", "early grant", "double grant", "two leaders at once")
-_HINT: Final = "if the server shortens a long time to live without saying so, give its limit as ttl_max_s"
 
 
 def is_kept(key: Any) -> bool:
@@ -69,15 +66,7 @@ class KeptHolds:
         holds = [*self.holds(history)]
         kept = [of_key[0] for of_key in by_key(hold for hold in holds if is_kept(hold.key))]
         outcomes = [*self._outcomes(history, kept)]
-        verdict = verdict_on_restarts(history, (), outcomes, kept[0].noun if kept else "hold")
-
-        # A server that silently caps a long time to live also makes a kept hold go missing, so add that hint.
-        usual_ttl_ns = max((hold.ttl_ns for hold in holds if not is_kept(hold.key)), default=0)
-        has_long_holds = any(hold.ttl_ns > usual_ttl_ns for hold in kept)
-        last_result_by_hold = {outcome.stored_ns: outcome.seen for outcome in outcomes}
-        if has_long_holds and "missing" in last_result_by_hold.values():
-            return replace(verdict, reasons=(*verdict.reasons, _HINT))
-        return verdict
+        return verdict_on_restarts(history, (), outcomes, kept[0].noun if kept else "hold")
 
     def _outcomes(self, history: History, kept: Sequence[LeaseHold]) -> Iterator[StateSeen]:
         """Yield what each probe has shown of its hold."""

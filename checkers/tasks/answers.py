@@ -16,7 +16,6 @@ from kingslayer.checkers.specifications import (
     before,
     explained,
     first_unexplained,
-    hints_at_limit,
     story_of,
 )
 from kingslayer.checkers.tasks.backlog import Backlog, longest_timeout_s, suits_everybody
@@ -93,7 +92,7 @@ class TaskAnswers:
 
         if findings:
             return verdict_of(self.name, findings, one_for_each=["kind"])
-        return explained(self.name, answer_count, hints_at_limit(history, already_reported, backlog.long_tasks))
+        return explained(self.name, answer_count)
 
     def _statuses(self, log: TaskLog, submit: TaskOp) -> Iterator[AnsweredRequest]:
         """Yield a step for each status that was asked for after the submit had returned, when the task had to exist."""

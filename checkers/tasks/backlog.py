@@ -37,7 +37,6 @@ class Backlog:
     def __init__(self, tasks: TaskHistory, usual_s: float) -> None:
         logs = tasks.logs.values()
         self._long_claims = [claim for log in logs for claim in _long_claims(log, usual_s)]
-        self.long_tasks = {claim.task for claim in self._long_claims}
 
         unconstrained = [log for log in logs if log.task and log.grants and suits_everybody(log.task)]
         # A new task counts as waiting from GRACE_NS after its submit until its first grant.

@@ -22,6 +22,7 @@ from kingslayer.api.errors import HarnessError, describe
 from kingslayer.checkers import COMPILED
 from kingslayer.checkers.circumstances import with_circumstances
 from kingslayer.checkers.every_run.stats import OK_MIN, Stats, errors_without_fault
+from kingslayer.checkers.ttl_limit import with_ttl_limit
 from kingslayer.harness.run.coverage import coverage
 from kingslayer.harness.run.doubts import with_doubts
 from kingslayer.harness.run.evidence import evidence_of
@@ -262,7 +263,7 @@ def _anomalies(verdict: Verdict, history: History, checkers: Sequence[Checker]) 
     """
     if any(check.cause in _UNFINISHED for check in verdict.checks):
         checkers = ()  # that reading may be what crashed, or what took too long
-    return with_circumstances(verdict, history, checkers)
+    return with_ttl_limit(with_circumstances(verdict, history, checkers), history, checkers)
 
 
 def _check_all(

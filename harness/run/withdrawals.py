@@ -76,13 +76,21 @@ def check_entries(entries: Iterable[str], promises: Sequence[str], where: str) -
 
 
 def advice(breaches: Iterable[tuple[str, Anomaly]]) -> str:
-    """Return a sentence with the narrowest `without` that covers some anomalies, each given with its promise."""
+    """Return a sentence with the narrowest declarations that cover some anomalies, each given with its promise."""
     faults_by_promise = defaultdict(list)
+    limits_s = defaultdict(list)
     for promise, anomaly in breaches:
-        faults_by_promise[promise].append(_names_of(_faults_of(anomaly)))
+        if anomaly.ttl_limit_s:
+            limits_s[promise.partition(".")[0]].append(anomaly.ttl_limit_s)
+        else:
+            faults_by_promise[promise].append(_names_of(_faults_of(anomaly)))
 
     entries = [Withdrawal(promise, _fewest(fault_sets)) for promise, fault_sets in sorted(faults_by_promise.items())]
-    return f"if that is by design, declare it: without = [{', '.join(toml_string(str(entry)) for entry in entries)}]"
+    lines = [f"ttl_max_s = {min(measured_s):g} for the {name}" for name, measured_s in sorted(limits_s.items())]
+    if entries:
+        lines.append(f"without = [{', '.join(toml_string(str(entry)) for entry in entries)}]")
+    cause = "the server shortens a time to live without saying so; " if limits_s else ""
+    return f"{cause}if that is by design, declare it: {', and '.join(lines)}"
 
 
 def _faults_of(anomaly: Anomaly) -> Sequence[str]:

@@ -48,6 +48,7 @@ from kingslayer.harness.subjects.cluster.evidence import (
     aftermath,
     answers,
     antithesis,
+    control_holds,
     data_folders,
     hidden_files,
     logs,
@@ -514,6 +515,15 @@ class ClusterSubject(Subject):
             self._require_relays_used()
             with suppress(Interrupted):
                 await self._final_phase(run, drive)
+                await self._look_for_ttl_limit(run)
+
+    async def _look_for_ttl_limit(self, run: Run) -> None:
+        """Measure a hidden limit on the time to live. Only a user's system can declare one."""
+        if is_users(self._cluster.system) and not (self._is_disturbed() or run.stop.is_set()):
+            has_kept_holds = self._kept_script() is not None
+            nodes = self._cluster.names
+            looking = control_holds.look_for_ttl_limit(run, self._workload, nodes, has_kept_holds=has_kept_holds)
+            await unless(run.stop, looking)
 
     def _require_relays_used(self) -> None:
         """Raise ContractError if the clients bypassed the TCP proxies, because connection faults then had no effect."""

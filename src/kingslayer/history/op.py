@@ -42,6 +42,9 @@ TURN = "turn"
 WAIT = "wait"
 """`f` of the event that says that the run has waited in vain for the cluster to make progress."""
 
+TTL_LIMIT = "ttl-limit"
+"""`f` of the event that gives a server's hidden limit on the time to live; see checkers/ttl_limit.py."""
+
 DOUBT = "doubt"
 """`f` of the events that say what the description leaves open about the set-up; see doubts.py."""
 
@@ -161,7 +164,7 @@ FINAL_READ = "final-read"
 """`f` of a read that another tool marked as final: the system had had the time to converge."""
 
 OF_CLIENTS = (*GIVES, *ANSWERS, "cas", "txn", "acquire", "release")
-_OF_RUN = {WORKERS, WAIT, FINAL, END, COMPARED, GUESS, TURN, WATCHED, SERVES, NEVER_HIT, DOUBT, SCRIPT}
+_OF_RUN = {WORKERS, WAIT, FINAL, END, COMPARED, GUESS, TURN, WATCHED, SERVES, NEVER_HIT, DOUBT, SCRIPT, TTL_LIMIT}
 _OF_NODES = {STATUS, DIGEST, CONDITION, READY, ENDED, GONE, GROWTH, STALL, LOG, EXCEPTION, MISTAKE, CANARY, SEARCHED}
 _OF_NODES |= {APPLIED, CATCH_UP, ELECTED, INSTALLED, STRUCK}
 

@@ -97,6 +97,7 @@ class Anomaly(msgspec.Struct, frozen=True, kw_only=True):
         logged, place: if a server has raised an alarm: its line in the log, and the function that raised it.
         promise: the name of the promise that it breaks, where its kind does not tell.
         circumstances: present in the summary of a run, from 0.6.0 on.
+        ttl_limit_s: the measured limit on the time to live, if that is the cause. No fault is a suspect then.
     """
 
     checker: str
@@ -113,6 +114,7 @@ class Anomaly(msgspec.Struct, frozen=True, kw_only=True):
     place: str | msgspec.UnsetType = msgspec.UNSET
     promise: str | msgspec.UnsetType = msgspec.UNSET
     circumstances: Circumstances | msgspec.UnsetType = msgspec.UNSET
+    ttl_limit_s: float | msgspec.UnsetType = msgspec.UNSET
 
 
 class Verdict(msgspec.Struct, frozen=True, kw_only=True):

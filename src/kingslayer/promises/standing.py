@@ -62,6 +62,8 @@ class Breach(NamedTuple):
     @property
     def earlier_faults(self) -> Sequence[str]:
         """The fault families that came before the wrong answer. Before 0.6.0, that may be any of the run."""
+        if self.anomaly.ttl_limit_s:  # the run has seen the same without any fault
+            return ()
         circumstances = self.anomaly.circumstances
         return circumstances.earlier_faults if circumstances else [*self.run.faults]
 
@@ -284,7 +286,8 @@ def _losses(runs: Sequence[PromiseRun]) -> Iterator[Breach]:
     }
     for run in runs:
         for anomaly in run.summary.anomalies:
-            if anomaly.kind in cluster.LOSSES and anomaly.kind not in without_restarts:
+            needs_no_restart = anomaly.ttl_limit_s or anomaly.kind in without_restarts
+            if anomaly.kind in cluster.LOSSES and not needs_no_restart:
                 yield Breach(run, anomaly)
 
 

@@ -164,7 +164,7 @@ class RecoveryProbe:
         if self._life_cycles:
             life_cycle, first_call = self._life_cycles[0]
             attempt.last = first_call.f
-            async with _opened(self._facet(self._workload.facets[0], node)) as facet:
+            async with opened(self._facet(self._workload.facets[0], node)) as facet:
                 await life_cycle(_LifeCycles(facet, next(self._keys), self._routes.worked, attempt), first_call)
         elif not read:
             await self._change(node, attempt)
@@ -173,14 +173,14 @@ class RecoveryProbe:
         """Store a canary if the workload has one; else take a hold, or repeat the workload's final change."""
         if canary := traits_of(self._workload).canary:
             attempt.last = "store"
-            async with _opened(self._facet(canary.facet, node)) as facet:
+            async with opened(self._facet(canary.facet, node)) as facet:
                 await attempt.do("store", canary.store, facet, next(self._keys))
         elif change := spare_hold(self._workload, next(self._keys)) or one_change(self._workload):
             await self._invoke(node, change, attempt)
 
     async def _invoke(self, node: str, call: Call, attempt: ProbeAttempt) -> None:
         attempt.last = call.f
-        async with _opened(self._client(node)) as client:
+        async with opened(self._client(node)) as client:
             await attempt.do(call.f, client.invoke, call)
 
     def _facet(self, name: str, node: str) -> Facet:
@@ -188,7 +188,7 @@ class RecoveryProbe:
 
 
 @contextlib.asynccontextmanager
-async def _opened(client: Client | Facet) -> AsyncIterator[Any]:
+async def opened(client: Client | Facet) -> AsyncIterator[Any]:
     """Open a client for the block. A failure to close it says nothing about the node."""
     try:
         await limited(ANSWER_S, client.open)

@@ -95,8 +95,8 @@ def test_withdrawn_durability_needs_no_evidence(tmp_path, workload):
 def test_a_hidden_limit_on_the_time_to_live_gets_a_hint(tmp_path):
     """The server has granted more time than it keeps, as in any other script."""
     result = run(tmp_path, "CapsLocks", fault(lasts=4), workload="lock")
-    assert kinds(result) == {"lost state"}
-    assert any("ttl_max_s" in reason for reason in result.summary.reasons)
+    assert kinds(result) == {"lost early"}
+    assert any("ttl_max_s = 3" in reason for reason in result.summary.reasons)
 
 
 @pytest.mark.parametrize("workload", ["lock", "election", "lease"])
