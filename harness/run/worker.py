@@ -427,11 +427,11 @@ class Drive:
             context = Context(-number, NEMESIS, workers, concurrency)
             # The nemesis has no route and no timeout.
             self._workers.append(Worker(context, None, lambda _: nemesis, recorder, None))
-        self._changed: asyncio.Event | None = None  # set when the generator may have another answer
+        self._waiting: dict[asyncio.Future[None], None] = {}  # an ordered set; see `wake`
         self._is_over = False
         self._latest: Worker | None = None  # the worker whose operation has ended last
         self._unfinished = 0  # workers for which the generator has not ended
-        self._blocked = 0  # workers that wait for `_changed` without a time limit
+        self._blocked = 0  # workers that wait for `wake` without a time limit
 
     async def connect(self) -> None:
         """Open all clients, so that the run does not begin while client programs still start."""
@@ -504,7 +504,7 @@ class Drive:
         source = generator.start(random)
         self._unfinished = len(self._workers)
         self._blocked = 0
-        self._changed = None
+        self._loop = asyncio.get_running_loop()
         self._is_over = False
         workers = [asyncio.create_task(self._work(worker, source, stop)) for worker in self._workers]
         tick_and_stop = [asyncio.create_task(self._tick()), asyncio.create_task(stop.wait())]
@@ -585,18 +585,29 @@ class Drive:
                 "the workload is deadlocked: all clients are waiting for one another",
                 "fix the workload's generator: one of its phases never ends",
             )
-        if self._changed is None:
-            self._changed = asyncio.Event()
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(seconds):
-                await self._changed.wait()
+
+        # Each request of a script wakes all idle workers twice. An Event with `asyncio.timeout` costs several times as
+        # much as this bare future.
+        woken = self._loop.create_future()
+        self._waiting[woken] = None
+        timer: asyncio.Handle | None = None
+        if seconds is not None and seconds > 0:
+            timer = self._loop.call_later(seconds, _resolve, woken)
+        elif seconds is not None:
+            timer = self._loop.call_soon(_resolve, woken)
+        try:
+            await woken
+        finally:
+            self._waiting.pop(woken, None)
+            if timer is not None:
+                timer.cancel()
 
     def wake(self) -> None:
         """Let all waiting workers ask the generator again."""
-        if self._changed is not None:
-            self._changed.set()
-            self._changed = None
-            self._blocked = 0
+        for woken in self._waiting:
+            _resolve(woken)
+        self._waiting.clear()
+        self._blocked = 0
 
     async def _tick(self) -> None:
         """Cancel late operations, and write events to the file every FLUSH_S."""
@@ -618,3 +629,8 @@ class Drive:
             if now_ns - flushed_ns >= flush_ns:
                 recorder.flush()
                 flushed_ns = now_ns
+
+
+def _resolve(future: asyncio.Future[None]) -> None:
+    if not future.done():
+        future.set_result(None)

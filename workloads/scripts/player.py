@@ -9,7 +9,7 @@ from random import Random
 from typing import Any, Final
 
 from kingslayer.checkers.races import RACE
-from kingslayer.generator.base import Context, Source, Wait
+from kingslayer.generator.base import Context, Source, Wait, shared_wait
 from kingslayer.history.op import Call
 from kingslayer.units import SECOND_NS
 from kingslayer.workloads.scripts.clients import PATIENT_S, Pool, ScriptClient, least_busy
@@ -89,11 +89,11 @@ class Player:
         self._contexts[context.worker] = context
         self.busy.discard(context.worker)
         if client := self._clients.get(context.worker):
-            return client.fetch() or Wait(context.time_ns + _IDLE_NS, early=True)
+            return client.fetch() or shared_wait(context.time_ns + _IDLE_NS, early=True)
 
         is_set_aside = context.worker in self._workers and self.source.mode is not Mode.SOME
         if self.is_quiet or is_set_aside:
-            return Wait(context.time_ns + int(TICK_S * SECOND_NS))
+            return shared_wait(context.time_ns + int(TICK_S * SECOND_NS))
         action = usual.next(context)
         if type(action) is Call:
             self.busy.add(context.worker)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from functools import lru_cache
 from random import Random
 from typing import Any, Final
 
@@ -53,6 +54,10 @@ class Wait:
 
     until_ns: int = FOREVER_NS
     early: bool = False
+
+
+shared_wait: Final = lru_cache(maxsize=8)(Wait)
+"""Returns a Wait. It is much faster if many idle workers ask at one instant, as they do in virtual time."""
 
 
 class Source(ABC):

@@ -25,7 +25,7 @@ import msgspec
 from kingslayer.api.errors import HarnessError
 from kingslayer.checkers.every_run.progress import GaveUp
 from kingslayer.generator import Generator, stagger
-from kingslayer.generator.base import Context, Source, Wait
+from kingslayer.generator.base import Context, Source, Wait, shared_wait
 from kingslayer.harness.run.runner import Run
 from kingslayer.harness.run.worker import Drive
 from kingslayer.harness.subjects.cluster.cluster import Cluster
@@ -537,5 +537,5 @@ class _PacedSource(Source):
         if type(action) is Call:
             pace.traffic.calls += 1
         elif type(action) is Wait and action.until_ns > end_ns:
-            return Wait(end_ns, action.early)
+            return shared_wait(end_ns, action.early)
         return action
