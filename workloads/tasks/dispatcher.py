@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from typing import Any, Final, NamedTuple, Protocol
 
 from kingslayer.api.facets import Claim
@@ -10,6 +11,7 @@ from kingslayer.api.features import Features
 from kingslayer.history.op import Call
 from kingslayer.workloads.scripts.clients import PATIENT_S, ScriptClient, least_busy
 from kingslayer.workloads.scripts.play import Stage, within
+from kingslayer.workloads.scripts.script import ScriptRequest
 from kingslayer.workloads.scripts.times import TICK_S, Timer, now_s
 from kingslayer.workloads.tasks.client import Board, report
 from kingslayer.workloads.tasks.drain import AGAIN_MAX
@@ -30,6 +32,10 @@ class Wish(NamedTuple):
 
 class Recipient(Protocol):
     """What the dispatcher needs of a script's task."""
+
+    @property
+    def awaited_claim(self) -> ScriptRequest | None:
+        """The script's request for a claim, if it waits for one."""
 
     @property
     def wish(self) -> Wish | None:
@@ -77,7 +83,7 @@ class Dispatcher:
         last_grant_s = now_s()
         while not stage.is_hopeless:
             self.has_news.clear()
-            wanting = [task for task in self.tasks.values() if task.wish]
+            wanting = [task for task in self.tasks.values() if task.awaited_claim]
             if not wanting:
                 await self.has_news.wait()
                 last_grant_s = now_s()
@@ -143,11 +149,11 @@ class Dispatcher:
             return await self.claim(chosen, timeout_s)
 
         # A successor must be another client. So first claims go to one half of the clients, and leave the other half.
-        avoided = [client for wish in wishes for client in wish.avoided]
+        avoided = Counter(client for wish in wishes for client in wish.avoided)
         if not pool.holds_many:  # a client can keep only one claim, so prefer those without one
             candidates = [client for client in pool.clients if not client.roles] or pool.clients
         else:
             candidates = pool.clients if avoided else pool.clients[: len(pool.clients) // 2]
-        fewest = min(map(avoided.count, candidates))
-        least_avoided = [client for client in candidates if avoided.count(client) == fewest]
+        fewest = min(avoided[client] for client in candidates)
+        least_avoided = [client for client in candidates if avoided[client] == fewest]
         return await self.claim(least_busy(least_avoided), timeout_s)

@@ -66,11 +66,19 @@ class ScriptTask(Target):
         self._open_submits = 0
 
     @property
+    def awaited_claim(self) -> ScriptRequest | None:
+        """The script's request for which the dispatcher should claim now, if any."""
+        request = _dispatched_claim(self._step)
+        if request is None or (self._position, request) in self._served:
+            return None
+        is_waiting = self._task and not self.has_missed and not self._play.is_parked
+        return request if is_waiting else None
+
+    @property
     def wish(self) -> Wish | None:
         """The claim that the dispatcher should try to get now, if any."""
-        request = _dispatched_claim(self._step)
-        is_waiting = self._task and not self.has_missed and not self._play.is_parked
-        if request is None or not is_waiting or (self._position, request) in self._served:
+        request = self.awaited_claim
+        if request is None:
             return None
 
         # A probe takes any timeout and any client. A named actor keeps its client.
@@ -84,6 +92,8 @@ class ScriptTask(Target):
     @property
     def must_stay(self) -> bool:
         """Whether the task may be in the queue, and the script's next request must find it there."""
+        if self._must_stay_from_s == math.inf:  # as for each task of a crowd, before each claim
+            return False
         return now_s() >= self._must_stay_from_s and not self.has_missed and not self._play.is_parked
 
     @property
