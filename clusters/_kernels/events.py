@@ -235,6 +235,19 @@ class Gate:
                 self.failed(error)
 
 
+def call_guard(forbidden: frozenset[Any], refuse: Callable[[Any], None]) -> Callable[[Any, str, Any], None]:
+    """Return a function for `sys.setprofile` that calls `refuse` before any of these C functions runs.
+
+    Python calls it twice for each call in a user's program, which is why it is compiled.
+    """
+
+    def guard(frame: Any, event: str, function: Any) -> None:
+        if event == "c_call" and function in forbidden:
+            refuse(function)
+
+    return guard
+
+
 class Pipe:
     """One direction of a connection. What is sent arrives in order and once, and waits while the link is cut.
 

@@ -23,18 +23,19 @@ class OwnModules:
 
     def __init__(self, program: Path) -> None:
         self._program = program.resolve()
+        self._folder = str(self._program.parent)
         self._names: set[str] = set()
         self._shared_count = 0
         self._aside: dict[str, ModuleType] = {}
         self._logging: tuple[Any, ...] = (logging.WARNING, [], [], {}, logging.NOTSET)
 
     def __enter__(self) -> None:
-        sys.path.insert(0, str(self._program.parent))
+        sys.path.insert(0, self._folder)
         self._swap()
 
     def __exit__(self, *_: object) -> None:
         self._swap()
-        sys.path.remove(str(self._program.parent))
+        sys.path.remove(self._folder)
 
     def _swap(self) -> None:
         """Exchange the user's modules and the logging state with the copies that were set aside."""
@@ -55,10 +56,17 @@ class OwnModules:
         root = logging.root
         manager = logging.root.manager
         swapped_out = root.level, root.handlers, root.filters, manager.loggerDict, manager.disable
-        root.setLevel(self._logging[0])  # `setLevel` clears the level caches of the outgoing loggers
-        _, root.handlers, root.filters, manager.loggerDict, manager.disable = self._logging
-        root.setLevel(root.level)  # clear the caches of the incoming loggers too
+        level, root.handlers, root.filters, loggers, disable = self._logging
         self._logging = swapped_out
+
+        # This runs twice for each callback of a program, and `setLevel` visits every logger to clear its cache.
+        if level == root.level and disable == manager.disable:
+            manager.loggerDict = loggers
+            return
+        root.setLevel(level)  # for the outgoing loggers
+        manager.loggerDict = loggers
+        manager.disable = disable
+        root.setLevel(level)  # for the incoming ones
 
     def _is_own(self, name: str, module: ModuleType) -> bool:
         """Return whether a top-level module lies beside the program. In site-packages, only the program counts."""

@@ -13,12 +13,11 @@ from datetime import datetime
 from gc import freeze  # the real one, also while calls.py replaces it
 from pathlib import Path
 from random import Random
-from types import FrameType
 from typing import Any, Final, NoReturn, Protocol
 from weakref import WeakSet
 
 from kingslayer.api.errors import describe, place_of_frame
-from kingslayer.clusters._kernels.events import OWNER, Agenda, DueCall, Gate
+from kingslayer.clusters._kernels.events import OWNER, Agenda, DueCall, Gate, call_guard
 from kingslayer.clusters.backends.simulated.clock import Clock
 from kingslayer.clusters.backends.simulated.modules import OwnModules
 from kingslayer.clusters.backends.simulated.storage import File, Storage
@@ -109,6 +108,7 @@ class SimulatedProcess(Gate):
         self.random = Random(f"process {seed}")  # noqa: S311 (to replay, not to hide)
         self._loop = loop
         self._machine = machine
+        self._guard = call_guard(frozenset(_REAL), self._refuse_real_call)
         self._busy_calls = 0
         self._busy_s = 0.0
         self._printed = ""
@@ -167,16 +167,15 @@ class SimulatedProcess(Gate):
         elif self._busy_calls > 2 * BUSY_CALLS_MAX:
             return  # the program keeps looping although it was ended
 
-        def refuse_real_calls(frame: FrameType, event: str, function: Any) -> None:
-            if event == "c_call" and function in _REAL:
-                self.refuse(f"{function.__qualname__}()", _REAL[function])
-
         previous_profiler = sys.getprofile()
-        sys.setprofile(refuse_real_calls)
+        sys.setprofile(self._guard)
         try:
             call.make()
         finally:
             sys.setprofile(previous_profiler)
+
+    def _refuse_real_call(self, function: Any) -> None:
+        self.refuse(f"{function.__qualname__}()", _REAL[function])
 
     def refuse(self, call: str, instead: str) -> NoReturn:
         """End the run because of a call that would leave the simulation, even if the program catches the error.
