@@ -46,9 +46,6 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 def pytest_configure(config: pytest.Config) -> None:
     """Add the fixture `wording`, keep the runs of failed tests, and check that the session leaves the host clean."""
-    # pytest rewrites the assertions of each package that has a plugin. All of ours would then be compiled twice: for
-    # the tests, and for the commands that they start.
-    getattr(config.pluginmanager.rewrite_hook, "_must_rewrite", set()).discard("kingslayer")
     config.pluginmanager.import_plugin("tests.wording")
     config.pluginmanager.import_plugin("tests.tiers")
     config.pluginmanager.import_plugin("tests.costs")

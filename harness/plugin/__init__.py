@@ -40,9 +40,20 @@ _CHOSEN: Final = "kingslayer_chosen"
 """The key under which a worker of pytest-xdist receives the options that its controller has chosen."""
 
 
-def pytest_addoption(parser: pytest.Parser) -> None:
+def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginManager) -> None:
     """Register the `--cluster` options with pytest."""
     options.declare(parser)
+    _keep_our_assertions(pluginmanager)
+
+
+def _keep_our_assertions(pluginmanager: pytest.PytestPluginManager) -> None:
+    """Stop pytest from rewriting the assertions of all our modules, as it does for each package that has a plugin.
+
+    It would ignore their bytecode, and compile them again in each fresh CI job. pytest has no public switch for a
+    whole package. If it renames this attribute, sessions only get slower.
+    """
+    marked: set[str] = getattr(pluginmanager.rewrite_hook, "_must_rewrite", set())
+    marked -= {name for name in marked if name.partition(".")[0] == "kingslayer"}
 
 
 @pytest.hookimpl(wrapper=True)

@@ -291,3 +291,14 @@ def test_paths_for_clusters(pytester: pytest.Pytester) -> None:
     assert "test_unit.py" not in pytester.runpytest("--cluster=3").stdout.str()
     assert "test_suite.py" not in pytester.runpytest("--cluster=3", "test_unit.py").stdout.str()
     pytester.runpytest().assert_outcomes(passed=1, skipped=1)
+
+
+def test_pytest_does_not_compile_our_modules_again(pytester):
+    pytester.makepyfile("""
+        from kingslayer.text import time_format
+
+        def test_only_the_users_module_is_rewritten():
+            assert "@pytest_ar" in globals()
+            assert "@pytest_ar" not in vars(time_format)
+    """)
+    pytester.runpytest_subprocess().assert_outcomes(passed=1)
