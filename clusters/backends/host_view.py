@@ -26,7 +26,7 @@ _NOT_FOUND: Final = re.compile(
     re.IGNORECASE,
 )
 _PLACE_IN_SOURCE: Final = re.compile(r"/[^\s:'\"]{1,300}+:\d+")
-"""Go and Rust log where an error was raised, as in "/home/me/go/pkg/db.go:12: record not found"."""
+"""Go and Rust log where an error was raised, as in "/go/pkg/db.go:12: record not found"."""
 _QUOTED_PATH: Final = re.compile(r"""['"`](/[^'"`]+)""")
 _BARE_PATH: Final = re.compile(r"""(?<![\w./])/[^\s'"`:,;()\[\]\\]*[\w/]""")
 
@@ -60,7 +60,7 @@ class HostView:
                 "warning: %s also holds files that are not the project's, so a server in Docker sees only a part of "
                 "it. Give the project a folder of its own, or %s",
                 folder,
-                self.how_to_grant(["PATH"]),
+                self.how_to_grant(["/path/to/file"]),
             )
         elif links := self._broken_links():
             _log.warning(

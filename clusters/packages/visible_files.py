@@ -28,13 +28,15 @@ from kingslayer.clusters.packages.project import Project
 
 _SYSTEM: Final = (
     "/usr", "/etc", "/bin", "/sbin", "/lib", "/lib32", "/lib64", "/libx32", "/nix/store", "/gnu/store", "/snap",
-    "/home/linuxbrew/.linuxbrew",
 )  # fmt: skip
 _LIBRARIES: Final = ("lib", "lib64", "libexec")
-_OF_AN_INSTALLATION: Final = ("bin", *_LIBRARIES, "conf", "include", "share", "ssl", "pyvenv.cfg")
+_OF_HOMEBREW: Final = ("Cellar", "opt")
+_OF_AN_INSTALLATION: Final = ("bin", *_LIBRARIES, *_OF_HOMEBREW, "conf", "include", "share", "ssl", "pyvenv.cfg")
 _BEHIND_SHIMS: Final = ("bin", "libexec", "plugins", "pyenv.d", "rbenv.d", "installs", "version", "versions")
 _SCRATCH: Final = (Path("/tmp"), Path("/var/tmp"))  # noqa: S108
 _SHEBANG_BYTES_MAX: Final = 256
+_SCRIPT_BYTES_MAX: Final = 1 << 16
+_BIN_FOLDER: Final = re.compile(rb"""(?<=[\s=:'"])/[^\s=:'"$]+/bin\b""")
 
 
 class VisibleFiles:
@@ -51,23 +53,22 @@ class VisibleFiles:
         self._shown: set[Path] = set()
         self._links: dict[Path, str] = {}
         self._programs: set[Path] = set()
+        self._search_folders: set[Path] = set()
 
         for name in (*_SYSTEM, *_library_folders(), sys.prefix, sys.base_prefix):
             self._add(Path(name))
         self._add_repository(project.folder)
 
         for path in (*paths, *project.listed, *filter(_is_input, project.named)):
-            self._add(path)
-            self._add_program(path)
+            self._add_named(path)
         # A start script often calls Python.
         for name in (*project.programs, "python3"):
             self._add_command(name, project.folder)
         if not project.description:
             self._add_program(Path(sys.executable))
 
-        for name in dict.fromkeys(self._search_path.split(os.pathsep)):
-            if os.path.isabs(name) and os.path.isdir(name):
-                self._add_search_folder(Path(name))
+        for name in filter(os.path.isabs, self._search_path.split(os.pathsep)):
+            self._add_search_folder(Path(name))
 
     @property
     def mounts(self) -> list[Path]:
@@ -129,8 +130,38 @@ class VisibleFiles:
         folder = real(folder)
         if folder in self._mixed:
             self._add_entries(modules_in(folder))
-        else:
-            self._add(self._mixed.repository_of(folder))
+            self._add_environment(folder / ".venv")
+            return
+
+        repository = self._mixed.repository_of(folder)
+        self._add(repository)
+        # `uv run` and start scripts use virtual environments that no command names.
+        for place in (folder, *folder.parents):
+            if place.is_relative_to(repository):
+                for entry in _entries(place):
+                    self._add_environment(entry)
+
+    def _add_environment(self, folder: Path) -> None:
+        """If a folder is a virtual environment, show it with its interpreter and its editable packages."""
+        if os.path.isfile(folder / "pyvenv.cfg"):
+            self._add_program(folder / "bin/python")
+
+    def _add_named(self, path: Path) -> None:
+        """Show a path of the description, and what it needs if it is a program, a script or a folder of programs."""
+        self._add(path)
+        self._add_program(path)
+        self._add_environment(path)
+        if path.suffix == ".sh":
+            self._add_toolchains_of(path)
+        for folder in (path, path.parent):  # as in a PATH, or in venv/bin/activate
+            if folder.name == "bin":
+                self._add_search_folder(folder)
+
+    def _add_toolchains_of(self, script: Path) -> None:
+        """Show the folders of programs that a start script names, as in PATH=/opt/jdk/bin:$PATH."""
+        with suppress(OSError), script.open("rb") as file:
+            for name in set(_BIN_FOLDER.findall(file.read(_SCRIPT_BYTES_MAX))):
+                self._add_search_folder(Path(os.fsdecode(name)))
 
     def _add_command(self, name: str, folder: Path) -> None:
         """Show the program that the first word of a command names."""
@@ -158,12 +189,18 @@ class VisibleFiles:
             if first_line.startswith(b"#!"):
                 for word in os.fsdecode(first_line[2:]).split():  # such as /usr/bin/env and node
                     self._add_command(word, program.parent)
+                self._add_toolchains_of(program)
             elif first_line.startswith(b"\x7fELF"):
                 for library in libraries_of(program).values():
                     self._add(library)
 
     def _add_search_folder(self, folder: Path) -> None:
         """Show what a start script needs to call the programs in a folder of the PATH."""
+        if folder in self._search_folders or not os.path.isdir(folder):
+            return
+        self._search_folders.add(folder)
+
+        self._add_environment(folder.parent)
         self._add_runtime(real(folder))
         self._add_programs_in(folder)
         if folder.name == "shims" and real(folder.parent) not in self._mixed:
@@ -176,7 +213,8 @@ class VisibleFiles:
 
     def _add_runtime(self, programs: Path) -> None:
         """If a folder of programs belongs to an installation, show the parts that they need to run."""
-        for prefix in installation_of(programs / "any"):
+        prefix = programs.parent
+        if programs.name == "bin" and os.path.isdir(prefix / "lib"):
             self._add_parts(prefix, _LIBRARIES if prefix in self._mixed else _OF_AN_INSTALLATION)
 
     def _add_programs_in(self, folder: Path) -> None:

@@ -243,7 +243,7 @@ class Cluster:
         elif isinstance(error, ClusterError):
             error.hint += (
                 "\nDocker nodes see only the system, your repository and its toolchain. "
-                f"If the server needs more, {view.how_to_grant(['PATH'])}"
+                f"If the server needs more, {view.how_to_grant(['/path/to/file'])}"
             )
 
     async def check_programs(self) -> None:

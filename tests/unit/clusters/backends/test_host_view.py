@@ -1,13 +1,17 @@
 """A server in Docker sees its build and its toolchain, and nothing else of the user's."""
 
+import asyncio
 import os
 from pathlib import Path
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from kingslayer.api.errors import ClusterError
 from kingslayer.clusters.backends.host_view import HostView
 from kingslayer.clusters.packages.project import Project
 from kingslayer.clusters.packages.visible_files import VisibleFiles
+from kingslayer.harness.subjects.cluster.cluster import Cluster
 from tests.unit.clusters.systems.described.described import described
 from tests.unit.clusters.systems.described.test_starts import server
 
@@ -15,6 +19,7 @@ PRIVATE = (
     "note", ".ssh/key", ".git/config", ".cargo/credentials.toml", ".local/share/keyrings/login", ".local/bin/token",
     "Documents/taxes.py", "src/other/.env", "conda/.condarc", "run/agent", ".cache/kingslayer/runs/other",
 )  # fmt: skip
+MISSES = ("open {}/note: ENOENT", "No such file: '{}/app/../note'", "sh: {}/note: not found")
 
 
 @pytest.fixture(autouse=True)
@@ -97,6 +102,16 @@ def test_a_virtual_environment_brings_its_interpreter_and_editable_packages(home
     needed = [link("venv/bin/python", base / "bin/python"), write(base / "lib/os.py"), write("src/library/a.py")]
     write("app/start", f"#!{home}/venv/bin/python", 0o755)
     assert_sees_only(project(programs=["./start"]), needed)
+    assert_sees_only(project(listed=[home / "venv"]), needed)
+
+    link("app/.venv", "venv")  # `uv run` finds it by itself
+    assert_sees_only(project(), [home / "app/.venv/bin/python", *needed[1:]])
+
+
+def test_a_start_script_brings_the_toolchain_that_it_chooses(home):
+    """Otherwise the shell would run the system's Java without a word."""
+    program("app/start", f'PATH="{home}/jdk/bin:$PATH" exec java {home}/note')
+    assert_sees_only(project(programs=["./start"]), [program("jdk/bin/java"), write("jdk/lib/modules")])
 
 
 @pytest.mark.parametrize(
@@ -146,7 +161,16 @@ def test_a_project_that_is_the_home_gets_a_warning(home, caplog):
 
 def test_only_a_hidden_file_counts_as_missed(home):
     view = HostView(project(), [])
-    for line in ("open {}/note: no such file or directory", "No such file: '{}/app/../note'", "sh: {}/note: not found"):
+    for line in MISSES:
         assert f'files = ["{home}/note"]' in view.missed_in(line.format(home))
     for line in ("{}/absent: not found", "{}/app/settings: key not found", "{}/note:12: not found", "built in {}/src"):
         assert not view.missed_in(line.format(home))
+
+
+@pytest.mark.parametrize(("log", "path"), [("{}/note: ENOENT", "{}/note"), ("ImportError", "/path/to/file")])
+def test_a_failed_boot_names_the_line_that_grants_more(home, log, path):
+    node = Mock(read=AsyncMock(return_value=log.format(home).encode()))
+    cluster = Mock(backend=Mock(view=HostView(project(), [])), machines={"n1": node})
+    error = ClusterError("n1 ended")
+    asyncio.run(Cluster._explain_view(cluster, error))
+    assert f'files = ["{path.format(home)}"]' in str(error)
