@@ -5,13 +5,15 @@ import subprocess
 
 import pytest
 
+from tests.real.judged import COMMAND
 from tests.real.ordinary_user import WITHOUT_ROOT
-from tests.real.user_projects import PROJECTS
+from tests.real.user_projects import DECLARING, PROJECTS, WITH_KNOWN_BUGS, environment
 from tests.source import ROOT
 
 pytestmark = [pytest.mark.docker, pytest.mark.netns]
 
-RELEASES = {"0.5.0": "1ca0d290", "0.6.0": "48dc91f9"}
+RELEASES = {"0.6.0": "48dc91f9", "0.7.0": "1729b09b"}
+TRIAGES_MAX = 5
 
 
 @pytest.fixture(scope="module")
@@ -29,13 +31,15 @@ def sources(tmp_path_factory):
 
 
 @pytest.mark.parametrize("prefix", [[], WITHOUT_ROOT], ids=["as this user", "without root"])
-@pytest.mark.parametrize("name", PROJECTS)
+@pytest.mark.parametrize("name", PROJECTS | DECLARING)
 def test_an_upgrade_hides_no_bug_and_accuses_nobody(name, prefix, sources, tmp_path):
     """Each release must reach a verdict, so that the project really is one of its users'."""
-    project = PROJECTS[name]
+    project = (PROJECTS | DECLARING)[name]
     folder = project.write(tmp_path)
     earlier = {}
     for version, source in sources.items():
+        if tuple(map(int, version.split("."))) < project.since:
+            continue
         copy = shutil.copytree(folder, tmp_path / version)
         earlier[version] = project.play(copy, prefix, source)
         assert earlier[version] in ("green", "invalid"), earlier[version]
@@ -44,3 +48,21 @@ def test_an_upgrade_hides_no_bug_and_accuses_nobody(name, prefix, sources, tmp_p
     now = project.play(folder, prefix)
     print(name, earlier, now)
     assert now == ("green" if project.is_correct else "invalid"), earlier
+
+
+@pytest.mark.parametrize("version", RELEASES)
+@pytest.mark.parametrize("name", WITH_KNOWN_BUGS)
+def test_the_cases_of_a_release_keep_a_project_green(name, version, sources, tmp_path):
+    """The release's own `triage` marks what its sessions find, until one of them is green."""
+    project = WITH_KNOWN_BUGS[name]
+    folder = project.write(tmp_path)
+    triage = [COMMAND, "triage", "--yes", "--ticket=T-1", "store/latest-session"]
+    for _ in range(TRIAGES_MAX):
+        earlier = project.play(folder, source=sources[version])
+        if earlier != "invalid":
+            break
+        subprocess.run(triage, cwd=folder, env=environment(sources[version]), check=True)
+
+    assert earlier == "green"
+    assert any((folder / "regressions").iterdir())
+    assert project.play(folder) == "green"
