@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapp
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from types import NoneType
-from typing import Any, Final, cast
+from typing import TYPE_CHECKING, Any, Final, cast
 
 import msgspec
 
@@ -46,7 +46,6 @@ from kingslayer.api.protocols import (
     Traffic,
 )
 from kingslayer.api.system_info import info_of
-from kingslayer.clusters.backends.host_view import HostView
 from kingslayer.clusters.backends.remote_backend import RemoteBackend
 from kingslayer.clusters.backends.remote_node import RemoteNode
 from kingslayer.clusters.backends.subnets import NODES_MAX
@@ -66,6 +65,9 @@ from kingslayer.harness.subjects.cluster.reach import unreachable
 from kingslayer.history.doubts import Doubt
 from kingslayer.nemesis.targets import leader_in
 from kingslayer.options.config import RunConfig
+
+if TYPE_CHECKING:
+    from kingslayer.clusters.backends.host_view import HostView
 
 READY_POLL_S: Final = 0.05
 FIRST_ANSWER_S: Final = 5.0

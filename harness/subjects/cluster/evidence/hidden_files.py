@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 import msgspec
 
-from kingslayer.clusters.backends.host_view import HostView
 from kingslayer.harness.run.recorder import Recorder
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.history.doubts import HIDDEN_FILE, Doubt
 from kingslayer.history.op import DOUBT, RUN
+
+if TYPE_CHECKING:
+    from kingslayer.clusters.backends.host_view import HostView
 
 
 def record(cluster: Cluster, folder: RunFolder, recorder: Recorder) -> None:
