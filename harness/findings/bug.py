@@ -35,6 +35,7 @@ class AnomalyTraits(NamedTuple):
         message, place: for a crash or an alarm, the server's words as `normalized` returns them, and the function.
         published: the name of the published bug whose signature it has.
         is_plain_exit: the server has raised no alarm, so `message` has its exit code and its last line.
+        is_of_script: its key belongs to a script, and not to the workload's usual clients.
     """
 
     promise: str
@@ -44,13 +45,14 @@ class AnomalyTraits(NamedTuple):
     place: str = ""
     published: str = ""
     is_plain_exit: bool = False
+    is_of_script: bool = False
 
     @property
     def is_hold_lost_at_restart(self) -> bool:
         """Whether a script has seen what a kept hold would report as "lost state"."""
-        is_of_hold = self.promise.partition(".")[0] in ("lock", "election", "lease")
+        is_scripted_hold = self.is_of_script and self.promise.partition(".")[0] in ("lock", "election", "lease")
         has_met_restart = "kill" in with_plain_families(self.circumstances.faults)
-        return is_of_hold and has_met_restart and self.kind in _EARLY_ENDS
+        return is_scripted_hold and has_met_restart and self.kind in _EARLY_ENDS
 
 
 class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):

@@ -12,6 +12,8 @@ from msgspec.structs import replace
 from kingslayer.api.errors import HarnessError, HistoryError
 from kingslayer.checkers.circumstances import CircumstanceReader
 from kingslayer.checkers.every_run.server_ends import EndedEvent
+from kingslayer.checkers.life_cycles import is_of_cycle
+from kingslayer.checkers.locks.kept import is_kept
 from kingslayer.checkers.words import how_ended
 from kingslayer.harness.findings import published
 from kingslayer.harness.findings.bug import AnomalyTraits, Bug, normalized
@@ -129,6 +131,7 @@ def sightings_in(
             circumstances=anomaly.circumstances,
             message=alarm or last_words,
             is_plain_exit=bool(last_words),
+            is_of_script=is_of_cycle(anomaly.key) or is_kept(anomaly.key),
             place=anomaly.place or "",
             published=published_bug.name if published_bug else "",
         )

@@ -15,10 +15,10 @@ from kingslayer.options.config import RunConfig
 from tests.unit.checkers.histories import Did, fault, history
 
 
-def seen(kind="double grant", requests=(), faults=()):
+def seen(kind="double grant", requests=(), faults=(), key="cycle1"):
     """Return the sighting of one anomaly of a lock."""
     circumstances = Circumstances(faults=faults, earlier_faults=faults, requests=requests)
-    anomaly = Anomaly(checker="", kind=kind, summary="", circumstances=circumstances)
+    anomaly = Anomaly(checker="", kind=kind, summary="", key=key, circumstances=circumstances)
     (sighting,) = sightings_of(
         RunConfig(system="mine", workload="lock"), Summary(verdict="invalid", anomalies=(anomaly,))
     )
@@ -67,6 +67,15 @@ def test_a_released_mark_excuses_each_view_of_its_harm_after_its_trigger(promise
         assert released.explains(seen(view, faults=("kill",)).traits)
         assert not released.explains(seen(view, faults=("pause",)).traits)
     assert not released.explains(seen("broken fencing", faults=("kill",)).traits)
+
+
+@pytest.mark.parametrize(("key", "is_excused"), [("cycle1", True), ("lock1", False)])
+def test_a_mark_of_lost_state_excuses_no_double_grant_outside_of_scripts(key, is_excused):
+    """Every release has reported that as another bug."""
+    sighting = seen("double grant", faults=("kill",), key=key)
+    for bug in (None, Bug(promises=("durability.crash",), kinds=("lost state",), faults=("kill",))):
+        mark = Known("mine", "*", "lost state", bug=bug)
+        assert mark.excuses(sighting.traits, sighting.anomaly, sighting.config, history([])) == is_excused
 
 
 @pytest.mark.parametrize("any_kind", [False, True])
