@@ -12,10 +12,11 @@ from kingslayer.checkers.every_run.stats import op_table
 from kingslayer.checkers.libraries.workers import name_of
 from kingslayer.history.causes import Cause
 from kingslayer.history.history import NEVER_COMPLETES, History, RecordedOperation
-from kingslayer.history.op import HEAL, TIMED_OUT
+from kingslayer.history.op import HEAL, OPEN_TIMED_OUT, TIMED_OUT
 from kingslayer.history.verdict import Verdict
 
 CALLS_MIN: Final = 5
+_TIMEOUTS: Final = (TIMED_OUT, f"no connection: {OPEN_TIMED_OUT}", f"no connection: {TIMED_OUT}")
 _OF_CONNECTIONS: Final = re.compile(
     r"connect|broken ?pipe|eof|incomplete ?read|socket|ssl|transport|closed|unavailable|unreachable|killed|cancelled",
     re.IGNORECASE,
@@ -62,7 +63,7 @@ class Outcomes:
             assert op.completion is not None
             error = str(op.completion.error)
             end_ns = op.completion.time
-            if error in (TIMED_OUT, f"no connection: {TIMED_OUT}") and not any(
+            if error in _TIMEOUTS and not any(
                 fault.inject_ns <= end_ns and end_ns - self.patience_s * 1e9 <= (fault.end_ns or NEVER_COMPLETES)
                 for fault in history.faults
             ):

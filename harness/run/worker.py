@@ -36,7 +36,7 @@ from kingslayer.harness.run.recorder import FLUSH_S, Recorder
 from kingslayer.harness.run.routes import Route, Routes
 from kingslayer.harness.signals.hooks import contained, limited
 from kingslayer.history.failures import Failure
-from kingslayer.history.op import INJECT, NEMESIS, TIMED_OUT, Call, EventType
+from kingslayer.history.op import INJECT, NEMESIS, OPEN_TIMED_OUT, TIMED_OUT, Call, EventType
 from kingslayer.units import SECOND_NS
 
 TICK_S: Final = 0.01
@@ -346,7 +346,7 @@ class Worker:
             reason = raised
         cause = reason.__cause__ if reason else None
         if self._clear_deadline():
-            reason = TimeoutError("no answer in time")
+            reason = TimeoutError(OPEN_TIMED_OUT)
         if reason is None:
             return True
 

@@ -280,6 +280,14 @@ def test_a_call_that_hangs_is_told_unless_a_fault_explains_it() -> None:
     assert Outcomes(10).check(history([hang, fault("silence", 1, 2)])).reasons == ()
 
 
+@pytest.mark.parametrize("error", ["no connection: no answer in time", "no connection: timed out"])
+def test_a_constructor_that_hangs_is_told(error: str) -> None:
+    """The second error is that of 0.7.0."""
+    hang = did(0, "acquire", 10, 10.1, "fail")._replace(node="w1", error=error)
+    (remark,) = Outcomes(10).check(history([hang])).reasons
+    assert remark.startswith("worker w1 hangs: the making of its object")
+
+
 def test_the_task_of_a_killed_worker_must_come_back() -> None:
     """A task may stay away only if claims never expire, or if the killed worker may have completed it first."""
     empty = [Did("claim", None, None, "fail", None, at, at + 0.5, 9) for at in range(10, 22)]
