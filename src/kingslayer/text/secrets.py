@@ -6,12 +6,13 @@ A mask has the length of its secret, so offsets in logs and data files stay righ
 from __future__ import annotations
 
 import base64
-import html
 import json
 import re
 from collections.abc import Iterable, Iterator
 from functools import cache, cached_property
+from html.entities import codepoint2name
 from typing import Any, Final
+from urllib.parse import quote_plus
 
 CHARS_MIN: Final = 8
 """A shorter value could occur by chance in a key or a token, and its mask would change what the checkers see."""
@@ -60,7 +61,8 @@ def keep_secret(value: str) -> None:
     assert len(value) >= CHARS_MIN
     lines = [line for line in value.splitlines() if len(line) >= CHARS_MIN]
     new = [_Spelling(map(_escapes, text)) for text in (value, *lines)]
-    for text in dict.fromkeys([value, json.dumps(value)[1:-1]]):  # a token may be JSON in Base64
+    # A token may be JSON in Base64, and an OAuth client URL-encodes its secret inside the Basic header.
+    for text in dict.fromkeys([value, json.dumps(value)[1:-1], quote_plus(value)]):
         data = text.encode()
         new.append(_joined([frozenset({f"{byte:02x}", f"{byte:02X}"}) for byte in data], _BETWEEN_BYTES))
         for digits in _in_base64(data):
@@ -84,12 +86,22 @@ def _escapes(char: str) -> _Choices:
     if char.isascii() and char.isalnum():
         return frozenset(choices)
 
-    choices |= {f"\\{char}", json.dumps(char)[1:-1], html.escape(char), f"&#{ord(char)};"}
+    choices |= {f"\\{char}", json.dumps(char)[1:-1], *_in_html(char)}
     choices.update(_OTHER_ESCAPES.get(char, ()))
     # A URL may be a parameter of another URL, and a log in JSON may quote a body in JSON.
     in_url = {choice.replace("%", "%25").replace("+", "%2B") for choice in choices}
     in_json = {json.dumps(choice)[1:-1] for choice in choices}
     return frozenset(choices | in_url | in_json)
+
+
+def _in_html(char: str) -> set[str]:
+    """Return a character's references. For an apostrophe, Go writes &#39;, PHP &#039;, Python &#x27; and XML &apos;."""
+    code = ord(char)
+    references = {f"&#{code};", f"&#{code:03};", f"&#x{code:x};", f"&#x{code:X};"}
+    name = "apos" if char == "'" else codepoint2name.get(code)
+    if name:
+        references.add(f"&{name};")
+    return references
 
 
 def _in_base64(data: bytes) -> Iterator[str]:

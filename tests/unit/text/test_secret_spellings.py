@@ -33,6 +33,10 @@ def secret(monkeypatch):
         JSON.replace("+", "\\u002B"),
         json.dumps(JSON)[1:-1],
         html.escape(SECRET),
+        html.escape(SECRET).replace("&#x27;", "&#039;"),
+        html.escape(SECRET).replace("&#x27;", "&apos;"),
+        html.escape(SECRET).replace("/", "&#x2F;").replace("+", "&#x2b;"),
+        html.escape(SECRET).replace("é", "&eacute;"),
         shlex.quote(SECRET)[1:-1],
         repr(DATA)[2:-1],
         DATA.hex().upper(),
@@ -62,6 +66,12 @@ def test_base64_is_masked_inside_other_data(user, encode):
     """The three users give the three alignments."""
     masked = secrets.masked_bytes(encode(b"x" * 30 + user + DATA + b"@host"))
     assert b"*" * (len(DATA) * 4 // 3 - 1) in masked
+
+
+def test_the_basic_header_of_an_oauth_client_is_masked():
+    """RFC 6749 encodes the secret for a form first."""
+    data = quote_plus(SECRET).encode()
+    assert b"*" * (len(data) * 4 // 3 - 1) in secrets.masked_bytes(base64.b64encode(b"app:" + data))
 
 
 def test_a_similar_value_is_not_masked():
