@@ -17,7 +17,7 @@ from tests.unit.checkers.histories import Did, fault, history
     ("long_lives_s", "usual_lives_s", "limit_s"),
     [
         pytest.param([10.0, 10.1, 10.05], [3.1, 3.05, 3.1], 10, id="a-limit"),
-        pytest.param([12.0, 12.9, 12.4], [5.1, 5.8, 5.3], 10, id="a-limit-and-a-slow-reaper"),
+        pytest.param([12.0, 12.9, 12.4], [5.1, 5.8, 5.3], 10, id="slow reaper"),
         pytest.param([2.0, 2.1, 2.0], [2.0, 2.1, 2.1], 2, id="a-limit-below-the-usual-time"),
         pytest.param([10.0, math.inf, 10.0], [3.0] * 3, None, id="one-survives"),
         pytest.param([30.0] * 3, [1.5] * 3, None, id="each-time-is-halved"),
