@@ -14,6 +14,8 @@ from kingslayer.clusters.systems.described.templates import Values
 
 _SEPARATORS: Final = re.compile(r"""[\s=:,;'"()<>\[\]]+""")
 _SEPARATORS_BUT_SPACES: Final = re.compile(r"""[\n=:'"]+""")
+_COMMENT: Final = re.compile(r"^[ \t]*(?:#(?!!)|;|//\s|--\s).*|[ \t]#[ \t].*|<!--(?s:.*?)-->", re.MULTILINE)
+"""Comments of shells and of the usual configuration formats. A path in a comment grants nothing."""
 
 
 def named_paths(texts: Iterable[str], values: Values) -> list[Path]:
@@ -22,7 +24,8 @@ def named_paths(texts: Iterable[str], values: Values) -> list[Path]:
         {**values, "name": f"n{number}", "index": number, "index0": number - 1} for number in range(1, NODES_MAX + 1)
     ]
     words = set()
-    for text in texts:
+    for commented in texts:
+        text = _COMMENT.sub("", commented)
         # Addresses and folders are not known yet. No path has a NUL, so a word with one of them is dropped.
         unknown = dict.fromkeys(templates.names_in(text), "\0")
         # Split before and after filling: {here} may have a space, and an option may have several paths.
