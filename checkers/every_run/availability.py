@@ -206,7 +206,8 @@ def _outage(history: History, gap: _Period, unsuccessful: Sequence[RecordedOpera
     failed = [op for op in unsuccessful if not was_held_back(op.events[-1])]
     if len(failed) < TRIES_MIN:
         seen = f"{' '.join(majority)} were a connected majority, but no change succeeded from {begin} to {end}"
-        return Symptom(seen, doubt=f"only {len(failed)} of {len(unsuccessful):,} requests left kingslayer")
+        doubt = f"only {len(failed)} of {len(unsuccessful):,} requests left kingslayer (lower --op-timeout)"
+        return Symptom(seen, doubt=doubt)
 
     seen = (
         f"{' '.join(majority)} were a connected majority, but none of {len(failed):,} changes succeeded "
