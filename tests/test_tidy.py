@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from tests.pinned_phrases import pinned
+from tests.series import EVERY_NTH
 from tests.source import ROOT, module_name, parsed, product_files, python_files
 
 FUNCTION = (ast.FunctionDef, ast.AsyncFunctionDef)
@@ -94,3 +95,17 @@ def test_test_files_have_names_of_their_own() -> None:
     """pytest cannot collect two test files of one name without packages around them."""
     names = [path.name for path in own_test_files()]
     assert sorted(names) == sorted(set(names))
+
+
+def test_each_sampled_series_exists_and_has_no_snapshots() -> None:
+    """`make wording` would not update the snapshots of the cases that the gate leaves out."""
+    paths = {path.name: path for path in own_test_files()}
+    for series in EVERY_NTH:
+        file, name = series.split("::")
+        (test,) = (node for node in functions(paths[file]) if node.name == name)
+        assert "wording" not in [argument.arg for argument in test.args.args], series
+
+
+def test_unit_tests_have_the_folders_of_the_source() -> None:
+    folders = {path.parent.relative_to(ROOT / "tests/unit") for path in (ROOT / "tests/unit").rglob("test_*.py")}
+    assert [folder for folder in folders if not (ROOT / "src/kingslayer" / folder).is_dir()] == []

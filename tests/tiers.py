@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import functools
 import os
+from collections import Counter
 from fnmatch import fnmatch
 from pathlib import Path
 
@@ -14,6 +15,7 @@ import pytest
 from hypothesis import is_hypothesis_test
 
 from tests.seeds import GATE_SEEDS
+from tests.series import EVERY_NTH
 
 SLOW_FILES = {
     "": "benchmarks layers own_setup platform_names tidy wheel",
@@ -52,6 +54,7 @@ SLOW_FILES = {
 }
 """The files test_NAME.py whose tests are all slow, below each folder. `pytest --costs 20` shows their costs."""
 QUICK_ON_REAL_NODES = "real/test_etcd_under_faults.py"
+_CASES_SEEN = pytest.StashKey[Counter[str]]()
 
 
 @functools.cache
@@ -71,12 +74,20 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
-    """Give a test the mark of its file, and leave its further seeds to the soak."""
+    """Give a test the mark of its file, and leave its further seeds and most cases of a long series to the soak."""
     if mark := mark_of(item.path):
         item.add_marker(mark)
     for values in ([*each.args[1]] for each in item.iter_markers("parametrize") if each.args[0] == "seed"):
         if item.callspec.params["seed"] in values[min(GATE_SEEDS, (len(values) + 1) // 2) :]:
             item.add_marker("soak")
+
+    # Only collected cases are counted, so a case that the command line names by its id runs.
+    series = f"{item.path.name}::{getattr(item, 'originalname', '')}"
+    if series in EVERY_NTH and not item.get_closest_marker("soak"):
+        seen = item.config.stash.setdefault(_CASES_SEEN, Counter())
+        if seen[series] % EVERY_NTH[series] or item.config.getoption("soak"):
+            item.add_marker("soak")
+        seen[series] += 1
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
