@@ -7,12 +7,12 @@ PIP := $(BIN)/python -m pip
 UV_INSTALL := $(BIN)/uv pip install --python $(BIN)/python
 PYTEST := $(BIN)/python -m pytest
 MATRIX := $(if $(BACKEND),--backend $(BACKEND)) $(if $(QUICK),--nodes 3 --time-limit 10 --interval 3 --rate 200 --jobs 4,--time-limit 30 --jobs 2)
-PARALLEL := --durations 10 --dist worksteal --numprocesses
+PARALLEL := --durations 10 --costs 30 --dist worksteal --numprocesses
 CORES := $(shell command -v nproc >/dev/null && nproc || getconf _NPROCESSORS_ONLN)
 # The tests that start no cluster. Some of them wait, so they get more processes than there are cores.
 LOCAL := $(PARALLEL) $(shell expr $(CORES) + 2) --ignore tests/real --ignore tests/soak
 # Each process has one cluster at a time.
-CLUSTERS := $(PARALLEL) 2
+CLUSTERS := $(PARALLEL) 3
 BESIDE := $(MAKE) --no-print-directory --jobs 3 --keep-going
 SYNC := $(if $(filter output-sync,$(.FEATURES)),--output-sync)
 
@@ -84,12 +84,12 @@ rest-real: fetch
 local: fetch
 	$(PYTEST) $(LOCAL)
 
-# All tests of the gate on real nodes, two clusters at a time.
+# All tests of the gate on real nodes, three clusters at a time.
 real: fetch
 	$(PYTEST) $(CLUSTERS) tests/real
 
 soak: .venv/.kernels  ## real races, other people's servers and older versions, as rates (TESTS=…: some of them; ROUNDS=…: runs of each test)
-	$(PYTEST) $(CLUSTERS) --soak --rounds $(or $(ROUNDS),1) --timeout 900 --snapshot-warn-unused $(TESTS)
+	$(PYTEST) $(PARALLEL) 2 --soak --rounds $(or $(ROUNDS),1) --timeout 900 --snapshot-warn-unused $(TESTS)
 
 # Earlier names.
 integration: real
