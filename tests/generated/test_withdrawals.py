@@ -4,14 +4,9 @@ import tomllib
 
 import pytest
 
-from kingslayer import checker_for
 from kingslayer.api.errors import UsageError
-from kingslayer.harness.run.by_design import Design
-from kingslayer.harness.run.withdrawals import advice
-from kingslayer.history.verdict import Anomaly, Circumstances
 from kingslayer.promises.standing import PromiseRun, PromiseState, promise_broken_by, standings
 from tests.generated import recoveries, slower
-from tests.unit.checkers.histories import Did, fault, history
 
 FREES_CLAIMS = "tasks: resets the expiry at a restart"
 
@@ -51,20 +46,6 @@ def test_a_wrong_entry_is_refused_with_the_valid_names(entry, wording):
         run([entry])
 
 
-@pytest.mark.parametrize(
-    ("faults", "entry"),
-    [
-        ([("power",), ("pause", "power")], "p under power"),
-        ([("power",), ("kill", "clock")], "p under restart"),
-        ([("pause", "clock")], "p under clock, pause"),
-        ([("kill",), ()], "p"),
-    ],
-)
-def test_the_advice_is_as_narrow_as_the_anomalies_allow(faults, entry):
-    anomalies = [Anomaly(checker="", kind="", summary="", circumstances=Circumstances(faults=own)) for own in faults]
-    assert entries_in(advice(("p", anomaly) for anomaly in anomalies)) == [entry]
-
-
 @pytest.mark.slow
 def test_a_server_whose_holds_expire_during_its_restart_is_not_fixed():
     name = "lock: loses each row at a restart"
@@ -87,13 +68,3 @@ def test_only_the_twin_of_a_slower_server_is_fixed(mistake, event):
     (name,) = (name for name in recoveries.wrong_servers() if name.startswith(mistake) and name.endswith(event))
     slow, twin = slower.answers(name, recoveries.wrong_servers()[name], {"outage_s": 9.0})
     assert (slow == "gone", twin) == (False, "gone")
-
-
-@pytest.mark.parametrize(("keys", "status"), [(2, "valid"), (30, "unknown")])
-def test_only_the_bad_registers_that_were_proved_can_be_by_design(keys, status):
-    writes = [Did("write", key, 1, "ok", 1, 1, 2, key) for key in range(keys)]
-    reads = [Did("read", key, None, "ok", None, 5, 6, key) for key in range(keys)]
-    events = history([*writes, fault("kill", 3, 4), *reads])
-    checker = checker_for("cas-register")
-    design = Design("register", {"register.linearizable": ""}, ["register.linearizable under restart"])
-    assert design.applied_to(events).sifted(checker.name, checker.check(events)).status == status

@@ -226,3 +226,9 @@ def test_refusals_of_a_lock_are_counted_as_by_brute_force(times, ttl_s, families
     done = [take(0, ttl_s), call("release", released), *(call("extend", at) for at in renewals)]
     injected = [fault(kind, *span, number=number) for number, (kind, span) in enumerate(faults)]
     assert counts(LOCK_EXCLUSION, *done, *map(refusal, refusals), *injected) == wanted
+
+
+@pytest.mark.parametrize(("hits", "is_evidence"), [({"n1": "fsync"}, True), ({}, False)])
+def test_a_failpoint_that_nobody_reached_gives_no_evidence(hits, is_evidence):
+    crash = [part._replace(answer=part.answer | {"hits": hits}) for part in fault("crash-point", 2, 4)]
+    assert ("crash-point" in counts(LOCK_EXCLUSION, take(1), crash, refusal(5))) == is_evidence
