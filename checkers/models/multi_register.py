@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any, Final
 
 from kingslayer.checkers.models.model import Model, ModelOp, State, answer, failed, unreadable
-from kingslayer.checkers.transactions.records import contradicts_its_call
+from kingslayer.checkers.transactions.records import READ, contradicts_its_call
 from kingslayer.history.op import Op, freeze
 
 _FS: Final = {f"{mark}{f}": name for name in ("read", "write") for f in (name, name[0]) for mark in ("", ":")}
@@ -39,12 +40,23 @@ def _interpret(invocation: Op, completion: Op | None) -> ModelOp | None:
         if failed(completion):
             return None
         parts = _transaction(answered or invocation, answered is None)
-        if answered and contradicts_its_call(invocation.value, answered.value):
+        if answered and _contradicts(invocation.value, answered.value):
             raise unreadable(answered, f"the reads and writes of its invocation, event {invocation.index}")
         return ModelOp("txn", parts)
     if invocation.f == "write":
         return None if failed(completion) else ModelOp("write", _registers(invocation))
     return None if answered is None else ModelOp("read", _registers(answered))
+
+
+def _contradicts(asked: Any, done: Sequence[Any]) -> bool:
+    """Return whether a transaction did something else than it asked for. An import leaves out the reads of nil."""
+    if isinstance(asked, list | tuple) and len(done) < len(asked):
+        return contradicts_its_call(_without_reads(asked), _without_reads(done))
+    return contradicts_its_call(asked, done)
+
+
+def _without_reads(parts: Sequence[Any]) -> list[Any]:
+    return [part for part in parts if isinstance(part, list | tuple) and part and part[0] not in READ]
 
 
 def _registers(op: Op) -> frozenset[tuple[str, Any]]:

@@ -34,7 +34,7 @@ def checked(folder, model, asked, done):
         pytest.param([["w", 2, 2]], [["r", 2, None]], id="a write became a read"),
         pytest.param([["r", 1, None]], [["r", 2, None]], id="another key"),
         pytest.param([["w", 1, 2]], [["w", 1, 3]], id="another value"),
-        pytest.param([["w", 1, 2], ["r", 1, None]], [["w", 1, 2]], id="a part is missing"),
+        pytest.param([["w", 1, 2], ["w", 2, 2]], [["w", 1, 2]], id="a write is missing"),
         pytest.param([["w", 1, 2]], [["w", 1, 2], ["w", 2, 2]], id="a part is added"),
     ],
 )
@@ -48,3 +48,11 @@ def test_a_completion_that_contradicts_its_call_is_refused(model, asked, done, t
 @pytest.mark.parametrize("asked", [None, [], [["w", 1, None]], [["w", None, 2]], [["w", 1, 2]]])
 def test_an_invocation_may_leave_things_open(model, asked, tmp_path):
     assert checked(tmp_path, model, asked, [["w", 1, 2]]).verdict == "valid"
+
+
+def test_only_a_multi_register_may_leave_out_a_read(tmp_path):
+    asked = [["r", 2, None], ["w", 1, 2]]
+    assert checked(tmp_path, "multi-register", asked, asked[1:]).verdict == "valid"
+    for model in ("list-append", "rw-register", "long-fork"):
+        with pytest.raises(HistoryError):
+            checked(tmp_path, model, asked[::-1], asked[1:])
