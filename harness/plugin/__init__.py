@@ -40,16 +40,17 @@ _CHOSEN: Final = "kingslayer_chosen"
 """The key under which a worker of pytest-xdist receives the options that its controller has chosen."""
 
 
-def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginManager) -> None:
+def pytest_addoption(parser: pytest.Parser) -> None:
     """Register the `--cluster` options with pytest."""
     options.declare(parser)
-    _keep_our_assertions(pluginmanager)
 
 
-def _keep_our_assertions(pluginmanager: pytest.PytestPluginManager) -> None:
+def pytest_addhooks(pluginmanager: pytest.PytestPluginManager) -> None:
     """Stop pytest from rewriting the assertions of all our modules, as it does for each package that has a plugin.
 
-    It would ignore their bytecode, and compile them again in each fresh CI job. pytest has no public switch for a
+    This is the first hook that a plugin gets.
+
+    pytest would ignore their bytecode, and compile them again in each fresh CI job. It has no public switch for a
     whole package. If it renames this attribute, sessions only get slower.
     """
     marked: set[str] = getattr(pluginmanager.rewrite_hook, "_must_rewrite", set())
