@@ -13,6 +13,7 @@ from kingslayer.checkers.libraries.belief import OneBeliever
 from kingslayer.checkers.libraries.delivery import Delivery, NextHolder
 from kingslayer.checkers.libraries.holders import OneHolder
 from kingslayer.checkers.libraries.outcomes import Outcomes
+from kingslayer.history.op import OPEN_TIMED_OUT, TIMED_OUT
 from tests.seeds import examples
 from tests.unit.checkers.histories import NO_CALL, SECOND_NS, Did, fault, history
 
@@ -280,12 +281,12 @@ def test_a_call_that_hangs_is_told_unless_a_fault_explains_it() -> None:
     assert Outcomes(10).check(history([hang, fault("silence", 1, 2)])).reasons == ()
 
 
-@pytest.mark.parametrize("error", ["no connection: no answer in time", "no connection: timed out"])
-def test_a_constructor_that_hangs_is_told(error: str) -> None:
+@pytest.mark.parametrize("error", [OPEN_TIMED_OUT, TIMED_OUT])
+def test_a_constructor_that_hangs_is_told(error: str, wording) -> None:
     """The second error is that of 0.7.0."""
-    hang = did(0, "acquire", 10, 10.1, "fail")._replace(node="w1", error=error)
+    hang = did(0, "acquire", 10, 10.1, "fail")._replace(node="w1", error=f"no connection: {error}")
     (remark,) = Outcomes(10).check(history([hang])).reasons
-    assert remark.startswith("worker w1 hangs: the making of its object")
+    wording(remark, "w1", "hangs", "object")
 
 
 def test_the_task_of_a_killed_worker_must_come_back() -> None:
