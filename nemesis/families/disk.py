@@ -47,11 +47,14 @@ class DiskParams(TargetParams, frozen=True, kw_only=True):
         trouble: full, read-only (also for files that are open), or slow.
         hold_ms: how long each flush is delayed, 20 to 2000. For slow disks only.
         during: an admin action to request while the disk is faulty, if the system supports it; "work" requests none.
+        heal: "live" repairs a full or read-only disk under the running server. "restart" kills the server first. The
+            default is "live" on real nodes, and "restart" on simulated ones.
     """
 
     trouble: Trouble
     hold_ms: float = 0.0
     during: Literal["work", "defragment", "snapshot"] = "work"
+    heal: Literal["live", "restart"] | None = None
 
     def __post_init__(self) -> None:
         super().__post_init__()

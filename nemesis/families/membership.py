@@ -25,20 +25,21 @@ SHARED_POLLS_MAX: Final = 1500
 
 
 class MembershipParams(TargetParams, frozen=True):
-    """Parameters of a change of members: the node that leaves.
+    """Parameters of a change of members: the nodes that leave, one after the other.
 
     Attributes:
-        shares: ["links"] allows network faults during the change. Random plans never set it.
+        shares: "links" allows network faults during the change, and "servers" allows kills, pauses and restarts of
+            other nodes. Random plans never set it.
+        runs_on: a removed server keeps running with its data until the heal, and clients may still ask it.
     """
 
-    shares: tuple[Literal["links"], ...] = ()
+    shares: tuple[Literal["links", "servers"], ...] = ()
+    runs_on: bool = False
 
     def __post_init__(self) -> None:
         super().__post_init__()
-        if self.target not in ("one", "leader") or len(self.nodes) != 1:
-            raise ValueError(
-                "only one node can leave: `target` must be 'one' or 'leader', and `nodes` must name exactly one node"
-            )
+        if self.target == "all":
+            raise ValueError("some members must stay, so `target` cannot be 'all'")
 
 
 def choose(random: Random, nodes: Sequence[str]) -> MembershipParams:
