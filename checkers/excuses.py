@@ -55,6 +55,7 @@ class Window(Enum):
 
     ACTIVE = "until the heal"
     SAME_PROCESS = "until the heal, and afterwards until the server restarts"
+    SURVIVOR = "if the server outlived the heal, until it restarts"
     LATER = "for the rest of the run"
 
 
@@ -119,6 +120,12 @@ EXCUSES: Final = (
         Window.SAME_PROCESS,
         (SymptomKind.LAG, SymptomKind.NO_DIGEST),
         "a server may refuse to write until it is restarted",
+    ),
+    Excuse(
+        (Effect.FAILS_DISK,),
+        Window.SURVIVOR,
+        (SymptomKind.LAG, SymptomKind.NO_DIGEST),
+        "a server may need a restart after a full disk",
     ),
     Excuse(
         (Effect.REPLACES_NODE,),
@@ -190,10 +197,19 @@ def excuse_for(history: History, symptom: Symptom) -> tuple[Excuse, FaultWindow 
             is_hit = any(map(fault.has, excuse.effects)) and any(map(fault.may_hit, symptom.nodes))
             if not (is_hit and _is_within(excuse.window, fault, symptom)):
                 continue
+            if SymptomKind.EXIT in excuse.kinds and fault.params.get("must_stay_up"):
+                continue
             if excuse.ends_with_recovery and _has_recovered(history, fault, symptom):
                 continue
             return excuse, fault
     return None
+
+
+def must_outlive(history: History, node: str | None, shortage: str) -> bool:
+    """Return whether an error of the machine is a full disk that a fault made, and that the server must outlive."""
+    if shortage.lower() != "no space left":
+        return False
+    return any(fault.params.get("must_stay_up") and fault.may_hit(node or "") for fault in history.faults)
 
 
 def born_ns(history: History, node: str, at_ns: int) -> int:
@@ -222,6 +238,10 @@ def _is_within(window: Window | None, fault: FaultWindow, symptom: Symptom) -> b
 
     A line of a log has no time. Its offset is compared with the sizes of that log before and after the fault.
     """
+    if window is Window.SURVIVOR:
+        has_survived = any(node in fault.healed.get("survivors", ()) for node in symptom.nodes)
+        return has_survived and _is_within(Window.SAME_PROCESS, fault, symptom)
+
     if symptom.line:
         log, offset = symptom.line
         has_begun = fault.sizes_before.get(log, 0) <= offset

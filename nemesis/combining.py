@@ -24,9 +24,14 @@ class Neighbour(NamedTuple):
 
 
 class Combining:
-    """The base class of a fault that others may hide or disturb. The nemesis tells it how to find them."""
+    """The base class of a fault that others may hide or disturb. The nemesis tells it how to find them.
+
+    Attributes:
+        reserved: the nodes whose servers and disks other faults must spare, although this fault shares "servers".
+    """
 
     neighbours: Callable[[], Sequence[Neighbour]] = staticmethod(tuple)
+    reserved: Sequence[str] = ()
 
 
 class Instruments:

@@ -80,6 +80,8 @@ class Family:
         interval_s: an upper limit on the default of --interval. It applies only if all of a run's families set one.
         spans_ms: the (minimum, maximum) of each duration parameter. Scenarios clamp scaled durations to this range.
         decides: parameters that a fault may decide when it is injected. The stored schedule gets their values.
+        new_defaults: returns the defaults that have changed since a release, for a fault with these parameters. They
+            apply only to new runs in real time, which store them. So replays and simulated seeds stay as they were.
         check_servers: raises UsageError if the booted servers cannot have faults with these parameters.
         role: restricts the targets to workers or to servers; see roles.py. None for ordinary cluster faults.
         wording: how reports describe its faults.
@@ -104,6 +106,7 @@ class Family:
     interval_s: float = math.inf
     spans_ms: Mapping[str, tuple[float, float]] = field(default_factory=dict, kw_only=True)
     decides: tuple[str, ...] = ()
+    new_defaults: Callable[[Mapping[str, Any]], Mapping[str, Any]] = lambda params: {}
     check_servers: Callable[[Cluster, Sequence[Any]], Awaitable[None]] | None = None
     role: Role | None = None
     wording: Wording = field(default_factory=Wording)
@@ -112,6 +115,11 @@ class Family:
     def fits_any_node(self) -> bool:
         """Whether this family targets individual nodes, and needs no special support from the system or the backend."""
         return issubclass(self.params, TargetParams) and not (self.needs or self.uses or self.may_use)
+
+    @property
+    def disturbs_servers(self) -> bool:
+        """Whether this family acts on servers or their disks. Its heal may then start a server that is dead."""
+        return "servers" in self.resources or "flushes" in self.resources
 
     @property
     def needs_client_processes(self) -> bool:

@@ -22,7 +22,7 @@ from kingslayer.history.op import AWAIT, HEAL, INJECT, Call
 from kingslayer.nemesis.combining import Combining, Instruments, Neighbour
 from kingslayer.nemesis.families import family
 from kingslayer.nemesis.family import Family
-from kingslayer.nemesis.measure import FaultLost
+from kingslayer.nemesis.measure import FaultLost, states
 from kingslayer.nemesis.schedule.moments import SERVED, UNSEEN, WRITE, Moment, MomentWatcher
 from kingslayer.nemesis.schedule.overlap import conflict
 from kingslayer.nemesis.targets import aim, placed, renamed
@@ -63,6 +63,7 @@ class Nemesis:
         nodes: what the faults act on, unless they name a role.
         watcher: detects trigger events, such as elections. Without it, faults cannot wait for events.
         roles: the nodes of each role, in a run that has several.
+        uses_new_defaults: whether `Family.new_defaults` apply.
 
     Attributes:
         longest_s: the time from injection to heal of the longest fault so far.
@@ -76,7 +77,11 @@ class Nemesis:
         watcher: MomentWatcher | None = None,
         roles: Mapping[Role, NodeGroup[BasicNode]] = {},
         fallback: Fallback | None = None,
+        *,
+        uses_new_defaults: bool = False,
     ) -> None:
+        self._uses_new_defaults = uses_new_defaults
+        self._survivors: set[str] = set()
         self._fallback = fallback
         self.longest_s = 0.0
         self.has_begun = False
@@ -208,6 +213,11 @@ class Nemesis:
             raise InternalError(f"fault {number} cannot be injected, because it is already active")
         fault_family = family(value["kind"])
         params = {name: item for name, item in value.items() if name not in ("kind", "effects", "episode")}
+        defaults = fault_family.new_defaults(params) if self._uses_new_defaults else {}
+        defaults = {name: item for name, item in defaults.items() if name not in params}
+        params |= defaults
+        await self._restart_late_deaths()
+
         # A schedule may name a node by its rank, as the node of the trigger event, or as the leader.
         params = renamed(params, await self._ranks_in(value.get("episode", 0)))
         trigger: dict[str, Any] = {}
@@ -219,6 +229,7 @@ class Nemesis:
         targets = await aim(params, group)
         if targets:
             params["nodes"] = targets["nodes"]
+        params = self._sparing_reserved(fault_family.given(params), params)
 
         nodes = tuple(params.get("nodes", ()))
         fault = fault_family.make(group, params)
@@ -241,7 +252,8 @@ class Nemesis:
                     del self._active[number]
                 raise
             # Keep what the fault has chosen at run time, such as a failpoint, for `followed`.
-            self._decided[number] = {name: details[name] for name in fault_family.decides if name in details}
+            decided = {name: details[name] for name in fault_family.decides if name in details}
+            self._decided[number] = defaults | decided
             self.log_sizes += details.get("logs", {}).items()
             evidence = await fault.verify()
 
@@ -255,6 +267,38 @@ class Nemesis:
             details |= {"target": "", "note": ""}
         measured = {"evidence": evidence, "effects": [*map(str, active.effects)]}
         return {"kind": fault_family.name} | params | trigger | details | measured
+
+    async def _restart_late_deaths(self) -> None:
+        """Start the servers that outlived a fault's heal and died later, because the next fault needs them running."""
+        if not self._survivors:
+            return
+
+        for name, state in (await states(self._nodes.nodes, sorted(self._survivors))).items():
+            may_be_meant_to_be_dead = any(
+                Effect.RESTARTS in active.effects and (active.family.cluster_wide or name in active.nodes)
+                for active in self._active.values()
+            )
+            if state == "dead" and name in self._survivors and not may_be_meant_to_be_dead:
+                self._survivors.remove(name)
+                await self._nodes.restart(name)
+
+    def _sparing_reserved(self, fault_family: Family, params: dict[str, Any]) -> dict[str, Any]:
+        """Return a fault's parameters without the targets that another fault has reserved.
+
+        The heal of a kill would start a removed member on its empty disk, where it may found a second cluster.
+
+        Raises:
+            Definite: the fault cannot spare these nodes.
+        """
+        for number, other in self._active.items():
+            reserved = other.fault.reserved if isinstance(other.fault, Combining) else ()
+            if not (reserved and fault_family.disturbs_servers):
+                continue
+            free = [name for name in params.get("nodes", ()) if name not in reserved]
+            if fault_family.cluster_wide or not free:
+                raise Definite(f"fault {number} ({other.family.name}) is still active on {', '.join(reserved)}")
+            params = params | {"nodes": free}
+        return params
 
     def _require_no_conflict(self, fault_family: Family, nodes: tuple[str, ...]) -> None:
         """Raise Definite if an active fault uses the same resource. A plan cannot foresee, for example, who leads."""
@@ -304,6 +348,7 @@ class Nemesis:
                 evidence = await active.fault.heal() | {"first_attempt": error.message}
 
         del self._active[number]
+        self._survivors.update(evidence.get("survivors", ()))
         self.log_sizes += evidence.get("logs", {}).items()
         self.longest_s = max(self.longest_s, asyncio.get_running_loop().time() - active.since_s)
         restarts = [Effect.RESTARTS] if evidence.get("restarted") else []  # a server may have died under any fault

@@ -12,7 +12,7 @@ from typing import Final
 import msgspec
 
 from kingslayer.checkers.every_run.server_ends import EndedEvent, is_busy_port
-from kingslayer.checkers.excuses import Symptom, SymptomKind
+from kingslayer.checkers.excuses import Symptom, SymptomKind, must_outlive
 from kingslayer.checkers.findings import Finding
 from kingslayer.checkers.symptoms import judged
 from kingslayer.history import checks
@@ -127,7 +127,7 @@ class LogPatterns:
             (node, line) for node, end in ends if not (end.is_excused or end.is_from_outside) for line in end.log
         }
         lines = ((op, history.value(op, _Line)) for op in events if op.type != "info")
-        symptoms = (_symptom(op, line, has_ended=(op.node, line.line) in last_words) for op, line in lines)
+        symptoms = (_symptom(history, op, line, has_ended=(op.node, line.line) in last_words) for op, line in lines)
         return judged(self.name, history, symptoms, others=self._searched(history), reasons=_never_held(unmet))
 
     def _searched(self, history: History) -> list[checks.Check]:
@@ -157,12 +157,12 @@ class LogPatterns:
         return results or [checks.not_applicable(self.name, "the system has no logs")]
 
 
-def _symptom(op: Op, line: _Line, *, has_ended: bool) -> Symptom:
+def _symptom(history: History, op: Op, line: _Line, *, has_ended: bool) -> Symptom:
     """Return a matching line as a symptom. `has_ended` says that it was among the last lines of a server that ended."""
     seen = f"{line.log} of {op.node} says: {line.line}" + (f" (in {line.place})" if line.place else "")
     doubt = ""
     cause = Cause.UNDECIDED
-    if line.shortage:
+    if line.shortage and not must_outlive(history, op.node, line.shortage):
         doubt = f"the machine failed the server ({line.shortage})"
         cause = Cause.ENVIRONMENT_FAILED
     elif line.is_bare and not has_ended:

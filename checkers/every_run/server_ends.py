@@ -15,7 +15,7 @@ from typing import Final
 
 import msgspec
 
-from kingslayer.checkers.excuses import Symptom, SymptomKind
+from kingslayer.checkers.excuses import Symptom, SymptomKind, must_outlive
 from kingslayer.checkers.findings import Finding
 from kingslayer.checkers.symptoms import judged
 from kingslayer.checkers.words import how_ended, seconds
@@ -133,7 +133,7 @@ def _kind_of(end: EndedEvent) -> SymptomKind:
 def _is_machines_fault(history: History, node: str | None, end: EndedEvent) -> bool:
     """Return whether an error of the machine in a server's last lines may have caused its end."""
     if not is_busy_port(end.shortage):
-        return bool(end.shortage)
+        return bool(end.shortage) and not must_outlive(history, node, end.shortage)
     # A busy port keeps a server from starting. It explains no segmentation fault, and no end after it has served.
     return _kind_of(end) is not SymptomKind.SEGFAULT and not _has_served(history, node, end.born_ns or 0, end.time_ns)
 

@@ -4,16 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from random import Random
 from typing import Any, Final, Literal
 
 import msgspec
 
-from kingslayer.api.capabilities import actions_of
+from kingslayer.api.capabilities import HasStatus, actions_of
 from kingslayer.api.errors import FaultError
 from kingslayer.api.parts import WriteTest
 from kingslayer.api.protocols import Cluster
+from kingslayer.api.system_info import info_of
 from kingslayer.history.effects import Effect
 from kingslayer.nemesis.combining import Combining
 from kingslayer.nemesis.family import Family
@@ -23,6 +25,7 @@ from kingslayer.nemesis.measure import (
     require_running,
     restart_dead,
     signal_servers,
+    states,
     until,
     wait_states,
 )
@@ -35,9 +38,13 @@ TROUBLES: Final[tuple[Trouble, ...]] = ("full", "read-only", "slow")
 ERRORS: Final = {"full": "ENOSPC", "read-only": "EROFS", "slow": ""}
 """The errno with which a write must fail under each kind of disk fault."""
 ASK_S: Final = 1.0
-"""The timeout for an admin action, such as a compaction, that is requested while the disk is faulty."""
+"""The timeout for a status, and for an admin action that is requested while the disk is faulty."""
 HINT: Final = "report this as a bug, and include your Linux kernel version"
 HOLD_MS: Final = (20, 2000)
+WORK_S: Final = 0.5
+"""How long servers work on a repaired disk between two looks at their progress."""
+RECOVER_S: Final = 4.0
+"""How long a server has to recover on a repaired disk before it is restarted, besides the system's `failover_s`."""
 
 
 class DiskParams(TargetParams, frozen=True, kw_only=True):
@@ -47,8 +54,8 @@ class DiskParams(TargetParams, frozen=True, kw_only=True):
         trouble: full, read-only (also for files that are open), or slow.
         hold_ms: how long each flush is delayed, 20 to 2000. For slow disks only.
         during: an admin action to request while the disk is faulty, if the system supports it; "work" requests none.
-        heal: "live" repairs a full or read-only disk under the running server. "restart" kills the server first. The
-            default is "live" on real nodes, and "restart" on simulated ones.
+        heal: "live" repairs a full disk under the running server. "restart" kills the server first, which a read-only
+            disk always needs. None means "restart", but see `_new_defaults`.
     """
 
     trouble: Trouble
@@ -74,6 +81,38 @@ def choose(random: Random, nodes: Sequence[str]) -> DiskParams:
     return DiskParams(target, chosen, otherwise, trouble=trouble, hold_ms=hold_ms)
 
 
+class _Progress:
+    """Tells whether servers take part in the clients' writes."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster = cluster
+        self._first_writes: dict[str, Counter[str]] = {}
+        self._first_indexes: dict[str, int] = {}
+
+    async def has_worked(self, name: str) -> bool:
+        """Return whether a node is ready, and has applied or acknowledged a write since the first call for it."""
+        cluster = self._cluster
+        writes = cluster.traffic.writes.copy()
+        new_writes = writes - self._first_writes.setdefault(name, writes)
+        try:
+            index = await self._applied_index(name)
+        except Exception:  # a server that has given up may answer with anything, or not at all
+            return False
+
+        if index is None:
+            has_taken_part = name in new_writes
+        else:  # this is the better sign, because a node may forward writes that it no longer applies
+            has_taken_part = index > self._first_indexes.setdefault(name, index) and bool(new_writes)
+        return has_taken_part and not await cluster.why_silent(name)
+
+    async def _applied_index(self, name: str) -> int | None:
+        system = self._cluster.system
+        if not isinstance(system, HasStatus):
+            return None
+        async with asyncio.timeout(ASK_S):
+            return (await system.status(self._cluster.nodes[name])).revision
+
+
 class DiskFault(Combining):
     """A fault that makes the disks of running servers full or read-only until the heal, or any disks slow."""
 
@@ -97,6 +136,8 @@ class DiskFault(Combining):
         else:
             details |= {"effects": [Effect.RESTARTS, Effect.FAILS_DISK]} | await log_sizes(self._cluster, self._targets)
             await every((nodes[name].disk.fail(trouble) for name in self._targets), trouble)
+        if trouble == "full" and info_of(self._cluster.system).outlives_full_disk:
+            details["must_stay_up"] = True
 
         during = self._params.during
         if during == "work":  # ordinary load, without an admin action
@@ -126,21 +167,14 @@ class DiskFault(Combining):
         return evidence
 
     async def heal(self) -> dict[str, Any]:
-        """Repair the disks, check that they can be written, and start the servers.
-
-        A server may give up on a full or read-only disk without dying, as NATS does. So these servers are killed first,
-        as an operator would do.
-        """
+        """Repair the disks, check that they can be written, and restart the servers that need it."""
         nodes = self._cluster.nodes
         params = self._params
+        # A read-only file system must be mounted again, which no open file survives.
+        is_live = params.heal == "live" and params.trouble == "full"
         if params.trouble != "slow":
-            await signal_servers(nodes, self._targets, SIGKILL)
-            await wait_states(
-                nodes,
-                self._targets,
-                {"dead"},
-                "the servers had to be killed before their disks are repaired, but did not all die",
-            )
+            if not is_live:
+                await self._kill(self._targets)
             await every((nodes[name].disk.mend() for name in self._targets), "could not heal the disk")
         await every((nodes[name].flush_delay.set(0) for name in self._targets), "could not heal the disk")
 
@@ -151,9 +185,58 @@ class DiskFault(Combining):
             return f"still took {test.fsync_ms:g} ms" if slow else ""
 
         evidence = await self._test_writes(objection, "the disk is not healed")
+        if is_live:
+            return evidence | await self._let_recover()
         if params.trouble != "slow":
             evidence |= await log_sizes(self._cluster, self._targets)
+            if params.heal == "live":
+                evidence["survivors"] = []
         return evidence | await restart_dead(self._cluster, self._targets_without_server_fault())
+
+    async def _let_recover(self) -> dict[str, Any]:
+        """Let the servers work on their repaired disks, and restart those that die or show no progress.
+
+        A server may give up on a full disk and still be ready. Left alone, it would later be accused of not serving.
+        So a server is spared only if it is seen to work.
+        """
+        cluster = self._cluster
+        clock = asyncio.get_running_loop().time
+        deadline_s = clock() + RECOVER_S + info_of(cluster.system).failover_s
+        progress = _Progress(cluster)
+        survivors = list(self._targets)
+        sizes: dict[str, int] = {}
+
+        async def restart(names: Sequence[str]) -> None:
+            # A log's size ends the part in which panics are excused. A survivor gets none: it may still panic.
+            sizes.update((await log_sizes(cluster, names))["logs"])
+            await restart_dead(cluster, names)
+            for name in names:
+                survivors.remove(name)
+
+        doubtful = list(survivors)
+        while doubtful and clock() < deadline_s:
+            await asyncio.sleep(WORK_S)
+            have_worked = await asyncio.gather(*map(progress.has_worked, doubtful))
+            doubtful = [name for name, has_worked in zip(doubtful, have_worked, strict=True) if not has_worked]
+
+            # The dead start at once, because the others may need them for a majority.
+            dead = [name for name, state in (await states(cluster.nodes, survivors)).items() if state == "dead"]
+            await restart(dead)
+            doubtful = [name for name in doubtful if name not in dead]
+
+        await self._kill(doubtful)
+        await restart(doubtful)
+        return {
+            "logs": sizes,
+            "states": await states(cluster.nodes, self._targets),
+            "restarted": [name for name in self._targets if name not in survivors],
+            "survivors": survivors,
+        }
+
+    async def _kill(self, names: Sequence[str]) -> None:
+        nodes = self._cluster.nodes
+        await signal_servers(nodes, names, SIGKILL)
+        await wait_states(nodes, names, {"dead"}, "the servers on the faulty disks did not all die after SIGKILL")
 
     def _targets_without_server_fault(self) -> list[str]:
         """Return the target nodes, without those whose servers another fault has stopped and will bring back."""
@@ -186,6 +269,11 @@ def _waived_resources(params: Mapping[str, Any]) -> list[str]:
     return ["servers"] if params.get("trouble") == "slow" else []
 
 
+def _new_defaults(params: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the live heal for a full disk. A restart would hide that a server's memory and disk disagree."""
+    return {"heal": "live"} if params.get("trouble") == "full" else {}
+
+
 FAMILY = Family(
     name="disk",
     summary="makes disks full, read-only or slow",
@@ -194,6 +282,7 @@ FAMILY = Family(
     build=DiskFault,
     effects=(Effect.RESTARTS, Effect.FAILS_DISK, Effect.SLOWS_DISK),
     resources=("servers", "flushes"),
+    new_defaults=_new_defaults,
     waives=_waived_resources,
     spans_ms={"hold_ms": HOLD_MS},
     uses=("disk", "flush_delay"),

@@ -110,6 +110,7 @@ class _File(msgspec.Struct, kw_only=True):
     survives: list[str] = []
     without: list[str] = []
     detects_damage: bool = False
+    outlives_full_disk: bool = False
     available: bool = False
     stateless: bool = False
     not_in_all: dict[str, str] = {}
@@ -469,6 +470,7 @@ def _info(document: _File, server: ServerTable, client: ClientTable, register: A
         survives=tuple(document.survives),
         without=tuple(document.without),
         detects_damage=document.detects_damage,
+        outlives_full_disk=document.outlives_full_disk,
         available=document.available,
         stateless=document.stateless,
         not_in_all=document.not_in_all,

@@ -210,7 +210,9 @@ class ClusterSubject(Subject):
         await check_servers(self.schedule, cluster)
         await node_checks.warn_of_unseen_sites(cluster, self.schedule, run.observer.warn)
         self._watcher = nemesis.MomentWatcher(cluster.nodes, cluster.system.logs)
-        self._faults = nemesis.Nemesis(cluster, self._watcher, fallback=self._aim) if self.schedule.steps else None
+        must_repeat = bool(self.config.schedule) or recovery.is_virtual(self.config)
+        faults = nemesis.Nemesis(cluster, self._watcher, fallback=self._aim, uses_new_defaults=not must_repeat)
+        self._faults = faults if self.schedule.steps else None
 
     def _versions(self) -> dict[str, str]:
         """Return what exactly is tested, for the run's record: the backend, the system's version, and its builds."""

@@ -7,6 +7,7 @@ need not inherit from these protocols.
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -218,10 +219,12 @@ class Traffic:
     Attributes:
         stops: the reasons for which they begin no operation now.
         calls: how many operations they have begun.
+        writes: how many writes each node has acknowledged.
     """
 
     stops: set[str] = field(default_factory=set)
     calls: int = 0
+    writes: Counter[str] = field(default_factory=Counter)
 
 
 class Cluster(NodeGroup[Node], Protocol):

@@ -46,6 +46,7 @@ class SystemInfo:
         exclusive_s: promises that no two nodes report the role of leader for longer than this many seconds at once.
         open_session_s: promises that the database session of a vanished replica blocks others for at most this long.
         silent_session_s: promises that a replica gives up on a database session that is silent for this long.
+        outlives_full_disk: promises that a server neither ends nor panics because its disk is full.
         stateless: whether the nodes keep all their state in a shared service. The suite then spares their disks.
         sparse_digests: whether nodes keep digests of few states only. A run may then be valid without comparing any.
         not_in_all: the families that `--nemesis all` leaves out, each with the reason.
@@ -91,6 +92,7 @@ class SystemInfo:
     silent_session_s: float | None = None
     without: Sequence[str] = ()
     extends: str | Sequence[str | Primitive] = ()
+    outlives_full_disk: bool = False
 
     def withdrawn(self) -> tuple[str, ...]:
         """Return the entries of `without`, and those of the facets that give the full name of a promise."""
@@ -171,6 +173,7 @@ _ONLY_IN_INFO: Final = (
     "silent_session_s",
     "without",
     "extends",
+    "outlives_full_disk",
 )
 """An older class may use these names for something else, so its attributes of these names only get a warning."""
 _FIELDS: Final = tuple(field.name for field in fields(SystemInfo) if field.name not in _ONLY_IN_INFO)

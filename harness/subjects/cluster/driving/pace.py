@@ -256,6 +256,7 @@ class Pace:
         """Measure a finished operation, and report a successful write to the faults that wait for one."""
         self._meter.note(call, node, began_ns, outcome)
         if outcome == "ok" and self._is_write(call):
+            self.traffic.writes[node] += 1
             self._acknowledged(self._now_s() - began_ns / SECOND_NS)
 
     def _apply_load(self) -> None:
