@@ -1,4 +1,4 @@
-"""Tries what a run needs besides the clients: the nodes' status, their shared state, each action, and a restart."""
+"""Tries what a run needs besides the clients: status, shared state, each action, a restart, and a new member."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ from kingslayer.harness.signals.watchdog import Blocked
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.evidence.recovery import silent_nodes
 from kingslayer.harness.trial.calls import TrialCalls
+from kingslayer.nemesis.families import membership
 from kingslayer.platforms.signals import SIGKILL
 
 ACTION_S: Final = 15.0
@@ -23,7 +24,7 @@ POLL_S: Final = 0.05
 
 
 async def try_cluster(cluster: Cluster, options: Mapping[str, Any], serving: str) -> TrialCalls:
-    """Try the nodes' status, their shared state, each admin action and a restart. `serving` serves clients."""
+    """Try the nodes' status, their shared state, each action, a restart and [members]. `serving` serves clients."""
     calls = TrialCalls("cluster", cluster.names, cluster.info)
     calls.skipped += [doubt.text for doubt in cluster.doubts if doubt.is_always_shown]
     for name in cluster.names if cluster.has_status else ():
@@ -39,7 +40,30 @@ async def try_cluster(cluster: Cluster, options: Mapping[str, Any], serving: str
             except (Exception, Blocked) as error:
                 calls.note_mistake(name, f"failed: {_why(error)}")
     await _try_restart(calls, cluster, cluster.names[-1])
+    if cluster.info.is_described and cluster.membership:
+        await _try_members(calls, cluster)
     return calls
+
+
+async def _try_members(calls: TrialCalls, cluster: Cluster) -> None:
+    """Replace one follower, as the fault `membership` does."""
+    nodes_min = membership.FAMILY.nodes_min
+    if len(cluster.names) < nodes_min or calls.mistakes.get("restart"):
+        calls.skipped.append(f"members: not tried, because that needs {nodes_min} running nodes")
+        return
+
+    leader = await cluster.leader()
+    follower = next(name for name in reversed(cluster.names) if name != leader)
+    change = membership.MembershipFault(cluster, membership.MembershipParams("one", (follower,)))
+    calls.mistakes["members"] = []  # marks it as tried
+    try:
+        result = await change.inject()
+        await change.verify()
+        await change.heal()
+    except HarnessError as error:
+        calls.note_mistake("members", f"could not be changed: {error.message}\n{error.hint}")
+    else:
+        calls.require("members", bool(result["removed"]), f"could not be changed: {result.get('note')}")
 
 
 async def _try_sharing(calls: TrialCalls, cluster: Cluster, options: Mapping[str, Any], serving: str) -> None:

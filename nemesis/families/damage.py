@@ -135,7 +135,8 @@ class Damage:
         if not self._targets:
             return {"states": before}
         # The injection of a membership fault removes the node, and its heal adds the node again.
-        change = MembershipFault(self._cluster, MembershipParams("one", self._targets, shares=self._params.shares))
+        params = MembershipParams("one", self._targets, shares=self._params.shares)
+        change = MembershipFault(self._cluster, params, is_repair=True)
         await change.inject()
         await change.verify()
         return {"before": before} | await log_sizes(self._cluster, self._targets) | await change.heal()

@@ -1,27 +1,58 @@
-"""Membership: a node leaves the cluster while it is in use, and comes back as a new member with an empty disk.
+"""Membership: nodes leave the cluster while it is in use, and come back as new members with empty disks.
 
-Only one node leaves at a time, and only if two others stay. So a majority of the original cluster always stays.
+They leave one after the other, and at least two stay. Faults of links and of other servers may overlap a change. These
+rules keep that sound:
 
-A change may overlap with a network fault. That is sound, because a node's data are deleted only after the cluster has
-confirmed its removal. The change and its verification then wait for the other fault's heal, or fail.
+- A node's data are deleted only after the cluster has confirmed its removal.
+- A removal of unknown outcome may take effect late. So no further node leaves, and the heal asks for it again.
+- A node joins only after all removed servers have ended, and all others know the members. Otherwise a server with an
+  old list of members could form a majority with empty nodes.
+- No other fault starts the server of a node that was asked to leave; see `Combining.reserved`.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from enum import Enum, auto
+from functools import partial
 from random import Random
-from typing import Any, Final, Literal
+from typing import Any, Final, Literal, TypeVar
 
 from kingslayer.api.errors import ClusterError, FaultError
+from kingslayer.api.member_changes import CanDismiss, RemovalRefused
 from kingslayer.api.protocols import Cluster, HasMembership
+from kingslayer.api.system_info import info_of
 from kingslayer.history.effects import Effect
+from kingslayer.nemesis.combining import Combining
 from kingslayer.nemesis.family import HEALTH, Family
-from kingslayer.nemesis.measure import LOGS, POLLS_MAX, until, wait_states
+from kingslayer.nemesis.measure import LOGS, POLLS_MAX, signal_servers, states, until, wait_states
 from kingslayer.nemesis.targets import LEADER, TargetParams
+from kingslayer.platforms.signals import SIGKILL
+
+T = TypeVar("T")
 
 SHARED_POLLS_MAX: Final = 1500
-"""The number of polls (30 s) for members to agree on a change while a network fault may overlap it."""
+"""The number of polls (30 s) for members to agree on a change while something else may disturb them."""
+END_POLLS_MAX: Final = 150
+"""The number of polls (3 s) for a removed server to end by itself."""
+STAYING_MIN: Final = 2
+"""One of two members is no majority, so it could not confirm the removal of the other."""
+INTERRUPTED_S: Final = 6.0
+"""How long an injection waits for a step that another fault disturbs. The heal completes that step."""
+WATCH_S: Final = 0.1
+TRIES_MAX: Final = 3
+"""How often the heal tries a step that other faults may have disturbed."""
+
+
+class _Removal(Enum):
+    """The outcome of the requests to remove one node."""
+
+    CONFIRMED = auto()
+    REFUSED = auto()
+    UNKNOWN = auto()
+    FAILED = auto()  # with an error that ends the run
 
 
 class MembershipParams(TargetParams, frozen=True):
@@ -41,6 +72,11 @@ class MembershipParams(TargetParams, frozen=True):
         if self.target == "all":
             raise ValueError("some members must stay, so `target` cannot be 'all'")
 
+    @property
+    def is_plain(self) -> bool:
+        """Whether one node leaves and ends while all other servers run."""
+        return len(self.nodes) == 1 and not self.runs_on and "servers" not in self.shares
+
 
 def choose(random: Random, nodes: Sequence[str]) -> MembershipParams:
     """Choose the node that leaves: any node, or the leader.
@@ -51,55 +87,234 @@ def choose(random: Random, nodes: Sequence[str]) -> MembershipParams:
     return random.choice((MembershipParams("one", (chosen,)), MembershipParams("leader", (LEADER,), chosen)))
 
 
-class MembershipFault:
-    """A fault that removes a node from the cluster. The heal adds it again as a new member with an empty disk."""
+class MembershipFault(Combining):
+    """A fault that removes nodes from the cluster. The heal adds them again as new members with empty disks.
 
-    def __init__(self, cluster: Cluster, params: MembershipParams) -> None:
+    Args:
+        is_repair: the target itself must be replaced, so no other node leaves in its place.
+    """
+
+    def __init__(self, cluster: Cluster, params: MembershipParams, *, is_repair: bool = False) -> None:
         self._cluster = cluster
-        self._targets = params.nodes
-        self._is_refused = False
-        self._may_meet_election = bool(params.shares)
-        self._polls_max = SHARED_POLLS_MAX if params.shares else POLLS_MAX
+        self._params = params
+        self._is_repair = is_repair
+        self._dismisser = None if is_repair else _dismisser(cluster, params)
+        self._runs_on = params.runs_on and self._dismisser is not None
+        self._polls_max = SHARED_POLLS_MAX if params.shares or self._dismisser else POLLS_MAX
+        self._removals: dict[str, _Removal] = {}
+        self._notes: list[str] = []
+        self._do_members_agree = False
 
     async def inject(self) -> dict[str, Any]:
-        """Remove the node from the cluster.
+        """Remove the nodes from the cluster. If the leader's removal is refused, remove a follower instead.
+
+        Returns:
+            The `nodes` that were asked to leave, and which of them were `removed`, `refused` or `interrupted`.
 
         Raises:
             FaultError: the system cannot do that.
-            ClusterError: the removal timed out.
+            ClusterError: an undisturbed cluster has neither confirmed nor refused a removal.
         """
-        system = self._system()
-        (name,) = self._targets
-        try:
-            await system.remove(self._cluster.nodes[name])
-        except ClusterError:
-            # Many servers refuse to remove their leader, and a follower may win an election while it is being removed.
-            if not self._may_meet_election or await self._cluster.leader() != name:
-                raise
-            self._is_refused = True
-            return {"nodes": [name], "hits": {}, "note": f"{name} has become the leader, and was not removed"}
-        return {"nodes": [name]}
+        self._system()
+        waiting = self._targets()
+        self.reserved = tuple(waiting)
+        while waiting:
+            name = waiting.pop(0)
+            removal = await self._remove(name)
+            if removal is _Removal.CONFIRMED:
+                continue
+
+            # Without statuses, any node may be the leader.
+            is_first_refusal = self._nodes_with(_Removal.REFUSED) == [name]
+            if not is_first_refusal or self._is_repair or await self._cluster.leader() not in (name, None):
+                break
+            waiting += [other for other in self._free_nodes() if other not in self.reserved][:1]
+            self.reserved = (*self._removals, *waiting)
+
+        self.reserved = tuple(self._removals)
+        return self._details()
 
     async def verify(self) -> dict[str, Any]:
-        """Wait until the server is dead, and until the node is in no other member's list of members."""
-        if self._is_refused:
-            return {"members": await self._wait_for_members(set(self._cluster.nodes))}
+        """Wait until the removed servers are dead, unless they run on, and until no member lists them."""
+        nodes = self._cluster.nodes
+        removed = self._nodes_with(_Removal.CONFIRMED)
+        evidence: dict[str, Any] = {}
+        if self._runs_on:
+            evidence["states"] = await states(nodes, removed)
+        else:
+            if self._dismisser:
+                with suppress(FaultError):
+                    await wait_states(nodes, removed, {"dead"}, "still running", polls_max=END_POLLS_MAX)
+            evidence["states"] = await self._end_removed_servers()
 
-        states = await wait_states(
-            self._cluster.nodes, self._targets, {"dead"}, "the server of the removed member did not stop"
-        )
-        return {
-            "states": states,
-            "members": await self._wait_for_members(set(self._cluster.nodes) - set(self._targets)),
-        }
+        if removed and not self._nodes_with(_Removal.UNKNOWN):
+            # A majority has confirmed the removal. A member that is down cannot, so the heal waits for it.
+            with suppress(TimeoutError):
+                evidence["members"] = await self._unless_interrupted(self._wait_for_staying, patience_s=0)
+        return evidence
 
     async def heal(self) -> dict[str, Any]:
-        """Add the node again, and wait until it runs and is in every node's list of members."""
-        system = self._system()
-        for name in self._targets:
-            await system.add(self._cluster.nodes[name])
-        states = await wait_states(self._cluster.nodes, self._targets, {"running"}, "the new member is not running")
-        return {"states": states, "members": await self._wait_for_members(set(self._cluster.nodes))}
+        """Add the nodes again, and wait until they run and are in every node's list of members."""
+        evidence: dict[str, Any] = {}
+        for name in self._nodes_with(_Removal.UNKNOWN):
+            await self._persist(partial(self._settle, name))
+            evidence["removed"] = self._nodes_with(_Removal.CONFIRMED)
+            if not evidence["removed"]:
+                evidence["refused"] = self._nodes_with(_Removal.REFUSED)
+
+        if removed := self._nodes_with(_Removal.CONFIRMED):
+            if self._dismisser:
+                await self._end_removed_servers()
+                if not self._do_members_agree:
+                    await self._persist(self._wait_for_staying)
+            for name in reversed(removed):
+                await self._persist(partial(self._system().add, self._cluster.nodes[name]))
+
+        # `add` leaves a running member alone, and brings back one whose removal has taken effect after all.
+        for name in self._nodes_with(_Removal.REFUSED, _Removal.FAILED):
+            await self._system().add(self._cluster.nodes[name])
+        self._removals = {}
+
+        nodes = self._cluster.nodes
+        evidence["states"] = await wait_states(nodes, self.reserved, {"running"}, "the new member is not running")
+        return evidence | {"members": await self._persist(self._wait_for_all)}
+
+    def _targets(self) -> list[str]:
+        """Return the nodes that are to leave. A node whose server has another fault is replaced by a free one."""
+        planned = list(dict.fromkeys(self._params.nodes))
+        count_max = len(self._cluster.nodes) - STAYING_MIN if self._dismisser else 1
+        if len(planned) > count_max:
+            self._notes.append(f"only {count_max} of these {len(planned)} nodes can be away at once")
+            planned = planned[:count_max]
+        if self._params.runs_on and not self._runs_on:
+            self._notes.append("this system cannot let a removed server run on")
+
+        free = self._free_nodes()
+        if busy := [name for name in planned if name not in free]:
+            self._notes.append(f"another fault is active on {', '.join(busy)}")
+        substitutes = [name for name in free if name not in planned]
+        return [name for name in planned if name in free] + substitutes[: len(busy)]
+
+    def _free_nodes(self) -> list[str]:
+        """Return the nodes whose servers no other fault may stop or start."""
+        busy: set[str] = set()
+        for other in self.neighbours():
+            if other.family.disturbs_servers:
+                busy.update(self._cluster.nodes if other.family.cluster_wide else other.nodes)
+        return [name for name in self._cluster.nodes if name not in busy]
+
+    async def _remove(self, name: str) -> _Removal:
+        """Ask for one node's removal, and record and return the outcome."""
+        self._removals[name] = _Removal.FAILED
+        try:
+            await self._unless_interrupted(partial(self._request_removal, name), patience_s=INTERRUPTED_S)
+        except (ClusterError, TimeoutError) as error:
+            if isinstance(error, ClusterError) and await self._is_refusal(name, error):
+                self._removals[name] = _Removal.REFUSED
+                self._notes.append(error.message)
+            elif self._params.shares and not self._is_repair:
+                self._removals[name] = _Removal.UNKNOWN
+                self._notes.append(f"the removal of {name} was interrupted")
+            else:
+                raise
+        else:
+            self._removals[name] = _Removal.CONFIRMED
+        return self._removals[name]
+
+    async def _settle(self, name: str) -> None:
+        """Repeat an interrupted removal, so that its outcome is known."""
+        try:
+            await self._request_removal(name)
+        except ClusterError as error:
+            if not await self._is_refusal(name, error):
+                raise
+            self._removals[name] = _Removal.REFUSED
+        else:
+            self._removals[name] = _Removal.CONFIRMED
+
+    async def _request_removal(self, name: str) -> None:
+        remove = self._dismisser.dismiss_member if self._dismisser else self._system().remove
+        await remove(self._cluster.nodes[name])
+
+    async def _is_refusal(self, name: str, error: ClusterError) -> bool:
+        """Return whether a removal has failed because a healthy cluster does not want it."""
+        if self._is_disturbed() or (self._is_repair and not self._params.shares):
+            return False
+        # Many servers refuse to remove their leader, and a follower may win an election while it is being removed.
+        return isinstance(error, RemovalRefused) or await self._cluster.leader() == name
+
+    def _is_disturbed(self) -> bool:
+        """Return whether another fault may keep the cluster from changing its members now."""
+        return any(resource in HEALTH for other in self.neighbours() for resource in other.family.resources)
+
+    async def _unless_interrupted(self, step: Callable[[], Awaitable[T]], *, patience_s: float) -> T:
+        """Run a step of the injection. Raise TimeoutError if another fault is active after `patience_s`.
+
+        A system's `remove` is never cancelled, because it may be erasing the node.
+        """
+        if not self._dismisser:
+            return await step()
+
+        async def interrupt(timeout: asyncio.Timeout) -> None:
+            await asyncio.sleep(patience_s + WATCH_S)
+            while not self._is_disturbed():
+                await asyncio.sleep(WATCH_S)
+            timeout.reschedule(0)
+
+        async with asyncio.timeout(None) as timeout:
+            watch = asyncio.create_task(interrupt(timeout))
+            try:
+                return await step()
+            finally:
+                watch.cancel()
+
+    async def _persist(self, step: Callable[[], Awaitable[T]]) -> T:
+        """Run a step of the heal, and repeat it if it fails after it began or ended under another fault."""
+        for _ in range(TRIES_MAX - 1):
+            was_disturbed = self._is_disturbed()
+            try:
+                return await step()
+            except ClusterError:
+                if not (was_disturbed or self._is_disturbed()):
+                    raise
+        return await step()
+
+    async def _end_removed_servers(self) -> dict[str, str]:
+        """Kill the removed servers, unless the system's `remove` ends them. Return their states."""
+        nodes = self._cluster.nodes
+        removed = self._nodes_with(_Removal.CONFIRMED)
+        if self._dismisser:
+            await signal_servers(nodes, removed, SIGKILL)
+        return await wait_states(nodes, removed, {"dead"}, "the server of the removed member did not stop")
+
+    def _nodes_with(self, *outcomes: _Removal) -> list[str]:
+        return [name for name, removal in self._removals.items() if removal in outcomes]
+
+    def _details(self) -> dict[str, Any]:
+        """Return the result of the injection."""
+        removed = self._nodes_with(_Removal.CONFIRMED)
+        details: dict[str, Any] = {"nodes": list(self._removals), "removed": removed}
+        if self._params.runs_on:
+            details["runs_on"] = self._runs_on and bool(removed)
+        if refused := self._nodes_with(_Removal.REFUSED):
+            details["refused"] = refused
+        if interrupted := self._nodes_with(_Removal.UNKNOWN):
+            details["interrupted"] = interrupted
+        if not (removed or interrupted):
+            details["hits"] = {}  # the fault did not strike
+        if self._notes:
+            details["note"] = "; ".join(self._notes)
+        return details
+
+    async def _wait_for_staying(self) -> list[str]:
+        """Wait until the members that stay agree on the removals. A refused one may have taken effect after all."""
+        staying = set(self._cluster.nodes).difference(self._removals)
+        members = await self._wait_for_members(staying, ignored=self._nodes_with(_Removal.REFUSED, _Removal.FAILED))
+        self._do_members_agree = True
+        return members
+
+    async def _wait_for_all(self) -> list[str]:
+        return await self._wait_for_members(set(self._cluster.nodes))
 
     def _system(self) -> HasMembership:
         system = self._cluster.membership
@@ -107,8 +322,8 @@ class MembershipFault:
             raise FaultError("this system does not support membership changes", "remove membership from --nemesis")
         return system
 
-    async def _wait_for_members(self, wanted: set[str]) -> list[str]:
-        """Poll the nodes in `wanted` until each lists exactly `wanted` as the members. Return their names."""
+    async def _wait_for_members(self, wanted: set[str], ignored: Sequence[str] = ()) -> list[str]:
+        """Poll the nodes in `wanted` until each lists exactly `wanted` besides `ignored`. Return their names."""
         system = self._system()
         nodes = self._cluster.nodes
         names = [name for name in nodes if name in wanted]
@@ -121,7 +336,7 @@ class MembershipFault:
         def mismatch_of(name: str, members: frozenset[str] | BaseException) -> str:
             if isinstance(members, BaseException):
                 return f"{name} does not report its members: {str(members) or type(members).__name__}"
-            known = members & nodes.keys()  # clients may add members that are not nodes
+            known = members.difference(ignored) & nodes.keys()  # clients may add members that are not nodes
             return "" if known == wanted else f"{name} reports the members {', '.join(sorted(known))}"
 
         await until(
@@ -131,6 +346,16 @@ class MembershipFault:
             polls_max=self._polls_max,
         )
         return names
+
+
+def _dismisser(cluster: Cluster, params: MembershipParams) -> CanDismiss | None:
+    """Return the system if the fault is to end the removed servers itself; None to leave that to `remove`.
+
+    A description is always asked in this way, because it then reports a refusal within seconds.
+    """
+    system = cluster.system
+    is_needed = info_of(system).is_described or not params.is_plain
+    return system if is_needed and isinstance(system, CanDismiss) else None
 
 
 FAMILY = Family(

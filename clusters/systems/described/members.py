@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import math
 import re
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
@@ -12,6 +13,7 @@ from typing import Any, Final, Protocol
 import msgspec
 
 from kingslayer.api.errors import ClusterError, OpError, UsageError, unreadable
+from kingslayer.api.member_changes import RemovalRefused
 from kingslayer.api.nodes import Node, assertions_file
 from kingslayer.clusters.systems.described.description import MEMBER_ID, OF_A_MEMBER, Description
 from kingslayer.clusters.systems.described.exchanges import excerpt
@@ -24,6 +26,11 @@ from kingslayer.clusters.systems.shared.server import LOG, log_tail
 
 KEPT: Final = (LOG, assertions_file("*"), "lost+found", ".kingslayer-canary")
 """The files that are kept when a removed member's data is erased: evidence, and files that are not the server's."""
+
+REFUSAL_S: Final = 8.0
+"""A removal is refused if its requests fail for this long. etcd refuses for five seconds after a member has joined."""
+LEADER_REFUSAL_S: Final = 1.5
+"""The same for the leader, which many servers never remove."""
 
 
 class _MembersTable(msgspec.Struct, kw_only=True):
@@ -84,6 +91,14 @@ class DescribedMembers:
         self._remove = step_of(settings.remove, description, f"{where} remove", placeholders)
         self._announce = _steps(settings.announce, description, f"{where} announce", OF_A_MEMBER)
         self._add = _steps(settings.add, description, f"{where} add", placeholders)
+        self.reset()
+
+    def reset(self) -> None:
+        """Forget the changes of an earlier cluster."""
+        self._leaving: set[str] = set()  # asked to leave, and not known to be members again
+        self._removed: set[str] = set()  # of those, the ones whose removal was confirmed
+        self._joining: set[str] = set()  # of those, the ones that were started anew
+        self._has_replaced_member = False
 
     async def members(self, node: Node) -> frozenset[str]:
         """Return the names of the members that a node lists."""
@@ -92,7 +107,7 @@ class DescribedMembers:
     async def ids(self, node: Node) -> dict[str, Any]:
         """Ask a node for the members, and return the id of each by its name.
 
-        Only one node is removed at a time, so a list that lacks two or more nodes is rejected as misparsed. Trusting it
+        A list may lack one node, or as many as were asked to leave. A shorter one is rejected as misparsed. Trusting it
         could erase the data of a node that is still a member.
 
         Raises:
@@ -107,7 +122,7 @@ class DescribedMembers:
             if name := _node_in(paths["node"].read_item(item, values), nodes):
                 ids_by_name[name] = paths["id"].read_item(item, values)
 
-        if len(ids_by_name) < max(1, len(nodes) - 1):
+        if len(ids_by_name) < max(1, len(nodes) - max(1, len(self._leaving))):
             raise unreadable(
                 f"{self.where} list: the member list contains only {len(ids_by_name)} of {len(nodes)} nodes: "
                 f"{excerpt(listed)}"
@@ -115,48 +130,94 @@ class DescribedMembers:
         return ids_by_name
 
     async def remove(self, node: Node) -> None:
-        """Remove a member, and erase its data once a majority of all nodes no longer lists it.
+        """Remove a member, and erase its data once a majority of the members no longer lists it."""
+        await self._dismiss(node, await self._leader(node), refusal_s=math.inf)
+        await _erase_data(node)
+
+    async def dismiss(self, node: Node) -> None:
+        """See CanDismiss.
+
+        Raises:
+            RemovalRefused: every request has failed, and no list has changed.
+        """
+        leader = await self._leader(node)
+        await self._dismiss(node, leader, refusal_s=LEADER_REFUSAL_S if leader is node else REFUSAL_S)
+
+    async def _leader(self, node: Node) -> Node | None:
+        """Return the leader among `node` and the other members; None if it is unknown."""
+        if self._status is None:
+            return None
+        return await self._status.leader([node, *self._others(node)])
+
+    async def _dismiss(self, node: Node, leader: Node | None, *, refusal_s: float) -> None:
+        """Ask for a member's removal until a majority of the members no longer lists it.
 
         The leader is asked first. If it is cut off, a follower's answer may take until the leader has stepped down.
         """
-        others = self._others(node)
-        if self._status is not None:
-            leader = await self._status.leader(others)
-            others.sort(key=lambda other: other is not leader)
+        members = sorted([*self._others(node), node], key=lambda member: member is not leader)
+        clock = asyncio.get_running_loop().time
+        refused_at_s = clock() + refusal_s
         confirmed_by: set[str] = set()
+        refusals: dict[str, str] = {}
 
         async def leave(asked: Node) -> None:
+            nonlocal refused_at_s
+            has_refused_before = refusals.pop(asked.name, None) is not None
             ids = await self.ids(asked)
-            if node.name in ids:
-                confirmed_by.discard(asked.name)
-                await self._remove(self._step_values(node, asked, ids))
-                # An accepted request proves nothing yet. The retry reads the list again.
-                raise OSError(f"its member list still contains {node.name}")
-            if asked is not node:
-                confirmed_by.add(asked.name)
-            if len(confirmed_by) <= len(self._host.nodes) // 2:
-                raise _NoMajorityYet
+            if node.name not in ids:
+                if asked is not node:  # its own list is no confirmation
+                    confirmed_by.add(asked.name)
+                if len(confirmed_by) <= len(members) // 2:
+                    raise _NoMajorityYet
+                return
 
-        # The node itself is asked last, because it may be the leader. Its own list does not count as a confirmation.
-        await self._retry_on_nodes([*others, node], leave, f"{node.name} could not be removed")
-        await _erase_data(node)
+            confirmed_by.discard(asked.name)
+            try:
+                await self._remove(self._step_values(node, asked, ids))
+            except OSError as error:
+                refusals[asked.name] = str(error)
+                have_all_refused = has_refused_before and len(refusals) == len(members)
+                if have_all_refused and clock() >= refused_at_s:
+                    answers = "; ".join(f"{name}: {why}" for name, why in sorted(refusals.items()))
+                    raise RemovalRefused(f"{self.where}: the removal of {node.name} was refused: {answers}") from None
+                raise
+
+            # An accepted request proves nothing yet, and may take long. The retry reads the list again.
+            refused_at_s = math.inf
+            raise OSError(f"its member list still contains {node.name}")
+
+        self._leaving.add(node.name)
+        self._joining.discard(node.name)
+        await self._retry_on_nodes(members, leave, f"{node.name} could not be removed")
+        self._removed.add(node.name)
 
     async def add(self, node: Node) -> None:
-        """Add a node to the cluster. If its server exits while joining, retry through the next node.
+        """Add a node to the cluster, or go on with a join that was interrupted."""
+        is_untouched = node.name not in self._removed and await node.state() == "running"
+        if not (is_untouched and await self._is_member(node)):
+            await self._join(node)
+            self._has_replaced_member = True
+
+        for names in (self._leaving, self._removed, self._joining):
+            names.discard(node.name)
+
+    async def _join(self, node: Node) -> None:
+        """Let a node join with an empty disk. If its server exits while joining, retry through the next node.
 
         The steps in `announce` run before its server starts, and those in `add` afterwards.
         """
         others = self._others(node)
-        if await node.state() == "running" and await self._is_member(node):
-            return
-
         for contact in others:
-            await self.remove(node)  # an earlier try may have added it
-            for step in self._announce:
-                await self._retry_on_nodes(
-                    others, partial(self._run_step, step, node), f"{node.name} could not be announced"
-                )
-            await self._host.start_anew(node, contact)
+            # A server that is already joining may have acknowledged writes, so it keeps its data.
+            if node.name not in self._joining or await node.state() == "dead":
+                await self.remove(node)  # an earlier try may have added it
+                for step in self._announce:
+                    await self._retry_on_nodes(
+                        others, partial(self._run_step, step, node), f"{node.name} could not be announced"
+                    )
+                await self._host.start_anew(node, contact)
+                self._joining.add(node.name)
+
             try:
                 for step in self._add:
                     await self._retry_on_nodes(
@@ -201,7 +262,8 @@ class DescribedMembers:
         return {**self._host.values(asked), **member_values, MEMBER_ID: ids.get(member.name, "")}
 
     def _others(self, node: Node) -> list[Node]:
-        return [other for other in self._host.nodes if other.name != node.name]
+        """Return the other members. A removed node may run on, but its list of members is stale."""
+        return [other for other in self._host.nodes if other.name != node.name and other.name not in self._removed]
 
     async def _retry_on_nodes(
         self, nodes: Sequence[Node], ask: Callable[[Node], Awaitable[None]], failure: str, joining: Node | None = None
@@ -237,6 +299,8 @@ class DescribedMembers:
             "check the requests in [members]. kingslayer retries them, "
             "so if the server answers a repeated request with a different status, add that status to `ok`"
         )
+        if self._has_replaced_member:
+            hint = "the same steps have replaced a member earlier in this run, so look for the cause in the nodes' logs"
         raise ClusterError(
             f"{self.where}: {failure} within {CHANGE_TIMEOUT_S:g} s. Last result from each node: {last_results}", hint
         )

@@ -165,6 +165,7 @@ class DescribedSystem:
         self._members = None if description.members is None else DescribedMembers(description, self, self._status)
         if self._members is not None:
             self.remove = self._members.remove
+            self.dismiss_member = self._members.dismiss
             self.add = self._members.add
             self.members = self._members.members
 
@@ -302,6 +303,8 @@ class DescribedSystem:
 
         self.builds = self._servers.builds
         self._contacts = {}
+        if self._members is not None:
+            self._members.reset()
         self.upgraded = set()
         try:
             await self._boot_once()

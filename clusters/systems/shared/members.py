@@ -36,13 +36,17 @@ class MemberSystem(ServerSystem):
 
         A removed member ends by itself when it learns of its removal. Until then, its answers count like any other.
         """
+        await self.dismiss_member(node)
+        await erase(node)
+
+    async def dismiss_member(self, node: Node) -> None:
+        """See CanDismiss."""
 
         async def leave(facet: Any) -> None:
             if names := await names_of(facet, node):
                 await facet.leave(names[0])
 
         await self.ask(await self._leader_first(self.others(node)), leave, f"{node.name} could not be removed")
-        await erase(node)
 
     async def _leader_first(self, nodes: Sequence[Node]) -> list[Node]:
         """Put the leaders first, so that a leader that is cut off is asked before it steps down."""

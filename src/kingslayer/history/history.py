@@ -82,9 +82,11 @@ class FaultWindow:
 
     @property
     def why_harmless(self) -> str:
-        """Why the fault had no effect: no server reached its failpoint, or confirmed its admin action. Otherwise ""."""
+        """Why the fault had no effect: no server reached its failpoint, or did what it asked for. Otherwise ""."""
         if "unconfirmed" in self.healed:
             return f"the admin action {self.params.get('action')} was not confirmed: {self.healed['unconfirmed']}"
+        if self.healed.get("removed") == []:
+            return "the cluster refused to remove a member"
         missed_its_failpoints = self.params.get("hits") == {}
         return str(self.params.get("note") or "no failpoint was reached") if missed_its_failpoints else ""
 
