@@ -18,6 +18,7 @@ from kingslayer.checkers.findings import Finding
 from kingslayer.checkers.leases.connections import ClientConnections
 from kingslayer.checkers.leases.lifetimes import LeaseHold, ResourceWrite
 from kingslayer.checkers.locks.hold import UNLIMITED_NS
+from kingslayer.checkers.moved_holders import MovedHolders, holder_of
 from kingslayer.checkers.races import twin_of, without_answer
 from kingslayer.checkers.situations import contended
 from kingslayer.history.history import History, RecordedOperation
@@ -116,6 +117,7 @@ class _Reader:
     def __init__(self, history: History) -> None:
         self.by_key: dict[int, list[LeaseHold]] = defaultdict(list)
         self._history = history
+        self._moved = MovedHolders(history)
         self._keys = history.columns.key.tolist()
         self._current: dict[tuple[int | str, int], LeaseHold] = {}
         self._former: dict[tuple[int | str, int], LeaseHold | None] = {}
@@ -136,9 +138,11 @@ class _Reader:
                 self._add_call(borrowed, without_answer(operation), None)
             return
 
+        holder = holder_of(operation)
+        operation = self._moved.judged(operation)
         # FORMER marks a call about the grant that the client had before its present one.
-        grants = self._former if invocation.value == FORMER else self._current
-        hold = grants.get((invocation.process, key))
+        grants = self._former if operation.invocation.value == FORMER else self._current
+        hold = grants.get((invocation.process if holder is None else holder, key))
         if hold is not None:
             self._add_call(hold, operation, operation.answer)
 

@@ -17,6 +17,7 @@ from kingslayer.api.errors import HistoryError
 from kingslayer.api.facet_values import UNNUMBERED
 from kingslayer.api.facets import Claim, Task, TaskStatus
 from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE
+from kingslayer.checkers.moved_holders import MovedHolders
 from kingslayer.checkers.races import REUSE, SECOND_USE, trigger_of, twin_of, without_answer
 from kingslayer.checkers.words import seconds
 from kingslayer.history.history import NEVER_COMPLETES, History, RecordedOperation
@@ -232,7 +233,7 @@ class TaskHistory:
         self.logs: dict[Any, TaskLog] = {}
         self.open_claims: list[TaskOp] = []
         self.refused: list[tuple[Any, TaskOp]] = []
-        for operation in history.operations():
+        for operation in map(MovedHolders(history).judged, history.operations()):
             if operation.invocation.f == DISCONNECT:
                 continue
             # A twin reports on another worker's claim. The queue may ignore that, whatever it answers.

@@ -8,6 +8,7 @@ from __future__ import annotations
 import math
 import secrets
 from collections.abc import AsyncIterator, Mapping
+from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 import msgspec
@@ -15,6 +16,7 @@ import msgspec
 from kingslayer.api.errors import ContractError, Definite, ErrorReply, Indefinite, NotLeader, NotSent, unreadable
 from kingslayer.api.facet_values import PRIORITIES
 from kingslayer.api.facets import Claim, Grant, Task
+from kingslayer.api.holders import of_holder
 from kingslayer.clusters.systems.described.exchanges import excerpt
 from kingslayer.clusters.systems.described.facet import AnsweredNo, Arguments, Unsupported
 from kingslayer.clusters.systems.described.features import SESSION
@@ -24,6 +26,21 @@ from kingslayer.clusters.systems.described.requests import reply_summary
 from kingslayer.clusters.systems.described.templates import Values
 from kingslayer.clusters.systems.shared.http import HttpConnection, Reply
 from kingslayer.primitives.catalog import BUILT_IN
+
+
+@dataclass
+class _Identity:
+    """What a client sends besides the arguments of a call.
+
+    Attributes:
+        name: the unique value of {client}, which requests can send as the owner of a lock or a claim.
+        sessions: by key or task, the session of its latest grant.
+        campaigns: by election, the arguments and the lease of its latest successful campaign.
+    """
+
+    name: str = field(default_factory=lambda: secrets.token_hex(8))
+    sessions: dict[str, Any] = field(default_factory=dict)
+    campaigns: dict[str, Arguments] = field(default_factory=dict)
 
 
 class HttpChannel:
@@ -37,10 +54,15 @@ class HttpChannel:
     def __init__(self, operations: Mapping[str, HttpOperation], values: Values, source: str) -> None:
         self.source = source
         self._operations = operations
-        # {client} is a unique name, which requests can send as the owner of a lock or a claim.
-        self._values = {**values, "client": secrets.token_hex(8)}
+        self._values = {**values}
+        self._own_identity = _Identity()
         self._ports = {name: operation.request.port.of(values) for name, operation in operations.items()}
         self._connections = {port: HttpConnection(f"{values['ip']}:{port}") for port in self._ports.values()}
+
+    @property
+    def _identity(self) -> _Identity:
+        """What the server knows the present call's client by. A holder takes it along to a new connection."""
+        return of_holder(self._own_identity)
 
     async def open(self) -> None:
         """Open one connection to each port that the requests use."""
@@ -81,7 +103,7 @@ class HttpChannel:
         operation = self._operations.get(name)
         if operation is None:
             raise Unsupported
-        values = self._values | _placeholder_values(arguments)
+        values = self._values | {"client": self._identity.name} | _placeholder_values(arguments)
         outcome, reply = await operation.request.send(self._connections[self._ports[name]], values)
         if outcome == "not_leader":
             raise NotLeader(reply_summary(reply), leader=operation.request.leader(reply, values))
@@ -196,10 +218,6 @@ class RegisterChannel(HttpChannel):
 class LockChannel(HttpChannel):
     """The HTTP client for lock operations. Each grant gets its own session, so that locks end independently."""
 
-    def __init__(self, operations: Mapping[str, HttpOperation], values: Values, source: str) -> None:
-        super().__init__(operations, values, source)
-        self._sessions: dict[str, Any] = {}
-
     async def ask(self, method: Method, arguments: Arguments) -> Any:
         """Send a lock call. An acquisition opens a session, which later calls on its grant reuse."""
         # Check this first, so that no session is opened for a request that cannot follow.
@@ -213,7 +231,7 @@ class LockChannel(HttpChannel):
 
     def _owner_of(self, grant: Grant) -> Arguments:
         """Return the placeholder values by which a request, such as `release`, names the holder of a grant."""
-        owner = {SESSION: self._sessions.get(grant.key)}
+        owner = {SESSION: self._identity.sessions.get(grant.key)}
         acquisitions = (self._operations[name] for name in ("acquire", "try_acquire") if name in self._operations)
         if SESSION not in self._operations and not any(request.returns_id for request in acquisitions):
             # The grant's id is then the name of the client that acquired the lock. Send that name as {client}, because
@@ -225,31 +243,27 @@ class LockChannel(HttpChannel):
         """Ask for a lock. If the server gives the grant no id, the id of the session or of this client stands in."""
         session = await self._new_session(arguments)
         result = await super().ask(method, arguments | {SESSION: session})
-        self._sessions[arguments["key"]] = session
+        self._identity.sessions[arguments["key"]] = session
         if isinstance(result, dict):
-            result.setdefault("id", self._values["client"] if session is None else session)
+            result.setdefault("id", self._identity.name if session is None else session)
         return result
 
 
 class ElectionChannel(HttpChannel):
     """The HTTP client for elections. It remembers the lease, session and TTL of each successful campaign."""
 
-    def __init__(self, operations: Mapping[str, HttpOperation], values: Values, source: str) -> None:
-        super().__init__(operations, values, source)
-        self._campaigns: dict[str, Arguments] = {}
-
     async def ask(self, method: Method, arguments: Arguments) -> Any:
         """Send an election call, with the lease and session of the last successful campaign."""
         election = arguments.get("election") or arguments.get("key", "")
         lease_placeholder = f"leadership.{LEASE}"
-        last_campaign = self._campaigns.get(election, {lease_placeholder: None})
+        last_campaign = self._identity.campaigns.get(election, {lease_placeholder: None})
         all_arguments = last_campaign | arguments
         if method.name == "campaign":
             all_arguments[SESSION] = await self._new_session(all_arguments)
 
         result = await super().ask(method, all_arguments)
         if isinstance(result, dict) and method.name == "campaign":
-            self._campaigns[election] = all_arguments | {lease_placeholder: result.pop(LEASE, None)}
+            self._identity.campaigns[election] = all_arguments | {lease_placeholder: result.pop(LEASE, None)}
         elif isinstance(result, dict) and method.name == "leader" and result.get("id") in (None, ""):
             return None  # nobody leads
         return result
@@ -261,14 +275,13 @@ class TasksChannel(HttpChannel):
     def __init__(self, operations: Mapping[str, HttpOperation], values: Values, source: str) -> None:
         super().__init__(operations, values, source)
         self._session: Any = None
-        self._sessions: dict[str, Any] = {}  # by task, because a client may have several
 
     async def ask(self, method: Method, arguments: Arguments) -> Any:
         """Send a task call. An empty response to a claim means that there is no task."""
         # A claim opens a session. A call about a claim uses that claim's session, and any other call the latest one.
         session = await self._new_session(arguments) if method.name == "claim" else self._session
         if claim := arguments.get("claim"):
-            session = self._sessions.get(claim.task, session)
+            session = self._identity.sessions.get(claim.task, session)
 
         answer = await self._send(method.name, arguments | {SESSION: session})
         if method.name == "claim" and _has_nothing(answer.reply):
@@ -279,7 +292,7 @@ class TasksChannel(HttpChannel):
         # `result` has raised for a refused claim, so the session of the last granted claim stays in use.
         if method.name == "claim" and isinstance(result, dict) and session is not None:
             self._session = session
-            self._sessions[str(result.get("task"))] = session
+            self._identity.sessions[str(result.get("task"))] = session
         if isinstance(result, dict) and method.name == "status" and "state" in result:
             result["state"] = answer.operation.states.get(str(result["state"]), result["state"])
         return result

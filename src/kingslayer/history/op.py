@@ -143,6 +143,8 @@ UNANSWERED = (DISCONNECT, "drain")
 AGAIN = {"again": True}
 FORMER = {"former": True}
 """These mark a holder's call: AGAIN if it has already ended the hold, FORMER if it means its previous hold."""
+HOLDER = "holder"
+"""The field in which the call of a holder that may have moved names the process that got its grant."""
 INDISTINCT = "this client cannot tell its two grants apart"
 """The `error` of a call about a former hold that was not sent, because it would name the current one."""
 TIMED_OUT = "timed out"
@@ -268,3 +270,10 @@ def thaw(frozen: Any) -> Any:
     if kind == "list":
         return tuple(map(thaw, items))
     return {name: thaw(item) for name, item in sorted(items[0])}
+
+
+def without_holder(value: Any) -> Any:
+    """Return the value that a holder's call would have if the holder had not moved."""
+    if type(value) is not dict or HOLDER not in value:
+        return value
+    return {name: field for name, field in value.items() if name != HOLDER} or None
