@@ -102,7 +102,7 @@ class _Episode:
                     "kind": random.choice(self._crashes),
                     "at": start,
                     "lasts": gap,
-                    "params": self._target_params(crashed),
+                    "params": target_params(crashed, self._nodes),
                 }
             if number % 2 == 0:  # slowness lasts across the next two switches
                 yield from _ended(slowdowns, start + gap + TICK)
@@ -115,7 +115,7 @@ class _Episode:
                 partitions[0] |= {"write_after": lasts, "write_within": PATIENCE}
                 if cut_off[0] not in crashed and self._happens("pause"):  # they wake while they are still cut off
                     lasts += PAUSE_EXTRA
-                    yield {"kind": "pause", "at": start, "lasts": lasts, "params": self._target_params(cut_off)}
+                    yield {"kind": "pause", "at": start, "lasts": lasts, "params": target_params(cut_off, self._nodes)}
 
             until_switch = self._duration(0.03, 0.8) if waits_for_write else self._duration(0.1, 1.5)
             start = round(start + lasts + until_switch, 3)
@@ -158,24 +158,12 @@ class _Episode:
             yield {"kind": "packets", "at": start, "params": links | {"delay": self._duration(0.01, 0.1)}}
 
         if self._happens("disk"):
-            targets = self._target_params(random.sample(nodes, random.randint(1, len(nodes))))
+            targets = target_params(random.sample(nodes, random.randint(1, len(nodes))), nodes)
             yield {
                 "kind": "disk",
                 "at": start,
                 "params": targets | {"trouble": "slow", "hold": self._duration(0.02, 0.15)},
             }
-
-    def _target_params(self, nodes: Sequence[str]) -> Table:
-        """Return the parameters `target` and `nodes` of a fault on these nodes."""
-        if len(nodes) == 1:
-            target = "one"
-        elif len(nodes) == len(self._nodes):
-            target = "all"
-        elif 2 * len(nodes) > len(self._nodes):
-            target = "majority"
-        else:
-            target = "minority"
-        return {"target": target, "nodes": sorted(nodes, key=self._nodes.index)}
 
     def _happens(self, kind: str) -> bool:
         """Draw whether a kind of fault occurs now, at this episode's rate. It never does if the walk lacks it."""
@@ -190,3 +178,16 @@ class _Episode:
 def _ended(tables: Sequence[Table], end: float) -> list[Table]:
     """Return these faults with the durations that make them all end at the time `end`."""
     return [table | {"lasts": end - table["at"]} for table in tables]
+
+
+def target_params(targets: Sequence[str], nodes: Sequence[str]) -> Table:
+    """Return the parameters `target` and `nodes` of a fault on some of the nodes."""
+    if len(targets) == 1:
+        target = "one"
+    elif len(targets) == len(nodes):
+        target = "all"
+    elif 2 * len(targets) > len(nodes):
+        target = "majority"
+    else:
+        target = "minority"
+    return {"target": target, "nodes": sorted(targets, key=nodes.index)}

@@ -1,0 +1,149 @@
+"""The conditions of an episode, as data: their words, and how a seed draws them. drawn.py turns them into faults.
+
+Each condition has one of a few values, and each value is a word that no other condition has. So "leader+minority+long"
+describes an episode. A condition that is not named is off, because conditions can mask each other.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Collection, Mapping, Sequence
+from functools import cache
+from random import Random
+from typing import Final, NamedTuple
+
+from kingslayer.api.errors import UsageError
+
+HINT: Final = "`kingslayer docs scenarios` lists the conditions"
+EPISODES_MAX: Final = 100
+NODES_FOR_FAILOVER: Final = 3
+"""The smallest cluster that still has a majority, and so can elect a new leader, after losing its leader."""
+CANDIDATES: Final = 30
+"""Each episode of a pairwise series is the best of this many random ones."""
+
+
+class Conditions(NamedTuple):
+    """The conditions of one episode. An empty string switches one off. docs/scenarios.md explains each word."""
+
+    target: str = ""
+    shape: str = ""
+    length: str = ""
+    clocks: str = ""
+    size: str = ""
+    disk: str = ""
+    members: str = ""
+    catch_up: str = ""
+    ending: str = ""
+
+    def __str__(self) -> str:
+        return "+".join(filter(None, self))
+
+    def families(self) -> list[str]:
+        """Return the fault families without which the conditions cannot be met."""
+        return [*dict.fromkeys(FAMILY_OF[word] for word in self if word in FAMILY_OF)]
+
+    def pairs(self) -> set[tuple[str, str]]:
+        """Return each pair of conditions that meet in the episode."""
+        return set(itertools.combinations(filter(None, self), 2))
+
+    def consistent(self) -> Conditions:
+        """Return the conditions without those that the others make meaningless."""
+        if self.target == "walk":  # it draws its own partitions and crashes
+            return self._replace(shape="", catch_up="", ending="" if self.ending == "leads" else self.ending)
+        if not self.shape:
+            return self._replace(catch_up="")
+        return self
+
+    def fitted(self, nodes: int, missing: Collection[str]) -> Conditions:
+        """Return what is left of the conditions on a cluster of this size, without the `missing` fault families."""
+        wanted = self
+        if nodes < NODES_FOR_FAILOVER:  # no node can be spared, and only a restart shows what is on the disk
+            wanted = Conditions("leader", size=self.size, disk=self.disk, ending="restart")
+
+        possible = Conditions(*("" if FAMILY_OF.get(word) in missing else word for word in wanted))
+        if wanted.shape and not possible.shape:
+            substitutes = [shape for shape in WORDS["shape"] if FAMILY_OF[shape] not in missing]
+            possible = possible._replace(shape=substitutes[0] if substitutes else "")
+        return possible.consistent()
+
+
+WORDS: Final[Mapping[str, Sequence[str]]] = {
+    "target": ("leader", "follower", "walk"),
+    "shape": ("alone", "minority", "one-way", "paused", "killed", "stopped"),
+    "length": ("brief", "long"),
+    "clocks": ("ahead", "behind"),
+    "size": ("large",),
+    "disk": ("slow", "full", "read-only"),
+    "members": ("replaced", "several", "runs-on"),
+    "catch_up": ("crashes", "orphaned"),
+    "ending": ("leads", "restart"),
+}
+FAMILY_OF: Final = {
+    **dict.fromkeys(("walk", "alone", "minority", "one-way", "orphaned", "leads"), "partition"),
+    **dict.fromkeys(("killed", "crashes", "restart"), "kill"),
+    **dict.fromkeys(WORDS["clocks"], "clock"),
+    **dict.fromkeys(WORDS["disk"], "disk"),
+    **dict.fromkeys(WORDS["members"], "membership"),
+    "paused": "pause",
+    "stopped": "process",
+    "large": "grow",
+}
+_CONDITION_OF: Final = {word: name for name, words in WORDS.items() for word in words}
+
+
+def choices_in(text: str) -> dict[str, list[str]]:
+    """Return the words that a text such as "leader+paused|killed" allows for each condition that it names.
+
+    Raises:
+        UsageError: a word is unknown, or the words do not go together.
+    """
+    choices: dict[str, list[str]] = {}
+    for part in filter(str.strip, text.split("+")):
+        words = [word.strip() for word in part.split("|")]
+        if unknown := [word for word in words if word not in _CONDITION_OF]:
+            raise UsageError(f"unknown condition {unknown[0]!r}", f"choose from {', '.join(_CONDITION_OF)}")
+        name = _CONDITION_OF[words[0]]
+        if any(_CONDITION_OF[word] != name for word in words):
+            raise UsageError(f"the words in {part!r} are not values of one condition", HINT)
+        if name in choices:
+            raise UsageError(f"the conditions {choices[name][0]} and {words[0]} exclude each other", HINT)
+        choices[name] = words
+    return choices
+
+
+def draw(text: str, always: str, random: Random) -> Conditions:
+    """Return the conditions of one episode. `always` has those that its text leaves open. Raises as `choices_in`."""
+    choices = {"target": ["leader"]} | choices_in(always) | choices_in(text)
+    return Conditions(**{name: random.choice(words) for name, words in choices.items()}).consistent()
+
+
+@cache
+def pairwise(always: str, nodes: int, missing: frozenset[str]) -> Sequence[Conditions]:
+    """Return a series of episodes in which each pair of conditions meets that can meet on this cluster.
+
+    The series depends on no seed. So runs that take consecutive parts of it go on to pairs that have not met.
+    """
+    random = Random(always)  # noqa: S311 - reproducible, not secret
+    choices = {name: ["", *words] for name, words in WORDS.items()} | {"target": ["leader"]} | choices_in(always)
+
+    def episode_with(pair: tuple[str, str]) -> Conditions:
+        words = {name: random.choice(allowed) for name, allowed in choices.items()}
+        words |= {_CONDITION_OF[word]: word for word in pair}
+        return Conditions(**words).fitted(nodes, missing)
+
+    unmet = [
+        pair
+        for first, second in itertools.combinations(choices.values(), 2)
+        for pair in itertools.product(filter(None, first), filter(None, second))
+    ]
+    random.shuffle(unmet)
+    series = []
+    while unmet:
+        pair = unmet.pop()
+        candidates = [episode_with(pair) for _ in range(CANDIDATES)]
+        if possible := [episode for episode in candidates if pair in episode.pairs()]:
+            best = max(possible, key=lambda episode: len(episode.pairs().intersection(unmet)))
+            series.append(best)
+            met = best.pairs()
+            unmet = [other for other in unmet if other not in met]
+    return series

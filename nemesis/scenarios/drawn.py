@@ -1,0 +1,241 @@
+"""Turns the conditions of an episode into its faults. Pure functions.
+
+    clocks differ ─────────────────────────────────┐
+    a disk fails and recovers → the target is away → it catches up → it leads, or all nodes restart
+                                members leave,
+                                the state grows
+
+Each condition adds faults of its own, so `shrink` can remove it. Nodes are named by rank, and times are in failovers.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import contextmanager
+from random import Random
+from typing import Any, Final, NamedTuple
+
+from kingslayer.nemesis.scenarios.conditions import NODES_FOR_FAILOVER, Conditions
+from kingslayer.nemesis.scenarios.walk import PATIENCE, TICK, Table, target_params
+
+SKEW_MS: Final = 3_600_000
+GROWTH_MIB: Final = (3, 4)
+"""Batches and chunks of 1 MiB are common, so a catch-up takes several of them."""
+CATCH_UP_KBIT: Final = 24_000
+"""With this bandwidth, a catch-up on that growth takes over a second, and a crash can hit its middle."""
+BRIEF: Final = (0.1, 0.4)
+"""A scenario's failover is one and a half measured ones, so these absences end before an election does."""
+WORK: Final = 0.7
+"""For so long, clients work in a state that the episode has reached."""
+RESERVED_MIB: Final = 1
+"""A server notices a full disk only when it has used up the space that it had reserved, so clients write this much."""
+
+
+class Units(NamedTuple):
+    """The system's own units of time. `hold_s` is how long a successor needs to grant an abandoned hold again."""
+
+    failover_s: float
+    hold_s: float
+
+
+class DrawnEpisode:
+    """Writes the [[fault]] tables of one episode, from its start to its end.
+
+    Args:
+        missing: the fault families that the run cannot have. The conditions need none of them.
+    """
+
+    def __init__(
+        self, conditions: Conditions, nodes: Sequence[str], units: Units, missing: Collection[str], random: Random
+    ) -> None:
+        self._conditions = conditions
+        self._nodes = nodes
+        self._units = units
+        self._missing = missing
+        self._random = random
+        self._minority_size = (len(nodes) - 1) // 2
+        self._target = nodes[-1] if conditions.target == "follower" else nodes[0]
+        # Followers come first, so a minority around a follower does not include the leader.
+        self._others = [node for node in (*nodes[1:], nodes[0]) if node != self._target]
+        self._tables: list[Table] = []
+        self._now = 0.0
+
+    def tables(self, walk: Sequence[Table] = ()) -> list[Table]:
+        """Return the faults. The last partition of a `walk` takes the place of the target's absence."""
+        conditions = self._conditions
+        if conditions.disk in ("full", "read-only"):
+            self._fail_disks()
+
+        background = self._skew_clocks()
+        if walk:
+            absence = self._walk(walk)
+        else:
+            background += self._slow_down_successors()
+            absence = self._leave()
+        removal = self._remove_members()
+        if conditions.size:
+            self._grow()
+        self._stay_away(absence, is_walk=bool(walk))
+
+        if conditions.catch_up == "crashes":
+            self._end(background)
+            self._crash_in_catch_up(absence)
+        elif conditions.catch_up == "orphaned":
+            self._end(background)
+            self._orphan_in_catch_up(absence)
+        else:
+            self._end(absence + background)
+        if removal:  # the returning node meets the smaller cluster
+            self._now += WORK
+            self._end(removal)
+
+        if conditions.ending == "leads":
+            self._let_target_lead()
+        elif conditions.ending == "restart":
+            self._now += WORK
+            with self._fault("kill", **target_params(self._nodes, self._nodes)):
+                self._now += self._in_failovers(0.2)
+        return self._tables
+
+    def _fail_disks(self) -> None:
+        """Let disks fail and recover. All followers are hit at once, so that no spare replica hides a loss."""
+        nodes = self._nodes[1:] if self._conditions.target == "follower" else [self._target]
+        with self._fault("disk", **target_params(nodes, self._nodes), trouble=self._conditions.disk, heal="live"):
+            with self._fault("grow", mib=RESERVED_MIB):
+                self._now += WORK
+        self._now += WORK
+
+    def _skew_clocks(self) -> list[Table]:
+        """Put the clocks of the other nodes ahead of the target's, or behind it. Holds are then made under the skew."""
+        if not self._conditions.clocks:
+            return []
+        are_others_ahead = self._conditions.clocks == "ahead"
+        nodes = self._others if are_others_ahead else [self._target]
+        skew = self._begin("clock", **target_params(nodes, self._nodes), shape="offset", offset_ms=SKEW_MS)
+        if not are_others_ahead:
+            self._now += WORK
+        return [skew]
+
+    def _slow_down_successors(self) -> list[Table]:
+        """Delay the flushes of the other nodes, so that a successor takes long to commit and apply its backlog."""
+        if self._conditions.disk != "slow":
+            return []
+        nodes = self._others if len(self._nodes) >= NODES_FOR_FAILOVER else self._nodes
+        hold = round(self._random.uniform(0.04, 0.1), 3)
+        return [self._begin("disk", **target_params(nodes, self._nodes), trouble="slow", hold=hold)]
+
+    def _walk(self, walk: Sequence[Table]) -> list[Table]:
+        """Add the steps of a walk, and return its last partition."""
+        tables = [table | {"at": table["at"] + self._now} for table in walk]
+        self._tables += tables
+        self._now = max(table["at"] + table["lasts"] for table in tables) + TICK
+        return [table for table in tables if table["kind"] == "partition"][-1:]
+
+    def _leave(self) -> list[Table]:
+        """Begin the target's absence, if it has one."""
+        order = [self._target, *self._others]
+        target = target_params([self._target], self._nodes)
+        # Halves of an even cluster would leave no majority.
+        has_minority = len(self._nodes) % 2 == 1
+        match self._conditions.shape:
+            case "":
+                return []
+            case "minority" if has_minority:
+                return [self._begin("partition", shape="halves", order=order)]
+            case "one-way" if has_minority:
+                return [self._begin("partition", shape="one-way", order=order)]
+            case "paused":
+                return [self._begin("pause", **target)]
+            case "killed":
+                return [self._begin("kill", **target)]
+            case "stopped":
+                return [self._begin("process", **target, action="stop")]
+        return [self._begin("partition", shape="one", order=order)]
+
+    def _remove_members(self) -> list[Table]:
+        """Ask for the removal of the target or, while that is away, of other nodes."""
+        conditions = self._conditions
+        if not conditions.members:
+            return []
+        followers = [node for node in reversed(self._nodes[1:]) if node != self._target]
+        candidates = followers if conditions.shape else [self._target, *followers]
+        count = max(1, self._minority_size) if conditions.members == "several" else 1
+        params = target_params(candidates[:count], self._nodes) | {"shares": ["links", "servers"]}
+        if conditions.members == "runs-on":
+            params["runs_on"] = True
+        return [self._begin("membership", **params)]
+
+    def _grow(self) -> None:
+        with self._fault("grow", mib=self._random.choice(GROWTH_MIB)):
+            self._now += TICK
+
+    def _stay_away(self, absence: Sequence[Table], *, is_walk: bool) -> None:
+        """Let the time of the absence pass. Unless it is brief, it counts from a write that the others acknowledge."""
+        if self._conditions.length == "brief":
+            self._now += round(self._random.uniform(*BRIEF), 2)
+            return
+        if absence and not is_walk:
+            self._await_write(absence[0])
+            self._now += WORK
+        if self._conditions.length == "long":
+            self._now += self._in_failovers(self._units.hold_s)
+
+    def _crash_in_catch_up(self, absence: Sequence[Table]) -> None:
+        """Let the target return over slow links, and kill it twice. Nothing tells when its catch-up begins."""
+        slow_links = []
+        if "packets" not in self._missing:
+            order = [self._target, *self._others]
+            slow_links = [self._begin("packets", shape="one", order=order, rate_kbit=CATCH_UP_KBIT)]
+        self._end(absence)
+        for least_s, most_s in ((0.5, 0.9), (0.8, 1.3)):
+            self._now += self._in_failovers(self._random.uniform(least_s, most_s))
+            with self._fault("kill", **target_params([self._target], self._nodes)):
+                pass
+        self._end(slow_links)
+
+    def _orphan_in_catch_up(self, absence: Sequence[Table]) -> None:
+        """Let the target return with a very slow disk, and cut it off while it stores what it has received."""
+        self._end(absence)
+        slow_disk = []
+        if "disk" not in self._missing:
+            slow_disk = [self._begin("disk", **target_params([self._target], self._nodes), trouble="slow", hold=0.5)]
+        with self._fault("partition", shape="one", order=[self._target, *self._others]):
+            self._now += 1.5
+        self._end(slow_disk)
+
+    def _let_target_lead(self) -> None:
+        """Let two bare majorities write in turn. The target is in both, so only it has the log to lead the second."""
+        self._now += WORK
+        first = self._begin("partition", shape="majority", order=[self._target, *self._others[::-1]], shares=["links"])
+        self._await_write(first)
+        with self._fault("partition", shape="majority", order=[self._target, *self._others], shares=["links"]) as last:
+            self._end([first])
+            self._await_write(last)
+            self._now += WORK
+
+    def _await_write(self, table: Table) -> None:
+        """Let the schedule wait here until a client's write succeeds. That usually takes up to a failover."""
+        self._now += WORK
+        table |= {"write_after": self._now - table["at"], "write_within": PATIENCE}
+        self._now += TICK
+
+    def _in_failovers(self, seconds: float) -> float:
+        return seconds / self._units.failover_s
+
+    def _begin(self, kind: str, **params: Any) -> Table:
+        table = {"kind": kind, "at": self._now, "params": params}
+        self._tables.append(table)
+        self._now += TICK
+        return table
+
+    def _end(self, tables: Sequence[Table]) -> None:
+        for table in tables:
+            table["lasts"] = self._now - table["at"]
+            self._now += TICK
+
+    @contextmanager
+    def _fault(self, kind: str, **params: Any) -> Iterator[Table]:
+        """Add a fault that lasts until the end of the block."""
+        table = self._begin(kind, **params)
+        yield table
+        self._end([table])

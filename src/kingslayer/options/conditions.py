@@ -1,0 +1,24 @@
+"""The workload option by which a run asks for drawn conditions; see docs/scenarios.md."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+CONDITIONS: Final = "conditions"
+OFF: Final = "no"
+OF_SCENARIO: Final = "yes"
+"""Asks for the episodes that the scenario lists. A number asks for that part of its pairwise series."""
+SEPARATOR: Final = "/"
+"""Stands between the episodes if the option spells them out, as a stored run does."""
+
+
+def has_conditions(options: Mapping[str, Any]) -> bool:
+    """Return whether a run asks for conditions, and for the clients that go with them."""
+    return bool(options.get(CONDITIONS, OFF) != OFF)
+
+
+def spelled_episodes(options: Mapping[str, Any]) -> list[str]:
+    """Return the conditions of each episode; nothing unless the option spells them out."""
+    value = str(options.get(CONDITIONS, OFF))
+    return [] if value in (OFF, OF_SCENARIO) or value.isdecimal() else value.split(SEPARATOR)
