@@ -17,6 +17,7 @@ from kingslayer.checkers.races import trigger_of
 from kingslayer.checkers.situations import was_sent
 from kingslayer.checkers.struck_statements import with_statements
 from kingslayer.checkers.tasks.operations import REPORTS
+from kingslayer.history.effects import OF_LOAD
 from kingslayer.history.history import NEVER_COMPLETES, History, RecordedOperation
 from kingslayer.history.onset import onset
 from kingslayer.history.op import freeze
@@ -34,7 +35,7 @@ class CircumstanceReader:
 
     def __init__(self, history: History, checkers: Sequence[Checker]) -> None:
         self._history = history
-        self._faults = [fault for fault in history.faults if fault.kind != "idle" and not fault.why_harmless]
+        self._faults = [fault for fault in history.faults if fault.kind not in OF_LOAD and not fault.why_harmless]
         self._late_calls: dict[Any, list[LateCall]] = defaultdict(list)
         self._calls: dict[Any, list[RecordedOperation]] = defaultdict(list)
         holds = [hold for checker in checkers if isinstance(checker, Holders) for hold in checker.holds(history)]

@@ -10,6 +10,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from kingslayer.checkers.evidence.pieces import Pieces, place
+from kingslayer.history.effects import OF_LOAD
 from kingslayer.history.evidence import ALL, NO_FAULT
 from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History
 from kingslayer.history.op import HEAL, INJECT, NEMESIS
@@ -132,7 +133,7 @@ def _count(pieces: Pieces, selections: Iterable[_Selection]) -> Count | None:
 
 def _first_fault(history: History) -> int:
     """Return the event at which the first fault began, verified or not."""
-    fault_numbers = [fault.fault for fault in history.faults if fault.kind != "idle"]
+    fault_numbers = [fault.fault for fault in history.faults if fault.kind not in OF_LOAD]
     injections = (op for op in history.non_client_events if op.process == NEMESIS and op.f == INJECT)
     return next((place(history, op) for op in injections if op.key in fault_numbers), NEVER_COMPLETES)
 
@@ -147,7 +148,7 @@ def _strikes(history: History) -> dict[str, list[_Strike]]:
     strikes = defaultdict(list)
     for fault in history.faults:
         has_struck = fault.verified and not fault.why_harmless
-        if has_struck and fault.kind != "idle":
+        if has_struck and fault.kind not in OF_LOAD:
             begun = events.get((fault.fault, INJECT, "invoke"), 0)
             active = events[fault.fault, INJECT, "ok"]
             healing = events.get((fault.fault, HEAL, "invoke"), active)

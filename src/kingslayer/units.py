@@ -3,3 +3,4 @@
 from typing import Final
 
 SECOND_NS: Final = 1_000_000_000
+MIB: Final = 1 << 20

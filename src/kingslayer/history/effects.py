@@ -49,6 +49,9 @@ class Effect(StrEnum):
     HOLDS_THREADS = "holds-threads"
 
 
+GROW: Final = "grow"
+OF_LOAD: Final = ("idle", GROW)
+"""The families that only stop or increase the clients' load. Each system survives them, and no grid lists them."""
 HOLDING_THREADS: Final = ("crash-point", "function-point", "oversleep", "lag", "disk", "process")
 """The families whose faults have the effect HOLDS_THREADS."""
 

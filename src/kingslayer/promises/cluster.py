@@ -15,6 +15,8 @@ DIGESTS: Final = "digests"
 LASTING_STATE: Final = "state that outlasts a connection"
 SURVIVES_KILL: Final = "kill in survives"
 SURVIVES_POWER: Final = "power in survives"
+TAKEOVERS: Final = "takeovers"
+"""The count of the successors that served while a fault kept the old leader away."""
 
 _THREE_NODES: Final = Condition(MAJORITY, "use three nodes or more")
 
@@ -58,7 +60,7 @@ FAILOVER: Final = Promise(
     scenario="leader-stays-dead",
     checks=("scenario", "succession"),
     count="failovers",
-    also_counted=("successors", "new_leaders"),
+    also_counted=("successors", TAKEOVERS),
     broken_by=("no successor",),
 )
 AVAILABILITY: Final = Promise(

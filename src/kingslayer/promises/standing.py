@@ -13,6 +13,7 @@ from msgspec import UNSET
 from kingslayer.compat.old_counts import COUNTS
 from kingslayer.history.causes import Cause
 from kingslayer.history.checks import CheckResult
+from kingslayer.history.effects import OF_LOAD
 from kingslayer.history.evidence import ALL, NO_FAULT, Evidence
 from kingslayer.history.verdict import Anomaly, Summary
 from kingslayer.primitives.registry import promise_table
@@ -43,7 +44,7 @@ class PromiseRun(NamedTuple):
     @property
     def faults(self) -> Counter[str]:
         """The number of its verified faults, by family."""
-        return Counter(fault.kind for fault in self.summary.faults if fault.verified and fault.kind != "idle")
+        return Counter(fault.kind for fault in self.summary.faults if fault.verified and fault.kind not in OF_LOAD)
 
     def concerns(self, promise: Promise) -> bool:
         """Return whether the run's workload tests a promise that its system makes."""
