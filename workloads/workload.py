@@ -18,6 +18,7 @@ from kingslayer.checkers.every_run.liveness import Liveness
 from kingslayer.generator import Context, Generator, calls, on_keys, until_ok
 from kingslayer.history.op import Call
 from kingslayer.workloads.data.canaries import Canary
+from kingslayer.workloads.padding import Bulk
 
 STUCK_S: Final = 10.0
 """After the last heal, an operation that never succeeds for this long is stuck."""
@@ -81,6 +82,7 @@ class Traits(NamedTuple):
         writes: whether a call writes, if its name does not tell. A step of a schedule may wait for such a call.
         only_add: makes clients add new data and touch none of it, until a time in nanoseconds.
         further_delay_s: returns what the final phase must add to `delay_s`, because clients have left long holds open.
+        bulk: how the workload stores much data for the fault `grow`.
     """
 
     stores: Sequence[str] = ()
@@ -91,6 +93,7 @@ class Traits(NamedTuple):
     writes: Callable[[Call], bool] | None = None
     only_add: Callable[[int], None] | None = None
     further_delay_s: Callable[[], float] | None = None
+    bulk: Bulk | None = None
 
     def is_write(self, call: Call) -> bool:
         """Return whether the success of this call leaves state that a fault can destroy."""

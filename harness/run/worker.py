@@ -306,6 +306,18 @@ class Worker:
         self._node = node
         self._open_s = CONNECT_S
 
+    @property
+    def node(self) -> str:
+        """The node of the next call."""
+        return self._node or ""
+
+    async def redirect(self, node: str) -> None:
+        """Let an idle worker go on as a new client at this node. Failures may move it on from there."""
+        assert self._route is not None
+        self._route.node = node
+        self._node = node
+        await self._retire()
+
     def _reroute(self, call: Call, began_ns: int, reason: BaseException | None, *, answered: bool = False) -> bool:
         """Tell the worker's Route about a failed operation. Return whether the worker now talks to another node."""
         if self._route is None or not self._route.failed(call, began_ns, reason, answered=answered):
@@ -459,6 +471,14 @@ class Drive:
     async def move(self, worker: int, node: str) -> None:
         """Let an idle worker go on as a new client that stays at this node."""
         await self._clients[worker].move(node)
+
+    def node_of(self, worker: int) -> str:
+        """Return the node to which a worker sends its next call."""
+        return self._clients[worker].node
+
+    async def redirect(self, worker: int, node: str) -> None:
+        """Let an idle worker go on as a new process at this node."""
+        await self._clients[worker].redirect(node)
 
     def observe(self, listener: Listener) -> None:
         """Register a listener that is called after each client operation."""

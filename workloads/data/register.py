@@ -22,9 +22,11 @@ from kingslayer.checkers import checker_for
 from kingslayer.checkers.every_run.liveness import Liveness
 from kingslayer.generator import Context, Generator, Source, Wait, calls, limit, mix, on_keys, retry
 from kingslayer.history.op import Call
+from kingslayer.options.conditions import CONDITIONS
 from kingslayer.primitives.register import REGISTER
 from kingslayer.workloads.data import canaries
 from kingslayer.workloads.data.witnesses import FreshKeys
+from kingslayer.workloads.padding import BIG, Bulk, padded
 from kingslayer.workloads.workload import LAST, STUCK_S, FacetClient, Traits, features_in, require, until_changed
 
 CLIENTS_PER_KEY: Final = 5
@@ -40,6 +42,11 @@ DELETE_SHARE: Final = 0.1
 KEPT: Final = 8
 """The deletion test deletes a key only after this many newer keys were written."""
 
+WHOLE: Final = 1
+DAMAGED: Final = 2
+"""A large value in the history. Nobody writes DAMAGED, so a read of it is an anomaly."""
+BULK_WRITES: Final = 1000
+
 READ: Final = Call("read")
 VALUES: Final = "return each value with the same type as it was written with, and None for a key that was never written"
 
@@ -54,6 +61,8 @@ class RegisterClient(FacetClient):
 
     async def invoke(self, call: Call) -> Any:
         """Do one call; return the value that was read, or else the value of the call."""
+        if type(call.key) is str and call.key.startswith(BIG):
+            return await self._invoke_padded(call)
         if call.f == "read":
             value = await self._facet.read(call.key)
             require(_is_possible_value(value), "register.read", value, VALUES, ImpossibleValue)
@@ -77,6 +86,21 @@ class RegisterClient(FacetClient):
         else:
             raise ContractError(f"the register client does not support the operation {call.f!r}")
         return call.value
+
+    async def _invoke_padded(self, call: Call) -> Any:
+        """Write or read a large key or value. The history shows the value as WHOLE, or as DAMAGED."""
+        key = padded(call.key, "key")
+        whole = padded(call.key, "value") if key == call.key else WHOLE
+        if call.f == "write":
+            await self._facet.write(key, whole)
+            return WHOLE
+        value = await self._facet.read(key)
+        if value is None or value == whole:
+            return value and WHOLE
+        # Any other text may be an error message that the client has taken for the value.
+        is_damaged = str(value).startswith(BIG) or _is_possible_value(value)
+        require(is_damaged, "register.read", str(value)[:80], VALUES, ImpossibleValue)
+        return DAMAGED
 
 
 def _is_possible_value(value: Any) -> bool:
@@ -163,7 +187,9 @@ class RegisterWorkload:
     summary = "read, write and compare-and-set on many keys; each key must be linearizable"
     traits = Traits(stores=("write", "cas"), canary=canaries.VALUE)
     facets: Sequence[str] = ("register",)
-    options: Mapping[str, Sequence[str]] = MappingProxyType({"cas": ("yes", "no"), "witnesses": ("no", "yes")})
+    options: Mapping[str, Sequence[str]] = MappingProxyType(
+        {"cas": ("yes", "no"), "witnesses": ("no", "yes"), CONDITIONS: ()}
+    )
     model: str = REGISTER.specification.name
     keys = "k"
     """The prefix of this workload's key names."""
@@ -174,6 +200,9 @@ class RegisterWorkload:
         self._writes_fresh_keys = options.get("witnesses") == "yes"
         # The subclasses store lists, whose models have no delete.
         self._has_delete = "delete" in features_in(options) and self.name == "register"
+        if self.name == "register":
+            bulk = Bulk(("value", "key"), self._big_write, BULK_WRITES, lambda key: Call("read", key))
+            self.traits = self.traits._replace(bulk=bulk)
 
     def client(self, facet: Register) -> Client:
         """Return a client that performs this workload's operations through the system's register client."""
@@ -209,6 +238,10 @@ class RegisterWorkload:
         return limit(
             OPS_PER_KEY, mix(read, read, calls(writes.write), calls(writes.cas if self._has_cas else writes.write))
         )
+
+    def _big_write(self, key: str) -> Call:
+        self._used.append(key)
+        return Call("write", key, WHOLE)
 
     def _new_keys(self) -> Iterator[str]:
         """Yield fresh keys, and remember them for the final reads."""

@@ -26,6 +26,7 @@ from kingslayer.history.leaders import CAMPAIGN, of_clients
 from kingslayer.history.op import Call
 from kingslayer.primitives.election import ELECTION_EXPIRY
 from kingslayer.workloads.holds.holding import FEW_CLIENTS, HoldingClient, HoldingWorkload, OwnGrant
+from kingslayer.workloads.padding import padded
 from kingslayer.workloads.scripts.times import now_s
 from kingslayer.workloads.workload import STUCK_S, key_names, require
 
@@ -91,7 +92,7 @@ class ElectionClient(HoldingClient):
         # A client that still leads must not campaign again, because the service could rightly elect it again.
         self.require_free(election)
         asked_s = now_s()
-        won = await self._facet.campaign(election, candidate, ttl_s)
+        won = await self._facet.campaign(padded(election, "key"), candidate, ttl_s)
         require(
             won.id == candidate, "election.campaign", won, f"the returned id must be that of the candidate, {candidate}"
         )

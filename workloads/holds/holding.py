@@ -18,16 +18,19 @@ import math
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from copy import copy
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from itertools import chain
 from random import Random
 from types import MappingProxyType
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from kingslayer.api.errors import NotSent
 from kingslayer.api.facets import Facet
 from kingslayer.api.features import FULL, LONGER_RENEWALS, NAMED_GRANTS, PORTABLE_GRANTS, Features
+from kingslayer.api.holders import of_holder
 from kingslayer.api.protocols import Checker, Client
 from kingslayer.checkers.every_run.stats import EXPIRED
 from kingslayer.checkers.findings import Finding
@@ -41,7 +44,7 @@ from kingslayer.checkers.locks.specification import HoldSpecification
 from kingslayer.checkers.races import RACE, TWIN_OF
 from kingslayer.generator import Context, Generator, Script, Source, Wait, on_keys, script
 from kingslayer.history.history import History
-from kingslayer.history.op import AGAIN, DISCONNECT, FORMER, INDISTINCT, Call
+from kingslayer.history.op import AGAIN, DISCONNECT, FORMER, INDISTINCT, Call, without_holder
 from kingslayer.primitives import roles
 from kingslayer.primitives.catalog import BUILT_IN
 from kingslayer.primitives.lock import LOCK_FINAL_EXPIRY
@@ -51,6 +54,7 @@ from kingslayer.workloads.holds.kept import KeptScript
 from kingslayer.workloads.holds.lasting_keys import LastingKeys, OrphanTracker
 from kingslayer.workloads.holds.operations import HoldOperations
 from kingslayer.workloads.holds.source import HoldScripts
+from kingslayer.workloads.padding import Bulk
 from kingslayer.workloads.scripts.options import SCRIPT_OPTIONS, Mode, mode_in
 from kingslayer.workloads.scripts.times import Times, now_s
 from kingslayer.workloads.workload import (
@@ -69,6 +73,10 @@ LATE_TTLS: Final = 2.0
 
 LATE_MIN_S: Final = 2.0
 """The minimum grace period for expiry, because a service may sweep expired locks only about once a second."""
+
+BULK_TTL_S: Final = 10.0
+BULK_HOLDS: Final = 500
+"""The holds of a growth last until a follower has caught up on them, and are at most so many."""
 
 FEW_CLIENTS: Final = 3
 """This many clients or fewer may never meet on six keys in a short run, so they use fewer keys than they are."""
@@ -135,6 +143,14 @@ class OwnGrant:
         return ttl_s
 
 
+@dataclass(slots=True)
+class _Grants:
+    """One holder's grants by key: the current ones, and those that it has released or replaced."""
+
+    current: dict[str, OwnGrant] = field(default_factory=dict)
+    former: dict[str, OwnGrant] = field(default_factory=dict)
+
+
 class HoldingClient(FacetClient, ABC):
     """The base class of lock and election clients: renews, releases, freezes, and writes to the protected resource."""
 
@@ -142,8 +158,16 @@ class HoldingClient(FacetClient, ABC):
         super().__init__(facet)
         self._guarded = guarded
         self._features = features
-        self.holds: dict[str, OwnGrant] = {}
-        self._former: dict[str, OwnGrant] = {}
+        self._grants = _Grants()
+
+    @property
+    def holds(self) -> dict[str, OwnGrant]:
+        """The current grants of the holder for which the present call is made."""
+        return of_holder(self._grants).current
+
+    @property
+    def _former(self) -> dict[str, OwnGrant]:
+        return of_holder(self._grants).former
 
     def note(self, key: str, hold: OwnGrant) -> dict[str, Any]:
         """Remember a newly granted lock or leadership, and return the value to record in the history.
@@ -181,6 +205,7 @@ class HoldingClient(FacetClient, ABC):
         if call.value and TWIN_OF in call.value:
             return await self._ask_as_twin(call)
 
+        call = replace(call, value=without_holder(call.value))
         hold = self._hold_of(call)
         # This is only the last look at the clock. The silence itself is a pause in the script.
         if call.f == "freeze":
@@ -279,6 +304,7 @@ class HoldingWorkload(ABC):
 
     options: Mapping[str, Sequence[str]] = MappingProxyType({"ttl_s": (), "keys": KEYS, **SCRIPT_OPTIONS})
     facets: Sequence[str]
+    traits: Traits
     hold_fs: Sequence[str]
     usual_ttl_s: float
     renewal: str
@@ -312,7 +338,7 @@ class HoldingWorkload(ABC):
     def _make_scripts(
         self, keys: Sequence[str], request: Callable[[str, str, float], Call], *, take: str, wait: str, look: str = ""
     ) -> None:
-        """Set `scripts` and `kept`, if the run can play them. Each needs a fresh key, so `keys=1` rules them out.
+        """Set `scripts`, `kept` and the trait `bulk`. Each needs fresh keys, so `keys=1` rules them out.
 
         Args:
             request: returns the request for a key, from the operation, the key and the time to live.
@@ -324,6 +350,9 @@ class HoldingWorkload(ABC):
 
         def first_supported(*fs: str) -> str:
             return next(iter(self._supported(*fs)), "")
+
+        ttl_s = self.features.allowed_ttl_s(max(BULK_TTL_S, self.ttl_s))
+        self.traits = self.traits._replace(bulk=Bulk(("key",), lambda key: request(take, key, ttl_s), BULK_HOLDS))
 
         facts = self._promised.facts
         operations = HoldOperations(

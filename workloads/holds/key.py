@@ -9,8 +9,8 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from kingslayer.checkers.races import RACE, TWIN_OF
-from kingslayer.history.op import AGAIN, FORMER, Call
+from kingslayer.checkers.races import CROWD, RACE, TWIN_OF
+from kingslayer.history.op import AGAIN, FORMER, HOLDER, Call
 from kingslayer.workloads.holds.operations import HoldOperations
 from kingslayer.workloads.scripts.clients import PATIENT_S, Answer, ScriptClient
 from kingslayer.workloads.scripts.play import Play, Target
@@ -49,6 +49,8 @@ class HoldKey(Target):
         self._operations = operations
         self._blocked = blocked
         self._times = play.stage.times
+        # A lease belongs to no client, so any client can ask either side about it.
+        self._can_move = play.stage.moves_holders or (play.script.has_sides and not operations.is_contended)
         self._grants: dict[str, _Grant] = {}
         self._first: _Grant | None = None
         self._latest: _Grant | None = None
@@ -65,7 +67,9 @@ class HoldKey(Target):
         operations = self._operations
         is_take = request.f in (operations.take, operations.wait)
         if request.actor == ANY:
-            client = self._play.prober(may_hang=request.f == operations.wait)
+            client = self._play.roamer(request) or self._play.prober(may_hang=request.f == operations.wait)
+        elif self._can_move and not is_take:
+            client = self._play.roamer(request) or self._play.actors[request.actor]
         else:
             client = self._play.actors[request.actor]
 
@@ -73,7 +77,8 @@ class HoldKey(Target):
             if is_take:
                 is_settled = await self._take(client, request)
             elif request.actor == ANY:  # an outsider's request, which needs no grant
-                answer = await self._deliver(client, Call(request.f, self.name, lasts_s=self._timeout_s(request)))
+                call = Call(request.f, self.name, lasts_s=self._timeout_s(request))
+                answer = await self._play.deliver(client, call, request)
                 self._play.note_answer(request, answer)
                 is_settled = False
             else:
@@ -116,7 +121,7 @@ class HoldKey(Target):
 
     def patience_s(self) -> float:
         """Return for how long a rival asks for the key. A released key must be free sooner than an abandoned one."""
-        if self._is_released and self._play.script.keys == 1:
+        if self._is_released and self._play.script.prefix != CROWD:
             return self._times.late_s + 2 * DECIDING_S if self._operations.blocks else self._times.late_s + DECIDING_S
         # A server may begin a medium time to live again, and double it.
         return self._times.patience_s + 2 * max(0.0, self._awaited_ttl_s - self._times.usual_s)
@@ -141,7 +146,7 @@ class HoldKey(Target):
 
         ttl_s = times.seconds(request.ttl)
         first_call, *further_calls = self._operations.calls(request.f, self.name, ttl_s)
-        answer = await self._deliver(client, replace(first_call, lasts_s=self._timeout_s(request)))
+        answer = await self._play.deliver(client, replace(first_call, lasts_s=self._timeout_s(request)), request)
         if not answer.is_ok:
             waits_behind_holder = request.f == self._operations.wait and self._latest is not None
             if answer.is_undelivered or not waits_behind_holder:
@@ -220,7 +225,7 @@ class HoldKey(Target):
             return True
 
         has_lost_process = operations.is_contended and grant.process != client.process
-        if has_lost_process:
+        if has_lost_process and not self._can_move:
             # Another attempt helps only if another script's error has replaced the client.
             if not grant.has_erred and self._play.is_required:
                 self.has_missed = True
@@ -254,7 +259,10 @@ class HoldKey(Target):
         if is_renewal and grant.longer_s:
             value = {"ttl_s": grant.longer_s}
 
-        answer = await client.send(Call(request.f, self.name, value, self._timeout_s(request)))
+        if self._can_move and operations.is_contended:
+            value = {**(value or {}), HOLDER: grant.process}
+        call = Call(request.f, self.name, value, self._timeout_s(request))
+        answer = await (self._play.deliver(client, call, request) if self._can_move else client.send(call))
         if answer.is_undelivered:
             self._play.note_answer(request, answer)
         grant.has_erred = client.process != answer.process  # an error has replaced the client's process
@@ -288,14 +296,12 @@ class HoldKey(Target):
     def _is_still_valid(self, grant: _Grant) -> bool:
         return grant is self._latest and not grant.is_ended and grant.timer.is_running
 
-    async def _deliver(self, client: ScriptClient, call: Call) -> Answer:
-        return await client.deliver(call, self._play.stage.pool.nodes)
-
     def _timeout_s(self, request: ScriptRequest) -> float:
         """Return the minimum timeout of a request; 0 leaves the run's timeout to a request that may well time out."""
         times = self._times
         if self._play.is_in_fault:
-            return 0.0
+            is_waiter = request.side and request.manner in (Manner.PATIENTLY, Manner.UNTIL_GRANTED)
+            return times.short_s + PATIENT_S if is_waiter else 0.0
         cannot_block = request.f != self._operations.wait or (self._first is None and self._is_alone(request))
         if cannot_block:
             return PATIENT_S

@@ -23,6 +23,7 @@ from kingslayer.generator import Generator, Script, on_keys, once, repeat, sleep
 from kingslayer.history.op import DISCONNECT, Call, freeze
 from kingslayer.primitives.lock import LOCK_DISCONNECT, LOCK_EXPIRY
 from kingslayer.workloads.holds.holding import LATE_TTLS, Guarded, HoldingClient, HoldingWorkload, OwnGrant
+from kingslayer.workloads.padding import padded
 from kingslayer.workloads.scripts.times import now_s
 from kingslayer.workloads.workload import STUCK_S, key_names, require
 
@@ -96,7 +97,7 @@ class LockClient(HoldingClient):
         ttl_s = call.value["ttl_s"]
         self.require_free(call.key)
         take = self._facet.acquire if call.f == "acquire" else self._facet.try_acquire
-        grant = await take(call.key, ttl_s)
+        grant = await take(padded(call.key, "key"), ttl_s)
         require(
             grant.ttl_s is None or grant.ttl_s > 0,
             f"lock.{call.f}",

@@ -61,11 +61,13 @@ def returns(operations: HoldOperations, *, expires: bool) -> list[Script]:
     return scripts
 
 
-def healthy_crowd(operations: HoldOperations) -> Script:
+def healthy_crowd(operations: HoldOperations, *, is_released: bool = False) -> Script:
     """Return a crowd that lasts while other holds expire. It finds reapers that look only at the oldest holds."""
+    handover = [line("a", operations.end), line("any", operations.look), operations.rival("any", "until granted")]
     return script(
         line("a", operations.take, "ttl=long"),
         "wait until the others end",
+        *(handover if is_released and operations.end else ()),
         prefix=HEALTHY_CROWD,
         keys=HEALTHY_CROWD_SIZE,
     )

@@ -10,7 +10,7 @@ from typing import Any, Final
 from kingslayer.api.errors import UsageError
 from kingslayer.checkers.life_cycles import Cycle
 from kingslayer.checkers.races import RACE
-from kingslayer.workloads.holds import across_faults, drawn, life_cycles, races
+from kingslayer.workloads.holds import across_faults, drawn, failovers, life_cycles, races
 from kingslayer.workloads.holds.key import HoldKey
 from kingslayer.workloads.holds.operations import HoldOperations, line
 from kingslayer.workloads.scripts.play import Play, Target
@@ -64,6 +64,8 @@ class HoldScripts(ScriptSource):
             meets_holder = position > 0 or len(step.requests) > 1
             for request in step.requests:
                 may_hang = is_in_fault or (request.f == self.by_role.wait and meets_holder)
+                if request.side:  # a roamer sends it, or else the actor's client must go there
+                    may_hang = request.f in self.takes or not self._can_move
                 # A service may limit the holds of one client, and a crowd would use them all up.
                 roles[request.actor] = roles.get(request.actor, script.keys > 1) or may_hang
             if step.awaits(Milestone.FAULT_BEGINS, Milestone.FAULT_ENDS):
@@ -136,7 +138,9 @@ class HoldScripts(ScriptSource):
         waiting_races = races.that_wait(operations, expires=expires)
         # Clients that have one hold at a time need several times to live for these.
         waiting_s = RACING_S + 2 * self.times.beat_s
-        background_crowd = [races.healthy_crowd(operations)] if self.holds_many and expires else []
+        background_crowd = (
+            [races.healthy_crowd(operations, is_released=self.has_conditions)] if self.holds_many and expires else []
+        )
         yield Round([*background_crowd, *races.returns(operations, expires=expires)], waiting_races * 2, waiting_s)
         yield Round(races.crowds(operations, expires=expires, holds_many=self.holds_many))
 
@@ -147,6 +151,15 @@ class HoldScripts(ScriptSource):
         optional += self._drawn(random, awaits_expiry=plan.awaits_expiry, faults=1)
         random.shuffle(optional)
         yield Round(across_faults.each_state(operations, plan), optional)
+
+    def on_both_sides(self, plan: FaultPlan) -> list[Script]:
+        """Return the scripts of holders, rivals and waiters on each side."""
+        awaits_expiry = plan.awaits_expiry or (plan.is_first and self.times.expires)  # the first fault is the long one
+        return failovers.on_both_sides(self.by_role, can_move=self._can_move, awaits_expiry=awaits_expiry)
+
+    @property
+    def _can_move(self) -> bool:
+        return self.moves_holders or not self.by_role.is_contended
 
     def during(self, random: Random) -> list[Script]:
         """Return scripts that get, renew and end holds while a fault lasts."""

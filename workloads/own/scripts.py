@@ -8,7 +8,7 @@ from random import Random
 from typing import Final
 
 from kingslayer.checkers.races import RACE
-from kingslayer.history.scripts import ANY_FAULT
+from kingslayer.history.scripts import ANY_FAULT, FAULT_BEGINS, FAULT_ENDS
 from kingslayer.workloads.own.keys import OwnKeys
 from kingslayer.workloads.scripts.script import Script, Ttl, script, together
 
@@ -48,6 +48,20 @@ class ScriptWriter:
                 rival = self._line("w", self._keys.granting_fs[0])
                 yield script(*state, "wait until aged", line, "wait until expiring", *self._probes(holders))
                 yield script(*state, "wait until expired", rival, line, *self._probes(holders))
+
+    def on_both_sides(self) -> Iterator[Script]:
+        """Yield each request of a holder on one side of a failover, while a rival changes the key on the other."""
+        keys = self._keys
+        rival_f = keys.granting_fs[0] if keys.granting_fs else keys.first_f
+        rivals = [rival_f] if rival_f in keys.repeatable else []
+        lasting_fs = [f for f in keys.repeatable if f in (*keys.of_holders, *keys.reads) and f not in keys.ends]
+        for holders in {1, self._holder_counts[-1]}:
+            for f, (side, other_side) in itertools.product(lasting_fs, (("old", "new"), ("new", "old"))):
+                asking = [f"{self._line('a', f, Ttl.SHORT)} side={side} meanwhile"]
+                asking += [f"{self._line('w', rival)} side={other_side} meanwhile" for rival in rivals]
+                # Under a limit, only the first actors get a grant.
+                state = sorted(self._state(holders, Ttl.SHORT), key=lambda line: not line.startswith("a:"))
+                yield script(*state, FAULT_BEGINS, together(FAULT_ENDS, *asking), *self._probes(holders))
 
     def races(self) -> Iterator[Script]:
         """Yield each pair of changes at the same moment, in each state, and a crowd that fills a key at once."""

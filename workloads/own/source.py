@@ -100,6 +100,10 @@ class OwnScripts(ScriptSource):
         random.shuffle(optional)
         yield Round([*writer.each_change(ANY_FAULT)], optional)
 
+    def on_both_sides(self, plan: FaultPlan) -> list[Script]:
+        """Return the scripts of a holder and a rival on different sides."""
+        return [*ScriptWriter(self._keys, Random(0)).on_both_sides()]  # noqa: S311 - any choices will do
+
     def allows_twin(self, f: str) -> bool:
         """Return False: an actor can send two requests at once itself."""
         return False

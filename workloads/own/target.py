@@ -16,6 +16,7 @@ from kingslayer.workloads.scripts.times import Timer, now_s
 
 CLAIMS_MAX: Final = 50
 """How many other tasks a script takes from a queue while it looks for its own."""
+HUNG_MAX: Final = 3
 TRIAL: Final = "limit"
 """Begins the key of a script that only shows whether a time to live is accepted."""
 
@@ -55,6 +56,7 @@ class OwnKey(Target):
         self._key.is_played = True
         self.name = self._key.name
         self._timer: Timer | None = None
+        self._hung_changes = 0
         self._last_change: Timer | None = None
 
     @property
@@ -86,7 +88,10 @@ class OwnKey(Target):
             answer = await self._ask(request, call, client)
         if answer.is_ok:
             keys.note_success(call, self._key, request.actor, answer.value, answer.process)
-        return answer.is_ok and request.f in keys.granting_fs
+        # Each further change of unknown outcome would multiply the orders that the checker must try.
+        has_hung = bool(request.side) and answer.outcome == "info" and request.f in keys.changes
+        self._hung_changes += has_hung
+        return (has_hung and self._hung_changes >= HUNG_MAX) or (answer.is_ok and request.f in keys.granting_fs)
 
     async def due_s(self, wait: ScriptWait) -> float:
         """Return the time of a moment. Without a time to live, the usual one counts from the last change."""
@@ -113,7 +118,8 @@ class OwnKey(Target):
         clients = self._play.stage.pool.clients
         if grant and not self._keys.is_portable:
             return next((client for client in clients if client.process == grant.process), None)
-        return self._play.actors.get(request.actor) or least_busy(clients)
+        own_client = self._play.actors.get(request.actor)
+        return self._play.roamer(request) or own_client or least_busy(clients)
 
     def _call(self, request: ScriptRequest, grant: Granted | None = None) -> Call:
         choices = self._keys.signatures[request.f].operation.choices
@@ -129,8 +135,7 @@ class OwnKey(Target):
         keys = self._keys
         keys.used[self.name] = self._key
         is_bound_to_client = request.f in keys.of_holders and not keys.is_portable
-        nodes_to_try = 1 if is_bound_to_client else self._play.stage.pool.nodes
-        answer = await client.deliver(call, nodes_to_try)
+        answer = await (client.send(call) if is_bound_to_client else self._play.deliver(client, call, request))
         self._play.note_answer(request, answer)
 
         if answer.is_ok and request.f in keys.changes:

@@ -11,6 +11,7 @@ from kingslayer.checkers.every_run.liveness import Liveness
 from kingslayer.checkers.own.checker import OwnPromise
 from kingslayer.generator import Generator, Script, script
 from kingslayer.history.op import SCRIPT, Call
+from kingslayer.options.conditions import CONDITIONS
 from kingslayer.primitives.primitive import Primitive
 from kingslayer.workloads.own.client import OwnClient
 from kingslayer.workloads.own.keys import OwnKeys
@@ -37,6 +38,7 @@ class OwnWorkload:
         self.options: Mapping[str, Sequence[str]] = {
             CYCLES: SCRIPT_OPTIONS[CYCLES],
             SCRIPT: (),
+            CONDITIONS: (),
             SCRIPT_LENGTH: LENGTHS,
             ttl_option: (),
         }

@@ -7,13 +7,15 @@ timeouts, routes and records as the usual load.
 from __future__ import annotations
 
 import asyncio
+from collections import defaultdict
 from collections.abc import AsyncIterator, Callable, Collection, Iterable
 from contextlib import asynccontextmanager
 from typing import Any, Final, NamedTuple
 
+from kingslayer.api.holders import HOLDER_CLIENTS
 from kingslayer.generator.base import Context
 from kingslayer.history.failures import Failure
-from kingslayer.history.op import Call, EventType
+from kingslayer.history.op import HOLDER, Call, EventType
 from kingslayer.workloads.scripts.times import now_s
 
 PATIENT_S: Final = 3.0
@@ -47,7 +49,10 @@ class _Order(NamedTuple):
 
 
 class ScriptClient:
-    """One worker, as scripts see it. After an unknown outcome it goes on as a new process, without its grants.
+    """One worker, as scripts see it. After an unknown outcome it goes on as a new process.
+
+    Args:
+        holders: by process, what its clients remember; None if holders do not move. All script clients share it.
 
     Attributes:
         roles: how many actors or claims rely on it.
@@ -55,14 +60,18 @@ class ScriptClient:
         users: how many scripts are using it, or waiting for their turn.
     """
 
-    def __init__(self, context: Context, wake: Callable[[], None]) -> None:
+    def __init__(
+        self, context: Context, wake: Callable[[], None], holders: defaultdict[object, dict[type, Any]] | None = None
+    ) -> None:
         self.worker = context.worker
         self.roles = 0
         self.is_exclusive = False
         self.users = 0
+        self.is_calling = False
         self.used_s = 0.0
         self._context = context
         self._wake = wake
+        self._holders = holders
         self._turn = asyncio.Lock()
         self._order: _Order | None = None
 
@@ -90,7 +99,7 @@ class ScriptClient:
         return await self._order.answer
 
     async def deliver(self, call: Call, nodes: int) -> Answer:
-        """Make a call that needs no grant. If a follower sends the client on, make a new call at the next node."""
+        """Make a call that any process may make. If a follower sends the client on, call anew at the next node."""
         answer = await self.send(call)
         for _ in range(nodes - 1):
             if answer.is_undelivered and answer.process != self.process:
@@ -109,9 +118,17 @@ class ScriptClient:
             return None
 
         def deliver(outcome: EventType) -> None:
+            self.is_calling = False
+            HOLDER_CLIENTS.set(None)
             if not order.answer.done():  # its script may have been cancelled
                 order.answer.set_result(Answer(outcome, context.result, context.failure, order.process, asked_s))
 
+        # This runs in the worker's task, so the variable reaches its client.
+        if self._holders is not None:
+            value = order.call.value
+            holder = value.get(HOLDER, order.process) if type(value) is dict else order.process
+            HOLDER_CLIENTS.set(self._holders[holder])
+        self.is_calling = True
         context = self._context
         context.on_end.append(deliver)
         return order.call

@@ -37,6 +37,7 @@ class Strike(NamedTuple):
         name: equal for strikes of the same kind.
         restarts: servers or their database start again from what they have stored.
         is_crash: it begins by ending servers, and needs no load for that.
+        changes_leader_again: it ends with further failovers, each of which may restart every time to live.
     """
 
     name: str
@@ -44,6 +45,7 @@ class Strike(NamedTuple):
     restarts: bool
     is_crash: bool
     is_last: bool
+    changes_leader_again: bool = False
 
 
 class SharedFaults:
@@ -91,6 +93,8 @@ class SharedFaults:
         player.stage.progress_s = now_s()
         plan = self._plan(strike, last_f)
         if not player.given:
+            if player.sides:
+                await self._play_up_to_cue(Round(source.on_both_sides(plan)), last_f)
             for scripts in source.across(plan, player.random):
                 await self._play_up_to_cue(scripts, last_f)
         elif not player.plays:  # otherwise they wait for their next fault
@@ -110,6 +114,7 @@ class SharedFaults:
         player = self._player
         self._source.allow_usual_load(UsualLoad.ADDS if player.is_quiet else UsualLoad.FREE)
         player.is_quiet = False
+        player.stage.outage.began_s = now_s()
         player.stage.outage.began.set()
         player.spawn(self._begin_during(player.stage.outage, self._strike.lasts_s))
 
@@ -158,7 +163,8 @@ class SharedFaults:
         # A medium hold tests something new if none has outlasted this kind of strike yet, or if a renewal is the
         # last request before a crash.
         is_new_test = strike.name not in self._outlasted or (self._player.is_quiet and last_f == self._source.renewal)
-        is_worth_waiting = times.is_slow or (is_new_test and (self._is_thorough or strike.lasts_s < SLOW_S / 2))
+        has_time = (self._is_thorough and not strike.changes_leader_again) or strike.lasts_s < SLOW_S / 2
+        is_worth_waiting = times.is_slow or (is_new_test and has_time)
         return FaultPlan(
             awaits_expiry=awaits_expiry,
             awaits_medium=awaits_expiry and can_outlast and is_worth_waiting,

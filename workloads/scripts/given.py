@@ -58,7 +58,7 @@ def _check_wait(step: ScriptStep, earlier: Script, source: ScriptSource) -> None
     if moment not in GIVEN_MOMENTS:
         raise UsageError(f"a case cannot wait until {moment}", f"choose one of {', '.join(GIVEN_MOMENTS)}")
 
-    if moment is Milestone.FAULT_ENDS:
+    if moment in (Milestone.SUCCESSOR_SERVES, Milestone.FAULT_ENDS):
         fault_steps = [other for other in earlier.steps if other.awaits(Milestone.FAULT_BEGINS, Milestone.FAULT_ENDS)]
         is_in_fault = fault_steps and fault_steps[-1].is_fault
         if not is_in_fault:
@@ -76,7 +76,7 @@ def _check_request(
     check_operation(request.f, source.operations)
     allowed = source.operations[request.f]
     for name in request.arguments:
-        if name not in allowed:
+        if name not in (*allowed, "side"):
             hint = f"choose from {', '.join(allowed)}" if allowed else "remove it"
             raise UsageError(f"{request.f} of this service has no argument {name!r}", hint)
 

@@ -9,6 +9,7 @@ from typing import Any, Final
 from kingslayer.api.errors import UsageError
 from kingslayer.history.op import SCRIPT
 from kingslayer.history.scripts import faults_in, given_in
+from kingslayer.options.conditions import CONDITIONS
 
 CYCLES: Final = "cycles"
 ONLY_CYCLE: Final = "only_cycle"
@@ -33,7 +34,13 @@ AWAITED: Final = (Mode.ALL, Mode.RACES)
 """With these, a run without faults lasts until each script has been played."""
 ACROSS_FAULTS: Final = (Mode.FAULTS, Mode.FAULTS_UNDER_LOAD)
 """With these, each fault is a step of the scripts."""
-SCRIPT_OPTIONS: Final = {CYCLES: tuple(mode.value for mode in Mode), ONLY_CYCLE: (), SCRIPT: (), SCRIPT_LENGTH: LENGTHS}
+SCRIPT_OPTIONS: Final = {
+    CYCLES: tuple(mode.value for mode in Mode),
+    ONLY_CYCLE: (),
+    SCRIPT: (),
+    SCRIPT_LENGTH: LENGTHS,
+    CONDITIONS: (),
+}
 
 
 def mode_in(options: Mapping[str, Any]) -> Mode:

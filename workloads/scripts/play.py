@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from typing import Final, Protocol
 
+from kingslayer.history.op import Call
 from kingslayer.history.scripts import Played
 from kingslayer.workloads.scripts.clients import Answer, Pool, ScriptClient, least_busy
 from kingslayer.workloads.scripts.script import (
@@ -21,7 +22,8 @@ from kingslayer.workloads.scripts.script import (
     ScriptStep,
     ScriptWait,
 )
-from kingslayer.workloads.scripts.times import INSTANT_S, Timer, Times, now_s
+from kingslayer.workloads.scripts.sides import Sides
+from kingslayer.workloads.scripts.times import INSTANT_S, Timer, Times, now_s, until
 
 RACE_REPEATS_MAX: Final = 8
 """How often a rival asks while the other requests of a race are open."""
@@ -37,6 +39,7 @@ class Outage:
 
     began: asyncio.Event = field(default_factory=asyncio.Event)
     ended: asyncio.Event = field(default_factory=asyncio.Event)
+    began_s: float = math.inf
 
     @property
     def is_on(self) -> bool:
@@ -72,6 +75,8 @@ class Stage:
     progress_s: float = 0.0
     has_waited_in_vain: bool = False
     is_hopeless: bool = False
+    sides: Sides | None = None
+    moves_holders: bool = False
 
 
 class Target(ABC):
@@ -180,6 +185,20 @@ class Play:
             outsiders = [client for client in pool.probers if client not in self._former_actors]
             self._prober = least_busy(outsiders or pool.probers)
         return self._prober
+
+    def roamer(self, request: ScriptRequest) -> ScriptClient | None:
+        """Return a client for a request that any client can send; None unless the request names a side."""
+        return self.stage.sides.roamer(request.side) if request.side and self.stage.sides else None
+
+    async def deliver(self, client: ScriptClient, call: Call, request: ScriptRequest) -> Answer:
+        """Make a call that any process may make: at the request's side, or else at a node that serves."""
+        sides = self.stage.sides
+        if not (request.side and sides):
+            return await client.deliver(call, self.stage.pool.nodes)
+        node = await sides.bring(client, request.side)
+        answer = await client.send(call)
+        sides.note_answer(node, answer)
+        return answer
 
     async def attempt(self) -> bool:
         """Play the script on fresh keys, and return whether it reached the states that it tests."""
@@ -387,7 +406,8 @@ class Play:
 
     async def _repeat(self, request: ScriptRequest, is_over: asyncio.Event) -> None:
         """Repeat a request so often that a holder that renews stays well within its time to live."""
-        pause_s = 0.3 * self.stage.times.beat_s
+        times = self.stage.times
+        pause_s = 0.3 * (min(times.beat_s, times.short_s) if self.script.has_sides else times.beat_s)
         while not is_over.is_set() and not await self._send_once(self.targets[0], request):
             await within(pause_s, is_over.wait())
 
@@ -405,6 +425,10 @@ class Play:
                     self.note_gap("the fault came before the earlier steps were done")
                 await self._await(self._outage.began)
                 self.is_in_fault = True
+            case Milestone.SUCCESSOR_SERVES:
+                sides = self.stage.sides
+                assert sides is not None
+                await until(lambda: sides.successor_s > self._outage.began_s or self._outage.ended.is_set())
             case Milestone.FAULT_ENDS:
                 await self._await(self._outage.ended)
                 self.is_in_fault = False

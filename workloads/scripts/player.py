@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import math
+from collections import defaultdict
 from collections.abc import Callable, Coroutine, Iterable
 from random import Random
 from typing import Any, Final
@@ -17,6 +18,7 @@ from kingslayer.workloads.scripts.given import given_script
 from kingslayer.workloads.scripts.options import ACROSS_FAULTS, Mode
 from kingslayer.workloads.scripts.play import Journal, Play, Stage, within
 from kingslayer.workloads.scripts.script import Milestone, Script, Ttl
+from kingslayer.workloads.scripts.sides import ROAMERS, Sides
 from kingslayer.workloads.scripts.source import RACING_S, Round, ScriptSource, UsualLoad
 from kingslayer.workloads.scripts.times import LONG_MAX_S, SLOW_S, TICK_S, now_s, until
 
@@ -61,6 +63,7 @@ class Player:
         is_played: each script has been played once.
         longest_hold_s: the longest time to live that scripts ask for.
         is_quiet: the usual load sends nothing.
+        asks_sides: scripts address the old leader and its successor, so the run must set `sides`.
         busy: the workers of the usual load that have a call open.
     """
 
@@ -74,6 +77,8 @@ class Player:
         self.is_played = False
         self.longest_hold_s = 0.0
         self.is_quiet = False
+        self.asks_sides = False
+        self.sides: Sides | None = None
         self.busy: set[int] = set()
         self.has_begun = asyncio.Event()
         self._workers = workers
@@ -108,9 +113,14 @@ class Player:
         if source.mode is Mode.SOME and await within(USUAL_S, self._has_ended.wait()):
             return
 
-        self._clients = {worker: ScriptClient(self._contexts[worker], wake) for worker in self._workers}
-        pool = Pool([*self._clients.values()], nodes, rate, holds_many=source.holds_many)
-        self.stage = Stage(pool, source.times, self._journal)
+        holders = defaultdict[object, dict[type, Any]](dict) if source.moves_holders else None
+        self._clients = {worker: ScriptClient(self._contexts[worker], wake, holders) for worker in self._workers}
+        clients = [*self._clients.values()]
+        roamers = min(ROAMERS, len(clients) // 3, len(clients) - source.clients_min) if self.sides else 0
+        pool = Pool(clients[roamers:], nodes, rate, holds_many=source.holds_many)
+        if self.sides:
+            self.sides.roamers = clients[:roamers] or pool.probers
+        self.stage = Stage(pool, source.times, self._journal, sides=self.sides, moves_holders=source.moves_holders)
         async with self._group:
             serving = self.spawn(source.serve(self.stage))
             if source.mode not in ACROSS_FAULTS:

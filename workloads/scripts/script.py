@@ -13,7 +13,7 @@ import itertools
 import re
 from collections.abc import Iterator, Sequence
 from enum import StrEnum
-from typing import Final, Literal, NamedTuple
+from typing import Final, Literal, NamedTuple, get_args
 
 import msgspec
 
@@ -24,6 +24,7 @@ from kingslayer.history.scripts import FAULT_BEGINS, FAULT_ENDS, Lines, ScriptMi
 
 ANY: Final = "any"
 """The actor of a probe: some client without a role in the script. It gives back at once whatever it is granted."""
+Side = Literal["old", "new"]
 
 
 class Ttl(StrEnum):
@@ -60,13 +61,15 @@ class Milestone(StrEnum):
     OVERDUE = "overdue"  # the grace period is over, too
     SETTLED = "settled"  # the timers of earlier holds must have fired
     FAULT_BEGINS = "the fault begins"
+    SUCCESSOR_SERVES = "a successor serves"  # or the fault ends
     FAULT_ENDS = "the fault ends"  # and the cluster serves again
     OTHERS_END = "the others end"  # the other scripts of its round
     RUN_ENDS = "the run ends"
 
 
+SUCCESSOR_SERVES: Final = f"wait until {Milestone.SUCCESSOR_SERVES}"
 OF_EXPIRY: Final = (Milestone.EXPIRING, Milestone.EXPIRED, Milestone.RETURNED, Milestone.OVERDUE)
-GIVEN_MOMENTS: Final = (Milestone.AGED, *OF_EXPIRY, Milestone.SETTLED, Milestone.FAULT_ENDS)
+GIVEN_MOMENTS: Final = (Milestone.AGED, *OF_EXPIRY, Milestone.SETTLED, Milestone.SUCCESSOR_SERVES, Milestone.FAULT_ENDS)
 """The moments that a given script can wait for."""
 _ARGUMENTS: Final[dict[str, Sequence[str]]] = {
     "ttl": tuple(Ttl),
@@ -75,6 +78,7 @@ _ARGUMENTS: Final[dict[str, Sequence[str]]] = {
     "priority": tuple(map(str, range(PRIORITIES))),
     "deadline": ("near", "far"),
     "id": ("reused",),
+    "side": get_args(Side),
 }
 """The values of each argument. Those of `grant` depend on the script."""
 
@@ -87,6 +91,7 @@ class ScriptRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         retries, priority, deadline: the fields of a submitted task.
         id: "reused" submits a new task under the id of the script's finished one.
         choices: the arguments of a user's operation, as in `a: take(count=2)`.
+        side: where the request goes; see sides.py.
     """
 
     actor: str
@@ -99,6 +104,7 @@ class ScriptRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     deadline: Literal["near", "far"] | None = None
     id: Literal["reused"] | None = None
     choices: tuple[tuple[str, str], ...] = ()
+    side: Side | None = None
 
     @property
     def arguments(self) -> list[str]:
@@ -168,6 +174,11 @@ class Script(NamedTuple):
     def begins_in_fault(self) -> bool:
         """Whether its first steps are meant for a fault that has already begun."""
         return self.awaits(Milestone.FAULT_ENDS) and not self.awaits(Milestone.FAULT_BEGINS)
+
+    @property
+    def has_sides(self) -> bool:
+        """Whether it must know the old leader from the other nodes."""
+        return any(request.side for request in self.requests) or self.awaits(Milestone.SUCCESSOR_SERVES)
 
     @property
     def last_ttl(self) -> Ttl | None:

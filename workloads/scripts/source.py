@@ -16,6 +16,7 @@ from kingslayer.checkers.locks.hold import Hold
 from kingslayer.checkers.races import Races
 from kingslayer.history.history import History
 from kingslayer.history.scripts import given_in
+from kingslayer.options.conditions import has_conditions
 from kingslayer.workloads.scripts.options import ACROSS_FAULTS, ONLY_CYCLE, Mode, length_in, mode_in
 from kingslayer.workloads.scripts.play import Play, Stage, Target
 from kingslayer.workloads.scripts.script import Script, ScriptRequest, Ttl
@@ -87,6 +88,7 @@ class ScriptSource(ABC):
         takes, of_outsiders: those of them that ask for a grant, and those that need none.
         changes: the operations that a server must store. The first one grants a hold, and `renewal` keeps it.
         holds_many: whether a client can keep several holds apart.
+        moves_holders: a holder keeps its grant when it goes on as a new process, perhaps at another node.
         clients_min: how many clients the scripts need.
         shares_state: the usual load works on the state of scripts, as in a queue, so the two take turns.
         run_long_s: the time to live that outlasts a run without faults.
@@ -109,6 +111,8 @@ class ScriptSource(ABC):
         self.mode = mode_in(options)
         self.length = length_in(options)
         self.given = given_in(options)
+        self.has_conditions = has_conditions(options)
+        self.moves_holders = False
         self.cycles = cycles
         self.times = times
         self.only = _cycle_named(options[ONLY_CYCLE], cycles) if ONLY_CYCLE in options else None
@@ -156,6 +160,10 @@ class ScriptSource(ABC):
     def at_once(self, *, are_races: bool = False) -> float:
         """Return how many scripts can be played side by side."""
         return RACES_AT_ONCE if are_races else math.inf
+
+    @abstractmethod
+    def on_both_sides(self, plan: FaultPlan) -> list[Script]:
+        """Return the scripts that ask the old leader and its successor while a fault lasts."""
 
     def during(self, random: Random) -> list[Script]:
         """Return the scripts that begin while a fault lasts."""

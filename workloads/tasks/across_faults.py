@@ -5,8 +5,9 @@ from __future__ import annotations
 from typing import Final
 
 from kingslayer.api.facet_values import PRIORITIES
+from kingslayer.history.scripts import FAULT_BEGINS, FAULT_ENDS
 from kingslayer.primitives import tasks as promises
-from kingslayer.workloads.scripts.script import Script, script, together
+from kingslayer.workloads.scripts.script import SUCCESSOR_SERVES, Script, script, together
 from kingslayer.workloads.scripts.source import FaultPlan
 from kingslayer.workloads.tasks.operations import CLAIMS_MEANWHILE, COMES_BACK, OBSERVE, TaskOperations, claim
 
@@ -66,4 +67,24 @@ def medium_claims(operations: TaskOperations, plan: FaultPlan) -> list[Script]:
         scripts.append(script(medium_claim, "fault", "wait until expiring", claim("b", "ttl=medium"), "fault", OBSERVE))
     if "heartbeat" in operations.reports:
         scripts.append(script(medium_claim, "wait until aged", "a: heartbeat", "fault", probe_until_expiry))
+    return scripts
+
+
+def on_both_sides(operations: TaskOperations, *, awaits_expiry: bool) -> list[Script]:
+    """Return the scripts that ask the old leader and its successor. The usual load claims on both sides, too."""
+    status = operations.status
+    old_view = together(FAULT_ENDS, status and f"{status} side=old meanwhile")
+    scripts = [
+        script(_LONG_CLAIM, FAULT_BEGINS, SUCCESSOR_SERVES, "a: complete side=new", old_view, OBSERVE),
+        script(claim("a"), FAULT_BEGINS, "a: complete side=old", FAULT_ENDS, status, OBSERVE),
+    ]
+    if "heartbeat" in operations.reports:
+        for side, other_side in (("old", "new"), ("new", "old")):
+            asking = together(
+                FAULT_ENDS, f"a: heartbeat side={side} meanwhile", f"any: claim side={other_side} meanwhile"
+            )
+            scripts.append(script(claim("a"), FAULT_BEGINS, asking, "a: complete"))
+    if awaits_expiry:  # a former worker comes back while its successor has the task
+        successor = claim("b", "ttl=long")
+        scripts.append(script(claim("a"), "fault", successor, *operations.each_report("a"), OBSERVE, "b: complete"))
     return scripts

@@ -28,6 +28,7 @@ from kingslayer.checkers.tasks.redelivery import EMPTY_IN_A_ROW
 from kingslayer.history.op import DISCONNECT, INDISTINCT, Call, EventType
 from kingslayer.primitives import roles
 from kingslayer.primitives import tasks as promises
+from kingslayer.workloads.padding import padded, unpadded
 from kingslayer.workloads.scripts.source import UsualLoad
 from kingslayer.workloads.workload import FacetClient, is_same, require
 
@@ -280,7 +281,8 @@ class TaskClient(FacetClient):
         board.left[name] = None
         board.names[name] = name
         board.tasks[name] = task
-        server_id = await self._facet.submit(replace(task, id=name.removesuffix(SECOND_USE)))
+        sent = replace(task, id=name.removesuffix(SECOND_USE), payload=padded(task.payload, "value"))
+        server_id = await self._facet.submit(sent)
         if "server_ids" in self._features:
             require(
                 type(server_id) in (str, int),
@@ -349,7 +351,7 @@ class TaskClient(FacetClient):
     async def _granted(self, original: Claim, method: str) -> Any:
         """Record a claim that `method` has returned under its task's name, and return it for the history."""
         board = self._board
-        name = original.task
+        name = unpadded(original.task)  # a description may know a task by its payload
         has_epochs = "epochs" in self._features
         rule = (
             "return the epoch; if the service has none, list the parts that it has: `kingslayer docs "

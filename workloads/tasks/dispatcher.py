@@ -11,7 +11,7 @@ from kingslayer.api.features import Features
 from kingslayer.history.op import Call
 from kingslayer.workloads.scripts.clients import PATIENT_S, ScriptClient, least_busy
 from kingslayer.workloads.scripts.play import Stage, within
-from kingslayer.workloads.scripts.script import ScriptRequest
+from kingslayer.workloads.scripts.script import ScriptRequest, Side
 from kingslayer.workloads.scripts.times import TICK_S, Timer, now_s
 from kingslayer.workloads.tasks.client import Board, report
 from kingslayer.workloads.tasks.drain import AGAIN_MAX
@@ -109,14 +109,18 @@ class Dispatcher:
                 await within(pause_s, self.has_news.wait())
                 await stage.pool.await_slot()
 
-    async def claim(self, client: ScriptClient, timeout_s: float) -> bool:
+    async def claim(self, client: ScriptClient, timeout_s: float, side: Side | None = None) -> bool:
         """Ask for any task once, and return whether there was one. Complete it if no script wants it."""
+        sides = self.stage.sides
         async with client.turn():
+            node = await sides.bring(client, side) if side and sides else ""
             suffix = f"-{self._renamings}" if self._renamings else ""
             worker = f"cycle-w{client.process}{suffix}"
             capabilities = ["cpu", "gpu"] if "capabilities" in self.features else []  # all that a task may need
             value = {"worker": worker, "capabilities": capabilities, **self.timeout_field(timeout_s)}
-            answer = await client.send(Call("claim", None, value, PATIENT_S))
+            answer = await client.send(Call("claim", None, value, 0.0 if side else PATIENT_S))
+            if side and sides:
+                sides.note_answer(node, answer)
             if not answer.is_ok:
                 return False
 

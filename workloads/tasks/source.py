@@ -198,6 +198,12 @@ class TaskScripts(ScriptSource):
         if plan.awaits_medium:
             yield Round(across_faults.medium_claims(operations, plan))
 
+    def on_both_sides(self, plan: FaultPlan) -> list[Script]:
+        """Return the scripts of workers on each side; none if they would use up the clients of all other scripts."""
+        return (
+            across_faults.on_both_sides(self._operations, awaits_expiry=plan.awaits_expiry) if self.holds_many else []
+        )
+
     def fresh_hold(self) -> Script:
         """Return the script whose long claim is made during a fault."""
         return script(claim("a", "ttl=long"), "wait until the fault ends", OBSERVE)

@@ -18,7 +18,7 @@ from kingslayer.api.facets import Claim, Task
 from kingslayer.checkers.races import SECOND_USE, TWIN_OF
 from kingslayer.checkers.tasks.ledger import Fate
 from kingslayer.checkers.tasks.operations import REPORTS
-from kingslayer.history.op import AGAIN, DISCONNECT, FORMER, Call
+from kingslayer.history.op import AGAIN, DISCONNECT, FORMER, HOLDER, Call
 from kingslayer.primitives import tasks as promises
 from kingslayer.workloads.scripts.clients import PATIENT_S, Answer, ScriptClient, least_busy
 from kingslayer.workloads.scripts.play import Play, Target, within
@@ -129,7 +129,7 @@ class ScriptTask(Target):
         if request.f == "submit":
             await self._submit(request)
         elif request.f == "status":
-            answer = await self._deliver(Call("status", self.name, lasts_s=PATIENT_S))
+            answer = await self._deliver(Call("status", self.name, lasts_s=_timeout_s(request)), request)
             self._play.note_answer(request, answer)
         elif request.is_of_twin:
             await self._report_as_twin(request.f, self._claims_of(request.grant))
@@ -265,6 +265,9 @@ class ScriptTask(Target):
         if self._play.script.begins_in_fault and request.actor != ANY:
             await self._claim_in_fault(request)
             return True
+        if roamer := self._play.roamer(request):
+            await self._dispatcher.claim(roamer, self._times.seconds(request.ttl), request.side)
+            return is_settled() or not self._play.stage.outage.is_on
         is_in_race = request != _dispatched_claim(self._step)
         if is_in_race:
             await self._dispatcher.claim(self._outsider(), self._times.usual_s)
@@ -327,7 +330,7 @@ class ScriptTask(Target):
             return
 
         self._open_submits += 1
-        answer = await self._deliver(Call("submit", self.name, msgspec.to_builtins(self._task), PATIENT_S))
+        answer = await self._deliver(Call("submit", self.name, msgspec.to_builtins(self._task), PATIENT_S), request)
         self._open_submits -= 1
         dispatcher.has_news.set()
         has_failed_outside_race = is_new and not answer.is_ok and len(self._step.requests) == 1
@@ -366,12 +369,14 @@ class ScriptTask(Target):
         if not actors_claims:
             return False
         claimed = actors_claims[-1]
-        if request.manner is Manner.MEANWHILE and claimed.is_revived:
+        if request.manner is Manner.MEANWHILE and claimed.is_revived and not request.side:
             return False  # further heartbeats would rightly keep the task
         await asyncio.sleep(INSTANT_S)
 
-        async with claimed.client.turn():
-            if claimed.process != claimed.client.process:
+        can_move = self._play.stage.moves_holders
+        client = (self._play.roamer(request) if can_move else None) or claimed.client
+        async with client.turn():
+            if claimed.process != client.process and not can_move:
                 # Another attempt helps only if another script's error has replaced the client.
                 if not claimed.has_erred and self._play.is_required:
                     self.has_missed = True
@@ -379,7 +384,7 @@ class ScriptTask(Target):
             mark = self._mark_of(claimed, request)
             if mark is None:
                 return False
-            await self._send_report(claimed, request.f, mark)
+            await self._send_report(client, claimed, request, mark)
         return True
 
     def _mark_of(self, claimed: _Claimed, request: ScriptRequest) -> dict[str, Any] | None:
@@ -399,8 +404,11 @@ class ScriptTask(Target):
         is_reused = claimed.claim.task != self.name and promises.FENCED_REPORTS in self._promised
         return AGAIN if is_named or is_reused or promises.SINGLE_END in self._promised else None
 
-    async def _send_report(self, claimed: _Claimed, f: str, mark: dict[str, Any]) -> None:
+    async def _send_report(
+        self, client: ScriptClient, claimed: _Claimed, request: ScriptRequest, mark: dict[str, Any]
+    ) -> None:
         """Send a report, and note what its answer says. A second completion has another result than the first."""
+        f = request.f
         is_latest = claimed is self._claims[-1]
         is_rightful = not mark and is_latest and claimed.timer.is_running
         timeout = self._dispatcher.timeout_field(claimed.timer.ttl_s) if f == "heartbeat" else {}
@@ -409,9 +417,13 @@ class ScriptTask(Target):
         is_ending = not mark and f in _ENDS
         if is_ending:  # first, because the script may be cancelled while the request is open
             claimed.ended_by = f
-        answer = await claimed.client.send(replace(call, lasts_s=PATIENT_S))
+        if self._play.stage.moves_holders:
+            moved = replace(call, value=call.value | {HOLDER: claimed.process}, lasts_s=_timeout_s(request))
+            answer = await self._play.deliver(client, moved, request)
+        else:
+            answer = await client.send(replace(call, lasts_s=PATIENT_S))
 
-        claimed.has_erred = claimed.client.process != answer.process
+        claimed.has_erred = client.process != answer.process
         if is_ending and answer.outcome == "fail":
             claimed.ended_by = ""
         if answer.is_ok and f == "heartbeat" and not mark:
@@ -431,7 +443,7 @@ class ScriptTask(Target):
         """Let another client report on the latest of some claims."""
         for claimed in claims[-1:]:
             call = report(claimed.claim, f, 0, {TWIN_OF: claimed.process})
-            if (await self._deliver(call)).outcome == "info":
+            if (await self._deliver(call, ScriptRequest(ANY, f))).outcome == "info":
                 self._dispatcher.rename_workers()
 
     def _outsider(self) -> ScriptClient:
@@ -446,17 +458,22 @@ class ScriptTask(Target):
             outsiders = neighbours or outsiders
         return least_busy(outsiders)
 
-    async def _deliver(self, call: Call) -> Answer:
-        """Send a call through the client that is reserved for the actor `a`, or else through an outsider."""
-        client = self._play.actors.get("a") or self._outsider()
+    async def _deliver(self, call: Call, request: ScriptRequest) -> Answer:
+        """Send a call through a roamer, the client that is reserved for the actor `a`, or an outsider."""
+        client = self._play.roamer(request) or self._play.actors.get("a") or self._outsider()
         async with client.turn():
-            return await client.deliver(call, self._play.stage.pool.nodes)
+            return await self._play.deliver(client, call, request)
+
+
+def _timeout_s(request: ScriptRequest) -> float:
+    """Return the minimum timeout of a request. One to a side may well hang, and gets the run's timeout."""
+    return 0.0 if request.side else PATIENT_S
 
 
 def _dispatched_claim(step: ScriptStep) -> ScriptRequest | None:
     """Return the claim of a step that the dispatcher makes. The claims of a race are sent by the script itself."""
     for request in step.requests:
         is_polled = request.manner is Manner.UNTIL_GRANTED or (request.manner is Manner.MEANWHILE and step.wait)
-        if request.f == "claim" and is_polled:
+        if request.f == "claim" and is_polled and not request.side:
             return request
     return None

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final, NamedTuple, Protocol, TypeVar
@@ -219,11 +219,13 @@ class Traffic:
     Attributes:
         stops: the reasons for which they begin no operation now.
         calls: how many operations they have begun.
+        grow: lets them store so many bytes, and returns how many were acknowledged. None if they cannot.
         writes: how many writes each node has acknowledged.
     """
 
     stops: set[str] = field(default_factory=set)
     calls: int = 0
+    grow: Callable[[int], Awaitable[int]] | None = None
     writes: Counter[str] = field(default_factory=Counter)
 
 

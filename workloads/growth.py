@@ -1,0 +1,111 @@
+"""Lets the clients of the usual load store much data when the fault `grow` asks for it."""
+
+from __future__ import annotations
+
+import itertools
+import math
+from functools import partial
+from random import Random
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from kingslayer.generator.base import Context, Source, Wait
+from kingslayer.history.op import Call, EventType
+from kingslayer.units import MIB
+from kingslayer.workloads.padding import Bulk, Part, big_name
+from kingslayer.workloads.scripts.clients import PATIENT_S
+from kingslayer.workloads.scripts.times import now_s, until
+
+S_PER_MIB: Final = 1.5
+"""A slow server gets less data instead of a long run."""
+AT_ONCE: Final = 3
+HANGS_AFTER_S: Final = 0.3
+"""An older call may wait at a node that is cut off, and no longer counts towards AT_ONCE."""
+REST_S: Final = 1.0
+"""A client whose call has failed leaves the growth to the others for so long."""
+
+
+class Capacity(NamedTuple):
+    """What a server was seen to accept: the part to pad, the largest padding, and the total if it has a limit."""
+
+    part: Part
+    item_bytes: int
+    total_bytes: float = math.inf
+    items: float = math.inf
+
+    def __str__(self) -> str:
+        mib = self.total_bytes / MIB
+        return f"the state may grow by {mib:.1f} MiB, in {self.part}s of up to {self.item_bytes:,} bytes"
+
+
+def drawn_bytes(capacity: Capacity, random: Random) -> int:
+    """Return a size up to the largest. Small ones are common, so that they fit into a batch that is nearly full."""
+    return max(2, int(capacity.item_bytes * random.random() ** 2))
+
+
+class Growth:
+    """Hands out the calls of each growth. They ignore the run's rate."""
+
+    def __init__(self, bulk: Bulk, capacity: Capacity, seed: int) -> None:
+        self._bulk = bulk
+        self._capacity = capacity
+        self._random = Random(f"growth-{seed}")  # noqa: S311 - reproducible, not secret
+        self._numbers = itertools.count(1)
+        self._room_bytes = capacity.total_bytes
+        self._room_items = capacity.items
+        self._missing_bytes = 0
+        self._calls_left = 0
+        self._sent_s: dict[int, float] = {}  # by worker, for the open calls
+        self._failed_s: dict[int, float] = {}
+
+    @property
+    def is_on(self) -> bool:
+        """Whether more data is wanted, and the server has room for it."""
+        return min(self._missing_bytes, self._calls_left, self._room_bytes, self._room_items) > 0
+
+    async def grow(self, wanted_bytes: int) -> int:
+        """Wait until the clients have stored so much, or as much as they can. Return what was acknowledged."""
+        self._missing_bytes = wanted_bytes
+        self._calls_left = self._bulk.calls_max
+        await until(lambda: not self.is_on, max(PATIENT_S, S_PER_MIB * wanted_bytes / MIB))
+        self._calls_left = 0
+        return wanted_bytes - self._missing_bytes
+
+    def call_for(self, context: Context) -> Call | None:
+        """Return a large call, if it is this worker's turn."""
+        open_calls = sum(now_s() < sent_s + HANGS_AFTER_S for sent_s in self._sent_s.values())
+        is_resting = now_s() < self._failed_s.get(context.worker, -math.inf) + REST_S
+        if open_calls >= AT_ONCE or is_resting:
+            return None
+
+        size_bytes = int(min(drawn_bytes(self._capacity, self._random), self._room_bytes))
+        self._calls_left -= 1
+        self._room_bytes -= size_bytes
+        self._room_items -= 1
+        self._sent_s[context.worker] = now_s()
+        context.on_end.append(partial(self._ended, context.worker, size_bytes))
+        name = big_name(next(self._numbers), self._capacity.part, size_bytes)
+        return replace(self._bulk.store(name), lasts_s=PATIENT_S)
+
+    def _ended(self, worker: int, size_bytes: int, outcome: EventType) -> None:
+        del self._sent_s[worker]
+        if outcome == "ok":
+            self._missing_bytes -= size_bytes
+        else:
+            self._failed_s[worker] = now_s()
+        if outcome == "fail":
+            self._room_bytes += size_bytes
+            self._room_items += 1
+
+
+class Growing(Source):
+    """The usual load during a growth."""
+
+    def __init__(self, growth: Growth, usual: Source) -> None:
+        self._growth = growth
+        self._usual = usual
+
+    def next(self, context: Context) -> Call | Wait | None:
+        """Return a large call, or else the worker's usual one."""
+        return self._growth.call_for(context) or self._usual.next(context)

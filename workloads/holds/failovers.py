@@ -1,0 +1,58 @@
+"""Enumerates the scripts of a hold that ask both sides of a failover: who renews, waits and asks, and where."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from kingslayer.history.scripts import FAULT_BEGINS, FAULT_ENDS
+from kingslayer.workloads.holds.operations import HoldOperations, line
+from kingslayer.workloads.scripts.script import SUCCESSOR_SERVES, Script, script, together
+
+_OLD: Final = "side=old"
+_NEW: Final = "side=new"
+
+
+def on_both_sides(operations: HoldOperations, *, can_move: bool, awaits_expiry: bool) -> list[Script]:
+    """Return the scripts. A holder that cannot move gets its grant on the side that it will ask."""
+
+    def take(ttl: str, side: str) -> str:
+        return line("a", operations.take, f"ttl={ttl} {'' if can_move else side}")
+
+    def throughout(*requests: str) -> str:
+        return together(FAULT_ENDS, *(f"{request} meanwhile" for request in requests if request))
+
+    probes = operations.quick_probes()
+    release = line("a", operations.end, _NEW)
+    renewal = line("a", operations.renew, _NEW)
+    successor = operations.rival("b", f"ttl=long {_NEW} until granted")
+    stale_requests = [line("a", f) for f in operations.of_holder]
+    scripts = []
+
+    # The holder stays with the old leader, until the successor has let its hold expire.
+    if awaits_expiry and operations.renew:
+        outsider = operations.rival("any", _NEW) or line("any", operations.look, _NEW)
+        asking = throughout(line("a", operations.renew, _OLD), outsider)
+        scripts.append(script(take("short", _OLD), FAULT_BEGINS, asking, *stale_requests))
+
+    # The holder follows the leader, while a rival asks the old one.
+    asking = throughout(renewal, *operations.quick_probes(_OLD))
+    scripts.append(script(take("usual", _NEW), FAULT_BEGINS, asking, *probes, line("a", operations.renew)))
+
+    # A rival asks the successor at once about the old leader's last grant. The holder then goes on there.
+    at_once = together(SUCCESSOR_SERVES, *operations.quick_probes(f"{_NEW} meanwhile"))
+    old_view = throughout(line("any", operations.look, _OLD), line("a", operations.check, _OLD))
+    handover = [release, successor, old_view, *probes] if release else [FAULT_ENDS]
+    scripts.append(script(take("long", _NEW), FAULT_BEGINS, at_once, renewal, *handover))
+
+    # Only the old leader hears of a release.
+    if operations.end:
+        lone_release = line("a", operations.end, _OLD)
+        afterwards = [line("any", operations.look), operations.rival("any", "until granted")]
+        scripts.append(script(take("long", _OLD), FAULT_BEGINS, lone_release, FAULT_ENDS, *afterwards))
+
+    # A waiter on each side asks for an abandoned hold. The former holder and its old timer must not end the new one.
+    if awaits_expiry and operations.is_contended:
+        waiters = together(successor, line("any", operations.wait, f"{_OLD} patiently"))
+        afterwards = [*stale_requests, *probes, line("b", operations.renew)]
+        scripts.append(script(take("short", _NEW), FAULT_BEGINS, SUCCESSOR_SERVES, waiters, FAULT_ENDS, *afterwards))
+    return scripts
