@@ -121,6 +121,14 @@ class Gap(NamedTuple):
     names: list[str]
 
 
+class SituationRow(msgspec.Struct, frozen=True):
+    """A situation: how often each workload has reached it, or else what it needs."""
+
+    sentence: str
+    reached: Mapping[str, int] = {}
+    needs: str = ""
+
+
 class ResultsPage(msgspec.Struct, frozen=True, kw_only=True):
     """All that templates/results.html shows. The page leaves out empty sections.
 
@@ -136,6 +144,7 @@ class ResultsPage(msgspec.Struct, frozen=True, kw_only=True):
     title: str = "Campaign"
     banner: Banner | None = None
     promises: Mapping[str, PromiseGrid] = {}
+    situations: Mapping[str, Sequence[SituationRow]] = {}
     new: Sequence[FindingRow] = ()
     failures: Mapping[str, Sequence[CaseRow]] = {}
     absent: Sequence[FindingRow] = ()

@@ -7,10 +7,10 @@ from msgspec import UNSET
 from kingslayer.checkers.races import TRIGGERS, Races
 from kingslayer.harness.findings.bug import Bug, with_plain_families
 from kingslayer.harness.findings.known import Known
+from kingslayer.history.effects import OF_LOAD
 from kingslayer.history.history import FaultWindow, History
 from kingslayer.history.verdict import Summary
 from kingslayer.nemesis import FAMILIES
-from kingslayer.nemesis.families.idle import IDLE
 from kingslayer.options.config import CLUSTER, RunConfig
 from kingslayer.primitives.registry import promise_table
 from kingslayer.promises.row import Promise
@@ -66,7 +66,7 @@ def _is_withdrawn(promise: Promise, bug: Bug, run: PromiseRun) -> bool:
     withdrawn_families = run.faults.keys() & (run.summary.withdrawn or {}).get(promise.name, ())
     if not withdrawn_families:
         return False
-    remaining_families = with_plain_families(run.faults.keys() - withdrawn_families - {IDLE})
+    remaining_families = with_plain_families(run.faults.keys() - withdrawn_families - {*OF_LOAD})
     return not (remaining_families and remaining_families.issuperset(bug.faults))
 
 
@@ -78,7 +78,7 @@ def faults_without_evidence(bug: Bug, config: RunConfig, summary: Summary, histo
     tested_fault_numbers = {
         number for cell in (summary.evidence or {}).get(promise.name, {}).values() for number in cell.faults
     }
-    return [fault for fault in history.faults if fault.fault not in tested_fault_numbers and fault.kind != IDLE]
+    return [fault for fault in history.faults if fault.fault not in tested_fault_numbers and fault.kind not in OF_LOAD]
 
 
 def _main_promise(bug: Bug, config: RunConfig, summary: Summary) -> Promise | None:

@@ -19,8 +19,8 @@ from kingslayer.harness.subjects.cluster.driving.scenario import (
     unmixed,
 )
 from kingslayer.harness.subjects.cluster.session import fitting_workloads
+from kingslayer.history.effects import OF_LOAD
 from kingslayer.nemesis import FAMILIES, scenarios
-from kingslayer.nemesis.families.idle import IDLE
 from kingslayer.primitives.built_in import Addition
 from kingslayer.primitives.catalog import BUILT_IN
 
@@ -71,11 +71,10 @@ def scope_of(system: System, impossible: Mapping[str, str], nodes: int | None = 
     if is_stateless(system):
         reasons |= dict.fromkeys(DISK_FAULTS, STATELESS)
     shipped = {name: scenarios.shipped(name) for name in scenarios.FILES}
-    # Each table maps a name to the reason why it cannot run, or to "". IDLE only stops the clients, so it is not listed
-    # as a fault.
+    # Each table maps a name to the reason why it cannot run, or to "".
     return Scope(
         workloads={name: "" if name in fitting else lacking for name in (*workloads.WORKLOADS, *fitting)},
-        families={name: reasons.get(name, "") for name in FAMILIES if name != IDLE},
+        families={name: reasons.get(name, "") for name in FAMILIES if name not in OF_LOAD},
         scenarios={
             name: "" for name, scenario in shipped.items() if scenario.facts.suite and concerns(scenario, system)
         },

@@ -49,9 +49,8 @@ from kingslayer.harness.subjects.cluster.evidence.recovery import is_virtual
 from kingslayer.harness.subjects.cluster.judging.promised import promises_of
 from kingslayer.harness.subjects.cluster.session import Session, workloads_for_bug
 from kingslayer.harness.subjects.cluster.standing import StandingCluster
-from kingslayer.history.effects import Effect
+from kingslayer.history.effects import OF_LOAD, Effect
 from kingslayer.nemesis import scenarios
-from kingslayer.nemesis.families.idle import IDLE
 from kingslayer.nemesis.schedule.run_plan import plan_run
 from kingslayer.options.config import RunConfig, pytest_words
 from kingslayer.reports.words import amount
@@ -287,9 +286,8 @@ class ClusterSession:
 
     def _remaining_families(self) -> list[str]:
         """Return the applicable fault families that no workload test and no scenario test injects."""
-        # IDLE only stops the clients. `unmixed` has the families that are impossible here, or that the system does not
-        # claim to survive.
-        excluded = {*self._families, IDLE, *unmixed(self.system, self.impossible)}
+        # `unmixed` has the families that are impossible here, or that the system does not claim to survive.
+        excluded = {*self._families, *OF_LOAD, *unmixed(self.system, self.impossible)}
         for case in self.scenario_cases():
             if not case.marks:  # the only mark is `skip`
                 _, scenario = case.values

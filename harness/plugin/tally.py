@@ -20,7 +20,7 @@ from kingslayer.harness.plugin.collection import needs_cluster
 from kingslayer.harness.plugin.selection import WHY
 from kingslayer.harness.plugin.text import RunProperties, describe, runs_of, with_verdict
 from kingslayer.harness.run.store import RunFolder
-from kingslayer.harness.subjects.cluster.driving.scenario import SITUATION
+from kingslayer.harness.subjects.cluster.judging.reached import SITUATION
 from kingslayer.history.checks import gap
 from kingslayer.history.verdict import Summary
 from kingslayer.nemesis.scenarios import scenario_in

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 from kingslayer.harness.exact.choice import replay_command
 from kingslayer.harness.run.observer import Result
 from kingslayer.harness.run.store import REPORT
-from kingslayer.harness.subjects.cluster.driving.scenario import SITUATION
+from kingslayer.harness.subjects.cluster.judging.reached import SITUATION
 from kingslayer.history.causes import Cause
 from kingslayer.history.verdict import Summary
 from kingslayer.options.config import RunConfig

@@ -2,7 +2,7 @@
 
 Each TOML file in this folder defines a scenario, and is found automatically. docs/scenarios.md describes the format.
 
-Besides fixed faults, a scenario may have a *mix* of random faults, or a walk.
+Besides fixed faults, a scenario may have a *mix* of random faults, a walk, or episodes with drawn conditions.
 
 Times are in failovers. Faults name nodes by role: "old-leader" leads when the sequence begins, and "old-side" is a
 minority that includes it.
@@ -10,7 +10,7 @@ minority that includes it.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from functools import cache
 from pathlib import Path
 from typing import Annotated, Any, Final
@@ -20,17 +20,19 @@ from msgspec.structs import replace
 
 from kingslayer.api.errors import UsageError
 from kingslayer.compat import forwarding
+from kingslayer.nemesis.scenarios.conditions import NODES_FOR_FAILOVER as NODES_FOR_FAILOVER
+from kingslayer.nemesis.scenarios.conditions import Conditions, choices_in
 from kingslayer.nemesis.scenarios.mix import Mix
 from kingslayer.nemesis.scenarios.traits import ranked, unranked
 from kingslayer.nemesis.scenarios.walk import Walk
 from kingslayer.nemesis.schedule.language import SUFFIX, FaultTable
+from kingslayer.options.conditions import spelled_episodes
+from kingslayer.options.config import RunConfig
 from kingslayer.options.settings_files import read_toml
 
 HINT: Final = "`kingslayer docs scenarios` shows the format"
 FILES: Final = {path.stem: path for path in sorted(Path(__file__).parent.glob(f"*{SUFFIX}"))}
 """The scenarios that come with kingslayer, by name."""
-NODES_FOR_FAILOVER: Final = 3
-"""The smallest cluster that still has a majority, and so can elect a new leader, after losing its leader."""
 
 Failovers = Annotated[float, msgspec.Meta(gt=0, le=1000)]
 
@@ -62,6 +64,8 @@ class ScenarioSpec(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_o
     in_seconds: bool = False
     failover: bool = False
     waits: bool = False
+    always: str = ""
+    conditions: tuple[str, ...] = ()
 
     def nodes_near(self, count: int) -> int:
         """Return `count`, or a nearby even node count if the scenario needs one: 3 and 5 both become 4.
@@ -104,10 +108,23 @@ class Scenario(
 
     def __post_init__(self) -> None:
         has_own_faults = self.faults or self.mix
-        if not has_own_faults and not self.walk:
-            raise ValueError("a scenario needs a [[fault]], a [mix] or a [walk]")
+        if not (self.has_preset or self.facts.conditions):
+            raise ValueError("a scenario needs a [[fault]], a [mix], a [walk] or `conditions`")
         if self.walk and (has_own_faults or self.facts.nodes_min < NODES_FOR_FAILOVER):
             raise ValueError("a [walk] needs three nodes, and plans all faults itself: it allows no [[fault]] or [mix]")
+
+    @property
+    def has_preset(self) -> bool:
+        """Whether the scenario has faults for a run without conditions."""
+        return bool(self.faults or self.mix or self.walk)
+
+    def under(self, options: Mapping[str, Any]) -> Scenario:
+        """Return the scenario as a run with these options plays it: with its conditions, or else with its preset."""
+        episodes = spelled_episodes(options) or ([] if self.has_preset else self.facts.conditions)
+        facts = replace(self.facts, conditions=tuple(episodes))
+        if self.walk or not episodes:
+            return replace(self, facts=facts)
+        return Scenario(replace(facts, episodes=len(episodes), waits=False))
 
     def without(self, families: Collection[str]) -> Scenario:
         """Return a copy without these families among its optional and random faults, unless none would remain.
@@ -134,10 +151,14 @@ class Scenario(
         targets_leader = any(
             role in ("old-leader", "old-side") for value in node_lists if isinstance(value, list) for role in value
         )
+        if not self.has_preset:
+            targets_leader = any(str(text).startswith("leader") for text in self.facts.conditions)
         return bool(self.facts.new_leaders) or (targets_leader and not self.facts.services)
 
     def families(self) -> list[str]:
-        """Return the distinct fault families that the scenario uses."""
+        """Return the distinct fault families that the scenario uses. Of drawn conditions, only `always` counts."""
+        if not self.has_preset:
+            return Conditions(**{name: words[0] for name, words in choices_in(self.facts.always).items()}).families()
         mixed = [fault.kind for fault in self.mix.faults] if self.mix else []
         walked = ["partition", *self.walk.faults] if self.walk else []
         return list(dict.fromkeys([fault.kind for fault in self.faults] + mixed + walked))
@@ -164,6 +185,12 @@ def scenario_in(nemesis: Sequence[str]) -> Scenario | None:
             f"use --nemesis {name}",
         )
     return shipped(name) if name in FILES else read_toml(Path(name), Scenario, HINT)
+
+
+def scenario_of(config: RunConfig) -> Scenario | None:
+    """Return the scenario of a run, under the conditions that the run asks for. Raises as `scenario_in`."""
+    scenario = scenario_in(config.nemesis)
+    return scenario.under(config.options) if scenario else None
 
 
 def _is_scenario_file(name: str) -> bool:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import itertools
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from random import Random
 from typing import Any, Final
 
@@ -17,8 +17,10 @@ from msgspec.structs import replace
 from kingslayer.api.errors import UsageError
 from kingslayer.nemesis.families import family
 from kingslayer.nemesis.scenarios import HINT, Scenario, ScenarioFault
+from kingslayer.nemesis.scenarios.conditions import draw
+from kingslayer.nemesis.scenarios.drawn import DrawnEpisode, Units
 from kingslayer.nemesis.scenarios.mix import MixedFault, mixed_steps
-from kingslayer.nemesis.scenarios.walk import walk_episodes
+from kingslayer.nemesis.scenarios.walk import Table, walk_episodes
 from kingslayer.nemesis.schedule.language import checked_step, fixed_steps
 from kingslayer.nemesis.schedule.overlap import check_count
 from kingslayer.nemesis.schedule.plan import plan, repeated
@@ -30,6 +32,8 @@ LEAD_S: Final = 1.0
 """The fault-free warm-up time before a scenario's faults begin."""
 USUAL_FAILOVER_S: Final = 2.0
 """The default failover time, if it is neither measured nor declared."""
+USUAL_HOLD_S: Final = 3.0
+"""By how much a long absence outlasts the failover if the workload has no holds."""
 _TIMES: Final = ("at", "lasts", "start", "until", "write_after", "write_within")
 
 
@@ -51,9 +55,21 @@ def roles(nodes: Sequence[str]) -> dict[str, Sequence[str]]:
 
 
 def plan_scenario(
-    scenario: Scenario, name: str, nodes: Sequence[str], time_limit_s: float, failover_s: float, random: Random
+    scenario: Scenario,
+    name: str,
+    nodes: Sequence[str],
+    time_limit_s: float,
+    failover_s: float,
+    random: Random,
+    *,
+    hold_s: float = USUAL_HOLD_S,
+    missing: Collection[str] = (),
 ) -> Schedule:
     """Return a schedule that repeats the scenario as often as fits into the time limit, but at least once.
+
+    Args:
+        hold_s: see Units.
+        missing: the fault families that drawn conditions must do without.
 
     Raises:
         UsageError: there are too few nodes, or a fault is wrong. The message begins with `name`.
@@ -66,6 +82,18 @@ def plan_scenario(
     failover_s = 1.0 if scenario.facts.in_seconds else failover_s
     sweeps = [_swept(table, random) for table in scenario.faults]
     walk = walk_episodes(scenario.walk, nodes, random) if scenario.walk else None
+
+    # A walk goes on without conditions when it has had them all.
+    texts = iter(scenario.facts.conditions) if walk else itertools.cycle(scenario.facts.conditions)
+
+    def drawn(text: str, walked: Sequence[Table]) -> list[Table]:
+        """Return the faults of an episode with conditions."""
+        conditions = draw(text, scenario.facts.always, random).fitted(len(nodes), missing)
+        if (conditions.target == "walk") != bool(walked):
+            raise UsageError(f"{name}: the condition `walk` needs a [walk], which allows no other target", HINT)
+        if not conditions.families():
+            raise UsageError(f"{name}: the conditions {text!r} leave no fault that is possible here", HINT)
+        return DrawnEpisode(conditions, nodes, Units(failover_s, hold_s), missing, random).tables(walked)
 
     def resolved(table: ScenarioFault, where: str) -> ScenarioFault:
         """Convert a fault's times and roles. An error names the scenario and the table."""
@@ -82,13 +110,16 @@ def plan_scenario(
     def episode() -> list[Step]:
         """Draw the faults of the next episode, with times from its start."""
         tables = [resolved(next(sweep), f"[[fault]] {number}") for number, sweep in enumerate(sweeps, 1)]
-        if walk:
-            tables = [resolved(ScenarioFault(**fields), "[walk]") for fields in next(walk)]
+        generated = next(walk) if walk else []
+        if (text := next(texts, None)) is not None:
+            generated = drawn(text, generated)
+        tables += [resolved(ScenarioFault(**fields), "[walk]" if walk else "conditions") for fields in generated]
         steps = fixed_steps(name, tables, nodes, RUN_S_MAX, random)
         return mixed_steps(scenario.mix, step_of, steps, failover_s, random) if scenario.mix else steps
 
     # There are no phases of random faults, so `plan` only sorts and numbers the steps.
-    return plan((), repeated(episode, LEAD_S, scenario.facts.rest * failover_s, time_limit_s), nodes, random)
+    least = max(1, len(scenario.facts.conditions))
+    return plan((), repeated(episode, LEAD_S, scenario.facts.rest * failover_s, time_limit_s, least), nodes, random)
 
 
 def _swept(table: ScenarioFault, random: Random) -> Iterator[ScenarioFault]:

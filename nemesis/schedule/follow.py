@@ -13,6 +13,7 @@ import msgspec
 from msgspec.structs import replace
 
 from kingslayer.generator.base import Context, Generator, Source, Wait
+from kingslayer.history.effects import GROW
 from kingslayer.history.op import AWAIT, HEAL, INJECT, Call, EventType
 from kingslayer.nemesis.families import family
 from kingslayer.nemesis.schedule.file import latest_s
@@ -106,9 +107,9 @@ class follow(Generator):  # noqa: N801 - generators read as verbs where they are
 
     With `gates`, a fault that the run has held back delays all later ones, and none is left out.
 
-    If any fault waits for a write, the schedule is followed in lockstep: each call waits until all calls that are
-    planned earlier have ended, and the gaps between them stay as planned. So a partition that is to replace another one
-    is in place before that is healed, however slow the machine is.
+    If any fault waits for a write or a growth, the schedule is followed in lockstep: each call waits until all calls
+    that are planned earlier have ended, and the gaps between them stay as planned. So a partition that is to replace
+    another one is in place before that is healed, however slow the machine is.
     """
 
     schedule: Schedule
@@ -144,6 +145,15 @@ class _FaultProgress:
         if self.state == "active":
             return self._heal_s
         return NEVER_S
+
+    @property
+    def holds_up_others(self) -> bool:
+        """Whether, in lockstep, later calls wait for its pending one.
+
+        A later fault may be what causes a trigger event, and a later heal what lets a change of members finish.
+        """
+        is_interruptible = self.step.kind == "membership" and self.step.params.get("shares")
+        return self.state != "waiting" and not (self.state == "injecting" and is_interruptible)
 
     def delay(self, seconds: float) -> None:
         """Move a fault that has not begun to a later time."""
@@ -212,7 +222,7 @@ class _Source(Source):
         self._end_s = NEVER_S if gates else max((step.stop_s for step in steps), default=0.0)
         self._gates = gates or Gates(set(), set())
         self._faults: list[_FaultProgress] = []
-        self._is_lockstep = any(step.write_within_s for step in steps)
+        self._is_lockstep = any(step.write_within_s or step.kind == GROW for step in steps)
         self._pending: dict[_FaultProgress, float] = {}  # the planned times of the calls that have not ended
         self._written_s: float | None = None  # the planned time of a wait for a write that has just ended
         for step in sorted(steps, key=lambda step: step.start_s):
@@ -289,13 +299,11 @@ class _Source(Source):
 
         It waits for calls that were planned earlier. A wait for a write runs alone: it begins after the pending calls
         have ended, and no call begins during it.
-
-        A wait for a trigger event holds up nothing, because a later fault may be what causes the event.
         """
         return any(
             pending_s < due_s or fault.state == "before_write" or other.state == "awaiting_write"
             for other, pending_s in self._pending.items()
-            if other.state != "waiting"
+            if other.holds_up_others
         )
 
     def _set_clock(self, planned_s: float, context: Context) -> None:

@@ -78,14 +78,17 @@ def plan(phases: Sequence[Phase], fixed: Sequence[Step], nodes: Sequence[str], r
     return Schedule(tuple(msgspec.structs.replace(step, fault=number) for number, step in enumerate(steps)))
 
 
-def repeated(episode: Callable[[], Sequence[Step]], start_s: float, rest_s: float, end_s: float) -> list[Step]:
-    """Repeat a fault sequence (an episode) as often as fits before `end_s`, but at least once. Return all faults.
+def repeated(
+    episode: Callable[[], Sequence[Step]], start_s: float, rest_s: float, end_s: float, least: int = 1
+) -> list[Step]:
+    """Repeat a fault sequence (an episode) as often as fits before `end_s`. Return all faults.
 
     Args:
         episode: returns the faults of the next episode, with times from its start.
         start_s: the start time of the first episode.
         rest_s: the time from the last heal of an episode to the start of the next one.
         end_s: the latest end of an episode.
+        least: so many episodes are planned even if they do not fit.
 
     Raises:
         UsageError: there are too many faults.
@@ -95,7 +98,7 @@ def repeated(episode: Callable[[], Sequence[Step]], start_s: float, rest_s: floa
     while True:
         faults = episode()
         length_s = max(step.stop_s for step in faults)
-        if steps and round(start_s + length_s - end_s, 6) > 0:  # an exact fit must survive rounding errors
+        if number > least and round(start_s + length_s - end_s, 6) > 0:  # an exact fit must survive rounding errors
             return steps
         for fault in faults:
             times = {"start_s": round(start_s + fault.start_s, 3), "stop_s": round(start_s + fault.stop_s, 3)}

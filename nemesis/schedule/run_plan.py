@@ -18,8 +18,9 @@ from kingslayer.history.scripts import given_in
 from kingslayer.nemesis.families import FAMILIES, family
 from kingslayer.nemesis.points import PointParams
 from kingslayer.nemesis.scenarios import FILES as SCENARIOS
-from kingslayer.nemesis.scenarios import scenario_in
-from kingslayer.nemesis.scenarios.episodes import USUAL_FAILOVER_S, plan_scenario
+from kingslayer.nemesis.scenarios import scenario_of
+from kingslayer.nemesis.scenarios.drawn import Units
+from kingslayer.nemesis.scenarios.episodes import USUAL_FAILOVER_S, USUAL_HOLD_S, plan_scenario
 from kingslayer.nemesis.schedule import file, language
 from kingslayer.nemesis.schedule.moments import BECAME_LEADER, LOG_LINE
 from kingslayer.nemesis.schedule.plan import Phase, plan
@@ -107,17 +108,18 @@ def plan_run(
     missing: Collection[str] = (),
     style: Style = Style(),  # noqa: B008 - immutable
     failover_s: float = USUAL_FAILOVER_S,
+    hold_s: float = USUAL_HOLD_S,
 ) -> Schedule:
     """Return the schedule of a run: the file of --schedule, or a plan from the seed.
 
     Args:
         missing: families that groups leave out, see `left_out`; or that the mix of a scenario leaves out.
-        failover_s: the unit of time, if the run has a scenario.
+        failover_s, hold_s: the units of time, if the run has a scenario.
 
     Raises:
         UsageError: there is no such family, or a file is wrong.
     """
-    schedule = _planned(config, missing, style, failover_s)
+    schedule = _planned(config, missing, style, Units(failover_s, hold_s))
     return _limited_to_points(schedule, config) if config.points else schedule
 
 
@@ -141,7 +143,7 @@ def _limited_to_points(schedule: Schedule, config: RunConfig) -> Schedule:
     return replace(schedule, steps=tuple(steps))
 
 
-def _planned(config: RunConfig, missing: Collection[str], style: Style, failover_s: float) -> Schedule:
+def _planned(config: RunConfig, missing: Collection[str], style: Style, units: Units) -> Schedule:
     """Build the schedule from what the run names: --schedule, a script, a scenario, a TOML file, or fault families."""
     nodes = style.nodes or config.node_names()
     random = Random(style.stream.format(config.seed))  # noqa: S311 - reproducible, not secret
@@ -152,9 +154,18 @@ def _planned(config: RunConfig, missing: Collection[str], style: Style, failover
 
     need_more_nodes = [name for name, fault_family in FAMILIES.items() if fault_family.nodes_min > len(nodes)]
     missing = {*missing, *need_more_nodes}
-    if scenario := scenario_in(config.nemesis):
+    if scenario := scenario_of(config):
         scenario = scenario.without(missing)
-        return plan_scenario(scenario, config.nemesis[0], nodes, config.time_limit_s, failover_s, random)
+        return plan_scenario(
+            scenario,
+            config.nemesis[0],
+            nodes,
+            config.time_limit_s,
+            units.failover_s,
+            random,
+            hold_s=units.hold_s,
+            missing=missing,
+        )
 
     # These are added only now, because a scenario names its faults, and so may use them.
     only_by_name = [name for name, fault_family in FAMILIES.items() if fault_family.why_not_in_all]

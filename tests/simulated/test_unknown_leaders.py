@@ -4,7 +4,7 @@ import pytest
 
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.subjects.cluster.configure import configure
-from kingslayer.harness.subjects.cluster.driving.scenario import IN_TURN, SITUATION
+from kingslayer.harness.subjects.cluster.judging.reached import IN_TURN, SITUATION
 from kingslayer.history.causes import Cause
 from kingslayer.history.op import GUESS, STATUS
 from tests.simulated.test_scenarios import UNREACHED

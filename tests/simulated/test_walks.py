@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from kingslayer.api.errors import UsageError
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.subjects.cluster.configure import configure
-from kingslayer.harness.subjects.cluster.driving.scenario import SITUATION
+from kingslayer.harness.subjects.cluster.judging.reached import SITUATION
 from kingslayer.history.causes import Cause
 from kingslayer.nemesis import scenarios
 from kingslayer.nemesis.grudge import grudge

@@ -29,7 +29,7 @@ from kingslayer.harness.subjects.cluster.configure import EXACT, configure, left
 from kingslayer.harness.subjects.cluster.driving.scenario import unmixed, why_unfit
 from kingslayer.harness.subjects.cluster.registry import node_count, system_of, version_for_batch
 from kingslayer.history.causes import Cause
-from kingslayer.history.effects import Effect
+from kingslayer.history.effects import OF_LOAD, Effect
 from kingslayer.nemesis import FAMILIES, family, scenarios
 from kingslayer.nemesis.families.idle import IDLE
 from kingslayer.nemesis.schedule.language import SUFFIX
@@ -153,7 +153,7 @@ class Chooser:
             for name, fault_family in FAMILIES.items()
             if self.base.upgrade_to or not fault_family.needs_next_version
         ]
-        usual = [name for name in usual if Effect.DAMAGES_DATA not in family(name).effects and name != IDLE]
+        usual = [name for name in usual if Effect.DAMAGES_DATA not in family(name).effects and name not in OF_LOAD]
 
         # A family is implied by one of the user's groups, or because the user has named no faults at all.
         in_groups = expand(name for name in given if name in GROUPS)
@@ -170,7 +170,9 @@ class Chooser:
         usual_nodes = max(self.base.nodes, NODES_WITH_PEERS) if "nodes" in self._drawn_settings else self.base.nodes
         impossible = self._session.impossible(replace(self.base, nodes=usual_nodes)) if self._session else {}
         fitting = {}
-        candidates = {name: scenarios.shipped(name) for name in scenarios.FILES} | named
+        # A hunt draws its own settings, so it takes a scenario of mere conditions only by name.
+        shipped = {name: scenarios.shipped(name) for name in scenarios.FILES}
+        candidates = {name: scenario for name, scenario in shipped.items() if scenario.has_preset} | named
         for name, full_scenario in candidates.items():
             scenario = full_scenario.without(unmixed(self._system, impossible))
             nodes = scenario.facts.nodes_near(usual_nodes) if "nodes" in self._drawn_settings else usual_nodes

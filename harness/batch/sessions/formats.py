@@ -18,8 +18,9 @@ from kingslayer.harness.batch.page import link_to, results_page
 from kingslayer.harness.batch.sessions.ending import short_lines
 from kingslayer.harness.batch.sessions.overview import Overview, label_of, short_id, state_of, verified
 from kingslayer.harness.batch.sessions.record import RecordedTest, newest_session, read_record
+from kingslayer.harness.batch.sessions.situations import situation_rows
 from kingslayer.harness.run.store import RunFolder
-from kingslayer.harness.subjects.cluster.driving.scenario import SITUATION
+from kingslayer.harness.subjects.cluster.judging.reached import SITUATION
 from kingslayer.options.limits import cut
 from kingslayer.promises.standing import PromiseState
 from kingslayer.reports.results import Banner, CaseRow, CellEntry, ResultsPage, grids
@@ -73,6 +74,7 @@ def page_of(folder: Path, overview: Overview) -> ResultsPage:
         title="pytest",
         banner=banner,
         failures={cause: [_row(folder, test) for test in tests] for cause, tests in overview.failures.items()},
+        situations=situation_rows(overview),
         legend=_LEGEND,
         row_title="injected",
         grids=grids(_entries(folder, overview)),

@@ -18,9 +18,9 @@ from kingslayer.harness.batch.sessions.record import PytestOutcome, RecordedRun,
 from kingslayer.harness.findings.known import Known
 from kingslayer.harness.findings.sightings import BugSighting
 from kingslayer.harness.run.withdrawals import advice
-from kingslayer.harness.subjects.cluster.driving.scenario import NEW_LEADERS
+from kingslayer.harness.subjects.cluster.judging.reached import NEW_LEADERS
 from kingslayer.history.causes import Cause
-from kingslayer.nemesis.families.idle import IDLE
+from kingslayer.history.effects import OF_LOAD
 from kingslayer.primitives.primitive import Trait
 from kingslayer.primitives.registry import workloads_with
 from kingslayer.promises.cluster import AVAILABILITY, FAILOVER
@@ -230,7 +230,7 @@ def label_of(case: RecordedTest, run: RecordedRun) -> str:
 
 def verified(outcome: Outcome) -> Counter[str]:
     """Count a run's faults that were confirmed to have taken effect, by fault family."""
-    return Counter(fault.kind for fault in outcome.summary.faults if fault.verified and fault.kind != IDLE)
+    return Counter(fault.kind for fault in outcome.summary.faults if fault.verified and fault.kind not in OF_LOAD)
 
 
 def short_id(case: RecordedTest) -> str:

@@ -18,6 +18,7 @@ from kingslayer.harness.subjects.cluster.registry import find_workload
 from kingslayer.harness.subjects.kinds import kind_of
 from kingslayer.nemesis.grudge import possible_shapes
 from kingslayer.nemesis.targets import LEADER
+from kingslayer.options.conditions import spelled_episodes
 from kingslayer.options.config import CLUSTER, RunConfig, Step
 from kingslayer.reports.words import amount
 
@@ -160,6 +161,7 @@ def smaller(case: Case) -> Iterator[Reduction]:
         yield from _fewer_seconds(case)
     yield from fewer_faults(case)
     yield from _fewer_statements(case)
+    yield from _milder_conditions(case)
     if kind_of(case.config).has_workers:
         yield from fewer_workers(case)
     else:
@@ -200,6 +202,27 @@ def _fewer_statements(case: Case) -> Iterator[Reduction]:
                 yield Reduction(
                     words, _with_step_replaced(case, step, replace(step, params=step.params | {"statements": half}))
                 )
+
+
+def _milder_conditions(case: Case) -> Iterator[Reduction]:
+    """Yield the case with less of each drawn condition that is a parameter of a fault, and with shorter faults."""
+    if not spelled_episodes(case.config.options):
+        return
+    for step in case.steps:
+        params = step.params
+        milder: dict[str, dict[str, Any]] = {}
+        if params.get("mib", 0) >= 1:
+            milder[f"with {params['mib'] / 2:g} MiB"] = {"mib": params["mib"] / 2}
+        if params.get("runs_on"):
+            milder["with the removed node stopped"] = {"runs_on": False}
+        if step.kind == "partition" and params["shape"] in ("halves", "one-way") and "shares" not in params:
+            milder["with one node cut off"] = {"shape": "one"}
+        for words, changes in milder.items():
+            yield Reduction(words, _with_step_replaced(case, step, replace(step, params=params | changes)))
+        if length_s(step) > step.write_s + QUIET_S:
+            seconds = round((step.write_s + length_s(step)) / 2, 1)
+            words = f"with the {case.name_of(step)} cut to {seconds:g} s"
+            yield Reduction(words, _with_step_replaced(case, step, _lasting(step, seconds)))
 
 
 def shortened(case: Case, quiet_s: float = QUIET_S) -> Case:

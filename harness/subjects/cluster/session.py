@@ -43,7 +43,13 @@ from kingslayer.harness.subjects.cluster.clients.team_facets import KINDS, facet
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.configure import as_stored, read_options, with_options
 from kingslayer.harness.subjects.cluster.default_backend import best_backend
-from kingslayer.harness.subjects.cluster.driving.scenario import unmixed, why_unplayable, workloads_of
+from kingslayer.harness.subjects.cluster.driving.conditions import with_drawn_conditions
+from kingslayer.harness.subjects.cluster.driving.scenario import (
+    has_plain_replicas,
+    unmixed,
+    why_unplayable,
+    workloads_of,
+)
 from kingslayer.harness.subjects.cluster.evidence.certainty import KNOWN_BUGS
 from kingslayer.harness.subjects.cluster.given_scripts import check_scripts, with_own_faults
 from kingslayer.harness.subjects.cluster.open_files import allow_open_files
@@ -213,6 +219,8 @@ class Session:
             UsageError: a name, an option, a facet or a fault is not possible here.
         """
         config = _with_implied_options(config)
+        omitted_faults = unmixed(self.system, self.impossible(config))
+        config = with_drawn_conditions(config, omitted_faults, has_leader=not has_plain_replicas(self.system))
         workload = _workload(config, has_cas=info_of(self.system).has_cas)
         schedule = self.plan(config, observer)
 

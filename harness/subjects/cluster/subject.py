@@ -32,6 +32,7 @@ from kingslayer.harness.signals.interrupt import Interrupted, unless
 from kingslayer.harness.subjects.cluster.clients.checked_facets import DescribedClient
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.driving.aim import Aim
+from kingslayer.harness.subjects.cluster.driving.capacity import CapacityProbe
 from kingslayer.harness.subjects.cluster.driving.features import features_of
 from kingslayer.harness.subjects.cluster.driving.kept import KeptPlays
 from kingslayer.harness.subjects.cluster.driving.pace import Pace
@@ -39,6 +40,7 @@ from kingslayer.harness.subjects.cluster.driving.scenario import (
     END_MARGIN_S,
     for_each_node,
     has_walked_enough,
+    regrant_s,
     timed,
     unmixed,
     with_patience,
@@ -65,12 +67,13 @@ from kingslayer.harness.subjects.cluster.evidence.replicas.watch import ReplicaW
 from kingslayer.harness.subjects.cluster.judging.alarms import Alarms
 from kingslayer.harness.subjects.cluster.judging.criteria import criteria
 from kingslayer.harness.subjects.cluster.judging.promised import promises_of
-from kingslayer.history.effects import Effect
+from kingslayer.history.effects import GROW, Effect
 from kingslayer.history.history import History
 from kingslayer.history.op import DOUBT, FINAL, RUN, SCRIPT, STATUS
 from kingslayer.history.verdict import Summary
 from kingslayer.nemesis.families.idle import IDLE
-from kingslayer.nemesis.scenarios import NODES_FOR_FAILOVER, Scenario, scenario_in
+from kingslayer.nemesis.scenarios import NODES_FOR_FAILOVER, Scenario, scenario_in, scenario_of
+from kingslayer.nemesis.scenarios.drawn import Units
 from kingslayer.nemesis.scenarios.walk import Walk
 from kingslayer.nemesis.schedule.run_plan import check_servers, families_of, impossible
 from kingslayer.options.config import Expected, RunConfig, RunRecord, Schedule
@@ -79,6 +82,7 @@ from kingslayer.reports.words import amount
 from kingslayer.text.quoting import command_line
 from kingslayer.workloads import Workload
 from kingslayer.workloads.data.canaries import Canary
+from kingslayer.workloads.growth import Growth
 from kingslayer.workloads.holds.kept import KeptScript, kept_script_of
 from kingslayer.workloads.holds.leadership import NAME as LEADERSHIP
 from kingslayer.workloads.scripts.between_strikes import take_fresh_hold
@@ -158,7 +162,8 @@ class ClusterSubject(Subject):
         self._boot_s = now_s() - begin_s
         await self._discover_features(run)
         self._player = player_of(self._workload, self.config, cluster.system, run)
-        scenario = scenario_in(self.config.nemesis)
+        self._growth = await self._probe_capacity(run)
+        scenario = scenario_of(self.config)
         await self._prepare_faults(run, scenario)
 
         # Some systems choose their server settings by the run's seed.
@@ -187,8 +192,25 @@ class ClusterSubject(Subject):
         if self._cluster.info.features:
             self._features = await unless(run.stop, features_of(self._cluster, self.config, self._workload))
         if self._features:
-            without_cas = {} if self._cluster.info.has_cas else {"cas": "no"}
-            self._workload = workloads.make(self.config.workload, self.config.options | without_cas, self._features)
+            self._workload = self._new_workload()
+
+    def _new_workload(self) -> Workload:
+        without_cas = {} if self._cluster.info.has_cas else {"cas": "no"}
+        return workloads.make(self.config.workload, self.config.options | without_cas, self._features)
+
+    async def _probe_capacity(self, run: Run) -> Growth | None:
+        """If the state is to grow, find the server's limits, and boot it anew. Return None if it cannot grow."""
+        steps = [step for step in self.schedule.steps if step.kind == GROW]
+        bulk = traits_of(self._workload).bulk
+        if not steps or bulk is None:
+            return None
+
+        scratch = self._new_workload()
+        probe = CapacityProbe(self._cluster, scratch, partial(self._client_of, scratch), partial(self._boot, run))
+        capacity = await unless(run.stop, probe.capacity(steps))
+        run.observer.phase(str(capacity or "the server takes no large keys or values, so its state cannot grow"))
+        await self._boot(run)
+        return Growth(bulk, capacity, self.config.seed) if capacity else None
 
     async def _prepare_faults(self, run: Run, scenario: Scenario | None) -> None:
         """Fit the schedule to the running cluster, check that its servers allow the faults, and create the nemesis."""
@@ -252,7 +274,8 @@ class ClusterSubject(Subject):
         self._open_ended_walk = (
             scenario.walk if "time_limit" in self.config.adapts and not self.config.schedule else None
         )
-        planned = timed(self.config, self.schedule, scenario.facts, self._cluster, self._aim.guess)
+        hold_s = regrant_s(self._player.source if self._player else None, self._features)
+        planned = timed(self.config, self.schedule, scenario.facts, self._cluster, self._aim.guess, hold_s)
         self.config, self.schedule, failover_s, self._no_successor_s = await unless(run.stop, planned)
         if self._may_exit_after_measurement(scenario):
             await self._boot(run)
@@ -264,9 +287,11 @@ class ClusterSubject(Subject):
         if self.config.schedule:
             return  # a replay keeps its stored faults
 
+        if scenario.facts.conditions:
+            run.observer.phase(f"conditions: {', '.join(scenario.facts.conditions)}")
         if self._aim.is_blind and scenario.aims_at_leader():
             self._length_if_aimed = _Length(self.config.time_limit_s, len(self.schedule.steps))
-            self.config, self.schedule = for_each_node(self.config, self.schedule, failover_s)
+            self.config, self.schedule = for_each_node(self.config, self.schedule, Units(failover_s, hold_s))
         # A failover scenario waits for a write while the leader is dead, for long enough to prove an outage.
         if scenario.facts.failover:
             self.schedule = with_patience(self.schedule, self._failover_s, self._workload)
@@ -326,15 +351,18 @@ class ClusterSubject(Subject):
             available=self._cluster.info.available,
             failover_s=self._failover_s,
             exclusive_s=self._cluster.info.exclusive_s,
-            left_out=self._left_out(scenario) if scenario else {},
+            left_out=self._left_out(),
             no_successor_s=self._no_successor_s,
             promises=promises,
             own_promises=own_sentences(promises),
             without=self._cluster.info.withdrawn() if is_users(system) else None,
         )
 
-    def _left_out(self, scenario: Scenario) -> dict[str, str]:
+    def _left_out(self) -> dict[str, str]:
         """Return the scenario's fault families that this run omits, each with the reason, for the verdict."""
+        scenario = scenario_in(self.config.nemesis)
+        if scenario is None:
+            return {}
         cluster = self._cluster
         planned = families_of(self.schedule)
         impossible_faults = {**cluster.info.not_in_all, **impossible(self.config, cluster.backend, cluster.system)}
@@ -428,9 +456,12 @@ class ClusterSubject(Subject):
 
     def client(self, node: str) -> Client:
         """Create a workload client that talks to the given node."""
+        return self._client_of(self._workload, node)
+
+    def _client_of(self, workload: Workload, node: str) -> Client:
         config = self.config
-        names = map(config.facet, self._workload.facets)
-        client = self._workload.client(*(self._cluster.facet(name, node, config.options) for name in names))
+        names = map(config.facet, workload.facets)
+        client = workload.client(*(self._cluster.facet(name, node, config.options) for name in names))
         # The client of a TOML file may misread a response. The wrapper makes an impossible value an unknown outcome.
         return DescribedClient(client) if self._cluster.info.is_described else client
 
@@ -455,6 +486,8 @@ class ClusterSubject(Subject):
             self._is_disturbed,
         )
         self.gates = self._pace.gates
+        self._pace.growth = self._growth
+        cluster.traffic.grow = self._growth.grow if self._growth else None
         if self._player:
             self._watcher.while_serving = partial(take_fresh_hold, self._player)
         jobs: list[Job] = [kept_plays.run()] if kept_plays else []

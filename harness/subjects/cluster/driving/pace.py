@@ -40,9 +40,11 @@ from kingslayer.nemesis import FAMILIES
 from kingslayer.nemesis.schedule.follow import Gates
 from kingslayer.options.config import RunConfig, Schedule, Step
 from kingslayer.units import SECOND_NS
+from kingslayer.workloads.growth import Growing, Growth
 from kingslayer.workloads.scripts.faults import SharedFaults
 from kingslayer.workloads.scripts.options import ACROSS_FAULTS, AWAITED
 from kingslayer.workloads.scripts.player import Player
+from kingslayer.workloads.scripts.sides import Sides
 from kingslayer.workloads.scripts.times import until
 from kingslayer.workloads.workload import Workload, must_recover, stuck_after_s, traits_of
 
@@ -109,6 +111,7 @@ class Pace:
         self.gates = Gates.of(schedule, config.time_limit_s)
         self.traffic = cluster.traffic
         self.player = player
+        self.growth: Growth | None = None
         self._scripts = SharedFaults(player, boot_s) if player and player.source.mode in ACROSS_FAULTS else None
         self.is_holding = bool(self.gates.closed) or "time_limit" in config.adapts or player is not None
 
@@ -150,6 +153,8 @@ class Pace:
     async def play_scripts(self, drive: Drive) -> None:
         """Keep the workload's scripts going, if it has any."""
         if self.player:
+            if self.player.asks_sides:
+                self.player.sides = Sides(self._cluster.names, drive)
             await self.player.run(drive.wake, self.config.nodes, lambda: self.load.rate, has_faults=bool(self._steps))
 
     async def follow_cluster(self) -> None:
@@ -228,6 +233,8 @@ class Pace:
             later = self._steps[position + 1 :]
             ungated = [*itertools.takewhile(lambda other: other.fault not in self.gates.closed, later)]
             await asyncio.sleep(due_s - self._now_s() - LEAD_S)
+            if self.player and self.player.sides:
+                self.player.sides.expect_fault(await self._cluster.leader())
             await scripts.prepare(strike_of([step, *ungated], is_last=ungated == later))
         if not (self.player and self.player.is_quiet):
             await self._expose_last_write(step, due_s)
@@ -258,6 +265,9 @@ class Pace:
         if outcome == "ok" and self._is_write(call):
             self.traffic.writes[node] += 1
             self._acknowledged(self._now_s() - began_ns / SECOND_NS)
+        player = self.player
+        if outcome == "ok" and player and player.sides and call.f in player.source.takes:
+            player.sides.note_grant(node, took_s=self._now_s() - began_ns / SECOND_NS)
 
     def _apply_load(self) -> None:
         """Give the clients the current timeout, and say once that the rate has fallen.
@@ -534,6 +544,8 @@ class _PacedSource(Source):
         rate = pace.load.rate
         self._throttle.rate = rate
         source = self._throttle if self._is_always_throttled or rate < config.rate else self._at_full_rate
+        if pace.growth and pace.growth.is_on:
+            source = Growing(pace.growth, source)
         action = pace.player.next(context, source) if pace.player else source.next(context)
         if type(action) is Call:
             pace.traffic.calls += 1

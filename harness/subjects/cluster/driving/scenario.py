@@ -1,6 +1,4 @@
-"""Selects the scenarios that fit a system, scales them to its failover time, and checks that they took place.
-
-A scenario has taken place if the cluster has reached the situation that it aims for.
+"""Selects the scenarios that fit a system, and scales them to its failover time.
 
 These facts of the table [scenario] are used below; docs/scenarios.md has all of them:
 
@@ -15,41 +13,35 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections import defaultdict
-from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Collection, Mapping
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
 from kingslayer.api.capabilities import actions_of, services_of
+from kingslayer.api.features import Features
 from kingslayer.api.protocols import HasStatus, System
 from kingslayer.api.system_info import info_of
 from kingslayer.checkers.every_run.availability import outage_bound_s
-from kingslayer.checkers.findings import verdict_of
 from kingslayer.harness.signals.hooks import is_users
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.driving.leader_guess import LeaderGuess
 from kingslayer.harness.subjects.cluster.registry import find_system, is_simulated
-from kingslayer.history import checks
-from kingslayer.history.causes import Cause
-from kingslayer.history.effects import Effect
-from kingslayer.history.history import FaultWindow, History
-from kingslayer.history.op import AWAIT, GUESS, STATUS, TURN
-from kingslayer.history.verdict import Verdict
+from kingslayer.history.effects import GROW, OF_LOAD, Effect
 from kingslayer.nemesis import FAMILIES, family
 from kingslayer.nemesis.scenarios import NODES_FOR_FAILOVER, Scenario, ScenarioSpec, scenario_in
-from kingslayer.nemesis.scenarios.episodes import LEAD_S, USUAL_FAILOVER_S
+from kingslayer.nemesis.scenarios.drawn import Units
+from kingslayer.nemesis.scenarios.episodes import LEAD_S, USUAL_FAILOVER_S, USUAL_HOLD_S
 from kingslayer.nemesis.scenarios.traits import ranked, unranked
 from kingslayer.nemesis.scenarios.walk import Walk
-from kingslayer.nemesis.schedule.moments import FAST_POLL_S, SERVED, UNSEEN, MomentWatcher
+from kingslayer.nemesis.schedule.moments import FAST_POLL_S, MomentWatcher
 from kingslayer.nemesis.schedule.run_plan import families_of, plan_run
-from kingslayer.nemesis.targets import NO_LEADER
 from kingslayer.options.config import OPTIONS, RunConfig, Schedule
 from kingslayer.primitives.primitive import Trait
 from kingslayer.primitives.registry import facets_with
 from kingslayer.workloads.holds.kept import kept_script_of
 from kingslayer.workloads.holds.leadership import NAME as LEADERSHIP
+from kingslayer.workloads.scripts.source import ScriptSource
 from kingslayer.workloads.scripts.times import LONG_MAX_S
 from kingslayer.workloads.workload import Workload, stuck_after_s, traits_of
 
@@ -63,27 +55,12 @@ SIMULATED_OP_TIMEOUT_S_MIN: Final = 0.01
 """The shortest operation timeout in virtual time, where nobody waits for a CPU."""
 END_MARGIN_S: Final = 0.1
 """Added to the last heal, so that a time limit that is rounded to tenths of a second still includes it."""
-SEEN_WITHIN_NS: Final = 300_000_000
-"""A new leader seen this soon after a fault sequence ends still counts as its effect, since status polls lag."""
 PATIENCE_S: Final = 30.0
 """How long to wait for a new leader if the system declares no failover time."""
+REAPER_S: Final = 2.0
+"""Allows for a server that rounds a time to live up, and looks for expired holds once a second."""
 BLIND_EPISODES: Final = 3
 """The length of a walk in which no change of leader can be seen."""
-SITUATION: Final = "scenario's situation"
-"""The name of the check that a scenario produced its intended cluster state.
-
-Reports list it as not checked if the faults ran, but their effect could not be observed.
-"""
-NEW_LEADERS: Final = "new_leaders"
-"""The name under which the check of a scenario counts the changes of leader."""
-IN_TURN: Final = (
-    "nothing tells which node leads, so the faults took each node in turn; "
-    "[status] or `leader_lines` would aim them (`kingslayer docs scenarios`)"
-)
-BLIND: Final = (
-    "a fault that aims at the leader hit another node, or may have, because no leader was known; "
-    "[status] or `leader_lines` tell which node leads (`kingslayer docs scenarios`)"
-)
 OF_STORES: Final = frozenset(("watch", "keyspace", "txn-append"))
 """The workloads whose support marks a system as a general-purpose key-value store; see `is_store`."""
 DISK_FAULTS: Final = frozenset(("disk", "power"))
@@ -162,6 +139,14 @@ def old_holds_s(workload: Workload) -> float:
     return stuck_after_s(workload) + max(traits.delay_s, kept_s)
 
 
+def regrant_s(source: ScriptSource | None, features: Features | None) -> float:
+    """Return how long a successor needs to grant an abandoned hold again, if a run can wait for that."""
+    if source is None or not source.times.expires:
+        return USUAL_HOLD_S
+    delay_s = (features.lock_delay_s or features.redelivery_s or 0.0) if features else 0.0
+    return min(source.times.usual_s + delay_s + REAPER_S, LONG_MAX_S)
+
+
 def with_patience(schedule: Schedule, failover_s: float, workload: Workload) -> Schedule:
     """Lengthen each step's wait for a write, so that a timeout proves an outage."""
     within_s = round(MARGIN * outage_bound_s(failover_s) + old_holds_s(workload), 1)
@@ -179,7 +164,7 @@ def unmixed(system: System, impossible: Mapping[str, str]) -> dict[str, str]:
 
     These are the ones that cannot be injected here, and the ones that the system does not claim to tolerate.
     """
-    survives = info_of(system).survives or FAMILIES
+    survives = {*(info_of(system).survives or FAMILIES), GROW}
     return {**{name: "not in the system's `survives`" for name in FAMILIES if name not in survives}, **impossible}
 
 
@@ -233,8 +218,7 @@ def why_unfit(
     if not workloads_of(scenario, system, fitting):
         return f"only these workloads can detect its mistake: {', '.join(sorted(facts.seeing()))}"
     for name in scenario.families():
-        # "idle" only stops the clients, which every system survives.
-        if info.survives and name not in (*info.survives, "idle"):
+        if info.survives and name not in (*info.survives, *OF_LOAD):
             return f"it needs the fault `{name}`, which is not in the system's `survives`"
 
     reasons = [why_unplayable(scenario, system, nodes, impossible)]
@@ -324,7 +308,12 @@ class Timing(NamedTuple):
 
 
 async def timed(
-    config: RunConfig, draft: Schedule, facts: ScenarioSpec, cluster: Cluster, guess: LeaderGuess | None = None
+    config: RunConfig,
+    draft: Schedule,
+    facts: ScenarioSpec,
+    cluster: Cluster,
+    guess: LeaderGuess | None = None,
+    hold_s: float = USUAL_HOLD_S,
 ) -> Timing:
     """Measure the failover time and scale a scenario to it.
 
@@ -342,11 +331,12 @@ async def timed(
             no_successor_s = _failover_timeout_s(cluster)
 
     failover_s = _time_unit_s(measured_s, config, facts, cluster.system)
+    units = Units(failover_s, hold_s)
     # `adapts` names the options that the user has not set. A run with `schedule` replays stored faults.
     is_time_limit_open = "time_limit" in config.adapts and not config.schedule
     if facts.episodes and is_time_limit_open:
-        config = replace(config, time_limit_s=_time_for(facts.episodes, config, draft, failover_s))
-    schedule = _replanned(config, draft, failover_s)
+        config = replace(config, time_limit_s=_time_for(facts.episodes, config, draft, units))
+    schedule = _replanned(config, draft, units)
 
     # The scenario's timeout is in failovers. One that the user has changed takes precedence.
     if facts.op_timeout and config.op_timeout_s == OPTIONS["op_timeout"].default:
@@ -369,11 +359,11 @@ def _time_unit_s(measured_s: float | None, config: RunConfig, facts: ScenarioSpe
     return round(failover_s, 2)
 
 
-def for_each_node(config: RunConfig, schedule: Schedule, failover_s: float) -> tuple[RunConfig, Schedule]:
+def for_each_node(config: RunConfig, schedule: Schedule, units: Units) -> tuple[RunConfig, Schedule]:
     """Extend a scenario's time limit and schedule, so that its fault sequence repeats at least once per node."""
-    needed_s = _time_for(config.nodes, config, schedule, failover_s)
+    needed_s = _time_for(config.nodes, config, schedule, units)
     config = replace(config, time_limit_s=max(config.time_limit_s, needed_s))
-    return config, _replanned(config, schedule, failover_s)
+    return config, _replanned(config, schedule, units)
 
 
 def has_walked_enough(walk: Walk, episodes: int, watcher: MomentWatcher) -> bool:
@@ -386,190 +376,16 @@ def has_walked_enough(walk: Walk, episodes: int, watcher: MomentWatcher) -> bool
     return is_in_vain or 0 < walk.enough_leaders <= watcher.successions
 
 
-def _replanned(config: RunConfig, draft: Schedule, failover_s: float) -> Schedule:
+def _replanned(config: RunConfig, draft: Schedule, units: Units) -> Schedule:
     """Plan the faults for this failover time, with only the families of `draft`, for which the nodes are set up."""
-    return plan_run(config, FAMILIES.keys() - families_of(draft), failover_s=failover_s)
+    return plan_run(config, FAMILIES.keys() - families_of(draft), failover_s=units.failover_s, hold_s=units.hold_s)
 
 
-def _time_for(episodes: int, config: RunConfig, draft: Schedule, failover_s: float) -> float:
+def _time_for(episodes: int, config: RunConfig, draft: Schedule, units: Units) -> float:
     """Return the time limit that lets a scenario's fault sequence repeat `episodes` times."""
     # Only the planner knows how long episodes take, so double the limit until enough of them fit.
-    steps = _replanned(config, draft, failover_s).steps
+    steps = _replanned(config, draft, units).steps
     while steps[-1].episode < episodes:
         config = replace(config, time_limit_s=2 * config.time_limit_s + LEAD_S)
-        steps = _replanned(config, draft, failover_s).steps
+        steps = _replanned(config, draft, units).steps
     return round(max(step.stop_s for step in steps if step.episode <= episodes) + END_MARGIN_S, 1)
-
-
-class _Episodes(NamedTuple):
-    """How many episodes have reached the situation. `doubt` says why that is only presumed; "" if it was seen."""
-
-    number: int
-    doubt: str = ""
-
-
-@dataclass(frozen=True)
-class Reached:
-    """A checker that the scenario's faults produced the intended cluster state, such as a change of leader.
-
-    Detects: a run in which no episode (repetition of the fault sequence) had all of its faults and as many new leaders
-        as the scenario expects. If the leader is unknown, each node must instead have been targeted in the leader's
-        place, in an episode with all of its faults. A walk in which fewer than half of the waits for a write got one.
-    Cannot detect: whether the events occurred in the exact order that triggers a bug in this server.
-    Cost: one pass over the statuses.
-    Why it is sound: it never reports an anomaly; at worst, the verdict is unknown.
-    """
-
-    facts: ScenarioSpec | None
-    schedule: Schedule
-    name: str = "scenario"
-    nodes: int = NODES_FOR_FAILOVER
-    left_out: Mapping[str, str] = field(default_factory=dict)
-    no_successor_s: float = 0.0
-
-    def check(self, history: History) -> Verdict:
-        """Return valid if the fault sequence ran in full with its intended effect at least once, or else unknown.
-
-        If it ran in full but its effect could not be observed, the verdict can be valid with SITUATION not checked.
-        A valid verdict names each fault of the scenario that was left out.
-        """
-        if self.facts is None:
-            why = "the run did not store its file of faults; if that is a scenario, check the run where the file is"
-            return verdict_of(self.name, (), checks=[checks.gap(self.name, why)])
-
-        elections = _elections(history)
-        counts = {NEW_LEADERS: len(elections)} if elections else {}
-
-        # Some steps wait for an acknowledged write. A failover scenario needs all these writes. Others need half.
-        planned_waits = sum(bool(step.write_within_s) for step in self.schedule.steps)
-        if planned_waits:
-            ended_waits = [
-                op for op in history.non_client_events if (op.f, op.type) == (AWAIT, "ok") and SERVED in op.value
-            ]
-            served = sum(op.value.get(SERVED) is True for op in ended_waits)
-            counts["served_steps"] = served
-            if self.facts.failover and served < len(ended_waits):
-                reason = "the cluster did not fail over: no node acknowledged a write while the leader was dead"
-                return Verdict(status="unknown", reasons=(reason,), cause=Cause.UNDECIDED)
-            if self.facts.failover:
-                counts["failovers"] = served
-            if 2 * served < planned_waits:
-                reason = (
-                    f"only {served} of the {planned_waits} steps that waited for a write got one, "
-                    "so the faults met little"
-                )
-                return self._missed(reason, elections)
-
-        reached = self._episodes_that_count(self.facts, history, elections)
-        if reached is not None:
-            return self._valid(counts, reached.number, reached.doubt)
-        reason = f"the scenario tested nothing, because the situation that it needs did not occur: {self.facts.reaches}"
-        return self._missed(reason, elections)
-
-    def _episodes_that_count(self, facts: ScenarioSpec, history: History, elections: Sequence[int]) -> _Episodes | None:
-        """Return the best evidence that the situation occurred; None if there is none."""
-        complete_episodes = self._complete(history)
-        # In these episodes the leader was unknown, so some node took its turn in the leader's place.
-        stand_ins = {
-            op.key: op.node for op in history.non_client_events if op.f == TURN and op.key in complete_episodes
-        }
-        # A smaller cluster has no majority without its leader, so it cannot elect another.
-        leaders_wanted = facts.new_leaders if self.nodes >= NODES_FOR_FAILOVER else 0
-        # The other episodes count if they caused as many changes of leader as the scenario expects.
-        aimed = [
-            faults
-            for episode, faults in complete_episodes.items()
-            if episode not in stand_ins and _elections_during(elections, faults) >= leaders_wanted
-        ]
-
-        if aimed:
-            target_matters = self.nodes > 1 and not facts.services
-            if target_matters and all(map(_was_blind, aimed)):
-                return _Episodes(len(aimed), BLIND)
-            if confirmed := sum(map(_saw_all_triggers, aimed)):
-                return _Episodes(confirmed)
-            return _Episodes(len(aimed), f"the awaited log line did not come, so this is unconfirmed: {facts.reaches}")
-
-        # If each node had its turn, one of them was presumably the leader.
-        if len(set(stand_ins.values())) == self.nodes:
-            return _Episodes(len(stand_ins), IN_TURN)
-        # A scenario that needs no election tests something even if its faults have hit only followers.
-        if stand_ins and not facts.new_leaders:
-            return _Episodes(len(stand_ins), f"{IN_TURN}; only {len(stand_ins)} of these episodes had all their faults")
-        return None
-
-    def _missed(self, reason: str, elections: Sequence[int]) -> Verdict:
-        """Return the verdict on a run without its situation. The suite tries again only if luck may be the cause."""
-        if self.no_successor_s and not elections:
-            reason += (
-                ". The system promises failovers, but no other node ever led, not even while the leader was paused "
-                f"for {self.no_successor_s:g} s before the run"
-            )
-            return Verdict(status="unknown", reasons=(reason,), cause=Cause.UNDECIDED)
-        return Verdict(status="unknown", reasons=(reason,), cause=Cause.FAULT_MISSED)
-
-    def _valid(self, counts: Mapping[str, int], episodes: int, doubt: str = "") -> Verdict:
-        """Return a valid verdict that also lists what the run has not shown: a doubt, and the omitted faults."""
-        gaps = [checks.gap(SITUATION, doubt)] if doubt else []
-        gaps += [checks.not_applicable(f"fault {name}", why) for name, why in self.left_out.items()]
-        return verdict_of(self.name, (), checks=[checks.passed(self.name, episodes=episodes, **counts), *gaps])
-
-    def _complete(self, history: History) -> dict[int, list[FaultWindow]]:
-        """Return {repetition number: its faults} for each repetition of the scenario whose faults all took effect.
-
-        A scenario may ask for an admin action that other faults prevent. That counts if the action worked at some time.
-        """
-        effective = [fault for fault in history.faults if not fault.why_harmless]
-        working_actions = {window.params.get("action") for window in effective if window.kind == "admin"}
-        admin_attempts = [
-            fault for fault in history.faults if fault.kind == "admin" and fault.params.get("action") in working_actions
-        ]
-        windows_by_number = {window.fault: window for window in (*effective, *admin_attempts) if window.verified}
-        numbers_by_episode = defaultdict(list)
-        for step in self.schedule.steps:
-            numbers_by_episode[step.episode].append(step.fault)
-        return {
-            episode: [windows_by_number[number] for number in numbers]
-            for episode, numbers in numbers_by_episode.items()
-            if windows_by_number.keys() >= {*numbers}
-        }
-
-
-def _saw_all_triggers(faults: Sequence[FaultWindow]) -> bool:
-    """Return whether each fault that waited for an event, such as a log line, began because that event came."""
-    return all(UNSEEN not in fault.params.get("moment", ()) for fault in faults)
-
-
-def _was_blind(faults: Sequence[FaultWindow]) -> bool:
-    """Return whether one of these faults was meant for the leader, while no leader was known."""
-    return any(str(fault.params.get("note")).startswith(NO_LEADER) for fault in faults)
-
-
-def _elections_during(elections: Sequence[int], faults: Sequence[FaultWindow]) -> int:
-    """Count the changes of leader between an episode's first injection and its last heal."""
-    start_ns = min(fault.inject_ns for fault in faults)
-    end_ns = max(fault.end_ns or 0 for fault in faults)
-    return sum(start_ns <= time_ns <= end_ns + SEEN_WITHIN_NS for time_ns in elections)
-
-
-def _elections(history: History) -> list[int]:
-    """Return the times at which another node was seen to lead, by its status or by the harness's guess.
-
-    A node that wins another term is no new leader. Neither is a deposed leader that still reports its old role.
-    """
-    last_status: dict[object, tuple[object, object]] = {}
-    leader = None
-    times_ns = []
-    for op in history.non_client_events:
-        if op.f == GUESS:
-            times_ns.append(op.time)
-        elif (op.f, op.type) == (STATUS, "ok") and isinstance(op.value, dict):
-            role = op.value.get("role")
-            term = op.value.get("term")
-            newly_claims_to_lead = role == "leader" and last_status.get(op.node) != (role, term)
-            if newly_claims_to_lead:
-                if leader not in (None, op.node):
-                    times_ns.append(op.time)
-                leader = op.node
-            last_status[op.node] = role, term
-    return times_ns

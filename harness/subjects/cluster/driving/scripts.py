@@ -4,21 +4,29 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from typing import TYPE_CHECKING, cast
 
 import msgspec
 
+from kingslayer.api.features import PORTABLE_GRANTS
 from kingslayer.api.protocols import System
+from kingslayer.api.system_info import info_of
 from kingslayer.harness.run.runner import Run
 from kingslayer.harness.signals.hooks import is_users
+from kingslayer.harness.subjects.cluster.driving.conditions import asks_both_sides
 from kingslayer.history.effects import Effect
 from kingslayer.history.op import RUN, SCRIPT
 from kingslayer.history.scripts import Played
 from kingslayer.nemesis import FAMILIES
 from kingslayer.options.config import RunConfig, Step
 from kingslayer.workloads.scripts.faults import Strike
+from kingslayer.workloads.scripts.options import ACROSS_FAULTS
 from kingslayer.workloads.scripts.player import Player, script_workers
 from kingslayer.workloads.scripts.source import ScriptSource
 from kingslayer.workloads.workload import Workload
+
+if TYPE_CHECKING:
+    from kingslayer.clusters.systems.described.system import DescribedSystem
 
 
 @dataclass(frozen=True)
@@ -45,7 +53,27 @@ def player_of(workload: Workload, config: RunConfig, system: System, run: Run) -
     if not is_users(system):
         source.holds_many = True
     workers = script_workers(source, config.concurrency, config.nodes)
-    return Player(source, workers, config.seed, HistoryJournal(run)) if workers else None
+    if not workers:
+        return None
+
+    player = Player(source, workers, config.seed, HistoryJournal(run))
+    player.asks_sides = asks_both_sides(config) or any(script.has_sides for script in player.given)
+    wants_moves = (source.has_conditions or player.asks_sides) and source.mode in ACROSS_FAULTS
+    source.moves_holders = wants_moves and _can_move_holders(system, config, workload)
+    return player
+
+
+def _can_move_holders(system: System, config: RunConfig, workload: Workload) -> bool:
+    """Return whether a holder keeps its grant on a new connection.
+
+    It does if any client can use a grant, or if kingslayer makes the HTTP requests and so knows all that they send.
+    """
+    facet = config.facet(workload.facets[0])
+    features = info_of(system).features_of(facet)
+    if features.needs_connection or config.client_processes:
+        return False
+    is_http = info_of(system).is_described and facet in cast("DescribedSystem", system).description.requests
+    return is_http or PORTABLE_GRANTS in features.promises
 
 
 def strike_of(steps: Sequence[Step], *, is_last: bool) -> Strike:
@@ -59,4 +87,5 @@ def strike_of(steps: Sequence[Step], *, is_last: bool) -> Strike:
         restarts=bool(restarting),
         is_crash=first in restarting and not waits_for_trigger,
         is_last=is_last,
+        changes_leader_again=bool(steps[-1].write_within_s and steps[-1].params.get("shares")),
     )

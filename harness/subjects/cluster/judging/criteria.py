@@ -26,7 +26,8 @@ from kingslayer.checkers.omissions import Omissions
 from kingslayer.checkers.own.checker import MissingCode
 from kingslayer.harness.run.by_design import Design
 from kingslayer.harness.run.judge import Criteria
-from kingslayer.harness.subjects.cluster.driving.scenario import Reached, old_holds_s
+from kingslayer.harness.subjects.cluster.driving.scenario import old_holds_s
+from kingslayer.harness.subjects.cluster.judging.reached import Reached
 from kingslayer.harness.subjects.cluster.registry import find_system
 from kingslayer.history.scripts import given_in
 from kingslayer.nemesis.scenarios import ScenarioSpec, scenario_in
@@ -64,7 +65,7 @@ def criteria(record: RunRecord, workload: workloads.Workload | None = None) -> C
             progress,
             *_availability(record, chosen),
             *_of_leaders(record, chosen),
-            *_of_scenario(record),
+            *_of_scenario(record, chosen),
             *([StatementCoverage()] if has_statements else []),
         )
 
@@ -129,7 +130,7 @@ def _of_leaders(record: RunRecord, workload: workloads.Workload) -> list[Checker
     return checkers
 
 
-def _of_scenario(record: RunRecord) -> list[Checker]:
+def _of_scenario(record: RunRecord, workload: workloads.Workload) -> list[Checker]:
     """Return a list with the checker that the run's scenario took place; empty for other faults, and for a replay."""
     if record.config.schedule:
         return []
@@ -146,6 +147,8 @@ def _of_scenario(record: RunRecord) -> list[Checker]:
             nodes=record.config.nodes,
             left_out=record.expected.left_out,
             no_successor_s=record.expected.no_successor_s,
+            names=[*record.nodes],
+            stores=traits_of(workload).stores,
         )
         return [reached]
     with suppress(UsageError):  # before 0.4.0, a run did not store its scenario

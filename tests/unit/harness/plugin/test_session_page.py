@@ -144,7 +144,7 @@ def test_a_published_finding_is_shown_as_known(pytester, monkeypatch):
 
 def test_both_attempts_of_a_missed_scenario_are_shown(pytester, monkeypatch):
     """Its faults are not evidence, and even an anomaly does not make it a played scenario."""
-    monkeypatch.setattr("kingslayer.harness.subjects.cluster.driving.scenario.Reached._complete", lambda *_: {})
+    monkeypatch.setattr("kingslayer.harness.subjects.cluster.judging.reached.Reached._complete", lambda *_: {})
     pytester.runpytest(*MEMORY, "-k", "leader-wakes-alone-register")
     assert (status(), grid()) == (("unknown", "nothing tested"), {"leader-wakes-alone": ["2 missed"]})
     assert len(links()) == 2

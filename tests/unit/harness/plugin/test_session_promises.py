@@ -30,7 +30,7 @@ class Registers(Memory):
 """
 MISSES_THE_FAILOVER = """
 import pytest
-from kingslayer.harness.subjects.cluster.driving.scenario import Reached
+from kingslayer.harness.subjects.cluster.judging.reached import Reached
 
 @pytest.fixture(autouse=True)
 def miss(monkeypatch):

@@ -1,0 +1,38 @@
+"""Says which situations the runs of a session have reached, and what the others need."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from kingslayer.harness.batch.sessions.overview import Overview
+from kingslayer.harness.batch.sessions.record import SessionRecord
+from kingslayer.promises.situations import ROWS, Situation
+from kingslayer.reports.results import SituationRow
+
+
+def situation_rows(overview: Overview) -> dict[str, list[SituationRow]]:
+    """Return the rows of each system on which a scenario ran. A session of an earlier release has none."""
+    systems = {run.outcome.combination[0] for _, run in overview.runs if run.is_scenario}
+    aimed_for = {situation.scenario for situation in ROWS}
+    records = [
+        record for record in overview.records if record.system in systems and aimed_for <= {*record.scope.scenarios}
+    ]
+    return {record.system: [_row(situation, record, overview) for situation in ROWS] for record in records}
+
+
+def _row(situation: Situation, record: SessionRecord, overview: Overview) -> SituationRow:
+    outcomes = [outcome for outcome in overview.judged if outcome.combination[0] == record.system]
+    counts = Counter[str]()
+    for outcome in outcomes:
+        counts[outcome.config.workload] += sum(check.counts.get(situation.name, 0) for check in outcome.summary.checks)
+    if counts.total():
+        return SituationRow(situation.sentence, reached=dict((+counts).most_common()))
+
+    unfinished = [test for test in record.cases if f"[{situation.scenario}" in test.id and not test.runs and test.why]
+    if why := record.scope.families.get(situation.family):
+        needs = f"the fault `{situation.family}`: {why}"
+    elif any(situation.scenario in outcome.config.nemesis for outcome in outcomes):
+        needs = f"{situation.needs}; or another seed"
+    else:
+        needs = f"a judged run of {situation.scenario}" + (f" ({unfinished[0].why})" if unfinished else "")
+    return SituationRow(situation.sentence, needs=needs)

@@ -1,0 +1,105 @@
+"""Finds out how much data a server accepts, so that a growth stays within its limits.
+
+Nothing here is recorded, and the cluster is erased afterwards. So a server that refuses, shortens or dies of a large
+value is not accused.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from random import Random
+from typing import Final
+
+from kingslayer.api.protocols import Client
+from kingslayer.harness.signals.hooks import limited
+from kingslayer.harness.subjects.cluster.cluster import Cluster
+from kingslayer.harness.subjects.cluster.evidence.canaries import opened
+from kingslayer.nemesis.families.grow import MIB_MAX, GrowParams
+from kingslayer.options.config import Step
+from kingslayer.units import MIB
+from kingslayer.workloads.growth import S_PER_MIB, Capacity, drawn_bytes
+from kingslayer.workloads.padding import Part, big_name
+from kingslayer.workloads.scripts.times import now_s
+from kingslayer.workloads.workload import Workload, traits_of
+
+SIZES_BYTES: Final = (100, 900, 3_500, 14_000, 28_000, 56_000, 200_000)
+"""The paddings to try. Each leaves room for the rest of a request below a common limit."""
+CALL_S: Final = 2.0
+FULL_AFTER_S: Final = 4.0
+"""A cluster that stores nothing for so long is full. After an election it would have gone on."""
+RETRY_S: Final = 0.05
+USABLE: Final = 0.8
+"""The share of what the probe has stored that a run may grow by. The usual load needs room, too."""
+
+
+class CapacityProbe:
+    """Sends ever larger values, and then ever more of them.
+
+    Args:
+        workload, client: a workload that no run uses, and the factory of its clients.
+        boot: erases the cluster, and starts it again.
+    """
+
+    def __init__(
+        self, cluster: Cluster, workload: Workload, client: Callable[[str], Client], boot: Callable[[], Awaitable[None]]
+    ) -> None:
+        bulk = traits_of(workload).bulk
+        assert bulk is not None
+        self._bulk = bulk
+        self._cluster = cluster
+        self._client = client
+        self._boot = boot
+        self._numbers = itertools.count(1)
+
+    async def capacity(self, growths: Sequence[Step]) -> Capacity | None:
+        """Return how much of these growths the server accepts; None if it takes no padding at all."""
+        for part, node in itertools.product(self._bulk.parts, self._cluster.names):  # perhaps only one node serves
+            item_bytes = await self._largest_bytes(part, node)
+            if any([await machine.state() != "running" for machine in self._cluster.nodes.values()]):
+                await self._boot()
+            if item_bytes:
+                return await self._with_total(Capacity(part, item_bytes), growths)
+        return None
+
+    async def _largest_bytes(self, part: Part, node: str) -> int:
+        largest_bytes = 0
+        with suppress(Exception):  # a client may raise anything for a value that it did not expect
+            async with opened(self._client(node)) as client:
+                for size_bytes in SIZES_BYTES:
+                    name = big_name(next(self._numbers), part, size_bytes)
+                    call = self._bulk.store(name)
+                    await limited(CALL_S, client.invoke, call)
+                    if self._bulk.read and await limited(CALL_S, client.invoke, self._bulk.read(name)) != call.value:
+                        break
+                    largest_bytes = size_bytes
+        return largest_bytes
+
+    async def _with_total(self, capacity: Capacity, growths: Sequence[Step]) -> Capacity:
+        """Store more than the run will. If the server gets full, leave half of its room to the usual load."""
+        random = Random(0)  # noqa: S311 - any sizes will do
+        wanted_mib = min(MIB_MAX, sum(GrowParams(**step.params).mib for step in growths))
+        items_max = len(growths) * self._bulk.calls_max
+        end_s = now_s() + S_PER_MIB * wanted_mib
+        sizes_bytes: list[int] = []
+        stored_s = now_s()
+
+        def wants_more() -> bool:
+            is_short = USABLE * sum(sizes_bytes) < wanted_mib * MIB and len(sizes_bytes) < items_max
+            return is_short and stored_s < end_s
+
+        nodes = itertools.cycle(self._cluster.names)
+        while now_s() < stored_s + FULL_AFTER_S:
+            with suppress(Exception):
+                async with opened(self._client(next(nodes))) as client:
+                    while wants_more():
+                        size_bytes = drawn_bytes(capacity, random)
+                        name = big_name(next(self._numbers), capacity.part, size_bytes)
+                        await limited(CALL_S, client.invoke, self._bulk.store(name))
+                        sizes_bytes.append(size_bytes)
+                        stored_s = now_s()
+                    return capacity._replace(total_bytes=USABLE * sum(sizes_bytes))
+            await asyncio.sleep(RETRY_S)
+        return capacity._replace(total_bytes=sum(sizes_bytes) // 2, items=len(sizes_bytes) // 2)

@@ -1,0 +1,79 @@
+"""Draws the conditions of a run, and spells them out in its options. So the run stores them, and a replay has them."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from random import Random
+from typing import Final
+
+from msgspec.structs import replace
+
+from kingslayer.api.errors import UsageError
+from kingslayer.history.op import SCRIPT
+from kingslayer.nemesis.scenarios import NODES_FOR_FAILOVER, ScenarioSpec, scenario_in
+from kingslayer.nemesis.scenarios.conditions import EPISODES_MAX, HINT, Conditions, draw, pairwise
+from kingslayer.options.conditions import CONDITIONS, SEPARATOR, has_conditions, spelled_episodes
+from kingslayer.options.config import RunConfig
+from kingslayer.workloads.scripts.options import ACROSS_FAULTS, CYCLES
+from kingslayer.workloads.scripts.sides import EXTRA_CLIENTS
+
+PAIRWISE_EPISODES: Final = 3
+"""How many episodes of the pairwise series one run takes."""
+NUMBER_DIGITS_MAX: Final = 20
+
+
+def with_drawn_conditions(config: RunConfig, missing: Collection[str], *, has_leader: bool) -> RunConfig:
+    """Return the configuration with the conditions of each episode, as far as the cluster can have them.
+
+    Args:
+        missing: the fault families that the run cannot have.
+        has_leader: False for plain replicas. Like a cluster that cannot fail over, they keep a scenario's preset.
+
+    Raises:
+        UsageError: the option is wrong, or spells out episodes for faults that have none.
+    """
+    if not has_conditions(config.options) or config.schedule or SCRIPT in config.options:
+        return config
+    scenario = scenario_in(config.nemesis)
+    is_spelled = bool(spelled_episodes(config.options))
+    if scenario is None or not scenario.facts.conditions:
+        if is_spelled:
+            hint = "give yes or no, or choose a scenario that draws conditions, as in --nemesis leader-under-fire"
+            raise UsageError(f"{CONDITIONS}={config.options[CONDITIONS]} does not apply to these faults", hint)
+        return config
+    can_fail_over = has_leader and config.nodes >= NODES_FOR_FAILOVER
+    if scenario.has_preset and not (can_fail_over or is_spelled):
+        return config
+
+    fitted = [episode.fitted(config.nodes, missing) for episode in _episodes(config, scenario.facts, missing)]
+    if not is_spelled:  # episodes may have lost what told them apart
+        fitted = [episode for episode in dict.fromkeys(fitted) if episode.families()]
+    if not fitted:
+        return config
+    config = replace(config, options=config.options | {CONDITIONS: SEPARATOR.join(map(str, fitted))})
+
+    if asks_both_sides(config) and "concurrency" in config.adapts:
+        adapts = tuple(name for name in config.adapts if name != "concurrency")
+        config = replace(config, concurrency=config.concurrency + EXTRA_CLIENTS, adapts=adapts)
+    return config
+
+
+def asks_both_sides(config: RunConfig) -> bool:
+    """Return whether a run's scripts ask both the old leader and its successor while a fault lasts."""
+    hits_leader = any(text.startswith("leader") for text in spelled_episodes(config.options))
+    return hits_leader and config.nodes >= NODES_FOR_FAILOVER and config.options.get(CYCLES) in ACROSS_FAULTS
+
+
+def _episodes(config: RunConfig, facts: ScenarioSpec, missing: Collection[str]) -> list[Conditions]:
+    """Return the episodes that the option asks for."""
+    value = str(config.options[CONDITIONS])
+    if value.isdecimal():
+        series = pairwise(facts.always, config.nodes, frozenset(missing))
+        first = int(value[-NUMBER_DIGITS_MAX:]) * PAIRWISE_EPISODES
+        return [series[(first + offset) % len(series)] for offset in range(PAIRWISE_EPISODES) if series]
+
+    texts = spelled_episodes(config.options) or facts.conditions
+    if len(texts) > EPISODES_MAX:
+        raise UsageError(f"the run has {len(texts):,} episodes with conditions, but the limit is {EPISODES_MAX}", HINT)
+    random = Random(f"conditions-{config.seed}")  # noqa: S311 - reproducible, not secret
+    return [draw(text, facts.always, random) for text in texts]

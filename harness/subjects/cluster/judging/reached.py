@@ -1,0 +1,196 @@
+"""Checks that a scenario took place: the cluster has reached the situation that it aims for."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
+
+from kingslayer.checkers.evidence.situations import SituationReader
+from kingslayer.checkers.evidence.takeovers import SEEN_WITHIN_NS, reigns_in
+from kingslayer.checkers.findings import verdict_of
+from kingslayer.history import checks
+from kingslayer.history.causes import Cause
+from kingslayer.history.history import FaultWindow, History
+from kingslayer.history.op import AWAIT, TURN
+from kingslayer.history.verdict import Verdict
+from kingslayer.nemesis.scenarios import NODES_FOR_FAILOVER, ScenarioSpec
+from kingslayer.nemesis.schedule.moments import SERVED, UNSEEN
+from kingslayer.nemesis.targets import NO_LEADER
+from kingslayer.options.config import Schedule
+
+SITUATION: Final = "scenario's situation"
+"""The name of the check that a scenario produced its intended cluster state.
+
+Reports list it as not checked if the faults ran, but their effect could not be observed.
+"""
+NEW_LEADERS: Final = "new_leaders"
+"""The name under which the check of a scenario counts the changes of leader."""
+IN_TURN: Final = (
+    "nothing tells which node leads, so the faults took each node in turn; "
+    "[status] or `leader_lines` would aim them (`kingslayer docs scenarios`)"
+)
+BLIND: Final = (
+    "a fault that aims at the leader hit another node, or may have, because no leader was known; "
+    "[status] or `leader_lines` tell which node leads (`kingslayer docs scenarios`)"
+)
+
+
+class _Episodes(NamedTuple):
+    """How many episodes have reached the situation. `doubt` says why that is only presumed; "" if it was seen."""
+
+    number: int
+    doubt: str = ""
+
+
+@dataclass(frozen=True)
+class Reached:
+    """A checker that the scenario's faults produced the intended cluster state, such as a change of leader.
+
+    Detects: a run in which no episode (repetition of the fault sequence) had all of its faults and as many new leaders
+        as the scenario expects. If the leader is unknown, each node must instead have been targeted in the leader's
+        place, in an episode with all of its faults. A walk in which fewer than half of the waits for a write got one.
+    Cannot detect: whether the events occurred in the exact order that triggers a bug in this server.
+    Cost: one pass over the statuses, and a few over the operations for each failover.
+    Why it is sound: it never reports an anomaly; at worst, the verdict is unknown.
+    """
+
+    facts: ScenarioSpec | None
+    schedule: Schedule
+    name: str = "scenario"
+    nodes: int = NODES_FOR_FAILOVER
+    left_out: Mapping[str, str] = field(default_factory=dict)
+    no_successor_s: float = 0.0
+    names: Sequence[str] = ()
+    stores: Collection[str] = ()
+
+    def check(self, history: History) -> Verdict:
+        """Return valid if the fault sequence ran in full with its intended effect at least once, or else unknown.
+
+        If it ran in full but its effect could not be observed, the verdict can be valid with SITUATION not checked.
+        A valid verdict names each fault of the scenario that was left out.
+        """
+        if self.facts is None:
+            why = "the run did not store its file of faults; if that is a scenario, check the run where the file is"
+            return verdict_of(self.name, (), checks=[checks.gap(self.name, why)])
+
+        elections = [reign.since_ns for reign in reigns_in(history)[1:]]
+        counts = {NEW_LEADERS: len(elections)} if elections else {}
+        counts |= SituationReader(history, self.names, self.stores).counts()
+
+        # Some steps wait for an acknowledged write. A failover scenario needs all these writes. Others need half.
+        planned_waits = sum(bool(step.write_within_s) for step in self.schedule.steps)
+        if planned_waits:
+            ended_waits = [
+                op for op in history.non_client_events if (op.f, op.type) == (AWAIT, "ok") and SERVED in op.value
+            ]
+            served = sum(op.value.get(SERVED) is True for op in ended_waits)
+            counts["served_steps"] = served
+            if self.facts.failover and served < len(ended_waits):
+                reason = "the cluster did not fail over: no node acknowledged a write while the leader was dead"
+                return Verdict(status="unknown", reasons=(reason,), cause=Cause.UNDECIDED)
+            if self.facts.failover:
+                counts["failovers"] = served
+            if 2 * served < planned_waits and not self._is_drawn:
+                reason = (
+                    f"only {served} of the {planned_waits} steps that waited for a write got one, "
+                    "so the faults met little"
+                )
+                return self._missed(reason, elections)
+
+        reached = self._episodes_that_count(self.facts, history, elections)
+        if reached is not None:
+            return self._valid(counts, reached.number, reached.doubt)
+        reason = f"the scenario tested nothing, because the situation that it needs did not occur: {self.facts.reaches}"
+        return self._missed(reason, elections)
+
+    @property
+    def _is_drawn(self) -> bool:
+        """Whether the episodes consist of conditions. A condition that had no effect is shown, and fails no run."""
+        return any(not text.startswith("walk") for text in self.facts.conditions) if self.facts else False
+
+    def _episodes_that_count(self, facts: ScenarioSpec, history: History, elections: Sequence[int]) -> _Episodes | None:
+        """Return the best evidence that the situation occurred; None if there is none."""
+        complete_episodes = self._complete(history)
+        # In these episodes the leader was unknown, so some node took its turn in the leader's place.
+        stand_ins = {
+            op.key: op.node for op in history.non_client_events if op.f == TURN and op.key in complete_episodes
+        }
+        # A smaller cluster has no majority without its leader, so it cannot elect another.
+        leaders_wanted = facts.new_leaders if self.nodes >= NODES_FOR_FAILOVER else 0
+        # The other episodes count if they caused as many changes of leader as the scenario expects.
+        aimed = [
+            faults
+            for episode, faults in complete_episodes.items()
+            if episode not in stand_ins and _elections_during(elections, faults) >= leaders_wanted
+        ]
+
+        if aimed:
+            target_matters = self.nodes > 1 and not facts.services
+            if target_matters and all(map(_was_blind, aimed)):
+                return _Episodes(len(aimed), BLIND)
+            if confirmed := sum(map(_saw_all_triggers, aimed)):
+                return _Episodes(confirmed)
+            return _Episodes(len(aimed), f"the awaited log line did not come, so this is unconfirmed: {facts.reaches}")
+
+        # If each node had its turn, one of them was presumably the leader.
+        if len(set(stand_ins.values())) == self.nodes:
+            return _Episodes(len(stand_ins), IN_TURN)
+        # A scenario that needs no election tests something even if its faults have hit only followers.
+        if stand_ins and not facts.new_leaders:
+            return _Episodes(len(stand_ins), f"{IN_TURN}; only {len(stand_ins)} of these episodes had all their faults")
+        return None
+
+    def _missed(self, reason: str, elections: Sequence[int]) -> Verdict:
+        """Return the verdict on a run without its situation. The suite tries again only if luck may be the cause."""
+        if self.no_successor_s and not elections:
+            reason += (
+                ". The system promises failovers, but no other node ever led, not even while the leader was paused "
+                f"for {self.no_successor_s:g} s before the run"
+            )
+            return Verdict(status="unknown", reasons=(reason,), cause=Cause.UNDECIDED)
+        return Verdict(status="unknown", reasons=(reason,), cause=Cause.FAULT_MISSED)
+
+    def _valid(self, counts: Mapping[str, int], episodes: int, doubt: str = "") -> Verdict:
+        """Return a valid verdict that also lists what the run has not shown: a doubt, and the omitted faults."""
+        gaps = [checks.gap(SITUATION, doubt)] if doubt else []
+        gaps += [checks.not_applicable(f"fault {name}", why) for name, why in self.left_out.items()]
+        return verdict_of(self.name, (), checks=[checks.passed(self.name, episodes=episodes, **counts), *gaps])
+
+    def _complete(self, history: History) -> dict[int, list[FaultWindow]]:
+        """Return {repetition number: its faults} for each repetition of the scenario whose faults all took effect.
+
+        A scenario may ask for an admin action that other faults prevent. That counts if the action worked at some time.
+        """
+        effective = [fault for fault in history.faults if self._is_drawn or not fault.why_harmless]
+        working_actions = {window.params.get("action") for window in effective if window.kind == "admin"}
+        admin_attempts = [
+            fault for fault in history.faults if fault.kind == "admin" and fault.params.get("action") in working_actions
+        ]
+        windows_by_number = {window.fault: window for window in (*effective, *admin_attempts) if window.verified}
+        numbers_by_episode = defaultdict(list)
+        for step in self.schedule.steps:
+            numbers_by_episode[step.episode].append(step.fault)
+        return {
+            episode: [windows_by_number[number] for number in numbers]
+            for episode, numbers in numbers_by_episode.items()
+            if windows_by_number.keys() >= {*numbers}
+        }
+
+
+def _saw_all_triggers(faults: Sequence[FaultWindow]) -> bool:
+    """Return whether each fault that waited for an event, such as a log line, began because that event came."""
+    return all(UNSEEN not in fault.params.get("moment", ()) for fault in faults)
+
+
+def _was_blind(faults: Sequence[FaultWindow]) -> bool:
+    """Return whether one of these faults was meant for the leader, while no leader was known."""
+    return any(str(fault.params.get("note")).startswith(NO_LEADER) for fault in faults)
+
+
+def _elections_during(elections: Sequence[int], faults: Sequence[FaultWindow]) -> int:
+    """Count the changes of leader between an episode's first injection and its last heal."""
+    start_ns = min(fault.inject_ns for fault in faults)
+    end_ns = max(fault.end_ns or 0 for fault in faults)
+    return sum(start_ns <= time_ns <= end_ns + SEEN_WITHIN_NS for time_ns in elections)

@@ -1,0 +1,64 @@
+"""Grow: the clients store several MiB as fast as the cluster takes them, in values of varied sizes.
+
+The workload makes the calls, and its checkers judge them like any others; see workloads/growth.py.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from kingslayer.api.protocols import Cluster
+from kingslayer.history.effects import GROW
+from kingslayer.nemesis.family import Family
+from kingslayer.nemesis.targets import Params
+from kingslayer.units import MIB
+
+MIB_MAX: Final = 64
+
+
+class GrowParams(Params, frozen=True):
+    """Parameters of a growth: how many MiB the clients store, if the server accepts them in a few seconds."""
+
+    mib: float = 3.0
+
+    def __post_init__(self) -> None:
+        if not 0 < self.mib <= MIB_MAX:
+            raise ValueError(f"mib must be more than 0, and at most {MIB_MAX}")
+
+
+class Grow:
+    """A pseudo-fault that lets the state grow. Its injection ends when the data is stored."""
+
+    def __init__(self, cluster: Cluster, params: GrowParams) -> None:
+        self._traffic = cluster.traffic
+        self._wanted_bytes = int(params.mib * MIB)
+        self._stored_bytes = 0
+
+    async def inject(self) -> dict[str, Any]:
+        if self._traffic.grow is None:
+            return {"nodes": [], "hits": {}, "note": "this workload or this server takes no large values"}
+        self._stored_bytes = await self._traffic.grow(self._wanted_bytes)
+        if not self._stored_bytes:
+            return {"nodes": [], "hits": {}, "note": "no large value was acknowledged"}
+        return {"nodes": []}
+
+    async def verify(self) -> dict[str, Any]:
+        """Return how much the cluster has acknowledged."""
+        return {"bytes": self._stored_bytes}
+
+    async def heal(self) -> dict[str, Any]:
+        """Do nothing: the data stays."""
+        return {"bytes": self._stored_bytes}
+
+
+FAMILY = Family(
+    name=GROW,
+    summary="lets the clients store several MiB, in values of varied sizes",
+    params=GrowParams,
+    choose=lambda random, nodes: GrowParams(),
+    build=Grow,
+    effects=(),
+    resources=("clients",),
+    cluster_wide=True,
+    why_not_in_all="it only helps other faults; scenarios and schedules use it",
+)
