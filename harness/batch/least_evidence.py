@@ -13,7 +13,7 @@ from kingslayer.history.evidence import ALL, NO_FAULT
 from kingslayer.history.verdict import Summary
 
 WALKS_PER_OTHER: Final = 2
-"""Two thirds of the further runs are quorum walks, if the system has any. Each seed gives a walk new faults."""
+"""Two thirds of the further runs are walks, or others with drawn conditions. Each seed gives them new faults."""
 IN_TURN_EVERY: Final = 3
 """Every third other run goes to the test with the fewest runs, because much evidence does not rule out a rare bug."""
 

@@ -24,6 +24,7 @@ CORE_FAMILIES: Final = ("partition", "pause", "kill", "clock")
 BEST_FIRST: Final = (
     *("restarts", "quorum-walk", "leader-under-fire", "statement-fails", "statement-hangs", "commit-answer-lost"),
     *("pause-between-queries", "replica-clock-is-wrong", "leader-stays-dead"),
+    *("large-log", "large-snapshot", "disk-recovers", "members-change", "crash-in-rare-write"),
     *("watch", "follower-needs-snapshot", "leader-wakes-alone", "late-messages", "successor-writes-once"),
     *("damaged-log", *ranked([Trait.CORE]), "wrong-clocks", "split-votes", "slow-takeover"),
     *("blackout", "leases-under-pauses", "leases-change-hands", "old-leader-returns", "leader-in-minority", "dense"),

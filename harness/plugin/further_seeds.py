@@ -23,9 +23,11 @@ from kingslayer.harness.plugin.suite_journal import key_of
 from kingslayer.harness.plugin.tally import add_without_files, stored_outcome
 from kingslayer.harness.plugin.text import RunProperties, runs_of
 from kingslayer.history.verdict import Summary
+from kingslayer.nemesis import scenarios
 from kingslayer.options.config import RunConfig
 
-WALK: Final = "quorum-walk"
+DRAWN: Final = tuple(name for name in scenarios.FILES if scenarios.shipped(name).facts.conditions)
+"""The scenarios whose further runs go on to pairs of conditions that have not met."""
 
 
 def _summaries(properties: Iterable[tuple[str, object]]) -> list[Summary]:
@@ -92,10 +94,10 @@ class FurtherSeeds:
         item = request.node
         cases_by_id = {case.nodeid: case for case in cases}
         resumed_runs = [run for run in self._pacing.journal.earlier if run.seed_offset and run.test in cases_by_id]
-        walk_tests = [case.nodeid for case in cases if self._pacing.arguments(case, 0).nemesis == WALK]
+        drawn_tests = [case.nodeid for case in cases if self._pacing.arguments(case, 0).nemesis in DRAWN]
 
         # The chooser starts with the evidence of each case's first run, which has the seed offset 0.
-        chooser = LeastEvidence([*cases_by_id], walk_tests, resumed_runs)
+        chooser = LeastEvidence([*cases_by_id], drawn_tests, resumed_runs)
         for case in cases:
             chooser.add(FurtherRun(case.nodeid, 0), _summaries(case.user_properties))
         tests_without_error = set(cases_by_id)

@@ -21,8 +21,8 @@ WHY: Final[pytest.StashKey[str]] = pytest.StashKey()
 """The key under which a test that is left out has the reason. With an empty one, the results do not list it."""
 TESTS: Final = 16
 """The short suite is filled up to this many tests."""
-ROTATING_MIN: Final = 2
-"""The places besides the fixed tests, even if those fill the suite. They let sessions differ in what they test."""
+FREE_PLACES_MIN: Final = 2
+"""The places besides the fixed tests, even if those fill the suite."""
 _WALK: Final = "quorum-walk"
 ALWAYS: Final = ("watch",)
 """The workloads whose own test is in each short suite. A watch sees each revision, which no other workload does."""
@@ -73,27 +73,41 @@ def unfit(cases: Sequence[pytest.Item]) -> dict[pytest.Item, str]:
 
 
 def short_suite(cases: Sequence[pytest.Item], seed: int, *, is_store: bool) -> list[pytest.Item]:
-    """Return the tests that each session runs, the best first, and then some others, which the seed chooses."""
+    """Return the tests that each session runs, the best first, and then those that add most to them."""
     if is_store:
         cases = [item for item in cases if not item.name.partition("[")[2].startswith(ONLY_FOR_SERVICES)]
     replaced = {name for item in cases for name in REPLACES.get(_name(item), ())}
     ordered = sorted((item for item in cases if _name(item) not in replaced), key=priority)
     always = [item for item in ordered if _is_always(item, ordered)]
-    free_places = max(ROTATING_MIN, TESTS - len(always))
+    free_places = max(FREE_PLACES_MIN, TESTS - len(always))
 
-    # The scenarios of promises take the places of tests that the seed would choose, so the suite gets no longer.
+    # The scenarios of promises take free places, so the suite gets no longer.
     promise_scenarios = {row.scenario for row in promise_table() if row.scenario}
     has_walk = any(_param(item, "each_scenario") == _WALK for item in always)
-    is_suite_full = free_places == ROTATING_MIN
+    is_suite_full = free_places == FREE_PLACES_MIN
     if has_walk and is_suite_full:
         promise_scenarios.remove(POWER.scenario)  # a walk has power failures, too
     for_promises = [
         item for item in ordered if item not in always and _param(item, "each_scenario") in promise_scenarios
     ]
 
-    rotating = [item for item in ordered if item not in always + for_promises]
-    Random(f"rotation-{seed}").shuffle(rotating)  # noqa: S311 - reproducible, not secret
-    return always + for_promises + rotating[: max(0, free_places - len(for_promises))]
+    chosen = always + for_promises
+    others = [item for item in ordered if item not in chosen]
+    Random(f"rotation-{seed}").shuffle(others)  # noqa: S311 - reproducible, not secret
+    for _ in range(min(len(others), free_places - len(for_promises))):
+        chosen.append(max(others, key=lambda item: _novelty(item, chosen)))
+        others.remove(chosen[-1])
+    return chosen
+
+
+def _novelty(item: pytest.Item, chosen: Sequence[pytest.Item]) -> tuple[bool, bool]:
+    """Return a sort key that prefers a workload that has met no fault yet, and then a scenario that has not run."""
+    with_faults = [other for other in chosen if not other.nodeid.startswith(LIFE_CYCLES)]
+    is_new_workload = all(_param(item, "each_workload") != _param(other, "each_workload") for other in with_faults)
+    # Other tests of the fault families that are left, such as Go's failpoints, may well not apply.
+    is_general = _param(item, "each_scenario") or _name(item) == _param(item, "each_workload")
+    is_new_situation = bool(is_general) and all(_name(item) != _name(other) for other in with_faults)
+    return is_new_workload, is_new_situation
 
 
 def _is_always(item: pytest.Item, cases: Sequence[pytest.Item]) -> bool:
@@ -110,7 +124,7 @@ def _is_always(item: pytest.Item, cases: Sequence[pytest.Item]) -> bool:
     scenario_cases = [case for case in cases if _param(case, "each_scenario") == scenario]
     preferred = [case for case in scenario_cases if _param(case, "each_workload") in workloads]
     # Nobody knows which bugs an unranked workload can show, so it gets each scenario that plays scripts.
-    has_scripts = CYCLES in scenarios.shipped(scenario).facts.options
+    has_scripts = CYCLES in scenarios.shipped(scenario).facts.options and scenarios.shipped(scenario).has_preset
     if has_scripts and _param(item, "each_workload") in unranked():
         return True
     return item in (preferred or scenario_cases[:1])

@@ -46,6 +46,7 @@ from kingslayer.history.causes import Cause
 from kingslayer.history.verdict import Summary
 from kingslayer.nemesis import FAMILIES
 from kingslayer.nemesis.scenarios import scenario_in
+from kingslayer.options.conditions import CONDITIONS, OF_SCENARIO
 from kingslayer.options.config import RunConfig, pytest_words
 from kingslayer.workloads import suite
 from kingslayer.workloads.scripts.options import CYCLES, SCRIPT_LENGTH, Mode
@@ -115,7 +116,7 @@ class RunShipped(RunWorkload):
     tried: set[str]
     trial_facets: tuple[str, ...] = ()
     _took_s = 0.0
-    _longer_scripts: tuple[str, ...] = ()
+    _further_options: tuple[str, ...] = ()
     _knows_published = True
 
     def planned(self, workload: str, nemesis: str) -> RunConfig:
@@ -178,20 +179,27 @@ class RunShipped(RunWorkload):
             config = replace(config, options={**info_of(find_system(config.system)).small, **config.options})
         config = replace(config, trial_facets=self.trial_facets)
 
-        if self.script_length > 1:
-            option = {SCRIPT_LENGTH: str(self.script_length)}
-            longer = with_options(config, option)
-            # The replay command needs the option only if the option has changed this run.
-            self._longer_scripts = tuple(pytest_words({"options": option})) if longer != config else ()
-            config = longer
+        is_further_run = self.script_length > 1
+        if is_further_run:
+            config = self._as_further_run(config, draws_conditions=bool(scenario and scenario.facts.conditions))
 
         test_function = self._test().partition("[")[0]
         cycles = SCRIPTED.get(test_function)
-        return with_options(config, DENSE | ({CYCLES: cycles} if cycles else {}))
+        return with_options(config, DENSE | {CONDITIONS: OF_SCENARIO} | ({CYCLES: cycles} if cycles else {}))
+
+    def _as_further_run(self, config: RunConfig, *, draws_conditions: bool) -> RunConfig:
+        """Give a run longer scripts, and the next pairs of conditions: further runs have consecutive base seeds."""
+        wanted = {SCRIPT_LENGTH: str(self.script_length)}
+        if draws_conditions:
+            wanted[CONDITIONS] = str(self._config.seed)
+        further = with_options(config, wanted)
+        added = {name: value for name, value in further.options.items() if name not in config.options}
+        self._further_options = tuple(pytest_words({"options": added})) if added else ()
+        return further
 
     def _replay(self) -> str:
-        """Return the pytest command that repeats this run, with its seed and the length of its scripts."""
-        return test_command(self._test(), self._pyargs, self._config, [*self._given, *self._longer_scripts])
+        """Return the pytest command that repeats this run, with its seed and the options of a further run."""
+        return test_command(self._test(), self._pyargs, self._config, [*self._given, *self._further_options])
 
     def _on_cluster(self, config: RunConfig) -> Result:
         """Return the result of a run. It is executed only if the journal lacks it."""
