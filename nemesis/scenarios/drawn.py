@@ -19,7 +19,7 @@ from kingslayer.nemesis.scenarios.conditions import NODES_FOR_FAILOVER, Conditio
 from kingslayer.nemesis.scenarios.walk import PATIENCE, TICK, Table, target_params
 
 SKEW_MS: Final = 3_600_000
-GROWTH_MIB: Final = (3, 4)
+GROWTH_MIB: Final = 3
 """Batches and chunks of 1 MiB are common, so a catch-up takes several of them."""
 CATCH_UP_KBIT: Final = 24_000
 """With this bandwidth, a catch-up on that growth takes over a second, and a crash can hit its middle."""
@@ -100,9 +100,9 @@ class DrawnEpisode:
     def _fail_disks(self) -> None:
         """Let disks fail and recover. All followers are hit at once, so that no spare replica hides a loss."""
         nodes = self._nodes[1:] if self._conditions.target == "follower" else [self._target]
-        with self._fault("disk", **target_params(nodes, self._nodes), trouble=self._conditions.disk, heal="live"):
-            with self._fault("grow", mib=RESERVED_MIB):
-                self._now += WORK
+        params = target_params(nodes, self._nodes) | {"trouble": self._conditions.disk, "heal": "live"}
+        with self._fault("disk", **params), self._fault("grow", mib=RESERVED_MIB):
+            self._now += WORK
         self._now += WORK
 
     def _skew_clocks(self) -> list[Table]:
@@ -166,7 +166,7 @@ class DrawnEpisode:
         return [self._begin("membership", **params)]
 
     def _grow(self) -> None:
-        with self._fault("grow", mib=self._random.choice(GROWTH_MIB)):
+        with self._fault("grow", mib=GROWTH_MIB):
             self._now += TICK
 
     def _stay_away(self, absence: Sequence[Table], *, is_walk: bool) -> None:
