@@ -195,6 +195,8 @@ def excuse_for(history: History, symptom: Symptom) -> tuple[Excuse, FaultWindow 
             return excuse, None
         for fault in history.faults:
             is_hit = any(map(fault.has, excuse.effects)) and any(map(fault.may_hit, symptom.nodes))
+            if excuse.effects == (Effect.RESTARTS,):  # a change of members also restarts other members that crash
+                is_hit = is_hit or any(node in fault.healed.get("crashed", ()) for node in symptom.nodes)
             if not (is_hit and _is_within(excuse.window, fault, symptom)):
                 continue
             if SymptomKind.EXIT in excuse.kinds and fault.params.get("must_stay_up"):

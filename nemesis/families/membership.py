@@ -13,6 +13,7 @@ rules keep that sound:
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from enum import Enum, auto
@@ -52,7 +53,7 @@ class _Removal(Enum):
     CONFIRMED = auto()
     REFUSED = auto()
     UNKNOWN = auto()
-    FAILED = auto()  # with an error that ends the run
+    HALF_DONE = auto()  # a removal or a join may be half done, which `add` completes
 
 
 class MembershipParams(TargetParams, frozen=True):
@@ -103,6 +104,7 @@ class MembershipFault(Combining):
         self._polls_max = SHARED_POLLS_MAX if params.shares or self._dismisser else POLLS_MAX
         self._removals: dict[str, _Removal] = {}
         self._notes: list[str] = []
+        self._restarted: list[str] = []
         self._do_members_agree = False
 
     async def inject(self) -> dict[str, Any]:
@@ -150,7 +152,7 @@ class MembershipFault(Combining):
         if removed and not self._nodes_with(_Removal.UNKNOWN):
             # A majority has confirmed the removal. A member that is down cannot, so the heal waits for it.
             with suppress(TimeoutError):
-                evidence["members"] = await self._unless_interrupted(self._wait_for_staying, patience_s=0)
+                evidence["members"] = await self._supervised(self._wait_for_staying, patience_s=0)
         return evidence
 
     async def heal(self) -> dict[str, Any]:
@@ -162,22 +164,26 @@ class MembershipFault(Combining):
             if not evidence["removed"]:
                 evidence["refused"] = self._nodes_with(_Removal.REFUSED)
 
+        unconfirmed = self._nodes_with(_Removal.REFUSED, _Removal.HALF_DONE)
         if removed := self._nodes_with(_Removal.CONFIRMED):
             if self._dismisser:
                 await self._end_removed_servers()
                 if not self._do_members_agree:
                     await self._persist(self._wait_for_staying)
             for name in reversed(removed):
+                self._removals[name] = _Removal.HALF_DONE  # a second heal must not kill a new member
                 await self._persist(partial(self._system().add, self._cluster.nodes[name]))
 
         # `add` leaves a running member alone, and brings back one whose removal has taken effect after all.
-        for name in self._nodes_with(_Removal.REFUSED, _Removal.FAILED):
-            await self._system().add(self._cluster.nodes[name])
-        self._removals = {}
+        for name in unconfirmed:
+            await self._persist(partial(self._system().add, self._cluster.nodes[name]))
 
         nodes = self._cluster.nodes
         evidence["states"] = await wait_states(nodes, self.reserved, {"running"}, "the new member is not running")
-        return evidence | {"members": await self._persist(self._wait_for_all)}
+        evidence["members"] = await self._persist(self._wait_for_all)
+        if self._restarted:
+            evidence |= {"crashed": self._restarted, "restarted": self._restarted}
+        return evidence
 
     def _targets(self) -> list[str]:
         """Return the nodes that are to leave. A node whose server has another fault is replaced by a free one."""
@@ -205,9 +211,9 @@ class MembershipFault(Combining):
 
     async def _remove(self, name: str) -> _Removal:
         """Ask for one node's removal, and record and return the outcome."""
-        self._removals[name] = _Removal.FAILED
+        self._removals[name] = _Removal.HALF_DONE
         try:
-            await self._unless_interrupted(partial(self._request_removal, name), patience_s=INTERRUPTED_S)
+            await self._supervised(partial(self._request_removal, name), patience_s=INTERRUPTED_S)
         except (ClusterError, TimeoutError) as error:
             if isinstance(error, ClusterError) and await self._is_refusal(name, error):
                 self._removals[name] = _Removal.REFUSED
@@ -247,37 +253,58 @@ class MembershipFault(Combining):
         """Return whether another fault may keep the cluster from changing its members now."""
         return any(resource in HEALTH for other in self.neighbours() for resource in other.family.resources)
 
-    async def _unless_interrupted(self, step: Callable[[], Awaitable[T]], *, patience_s: float) -> T:
-        """Run a step of the injection. Raise TimeoutError if another fault is active after `patience_s`.
+    async def _supervised(self, step: Callable[[], Awaitable[T]], *, patience_s: float = math.inf) -> T:
+        """Run a step, and restart the members that crash meanwhile.
 
-        A system's `remove` is never cancelled, because it may be erasing the node.
+        A system's `remove` is left alone, because a cancellation might leave the node half erased.
+
+        Raises:
+            TimeoutError: another fault is active after `patience_s`.
         """
         if not self._dismisser:
             return await step()
 
-        async def interrupt(timeout: asyncio.Timeout) -> None:
-            await asyncio.sleep(patience_s + WATCH_S)
-            while not self._is_disturbed():
-                await asyncio.sleep(WATCH_S)
-            timeout.reschedule(0)
-
-        async with asyncio.timeout(None) as timeout:
-            watch = asyncio.create_task(interrupt(timeout))
-            try:
-                return await step()
-            finally:
-                watch.cancel()
+        clock = asyncio.get_running_loop().time
+        deadline_s = clock() + patience_s
+        await self._restart_crashed_members()
+        task = asyncio.ensure_future(step())
+        try:
+            while True:
+                await asyncio.wait([task], timeout=WATCH_S)
+                if task.done():
+                    return task.result()
+                if clock() >= deadline_s and self._is_disturbed():
+                    raise TimeoutError
+                await self._restart_crashed_members()
+        finally:
+            task.cancel()
+            await asyncio.gather(task, return_exceptions=True)
 
     async def _persist(self, step: Callable[[], Awaitable[T]]) -> T:
         """Run a step of the heal, and repeat it if it fails after it began or ended under another fault."""
         for _ in range(TRIES_MAX - 1):
             was_disturbed = self._is_disturbed()
             try:
-                return await step()
+                return await self._supervised(step)
             except ClusterError:
                 if not (was_disturbed or self._is_disturbed()):
                     raise
-        return await step()
+        return await self._supervised(step)
+
+    async def _restart_crashed_members(self) -> None:
+        """Start the staying members that have ended by themselves, as a supervisor would. The checkers judge the end.
+
+        Raises:
+            FaultError: a member has ended again.
+        """
+        staying = [name for name in self._free_nodes() if name not in self._removals]
+        for name, state in (await states(self._cluster.nodes, staying)).items():
+            if state != "dead" or name not in self._free_nodes():  # a kill may have begun meanwhile
+                continue
+            if name in self._restarted:
+                raise FaultError(f"the server of {name} has ended twice during a change of members", LOGS)
+            self._restarted.append(name)
+            await self._cluster.restart(name)
 
     async def _end_removed_servers(self) -> dict[str, str]:
         """Kill the removed servers, unless the system's `remove` ends them. Return their states."""
@@ -309,7 +336,7 @@ class MembershipFault(Combining):
     async def _wait_for_staying(self) -> list[str]:
         """Wait until the members that stay agree on the removals. A refused one may have taken effect after all."""
         staying = set(self._cluster.nodes).difference(self._removals)
-        members = await self._wait_for_members(staying, ignored=self._nodes_with(_Removal.REFUSED, _Removal.FAILED))
+        members = await self._wait_for_members(staying, ignored=self._nodes_with(_Removal.REFUSED, _Removal.HALF_DONE))
         self._do_members_agree = True
         return members
 
