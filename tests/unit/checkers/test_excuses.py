@@ -44,10 +44,11 @@ MOMENTS = {"before": (1, 0), "during": (3, 2.5), "same process": (5, 0), "next p
 
 
 @functools.cache
-def with_effect(effect, *, sizes=None, others=(), **ended):
+def with_effect(effect, *, sizes=None, others=(), survivors=(), stays_up=False, **ended):
     inject, heal = fault("lag" if effect is Effect.HOLDS_THREADS else "some", 2, 4, ["n1"], **ended)
-    value = inject.value | {"effects": [effect.value]}
+    value = inject.value | {"effects": [effect.value], "must_stay_up": stays_up}
     before, after = ({"logs": {"n1/log": size}} for size in sizes) if sizes else ({}, {})
+    after["survivors"] = survivors
     return history(
         [inject._replace(value=value, answer=value | before), heal._replace(answer={"evidence": after}), *others]
     )
@@ -68,6 +69,20 @@ def test_a_fault_excuses_its_own_signs_on_its_own_nodes_in_its_own_time(sign):
         is_listed = any(effect.value in table.get(sign, "").split() for table in tables.get(moment, [LATER]))
         found = excuse_for(with_effect(effect), symptom(sign, moment, node))
         assert bool(found) == (sign in ALWAYS or (is_listed and node == "n1")), (effect, moment, node)
+
+        needs_restart = effect is Effect.FAILS_DISK and sign in (SymptomKind.LAG, SymptomKind.NO_DIGEST)
+        is_survivor = node == "n1" and moment in ("during", "same process")
+        after_live_heal = excuse_for(with_effect(effect, survivors=("n1",)), symptom(sign, moment, node))
+        assert bool(after_live_heal) == bool(found or (needs_restart and is_survivor))
+
+
+def test_a_full_disk_excuses_no_crash_of_a_server_that_promises_to_outlive_it():
+    """Nor does the message "no space left" blame the machine then."""
+    promised = with_effect(Effect.FAILS_DISK, stays_up=True)
+    assert not excuse_for(promised, symptom(SymptomKind.PANIC))
+    assert excuses.must_outlive(promised, "n1", "No space left")
+    assert not excuses.must_outlive(promised, "n2", "No space left")
+    assert not excuses.must_outlive(with_effect(Effect.FAILS_DISK), "n1", "No space left")
 
 
 def weaker_tables():

@@ -16,6 +16,7 @@ from kingslayer.clusters.systems.memory import Memory, MemoryBackend
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.history.op import Call
 from kingslayer.nemesis import Nemesis, family, measure
+from kingslayer.nemesis.families import membership
 from kingslayer.nemesis.schedule.run_plan import check_possible
 from kingslayer.options.config import RunConfig, Schedule, Step
 
@@ -52,6 +53,7 @@ class Changing(Memory):
 def hasty(monkeypatch: pytest.MonkeyPatch) -> None:
     """Make the nemesis look again without a pause."""
     monkeypatch.setattr(measure, "PAUSE_S", 0)
+    monkeypatch.setattr(membership, "INTERRUPTED_S", 0)
 
 
 def on_cluster(
@@ -161,14 +163,12 @@ def test_members_that_are_no_nodes_are_left_alone() -> None:
 @pytest.mark.parametrize(
     ("params", "facts"),
     [
-        ({"target": "minority", "nodes": ["n1", "n2"]}, []),
-        ({"target": "one", "nodes": ["n1", "n2"]}, []),
         ({"target": "all", "nodes": ["n1"]}, ["target"]),
         ({"target": "one", "nodes": ["n9"]}, ["n9"]),
     ],
 )
-def test_more_than_one_node_is_refused(params: dict[str, Any], facts, wording) -> None:
-    """Only one node can leave, so that a majority of the original cluster always stays."""
+def test_impossible_targets_are_refused(params: dict[str, Any], facts, wording) -> None:
+    """Some members must stay, and only nodes of the cluster can leave."""
     with wording.raises(UsageError, *facts):
         family("membership").check(params, NAMES)
 
@@ -198,19 +198,125 @@ def test_a_system_that_cannot_change_its_members_is_refused(wording) -> None:
     on_cluster(story, Memory)
 
 
-def test_a_node_that_has_become_the_leader_may_refuse_its_removal() -> None:
-    """The fault then has no effect. A follower that cannot be removed is still an error."""
+class Dismissing(Changing):
+    """It can remove a member and leave its server alone. A removal hangs while `is_stuck`."""
+
+    is_stuck = False
+
+    async def dismiss_member(self, node: Node) -> None:
+        if self.is_stuck:
+            await asyncio.Event().wait()
+        for members in self.lists.values():
+            members.discard(node.name)
+
+
+async def inject(nemesis, number, kind, nodes, **params):
+    return await nemesis.invoke(Call("inject", number, {"kind": kind, "target": "one", "nodes": nodes} | params))
+
+
+async def dead(cluster):
+    return [name for name, node in cluster.nodes.items() if await node.state() == "dead"]
+
+
+def test_a_follower_leaves_if_the_leader_refuses() -> None:
+    """A follower that an undisturbed cluster fails to remove is still an error."""
 
     class Refusing(Changing):
-        async def remove(self, node: Node) -> None:
-            raise ClusterError("refused")
+        refuses = ""
 
-    async def story(cluster: Cluster, nemesis: Nemesis, system: Changing) -> None:
-        leader = await cluster.leader()
-        params = {"kind": "membership", "target": "one", "shares": ["links"]}
-        assert (await nemesis.invoke(Call("inject", 0, params | {"nodes": [leader]})))["hits"] == {}
-        await nemesis.invoke(Call("heal", 0, None))
+        async def remove(self, node: Node) -> None:
+            if node.name == self.refuses:
+                raise ClusterError("refused")
+            await super().remove(node)
+
+    async def story(cluster, nemesis, system):
+        leader = system.refuses = await cluster.leader()
+        follower = min({*NAMES} - {leader})
+        result = await inject(nemesis, 0, "membership", [leader])
+        assert (result["refused"], result["removed"]) == ([leader], [follower])
+        assert await nemesis.heal_all() == []
+
+        system.refuses = follower
         with pytest.raises(ClusterError):
-            await nemesis.invoke(Call("inject", 1, params | {"nodes": [min({*NAMES} - {leader})]}))
+            await inject(nemesis, 1, "membership", [follower])
 
     on_cluster(story, Refusing)
+
+
+@pytest.mark.parametrize(("make", "removed", "runs_on"), [(Dismissing, NAMES[:3], True), (Changing, ["n1"], False)])
+def test_several_leave_and_run_on_where_the_system_can_do_that(make, removed, runs_on) -> None:
+    """Two members stay, and the result says what was done."""
+
+    async def story(cluster, nemesis, system):
+        result = await inject(nemesis, 0, "membership", NAMES[:4], runs_on=True)
+        assert (result["removed"], result["runs_on"]) == (removed, runs_on)
+        assert await dead(cluster) == ([] if runs_on else removed)
+        assert await nemesis.heal_all() == []
+
+    on_cluster(story, make)
+
+
+def test_no_node_joins_beside_a_removed_server_and_a_second_heal_spares_new_members() -> None:
+    """A removed server could form a majority with empty nodes."""
+
+    async def story(cluster, nemesis, system):
+        dead_at_joins = []
+        add = system.add
+
+        async def fail_second_join(node):
+            dead_at_joins.append(await dead(cluster))
+            if len(dead_at_joins) == 2:
+                raise ClusterError("too slow")
+            await add(node)
+
+        system.add = fail_second_join
+        await inject(nemesis, 0, "membership", ["n1", "n2"], runs_on=True)
+        assert await nemesis.heal_all()
+        assert await nemesis.heal_all() == []
+        assert dead_at_joins[:3] == [["n1", "n2"], ["n1"], ["n1"]]
+
+    on_cluster(story, Dismissing)
+
+
+def test_kills_and_removals_spare_each_others_nodes() -> None:
+    """Otherwise the heal of a kill would start a removed server."""
+
+    async def story(cluster, nemesis, system):
+        await inject(nemesis, 0, "kill", ["n1"])
+        assert (await inject(nemesis, 1, "membership", ["n1"], shares=["servers"]))["removed"] == ["n2"]
+        await nemesis.invoke(Call("heal", 0, None))
+        with pytest.raises(Definite):
+            await inject(nemesis, 2, "kill", ["n2"])
+        assert (await inject(nemesis, 3, "kill", ["n2", "n3"]))["nodes"] == ["n3"]
+        assert await nemesis.heal_all() == []
+
+    on_cluster(story, Dismissing)
+
+
+def test_an_interrupted_removal_ends_no_server_and_the_heal_completes_it() -> None:
+    """No further node leaves, because the first removal may still take effect."""
+
+    async def story(cluster, nemesis, system):
+        system.is_stuck = True
+        await inject(nemesis, 0, "kill", ["n1"])
+        result = await inject(nemesis, 1, "membership", ["n2", "n3"], shares=["servers"])
+        assert (result["removed"], result["interrupted"]) == ([], ["n2"])
+        assert await dead(cluster) == ["n1"]
+
+        system.is_stuck = False
+        await nemesis.invoke(Call("heal", 0, None))
+        evidence = (await nemesis.invoke(Call("heal", 1, None)))["evidence"]
+        assert (evidence["removed"], evidence["members"]) == (["n2"], NAMES)
+
+    on_cluster(story, Dismissing)
+
+
+def test_a_member_that_crashes_during_a_change_is_restarted() -> None:
+    """Otherwise the fault would wait for that member's list until its timeout."""
+
+    async def story(cluster, nemesis, system):
+        await inject(nemesis, 0, "membership", ["n2"], runs_on=True)
+        await cluster.nodes["n1"].signal(signal.SIGKILL)
+        assert (await nemesis.invoke(Call("heal", 0, None)))["evidence"]["restarted"] == ["n1"]
+
+    on_cluster(story, Dismissing)

@@ -162,7 +162,7 @@ def test_no_file_is_told(tmp_path: Path, wording) -> None:
 
 
 def test_a_change_of_members_may_share_the_links(tmp_path: Path, wording) -> None:
-    """Partitions, planned or fixed, overlap a change that shares the links. Kills do not; nothing else is shared."""
+    """Partitions, planned or fixed, overlap a change that shares the links. Kills do not; access is never shared."""
     change = '[[fault]]\nkind = "%s"\nat = 0\nlasts = 60\nparams = { target = "one", shares = [%s] }\n'
     phase, cut = '[[phase]]\nfaults = ["partition", "kill"]', '[[fault]]\nkind = "partition"\nat = 1\nlasts = 1'
     for others in (phase, cut):
@@ -170,7 +170,7 @@ def test_a_change_of_members_may_share_the_links(tmp_path: Path, wording) -> Non
         assert {step.kind for step in steps} == {"membership", "partition"}
     with wording.raises(UsageError, "links"):
         planned(tmp_path, change % ("membership", "") + cut)
-    for wrong in (("membership", '"servers"'), ("damage", '"links"')):
+    for wrong in (("membership", '"access"'), ("damage", '"links"')):
         with pytest.raises(UsageError, match="shares"):
             planned(tmp_path, change % wrong)
 
