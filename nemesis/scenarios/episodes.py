@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import itertools
 import math
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from random import Random
 from typing import Any, Final
 
@@ -64,16 +64,19 @@ def plan_scenario(
     *,
     hold_s: float = USUAL_HOLD_S,
     missing: Collection[str] = (),
+    options: Mapping[str, Any] = {},
 ) -> Schedule:
     """Return a schedule that repeats the scenario as often as fits into the time limit, but at least once.
 
     Args:
         hold_s: see Units.
         missing: the fault families that drawn conditions must do without.
+        options: those of the run, which may ask for conditions.
 
     Raises:
         UsageError: there are too few nodes, or a fault is wrong. The message begins with `name`.
     """
+    scenario = scenario.under(options)
     nodes_min = scenario.facts.nodes_min
     if len(nodes) < nodes_min:
         raise UsageError(f"the scenario {name} needs at least {nodes_min} nodes", "use more nodes")

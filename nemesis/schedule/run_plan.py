@@ -18,7 +18,7 @@ from kingslayer.history.scripts import given_in
 from kingslayer.nemesis.families import FAMILIES, family
 from kingslayer.nemesis.points import PointParams
 from kingslayer.nemesis.scenarios import FILES as SCENARIOS
-from kingslayer.nemesis.scenarios import scenario_of
+from kingslayer.nemesis.scenarios import scenario_in
 from kingslayer.nemesis.scenarios.drawn import Units
 from kingslayer.nemesis.scenarios.episodes import USUAL_FAILOVER_S, USUAL_HOLD_S, plan_scenario
 from kingslayer.nemesis.schedule import file, language
@@ -154,7 +154,7 @@ def _planned(config: RunConfig, missing: Collection[str], style: Style, units: U
 
     need_more_nodes = [name for name, fault_family in FAMILIES.items() if fault_family.nodes_min > len(nodes)]
     missing = {*missing, *need_more_nodes}
-    if scenario := scenario_of(config):
+    if scenario := scenario_in(config.nemesis):
         scenario = scenario.without(missing)
         return plan_scenario(
             scenario,
@@ -165,6 +165,7 @@ def _planned(config: RunConfig, missing: Collection[str], style: Style, units: U
             random,
             hold_s=units.hold_s,
             missing=missing,
+            options=config.options,
         )
 
     # These are added only now, because a scenario names its faults, and so may use them.
