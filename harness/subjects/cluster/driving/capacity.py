@@ -13,6 +13,7 @@ from contextlib import suppress
 from random import Random
 from typing import Final
 
+from kingslayer.api.errors import Definite, ErrorReply
 from kingslayer.api.protocols import Client
 from kingslayer.harness.signals.hooks import limited
 from kingslayer.harness.subjects.cluster.cluster import Cluster
@@ -56,17 +57,19 @@ class CapacityProbe:
 
     async def capacity(self, growths: Sequence[Step]) -> Capacity | None:
         """Return how much of these growths the server accepts; None if it takes no padding at all."""
-        for part, node in itertools.product(self._bulk.parts, self._cluster.names):  # perhaps only one node serves
-            item_bytes = await self._largest_bytes(part, node)
-            if any([await machine.state() != "running" for machine in self._cluster.nodes.values()]):
-                await self._boot()
-            if item_bytes:
+        for part, node in itertools.product(self._bulk.parts, await self._leader_first()):
+            if item_bytes := await self._largest_bytes(part, node):
                 return await self._with_total(Capacity(part, item_bytes), growths)
         return None
 
+    async def _leader_first(self) -> list[str]:
+        """Return the nodes to try. Perhaps only one of them serves."""
+        leader = await self._cluster.leader()
+        return sorted(self._cluster.names, key=lambda name: name != leader)
+
     async def _largest_bytes(self, part: Part, node: str) -> int:
         largest_bytes = 0
-        with suppress(Exception):  # a client may raise anything for a value that it did not expect
+        try:
             async with opened(self._client(node)) as client:
                 for size_bytes in SIZES_BYTES:
                     name = big_name(next(self._numbers), part, size_bytes)
@@ -75,6 +78,10 @@ class CapacityProbe:
                     if self._bulk.read and await limited(CALL_S, client.invoke, self._bulk.read(name)) != call.value:
                         break
                     largest_bytes = size_bytes
+        except (Definite, ErrorReply):
+            pass  # the server has answered
+        except Exception:  # it may have died or hung, or the client did not expect such a value
+            await self._boot()
         return largest_bytes
 
     async def _with_total(self, capacity: Capacity, growths: Sequence[Step]) -> Capacity:
@@ -90,7 +97,7 @@ class CapacityProbe:
             is_short = USABLE * sum(sizes_bytes) < wanted_mib * MIB and len(sizes_bytes) < items_max
             return is_short and stored_s < end_s
 
-        nodes = itertools.cycle(self._cluster.names)
+        nodes = itertools.cycle(await self._leader_first())
         while now_s() < stored_s + FULL_AFTER_S:
             with suppress(Exception):
                 async with opened(self._client(next(nodes))) as client:
