@@ -147,8 +147,10 @@ class Coordinator(MemberSystem):
         for tries_left in reversed(range(JOIN_TRIES)):
             if await node.state() != "running" or not await self.is_member(node):
                 await self.remove(node)  # an earlier try may have added it
-                # Successive tries join through different nodes.
-                contact = self.others(node)[tries_left % (len(self.nodes) - 1)]
+                # Successive tries join through different nodes. A dead one may have been removed, too.
+                living = [other for other in self.others(node) if await other.state() != "dead"]
+                contacts = living or self.others(node)
+                contact = contacts[tries_left % len(contacts)]
                 self.commands[node.name] = self._command(
                     node, join=f"{contact.ip}:{CLIENT_PORT}", address=f"{node.ip}:{PEER_PORT}"
                 )
