@@ -40,6 +40,12 @@ class EvictsOldLocks(Holds):
         return super().try_acquire(key, ttl_s)
 
 
+class IgnoresReleasesInCrowds(Holds):
+    def release(self, grant):
+        is_crowded = sum(row.until_s > self.now_s for row in self.rows.values()) > BATCH
+        return True if is_crowded and "lasting" in grant.key else super().release(grant)
+
+
 class LimitsLocks(Holds):
     """It is correct."""
 

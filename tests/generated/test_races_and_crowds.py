@@ -88,3 +88,13 @@ def test_a_plain_service_passes(form, tmp_path):
     config = replace(usual, options=usual.options | {"cycles": "races"}, time_limit_s=5.0, rate=40.0, concurrency=20)
     summary = summary_of(config, tmp_path)
     assert summary.verdict == "valid", (summary.anomalies[:2], summary.reasons, summary.error)
+
+
+@pytest.mark.parametrize(
+    ("service", "kinds"), [(racy.IgnoresReleasesInCrowds, {"not freed"}), (racy.LimitsLocks, set())]
+)
+def test_the_suite_lets_a_crowd_release_its_locks(service, kinds, tmp_path):
+    """A rival then asks for each of them."""
+    config = racy.config(service)
+    config = replace(config, options=config.options | {"conditions": "yes"})
+    assert {anomaly.kind for anomaly in summary_of(config, tmp_path).anomalies} == kinds

@@ -28,6 +28,7 @@ PARAMS = {
     "disk": N2 | {"trouble": "full"},
     "freeze": {"target": "one", "first": 0},
     "function-point": AT_A_POINT | {"action": "delay", "pattern": r"\(\*raftNode\)\.tick$", "within_s": 12},
+    "grow": {"mib": 0.2},
     "idle": {},
     "kill": N2,
     "lag": AT_A_POINT | {"behind_s": 0.5, "within_s": 10},

@@ -44,7 +44,9 @@ def test_the_correct_coordinator_passes_a_whole_episode(name, tmp_path):
     """An episode has a fault of each family of the scenario, except optional signals, which need real processes."""
     result = play(tmp_path, name, time_limit=6.0, nodes=scenarios.shipped(name).facts.nodes_near(3))
     assert result.summary.verdict == "valid"
-    assert {each.kind for each in result.history.faults} == {*scenarios.shipped(name).without({"process"}).families()}
+    scenario = scenarios.shipped(name).without({"process"})
+    planned = scenario.families() if scenario.has_preset else [step.kind for step in result.record.schedule.steps]
+    assert {each.kind for each in result.history.faults} == {*planned}
 
 
 @pytest.mark.parametrize(

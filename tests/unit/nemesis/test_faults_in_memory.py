@@ -19,6 +19,7 @@ from kingslayer.nemesis import FAMILIES, Nemesis, family, measure
 from kingslayer.nemesis.grudge import SHAPES, grudge
 
 FITTING = [name for name, each in FAMILIES.items() if not each.why_impossible(MemoryBackend(""), Memory())]
+FITTING.remove("grow")  # it needs the clients of a run
 FITTING.remove("rolling-restart")  # it waits between its steps, so its own tests use virtual time
 NAMES = ["n1", "n2", "n3", "n4", "n5"]
 PAUSE_N2 = {"kind": "pause", "target": "one", "nodes": ["n2"]}

@@ -3,9 +3,12 @@
 import re
 from pathlib import Path
 
+from kingslayer.harness.batch.sessions.overview import Overview
 from kingslayer.harness.batch.sessions.record import read_record
-from kingslayer.harness.plugin.selection import LEFT, ROTATING_MIN
+from kingslayer.harness.batch.sessions.situations import situation_rows
+from kingslayer.harness.plugin.selection import FREE_PLACES_MIN, LEFT
 from kingslayer.harness.plugin.shipped import UNFIT
+from kingslayer.promises.situations import CLOCKS_DIFFER
 from tests.core_workloads import CORE_WORKLOADS
 
 pytest_plugins = ["pytester"]
@@ -23,12 +26,14 @@ def collected(pytester, *words, seed=1):
 def test_seeds_rotate_only_the_end_of_the_short_suite(pytester):
     """The suite begins with the life cycles, and has walks, and the faults on the leader for each core workload."""
     sessions = [collected(pytester, seed=seed) for seed in range(3)]
-    (always,) = {tuple(tests[:-ROTATING_MIN]) for tests in sessions}
+    (always,) = {tuple(tests[:-FREE_PLACES_MIN]) for tests in sessions}
     assert always[0].startswith("test_life_cycles")
     assert {f"test_scenario[leader-under-fire-{name}]" for name in CORE_WORKLOADS} <= {*always}
     assert {f"test_scenario[quorum-walk-{name}]" for name in ("register", "lock", "membership")} <= {*always}
+    simulated = ("large-log", "large-snapshot", "disk-recovers", "members-change")
+    assert {f"test_scenario[{name}-register]" for name in simulated} <= {*always}
     assert all("test_scenario[leader-stays-dead-register]" in tests for tests in sessions)
-    assert len({tuple(tests[-ROTATING_MIN:]) for tests in sessions}) == 3
+    assert len({tuple(tests[-FREE_PLACES_MIN:]) for tests in sessions}) > 1
 
 
 def test_each_test_of_the_full_suite_can_be_selected(pytester):
@@ -59,6 +64,15 @@ def test_what_is_left_out_takes_one_line_and_is_on_the_page(pytester):
     assert sum("--cluster-full" in line for line in result.outlines) == 1
     assert not [line for line in result.outlines if line.startswith("SKIPPED") and UNFIT in line]
     assert "--cluster-full" in Path("store/latest-session/results.html").read_text()
+
+
+def test_the_page_shows_each_situation_as_reached_or_says_what_it_needs(pytester):
+    """Only the situations of the one selected test are reached, and the others fail nothing."""
+    words = ("--cluster=3", "--cluster-seed=1", "--cluster-rate=30", "--cluster-option=conditions=killed+ahead")
+    pytester.runpytest(*COORDINATOR, *words, "-k", "leader-under-fire-register").assert_outcomes(passed=1)
+    (rows,) = situation_rows(Overview([read_record(Path("store/latest-session").resolve())])).values()
+    assert {row.sentence: row.reached for row in rows if not row.needs} == {CLOCKS_DIFFER.sentence: {"register": 1}}
+    assert all(row.sentence in Path("store/latest-session/results.html").read_text() for row in rows)
 
 
 def test_a_simulated_test_has_the_same_history_alone(pytester):

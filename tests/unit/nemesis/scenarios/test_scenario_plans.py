@@ -45,7 +45,7 @@ def test_each_side_needs_the_pivot_for_a_majority(count):
 
 
 @pytest.mark.parametrize("failover_s", [0.1, 7, 60])
-@pytest.mark.parametrize("name", FILES)
+@pytest.mark.parametrize("name", [name for name in FILES if shipped(name).has_preset])
 def test_a_scenario_fits_a_quick_and_a_slow_system(name, failover_s):
     """Its delays stay within what their families allow."""
     assert {each.kind for each in planned(name, time_limit_s=1, failover_s=failover_s)} == {*shipped(name).families()}

@@ -1,0 +1,106 @@
+"""Conditions as data: their words, the pairwise series, and the faults that they become."""
+
+import itertools
+from random import Random
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from kingslayer.api.errors import UsageError
+from kingslayer.harness.batch.shrink.cases import Case
+from kingslayer.harness.batch.shrink.changes import smaller
+from kingslayer.harness.subjects.cluster.driving.conditions import PAIRWISE_EPISODES, with_drawn_conditions
+from kingslayer.nemesis.scenarios.conditions import FAMILY_OF, WORDS, Conditions, draw, pairwise
+from kingslayer.nemesis.schedule.overlap import first_conflict
+from kingslayer.nemesis.schedule.run_plan import families_of, plan_run
+from kingslayer.options.config import RunConfig
+
+ANY_CONDITIONS = st.builds(
+    Conditions,
+    **{name: st.sampled_from(words if name == "target" else ["", *words]) for name, words in WORDS.items()},
+)
+
+
+def config(conditions, scenario="leader-under-fire", nodes=5):
+    options = {"conditions": str(conditions)}
+    return RunConfig(system="coordinator", nemesis=(scenario,), nodes=nodes, time_limit_s=1, options=options)
+
+
+def drawn(config, missing=()):
+    return with_drawn_conditions(config, missing, has_leader=True).options["conditions"].split("/")
+
+
+@given(
+    ANY_CONDITIONS,
+    st.integers(3, 7),
+    st.sampled_from([0.75, 1.37, 60]),
+    st.sets(st.sampled_from(sorted({*FAMILY_OF.values(), "packets"} - {"partition", "grow"}))),
+)
+def test_any_conditions_fit_together(conditions, nodes, failover_s, missing):
+    """Each has its fault, no two faults conflict, and none is of a family that the run lacks."""
+    needed = conditions.consistent().fitted(nodes, missing).families()
+    if needed:
+        scenario = "quorum-walk" if conditions.target == "walk" else "leader-under-fire"
+        schedule = plan_run(config(conditions, scenario, nodes), missing, failover_s=failover_s)
+        assert {*needed} <= {*families_of(schedule)}
+        assert missing.isdisjoint(families_of(schedule))
+        assert first_conflict(schedule.steps) is None
+
+
+def test_lengths_are_in_the_units_of_the_system():
+    """A brief absence ends before a failover, a plain one after it, and a long one after a time to live more."""
+    steps = plan_run(config("alone+brief/alone/alone+long"), failover_s=4, hold_s=30).steps
+    brief, plain, long = (step.stop_s - step.start_s for step in steps)
+    assert brief < 4 / 1.5
+    assert 4 < plain < 8
+    assert long == pytest.approx(plain + 30, abs=0.01)
+
+
+@pytest.mark.parametrize(("word", "skewed"), [("ahead", ["n2", "n3", "n4", "n5"]), ("behind", ["n1"])])
+def test_clocks_differ_throughout_the_failover(word, skewed):
+    """The skew begins before the leader dies, and ends after it has returned."""
+    clock, kill = plan_run(config(f"killed+{word}")).steps
+    assert clock.params["nodes"] == skewed
+    assert clock.start_s < kill.start_s < kill.stop_s < clock.stop_s
+
+
+def test_consecutive_numbers_go_on_to_pairs_that_have_not_met():
+    """From any start, no episode is repeated before each pair of conditions has met."""
+    length = len(pairwise("leader", 5, frozenset()))
+    runs = [drawn(config(number)) for number in range(77, 78 + length // PAIRWISE_EPISODES)]
+    episodes = [draw(text, "", Random(0)) for text in itertools.chain(*runs)][:length]
+    met = set().union(*(episode.pairs() for episode in episodes))
+    values = [words for name, words in WORDS.items() if name != "target"]
+    assert len({*episodes}) == length < 30
+    assert met >= {pair for both in itertools.combinations(values, 2) for pair in itertools.product(*both)}
+
+
+def test_a_run_stores_only_what_its_cluster_can_have():
+    """A replay of the stored words draws nothing anew. A single node restarts, and keeps a scenario's preset."""
+    stored = drawn(config("yes"), ["clock", "kill"])
+    assert {"ahead", "behind", "killed"}.isdisjoint("+".join(stored).split("+"))
+    assert drawn(config("/".join(stored))) == stored
+    assert drawn(config("yes", "large-snapshot", nodes=1)) == ["leader+large+restart"]
+    assert drawn(config("yes", nodes=1)) == ["yes"]
+
+
+@pytest.mark.parametrize(
+    "text", ["lnog", "brief+long", "alone|long", "walk", "long", "/".join(["alone"] * 101)], ids=len
+)
+def test_wrong_conditions_are_refused(text):
+    """They are unknown, contradict each other or the scenario, make no fault, or are too many."""
+    with pytest.raises(UsageError):
+        plan_run(with_drawn_conditions(config(text), (), has_leader=True))
+
+
+def test_shrinking_tries_less_of_each_condition():
+    """It drops the skew, halves the growth, shortens the absence, and cuts the leader off alone."""
+    run = config("minority+long+ahead+large")
+    steps = plan_run(run, hold_s=30).steps
+    tried = [{step.kind: step for step in reduction.case.steps} for reduction in smaller(Case(run, steps))]
+    partitions = [kinds["partition"] for kinds in tried if "partition" in kinds]
+    assert any(kinds.keys() == {"partition", "grow"} for kinds in tried)
+    assert any(kinds["grow"].params["mib"] < 2 for kinds in tried if "grow" in kinds)
+    assert any(step.stop_s - step.start_s < 20 for step in partitions)
+    assert any(step.params["shape"] == "one" for step in partitions)
