@@ -6,8 +6,6 @@ from collections.abc import Collection, Iterator, Sequence
 from itertools import pairwise
 from typing import Any, Final
 
-from msgspec import UNSET
-
 from kingslayer.checkers.evidence.takeovers import (
     ABSENCES,
     SEEN_WITHIN_NS,
@@ -18,6 +16,7 @@ from kingslayer.checkers.evidence.takeovers import (
 )
 from kingslayer.checkers.situations import was_sent
 from kingslayer.history.effects import GROW, Effect
+from kingslayer.history.failures import Failure
 from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History, RecordedOperation
 from kingslayer.history.op import AWAIT, freeze
 from kingslayer.primitives import roles
@@ -180,11 +179,11 @@ def _is_refused(op: RecordedOperation) -> bool:
     """Return whether the service has told a holder that its hold has ended."""
     if op.answer:
         return isinstance(op.answer.value, dict) and op.answer.value.get("held") is False
-    return op.outcome == "fail" and op.events[-1].observed is not UNSET
+    return op.outcome == "fail" and op.events[-1].failure != Failure.NOT_LEADER
 
 
 def _shows_end(op: RecordedOperation) -> bool:
-    """Return whether an answer grants a key, or finds that the key of a lease is gone."""
+    """Return whether an answer grants a key, completes a task, or finds that the key of a lease is gone."""
     if op.answer is None:
         return False
-    return op.invocation.f in roles.TAKES or (op.invocation.f == "read" and op.answer.value is None)
+    return op.invocation.f in (*roles.TAKES, "complete") or (op.invocation.f == "read" and op.answer.value is None)

@@ -70,14 +70,14 @@ def medium_claims(operations: TaskOperations, plan: FaultPlan) -> list[Script]:
     return scripts
 
 
-def on_both_sides(operations: TaskOperations, *, awaits_expiry: bool) -> list[Script]:
+def on_both_sides(operations: TaskOperations, *, can_move: bool, awaits_expiry: bool) -> list[Script]:
     """Return the scripts that ask the old leader and its successor. The usual load claims on both sides, too."""
     status = operations.status
     old_view = together(FAULT_ENDS, status and f"{status} side=old meanwhile")
-    scripts = [
-        script(_LONG_CLAIM, FAULT_BEGINS, SUCCESSOR_SERVES, "a: complete side=new", old_view, OBSERVE),
-        script(claim("a"), FAULT_BEGINS, "a: complete side=old", FAULT_ENDS, status, OBSERVE),
-    ]
+    scripts = []
+    if can_move:  # otherwise a timeout would cost the worker's client all its claims
+        scripts.append(script(_LONG_CLAIM, FAULT_BEGINS, SUCCESSOR_SERVES, "a: complete side=new", old_view, OBSERVE))
+        scripts.append(script(claim("a"), FAULT_BEGINS, "a: complete side=old", FAULT_ENDS, status, OBSERVE))
     if "heartbeat" in operations.reports:
         for side, other_side in (("old", "new"), ("new", "old")):
             asking = together(

@@ -200,8 +200,10 @@ class TaskScripts(ScriptSource):
 
     def on_both_sides(self, plan: FaultPlan) -> list[Script]:
         """Return the scripts of workers on each side; none if they would use up the clients of all other scripts."""
-        return (
-            across_faults.on_both_sides(self._operations, awaits_expiry=plan.awaits_expiry) if self.holds_many else []
+        if not self.holds_many:
+            return []
+        return across_faults.on_both_sides(
+            self._operations, can_move=self.moves_holders, awaits_expiry=plan.awaits_expiry
         )
 
     def fresh_hold(self) -> Script:

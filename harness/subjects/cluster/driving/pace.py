@@ -262,12 +262,18 @@ class Pace:
     def _on_operation_end(self, call: Call, node: str, began_ns: int, outcome: EventType) -> None:
         """Measure a finished operation, and report a successful write to the faults that wait for one."""
         self._meter.note(call, node, began_ns, outcome)
-        if outcome == "ok" and self._is_write(call):
+        if outcome != "ok":
+            return
+
+        took_s = self._now_s() - began_ns / SECOND_NS
+        if self.player and self.player.sides:
+            if call.f in self.player.source.takes:
+                self.player.sides.note_grant(node, took_s)
+            if call.f == self.player.source.renewal:
+                return  # a cut-off leader may rightly renew for a while, so this shows no successor
+        if self._is_write(call):
             self.traffic.writes[node] += 1
-            self._acknowledged(self._now_s() - began_ns / SECOND_NS)
-        player = self.player
-        if outcome == "ok" and player and player.sides and call.f in player.source.takes:
-            player.sides.note_grant(node, took_s=self._now_s() - began_ns / SECOND_NS)
+            self._acknowledged(took_s)
 
     def _apply_load(self) -> None:
         """Give the clients the current timeout, and say once that the rate has fallen.

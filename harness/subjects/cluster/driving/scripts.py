@@ -72,6 +72,8 @@ def _can_move_holders(system: System, config: RunConfig, workload: Workload) -> 
     features = info_of(system).features_of(facet)
     if features.needs_connection or config.client_processes:
         return False
+    if not is_users(system) and facet == "tasks":  # these clients remember nothing about a claim
+        return True
     is_http = info_of(system).is_described and facet in cast("DescribedSystem", system).description.requests
     return is_http or PORTABLE_GRANTS in features.promises
 
