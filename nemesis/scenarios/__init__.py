@@ -66,6 +66,7 @@ class ScenarioSpec(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_o
     waits: bool = False
     always: str = ""
     conditions: tuple[str, ...] = ()
+    few_conditions: tuple[str, ...] = ()
 
     def nodes_near(self, count: int) -> int:
         """Return `count`, or a nearby even node count if the scenario needs one: 3 and 5 both become 4.

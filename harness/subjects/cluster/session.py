@@ -46,6 +46,7 @@ from kingslayer.harness.subjects.cluster.default_backend import best_backend
 from kingslayer.harness.subjects.cluster.driving.conditions import with_drawn_conditions
 from kingslayer.harness.subjects.cluster.driving.scenario import (
     has_plain_replicas,
+    is_store,
     unmixed,
     why_unplayable,
     workloads_of,
@@ -220,7 +221,12 @@ class Session:
         """
         config = _with_implied_options(config)
         omitted_faults = unmixed(self.system, self.impossible(config))
-        config = with_drawn_conditions(config, omitted_faults, has_leader=not has_plain_replicas(self.system))
+        config = with_drawn_conditions(
+            config,
+            omitted_faults,
+            has_leader=not has_plain_replicas(self.system),
+            is_store=is_store(self.system, fitting_workloads(self.system)),
+        )
         workload = _workload(config, has_cas=info_of(self.system).has_cas)
         schedule = self.plan(config, observer)
 

@@ -19,15 +19,19 @@ from kingslayer.workloads.scripts.sides import EXTRA_CLIENTS
 
 PAIRWISE_EPISODES: Final = 3
 """How many episodes of the pairwise series one run takes."""
+THOROUGH_IN_STORES: Final = ("register", "lock")
 NUMBER_DIGITS_MAX: Final = 20
 
 
-def with_drawn_conditions(config: RunConfig, missing: Collection[str], *, has_leader: bool) -> RunConfig:
+def with_drawn_conditions(
+    config: RunConfig, missing: Collection[str], *, has_leader: bool, is_store: bool = False
+) -> RunConfig:
     """Return the configuration with the conditions of each episode, as far as the cluster can have them.
 
     Args:
         missing: the fault families that the run cannot have.
         has_leader: False for plain replicas. Like a cluster that cannot fail over, they keep a scenario's preset.
+        is_store: the system is a general store, which builds all its holds on the same keys and leases.
 
     Raises:
         UsageError: the option is wrong, or spells out episodes for faults that have none.
@@ -45,7 +49,10 @@ def with_drawn_conditions(config: RunConfig, missing: Collection[str], *, has_le
     if scenario.has_preset and not (can_fail_over or is_spelled):
         return config
 
-    fitted = [episode.fitted(config.nodes, missing) for episode in _episodes(config, scenario.facts, missing)]
+    facts = scenario.facts
+    if is_store and facts.few_conditions and config.workload not in THOROUGH_IN_STORES:
+        facts = replace(facts, conditions=facts.few_conditions)
+    fitted = [episode.fitted(config.nodes, missing) for episode in _episodes(config, facts, missing)]
     if not is_spelled:  # episodes may have lost what told them apart
         fitted = [episode for episode in dict.fromkeys(fitted) if episode.families()]
     if not fitted:

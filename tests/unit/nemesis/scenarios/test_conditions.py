@@ -81,7 +81,7 @@ def test_a_run_stores_only_what_its_cluster_can_have():
     stored = drawn(config("yes"), ["clock", "kill"])
     assert {"ahead", "behind", "killed"}.isdisjoint("+".join(stored).split("+"))
     assert drawn(config("/".join(stored))) == stored
-    assert drawn(config("yes", "large-snapshot", nodes=1)) == ["leader+large+restart"]
+    assert drawn(config("yes", "large-log", nodes=1)) == ["leader+large+restart"]
     assert drawn(config("yes", nodes=1)) == ["yes"]
 
 
