@@ -251,14 +251,16 @@ def awaited(
     candidates: list[SweepPosition] = []
     for name, site in sites.items():
         is_worth_waiting = 0 < site.period_s <= period_s_max or (site.recent and _is_commit(name))
+        is_worth_waiting = is_worth_waiting or (site.recent and _leaves_zeros(name, action))
         if action in CRASHES and is_worth_waiting:
             candidates += _untested_positions(name, site, sides)
 
     def rank(position: SweepPosition) -> tuple[int, ...]:
-        """Prefer earlier calls, then rare sites, then renames and truncations, then the preferred side."""
+        """Prefer earlier calls, and then allocations, rare sites, renames and truncations, and the preferred side."""
         is_steady = sites[position.site].visits > RARE_VISITS_MAX
         return (
             position.nth,
+            not (position.is_after and _leaves_zeros(position.site, action)),
             is_steady,
             not _is_commit(position.site),
             sides.index(position.is_after),
@@ -288,6 +290,11 @@ def _untested_positions(name: str, site: Site, sides: Sequence[bool]) -> list[Sw
 def _is_commit(site: str) -> bool:
     """Return whether a site is a rename or a truncation, by which servers switch from old data to new data."""
     return site.startswith(("rename ", "truncate "))
+
+
+def _leaves_zeros(site: str, action: str) -> bool:
+    """Return whether a crash after a call leaves a file that has its size, but no content. A power cut may undo it."""
+    return action == "kill" and site.startswith("fallocate ")
 
 
 def _tie_breaker(name: str, salt: str) -> int:
