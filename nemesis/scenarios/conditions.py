@@ -32,6 +32,7 @@ class Conditions(NamedTuple):
     size: str = ""
     disk: str = ""
     members: str = ""
+    admin: str = ""
     catch_up: str = ""
     ending: str = ""
 
@@ -75,6 +76,7 @@ WORDS: Final[Mapping[str, Sequence[str]]] = {
     "size": ("large",),
     "disk": ("slow", "full", "read-only"),
     "members": ("replaced", "several", "runs-on"),
+    "admin": ("transfer", "compaction"),
     "catch_up": ("crashes", "orphaned"),
     "ending": ("leads", "restart"),
 }
@@ -84,6 +86,7 @@ FAMILY_OF: Final = {
     **dict.fromkeys(WORDS["clocks"], "clock"),
     **dict.fromkeys(WORDS["disk"], "disk"),
     **dict.fromkeys(WORDS["members"], "membership"),
+    **dict.fromkeys(WORDS["admin"], "admin"),
     "paused": "pause",
     "stopped": "process",
     "large": "grow",

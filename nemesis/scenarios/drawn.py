@@ -75,6 +75,8 @@ class DrawnEpisode:
         removal = self._remove_members()
         if conditions.size:
             self._grow()
+        if conditions.admin:
+            self._administer()
         self._stay_away(absence, is_walk=bool(walk))
 
         if conditions.catch_up == "crashes":
@@ -95,6 +97,9 @@ class DrawnEpisode:
             self._now += WORK
             with self._fault("kill", **target_params(self._nodes, self._nodes)):
                 self._now += self._in_failovers(0.2)
+        if conditions.size and absence:  # the next episode would repair a replica that is stuck
+            with self._fault("idle"):
+                pass
         return self._tables
 
     def _fail_disks(self) -> None:
@@ -167,6 +172,16 @@ class DrawnEpisode:
 
     def _grow(self) -> None:
         with self._fault("grow", mib=GROWTH_MIB):
+            self._now += TICK
+
+    def _administer(self) -> None:
+        """Ask for a transfer of the leadership to the last follower, or for a compaction on the first leader."""
+        compactions = ["snapshot", "compact", "defragment"]
+        if self._conditions.admin == "transfer":
+            params = target_params(self._nodes[-1:], self._nodes) | {"actions": ["move-leader", *compactions]}
+        else:
+            params = target_params(self._nodes[:1], self._nodes) | {"actions": [*compactions, "move-leader"]}
+        with self._fault("admin", **params, shares=["servers", "links", "access"]):
             self._now += TICK
 
     def _stay_away(self, absence: Sequence[Table], *, is_walk: bool) -> None:
