@@ -64,7 +64,7 @@ def hunt(system: str | None, seconds: float, store: Path, as_json: bool, **flags
 
     A hunt tests the system in many runs, each with a random workload, random settings and random faults. When a run
     finds a new anomaly, the hunt shrinks that run: it looks for a smaller run that still shows the anomaly, and saves
-    it as a pytest test.
+    it as a case, which pytest runs.
 
     SYSTEM is the software to test, such as etcd or etcd:3.5.1. `kingslayer run --help` lists the other forms.
 
