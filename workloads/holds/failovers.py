@@ -7,12 +7,13 @@ from typing import Final
 from kingslayer.history.scripts import FAULT_BEGINS, FAULT_ENDS
 from kingslayer.workloads.holds.operations import HoldOperations, line
 from kingslayer.workloads.scripts.script import SUCCESSOR_SERVES, Script, script, together
+from kingslayer.workloads.scripts.source import FaultPlan
 
 _OLD: Final = "side=old"
 _NEW: Final = "side=new"
 
 
-def on_both_sides(operations: HoldOperations, *, can_move: bool, awaits_expiry: bool) -> list[Script]:
+def on_both_sides(operations: HoldOperations, plan: FaultPlan, *, can_move: bool, awaits_expiry: bool) -> list[Script]:
     """Return the scripts. A holder that cannot move gets its grant on the side that it will ask."""
 
     def take(ttl: str, side: str) -> str:
@@ -38,21 +39,29 @@ def on_both_sides(operations: HoldOperations, *, can_move: bool, awaits_expiry: 
     asking = throughout(renewal, *operations.quick_probes(_OLD))
     scripts.append(script(take("usual", _NEW), FAULT_BEGINS, asking, *probes, line("a", operations.renew)))
 
-    # A rival asks the successor at once about the old leader's last grant. The holder then goes on there.
-    at_once = together(SUCCESSOR_SERVES, *operations.quick_probes(f"{_NEW} meanwhile"))
+    # Only the successor learns of a renewal. The old leader's timer still runs when it returns, and fires too early.
+    if plan.outlasts_old_timers and operations.renew:
+        renewed = [take("medium", _NEW), FAULT_BEGINS, SUCCESSOR_SERVES, renewal, FAULT_ENDS]
+        scripts.append(script(*renewed, "wait until expiring", *probes, line("a", operations.renew)))
+
+    # The holder and a rival ask the successor at once about a late grant of the old leader.
+    eagerly = f"{_NEW} meanwhile"
+    at_once = together(SUCCESSOR_SERVES, line("a", operations.renew, eagerly), *operations.quick_probes(eagerly))
     old_view = throughout(line("any", operations.look, _OLD), line("a", operations.check, _OLD))
     handover = [release, successor, old_view, *probes] if release else [FAULT_ENDS]
     scripts.append(script(take("long", _NEW), FAULT_BEGINS, at_once, renewal, *handover))
 
-    # Only the old leader hears of a release.
+    # Only the old leader hears of a release, or of a request for a free key. It may answer after its return.
+    lone_take = line("a", operations.take, f"ttl=long {_OLD} patiently")
+    scripts.append(script(FAULT_BEGINS, lone_take, FAULT_ENDS, *probes, line("a", operations.renew)))
     if operations.end:
-        lone_release = line("a", operations.end, _OLD)
+        lone_release = line("a", operations.end, f"{_OLD} patiently")
         afterwards = [line("any", operations.look), operations.rival("any", "until granted")]
         scripts.append(script(take("long", _OLD), FAULT_BEGINS, lone_release, FAULT_ENDS, *afterwards))
 
     # A waiter on each side asks for an abandoned hold. The former holder and its old timer must not end the new one.
     if awaits_expiry and operations.is_contended:
-        waiters = together(successor, line("any", operations.wait, f"{_OLD} patiently"))
+        waiters = together(successor, line("any", operations.wait, _OLD))
         afterwards = [*stale_requests, *probes, line("b", operations.renew)]
         scripts.append(script(take("short", _NEW), FAULT_BEGINS, SUCCESSOR_SERVES, waiters, FAULT_ENDS, *afterwards))
     return scripts

@@ -299,8 +299,10 @@ class HoldKey(Target):
     def _timeout_s(self, request: ScriptRequest) -> float:
         """Return the minimum timeout of a request; 0 leaves the run's timeout to a request that may well time out."""
         times = self._times
-        if self._play.is_in_fault:
-            is_waiter = request.side and request.manner in (Manner.PATIENTLY, Manner.UNTIL_GRANTED)
+        if self._play.is_in_fault or request.side:
+            if request.side and request.manner is Manner.PATIENTLY:
+                return times.medium_s  # a deposed leader may answer when it is back
+            is_waiter = request.side and request.manner is Manner.UNTIL_GRANTED
             return times.short_s + PATIENT_S if is_waiter else 0.0
         cannot_block = request.f != self._operations.wait or (self._first is None and self._is_alone(request))
         if cannot_block:

@@ -155,7 +155,7 @@ class HoldScripts(ScriptSource):
     def on_both_sides(self, plan: FaultPlan) -> list[Script]:
         """Return the scripts of holders, rivals and waiters on each side."""
         awaits_expiry = plan.awaits_expiry or (plan.is_first and self.times.expires)  # the first fault is the long one
-        return failovers.on_both_sides(self.by_role, can_move=self._can_move, awaits_expiry=awaits_expiry)
+        return failovers.on_both_sides(self.by_role, plan, can_move=self._can_move, awaits_expiry=awaits_expiry)
 
     @property
     def _can_move(self) -> bool:

@@ -90,6 +90,7 @@ class SharedFaults:
         last_f = source.changes[self._strikes[strike.name] % len(source.changes)]
         self._strike = strike
         player.is_quiet = self._is_thorough and strike.is_crash
+        player.stage.outage.is_quiet_before = player.is_quiet
         player.stage.progress_s = now_s()
         plan = self._plan(strike, last_f)
         if not player.given:
@@ -114,7 +115,8 @@ class SharedFaults:
         player = self._player
         self._source.allow_usual_load(UsualLoad.ADDS if player.is_quiet else UsualLoad.FREE)
         player.is_quiet = False
-        player.stage.outage.began_s = now_s()
+        if player.sides:
+            player.sides.begin_search()
         player.stage.outage.began.set()
         player.spawn(self._begin_during(player.stage.outage, self._strike.lasts_s))
 
@@ -171,6 +173,7 @@ class SharedFaults:
             restarts=strike.restarts,
             spans_next=self._is_thorough and not strike.is_last,
             is_first=self._strikes.total() == 1,
+            outlasts_old_timers=strike.changes_leader_again and awaits_expiry and strike.lasts_s >= SLOW_S / 2,
         )
 
     async def _play_up_to_cue(self, scripts: Round, last_f: str) -> None:

@@ -39,7 +39,7 @@ class Outage:
 
     began: asyncio.Event = field(default_factory=asyncio.Event)
     ended: asyncio.Event = field(default_factory=asyncio.Event)
-    began_s: float = math.inf
+    is_quiet_before: bool = False  # no request may follow the scripts' last steps
 
     @property
     def is_on(self) -> bool:
@@ -281,7 +281,7 @@ class Play:
 
             for target in self.targets:
                 await target.enter(position)
-            if self._live and not await self._play(step, is_first=position == 0):
+            if self._live and not await self._play(self._with_early_renewals(position), is_first=position == 0):
                 self.note_gap("no grant came")
                 return
             if not self._live:
@@ -292,6 +292,21 @@ class Play:
                 self.note_gap("the hold had already expired; it may need a longer `ttl`")
             if self.script.awaits(Milestone.FAULT_ENDS):
                 self._dismiss_finished_actors(position)
+
+    def _with_early_renewals(self, position: int) -> ScriptStep:
+        """Return a step. A holder that renews at a side throughout a fault begins while it waits for that fault.
+
+        Otherwise its short hold would expire while the other scripts play their last steps.
+        """
+        step = self.script.steps[position]
+        if not step.awaits(Milestone.FAULT_BEGINS) or self._outage.is_quiet_before:
+            return step
+        holders = {request.actor for request in Script(self.script.steps[:position]).requests} - {ANY}
+        following = Script(self.script.steps[position + 1 : position + 2])
+        repeated = [request for request in following.requests if request.side and request.manner is Manner.MEANWHILE]
+        if not repeated or not following.awaits(Milestone.FAULT_ENDS):
+            return step
+        return step._replace(requests=tuple(request for request in repeated if request.actor in holders))
 
     def _must_leave_valid_hold(self, position: int) -> bool:
         """Return whether a step is only of use if the hold is still valid after it."""
@@ -368,7 +383,7 @@ class Play:
         return True
 
     async def _send_once(self, target: Target, request: ScriptRequest) -> bool:
-        if not self.is_in_fault:
+        if not (self.is_in_fault or request.side):
             await self._await_outage_end()
         return await target.send(request)
 
@@ -428,7 +443,7 @@ class Play:
             case Milestone.SUCCESSOR_SERVES:
                 sides = self.stage.sides
                 assert sides is not None
-                await until(lambda: sides.successor_s > self._outage.began_s or self._outage.ended.is_set())
+                await until(lambda: sides.has_successor or self._outage.ended.is_set())
             case Milestone.FAULT_ENDS:
                 await self._await(self._outage.ended)
                 self.is_in_fault = False

@@ -7,7 +7,6 @@ answers show. A wrong guess only wastes a request: no checker knows about sides.
 from __future__ import annotations
 
 import itertools
-import math
 from collections.abc import Sequence
 from typing import Final, Protocol
 
@@ -36,12 +35,13 @@ class Sides:
 
     Attributes:
         roamers: the clients that send requests to a side, and never get a grant of their own to keep.
-        successor_s: when the latest request was sent that got a grant from another node than the old leader.
+        has_successor: another node than the old leader has granted a request that was sent during the fault.
     """
 
     def __init__(self, nodes: Sequence[str], placement: Placement) -> None:
         self.roamers: Sequence[ScriptClient] = ()
-        self.successor_s = -math.inf
+        self.has_successor = False
+        self._began_s = 0.0
         self._nodes = nodes
         self._placement = placement
         self._in_turn = itertools.cycle(nodes)
@@ -53,12 +53,20 @@ class Sides:
         """Note who leads before a fault. Without a leader, the nodes take their turns, as for the faults."""
         stand_in = next(self._in_turn)
         self._old = leader if leader is not None and leader in self._nodes else stand_in
+        self.begin_search()
+
+    def begin_search(self) -> None:
+        """Forget which nodes have served so far, as when a fault has begun."""
+        self.has_successor = False
+        self._began_s = now_s()
         self._try_before(self._nodes[0])
 
     def note_grant(self, node: str, took_s: float) -> None:
         """Note that a node has granted something to any client of the run."""
+        if now_s() - took_s < self._began_s:
+            return
         if node != self._old:
-            self.successor_s = max(self.successor_s, now_s() - took_s)
+            self.has_successor = True
         if self._is_searching:
             self._new = node
             self._is_searching = node == self._old

@@ -69,6 +69,7 @@ class FaultPlan(NamedTuple):
         awaits_medium: there is time to wait for the end of a hold that has outlasted the fault.
         restarts: servers start again from what they have stored.
         spans_next: scripts may also cross the following fault.
+        outlasts_old_timers: the old leader is to lead again, and there is time to wait for the timers of its last term.
     """
 
     awaits_expiry: bool
@@ -76,6 +77,7 @@ class FaultPlan(NamedTuple):
     restarts: bool
     spans_next: bool
     is_first: bool
+    outlasts_old_timers: bool = False
 
 
 class ScriptSource(ABC):

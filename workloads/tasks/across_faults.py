@@ -70,21 +70,25 @@ def medium_claims(operations: TaskOperations, plan: FaultPlan) -> list[Script]:
     return scripts
 
 
-def on_both_sides(operations: TaskOperations, *, can_move: bool, awaits_expiry: bool) -> list[Script]:
+def on_both_sides(operations: TaskOperations, plan: FaultPlan, *, can_move: bool) -> list[Script]:
     """Return the scripts that ask the old leader and its successor. The usual load claims on both sides, too."""
     status = operations.status
     old_view = together(FAULT_ENDS, status and f"{status} side=old meanwhile")
-    scripts = []
+    # A deposed leader may answer after its return.
+    scripts = [script(FAULT_BEGINS, "any: submit side=old patiently", FAULT_ENDS, status, COMES_BACK)]
     if can_move:  # otherwise a timeout would cost the worker's client all its claims
         scripts.append(script(_LONG_CLAIM, FAULT_BEGINS, SUCCESSOR_SERVES, "a: complete side=new", old_view, OBSERVE))
-        scripts.append(script(claim("a"), FAULT_BEGINS, "a: complete side=old", FAULT_ENDS, status, OBSERVE))
+        scripts.append(script(claim("a"), FAULT_BEGINS, "a: complete side=old patiently", FAULT_ENDS, status, OBSERVE))
     if "heartbeat" in operations.reports:
         for side, other_side in (("old", "new"), ("new", "old")):
             asking = together(
                 FAULT_ENDS, f"a: heartbeat side={side} meanwhile", f"any: claim side={other_side} meanwhile"
             )
             scripts.append(script(claim("a"), FAULT_BEGINS, asking, "a: complete"))
-    if awaits_expiry:  # a former worker comes back while its successor has the task
+    if "heartbeat" in operations.reports and plan.outlasts_old_timers:
+        renewed = [claim("a", "ttl=medium"), FAULT_BEGINS, SUCCESSOR_SERVES, "a: heartbeat side=new", FAULT_ENDS]
+        scripts.append(script(*renewed, "wait until expiring", "a: complete"))
+    if plan.awaits_expiry:  # a former worker comes back while its successor has the task
         successor = claim("b", "ttl=long")
         scripts.append(script(claim("a"), "fault", successor, *operations.each_report("a"), OBSERVE, "b: complete"))
     return scripts

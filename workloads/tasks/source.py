@@ -202,9 +202,7 @@ class TaskScripts(ScriptSource):
         """Return the scripts of workers on each side; none if they would use up the clients of all other scripts."""
         if not self.holds_many:
             return []
-        return across_faults.on_both_sides(
-            self._operations, can_move=self.moves_holders, awaits_expiry=plan.awaits_expiry
-        )
+        return across_faults.on_both_sides(self._operations, plan, can_move=self.moves_holders)
 
     def fresh_hold(self) -> Script:
         """Return the script whose long claim is made during a fault."""

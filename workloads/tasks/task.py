@@ -129,7 +129,7 @@ class ScriptTask(Target):
         if request.f == "submit":
             await self._submit(request)
         elif request.f == "status":
-            answer = await self._deliver(Call("status", self.name, lasts_s=_timeout_s(request)), request)
+            answer = await self._deliver(Call("status", self.name, lasts_s=self._timeout_s(request)), request)
             self._play.note_answer(request, answer)
         elif request.is_of_twin:
             await self._report_as_twin(request.f, self._claims_of(request.grant))
@@ -330,7 +330,9 @@ class ScriptTask(Target):
             return
 
         self._open_submits += 1
-        answer = await self._deliver(Call("submit", self.name, msgspec.to_builtins(self._task), PATIENT_S), request)
+        answer = await self._deliver(
+            Call("submit", self.name, msgspec.to_builtins(self._task), self._timeout_s(request)), request
+        )
         self._open_submits -= 1
         dispatcher.has_news.set()
         has_failed_outside_race = is_new and not answer.is_ok and len(self._step.requests) == 1
@@ -418,7 +420,7 @@ class ScriptTask(Target):
         if is_ending:  # first, because the script may be cancelled while the request is open
             claimed.ended_by = f
         if self._play.stage.moves_holders:
-            moved = replace(call, value=call.value | {HOLDER: claimed.process}, lasts_s=_timeout_s(request))
+            moved = replace(call, value=call.value | {HOLDER: claimed.process}, lasts_s=self._timeout_s(request))
             answer = await self._play.deliver(client, moved, request)
         else:
             answer = await client.send(replace(call, lasts_s=PATIENT_S))
@@ -464,10 +466,11 @@ class ScriptTask(Target):
         async with client.turn():
             return await self._play.deliver(client, call, request)
 
-
-def _timeout_s(request: ScriptRequest) -> float:
-    """Return the minimum timeout of a request. One to a side may well hang, and gets the run's timeout."""
-    return 0.0 if request.side else PATIENT_S
+    def _timeout_s(self, request: ScriptRequest) -> float:
+        """Return the minimum timeout of a request. One to a side gets the run's timeout, or outwaits the fault."""
+        if not request.side:
+            return PATIENT_S
+        return self._times.medium_s if request.manner is Manner.PATIENTLY else 0.0
 
 
 def _dispatched_claim(step: ScriptStep) -> ScriptRequest | None:
