@@ -1,0 +1,182 @@
+"""Raft with pre-vote and snapshots. A leader keeps its role until it hears of a later term."""
+
+import asyncio
+import random
+import time
+from contextlib import suppress
+
+from raft_links import Links
+
+HEARTBEAT_S = 0.2
+ELECTION_TIMEOUT_S = 0.8
+CALL_TIMEOUT_S = 1.0
+BATCH_MAX = 200
+BATCH_EVERY_S = 0.03
+
+
+class Raft:
+    """Feeds committed entries to `machine`, which has the methods `apply`, `dump` and `restore`."""
+
+    def __init__(self, ip, peers, log, machine, tasks, snapshot_every, fails_over):
+        self.ip = ip
+        self.others = [peer for peer in peers if peer != ip]
+        self.quorum = len(peers) // 2 + 1
+        self.log = log
+        self.machine = machine
+        self.tasks = tasks
+        self.snapshot_every = snapshot_every
+        self.fails_over = fails_over
+        self.links = Links()
+        self.leader = None
+        self.heard_at_s = time.monotonic()
+        self.applied = log.base
+        self.matched = {}
+        self.has_news = {}
+
+    @property
+    def leads(self):
+        return self.leader == self.ip
+
+    @property
+    def has_taken_over(self):
+        """Whether this node leads, and has applied all entries of earlier terms."""
+        return self.leads and self.log.has(self.applied, self.log.term)
+
+    def propose(self, command):
+        """Append a command, and return its index. It is never applied before this method returns."""
+        assert self.leads
+        self.log.replace_after(self.log.last, [command | {"term": self.log.term}])
+        for event in self.has_news.values():
+            event.set()
+        return self.log.last
+
+    async def hold_elections(self):
+        while True:
+            await asyncio.sleep(random.uniform(0.1, 0.5))
+            if self._trusts_leader() or not await self._poll("pre_vote", self.log.term + 1):
+                continue
+            if self._trusts_leader():
+                continue
+
+            self.leader = None
+            self.log.set_term(self.log.term + 1, vote=self.ip)
+            if await self._poll("vote", self.log.term):
+                self._lead()
+
+    async def pre_vote(self, term, candidate, log_end):
+        is_eligible = term > self.log.term and log_end >= self._log_end()
+        return {"term": self.log.term, "ok": is_eligible and not self._trusts_leader()}
+
+    async def vote(self, term, candidate, log_end):
+        self._see_term(term)
+        has_vote = term == self.log.term and self.log.vote in (None, candidate)
+        agrees = has_vote and log_end >= self._log_end()
+        if agrees:
+            self.log.set_term(term, vote=candidate)
+            self.heard_at_s = time.monotonic()
+        return {"term": self.log.term, "ok": agrees}
+
+    async def append(self, term, leader, index, index_term, entries, committed):
+        if not self._follow(term, leader) or not self.log.has(index, index_term):
+            return {"term": self.log.term, "matched": self.applied}
+
+        for offset, entry in enumerate(entries):
+            if not self.log.has(index + offset + 1, entry["term"]):
+                self.log.replace_after(index + offset, entries[offset:])
+                break
+        matched = index + len(entries)
+        self._apply_up_to(min(committed, matched))
+        return {"term": term, "matched": matched}
+
+    async def install(self, term, leader, snapshot):
+        if self._follow(term, leader) and snapshot["index"] > self.applied:
+            self.log.install(snapshot)
+            self.applied = snapshot["index"]
+            self.machine.restore(snapshot["state"])
+        return {"term": self.log.term, "matched": self.applied}
+
+    def _log_end(self):
+        return [self.log.at(self.log.last)["term"], self.log.last]
+
+    def _trusts_leader(self):
+        if self.leader and not self.fails_over:
+            return True
+        return self.leads or time.monotonic() - self.heard_at_s < ELECTION_TIMEOUT_S
+
+    def _see_term(self, term):
+        if term > self.log.term:
+            self.leader = None
+            self.log.set_term(term, vote=None)
+
+    def _follow(self, term, leader):
+        self._see_term(term)
+        if term < self.log.term:
+            return False
+        self.leader = leader
+        self.heard_at_s = time.monotonic()
+        return True
+
+    async def _call(self, peer, message):
+        answer = await self.links.call(peer, message, CALL_TIMEOUT_S)
+        if answer:
+            self._see_term(answer["term"])
+        return answer
+
+    async def _poll(self, kind, term):
+        own_term = self.log.term
+        message = [kind, term, self.ip, self._log_end()]
+        calls = {self.tasks.create_task(self._call(peer, message)) for peer in self.others}
+        votes = 1
+        while calls and votes < self.quorum:
+            done, calls = await asyncio.wait(calls, return_when=asyncio.FIRST_COMPLETED)
+            votes += sum(call.result()["ok"] for call in done if call.result())
+        return votes >= self.quorum and self.log.term == own_term
+
+    def _lead(self):
+        print("leads in term", self.log.term, flush=True)
+        self.leader = self.ip
+        self.matched = dict.fromkeys(self.others, 0)
+        self.has_news = {peer: asyncio.Event() for peer in self.others}
+        for peer in self.others:
+            self.tasks.create_task(self._replicate(peer, self.log.term, self.log.last))
+        self.propose({"op": "take_over"})
+
+    async def _replicate(self, peer, term, index):
+        has_news = self.has_news[peer]
+        answer = {"matched": index}
+        while self.log.term == term:
+            has_news.clear()
+            # A silent peer gets only heartbeats, because encoding its backlog again and again is slow.
+            index = answer["matched"] if answer else self.log.last
+            answer = await self._call(peer, self._message_after(index))
+            if answer is None or self.log.term != term:
+                await asyncio.sleep(HEARTBEAT_S)
+                continue
+
+            self.matched[peer] = answer["matched"]
+            stored = sorted([self.log.last, *self.matched.values()])[-self.quorum]
+            if self.log.has(stored, term):
+                self._apply_up_to(stored)
+            if answer["matched"] == self.log.last:
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(HEARTBEAT_S):
+                        await has_news.wait()
+            await asyncio.sleep(BATCH_EVERY_S)
+
+    def _message_after(self, index):
+        log = self.log
+        if index < log.base:
+            return ["install", log.term, self.ip, log.snapshot]
+        return ["append", log.term, self.ip, index, log.at(index)["term"], log.after(index)[:BATCH_MAX], self.applied]
+
+    def _apply_up_to(self, index):
+        while self.applied < index:
+            self.applied += 1
+            self.machine.apply(self.applied, self.log.at(self.applied))
+
+        # A follower that is only a moment behind should not need a snapshot.
+        is_awaited = self.leads and any(self.log.base <= matched < self.applied for matched in self.matched.values())
+        entries_max = self.snapshot_every * (2 if is_awaited else 1)
+        if self.applied - self.log.base >= entries_max:
+            term = self.log.at(self.applied)["term"]
+            self.log.install({"index": self.applied, "term": term, "state": self.machine.dump()})

@@ -1,0 +1,80 @@
+"""One episode of conditions finds a mistake of a replicated service, and does not accuse its correct twin."""
+
+import pytest
+
+from kingslayer.promises.cluster import FAILOVER
+from kingslayer.promises.standing import PromiseRun, PromiseState, standings
+from tests.generated.replicated import (
+    FORWARDING,
+    LEADER_ONLY,
+    MISTAKEN,
+    WORKLOADS,
+    Election,
+    Leases,
+    Lock,
+    Server,
+    Tasks,
+    run,
+)
+
+CUT_OFF = "leader+minority+long"
+LEADS_AGAIN = "leader+minority+long+leads"
+KILLED = "leader+killed"
+SKEWED = "leader+alone+ahead"
+
+
+def is_failover_held(system, summary):
+    played = PromiseRun(WORKLOADS[system], summary)
+    return any(found.promise is FAILOVER and found.state is PromiseState.HELD for found in standings([played], {}))
+
+
+def soak(*values):
+    return pytest.param(*values, marks=pytest.mark.soak)
+
+
+@pytest.mark.parametrize(
+    ("mistake", "conditions", "kind"),
+    [
+        ("cut-off-leader-renews", CUT_OFF, "double grant"),
+        ("time-of-day", SKEWED, "lost early"),
+        soak("grant-before-commit", CUT_OFF, "double grant"),
+        soak("tokens-from-memory", KILLED, "broken fencing"),
+        soak("no-timers-at-takeover", KILLED, "stuck"),
+        soak("stale-leader-read", CUT_OFF, "led after it resigned"),
+        soak("renewals-not-replicated", LEADS_AGAIN, "lost early"),
+        soak("snapshot-without-ttl", LEADS_AGAIN, "lost early"),
+        soak("claims-not-replicated", KILLED, "double claim"),
+        soak("ack-before-commit", CUT_OFF, "claimed after its completion"),
+        soak("snapshot-without-claimed", LEADS_AGAIN, "lost early"),
+    ],
+)
+def test_a_mistake_shows_as_its_kind_of_anomaly(mistake, conditions, kind, tmp_path):
+    summary = run(MISTAKEN[mistake], tmp_path, conditions=conditions)
+    assert summary.verdict == "invalid", summary.reasons
+    assert kind in {anomaly.kind for anomaly in summary.anomalies}
+
+
+def test_an_election_after_a_restart_of_all_nodes_is_no_failover(tmp_path):
+    summary = run(MISTAKEN["no-failover"], tmp_path, conditions="leader+paused+brief+restart")
+    (scenario,) = (check for check in summary.checks if check.name == "scenario")
+    assert scenario.counts["new_leaders"]
+    assert not is_failover_held(Lock, summary)
+
+
+@pytest.mark.parametrize(
+    ("system", "design", "nodes", "conditions"),
+    [
+        (Lock, LEADER_ONLY, 3, f"{CUT_OFF}+ahead"),
+        (Tasks, FORWARDING, 3, CUT_OFF),
+        soak(Lock, FORWARDING, 5, LEADS_AGAIN),
+        soak(Tasks, LEADER_ONLY, 5, LEADS_AGAIN),
+        soak(Election, FORWARDING, 3, LEADS_AGAIN),
+        soak(Election, LEADER_ONLY, 5, LEADS_AGAIN),
+        soak(Leases, LEADER_ONLY, 3, LEADS_AGAIN),
+        soak(Leases, FORWARDING, 5, LEADS_AGAIN),
+    ],
+)
+def test_the_correct_service_fails_over_and_is_valid(system, design, nodes, conditions, tmp_path):
+    summary = run(Server(system, design), tmp_path, conditions=conditions, nodes=nodes)
+    assert summary.verdict == "valid", (summary.anomalies[:2], summary.reasons)
+    assert is_failover_held(system, summary)
