@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from kingslayer.checkers.races import without_answer
 from kingslayer.history.failures import Failure
-from kingslayer.history.history import History, RecordedOperation
+from kingslayer.history.history import NEVER_COMPLETES, History, RecordedOperation
 from kingslayer.history.op import HOLDER, without_holder
 from kingslayer.primitives import roles
 
@@ -24,8 +24,8 @@ class MovedHolders:
     """Decides what the answers to moved holders prove.
 
     A node may know only the grants that it has made itself, as a proxy does. Its answer about another node's grant then
-    says nothing. So such answers count only if the history shows that grants are meant to travel: the service has sent
-    a client to its leader, or has renewed a grant at another node.
+    says nothing. So such answers count only if the history shows that grants are meant to travel: only the leader
+    makes any, or another node has renewed one.
     """
 
     def __init__(self, history: History) -> None:
@@ -46,10 +46,20 @@ class MovedHolders:
 
     @cached_property
     def _do_grants_travel(self) -> bool:
-        if any(event.failure == Failure.NOT_LEADER for event in self._history.events):
+        if self._only_leader_grants():
             return True
         moved = (call for call in self._history.operations(roles.RENEWALS) if holder_of(call) is not None)
         return any(_is_accepted(call) and self._is_at_other_node(call) for call in moved)
+
+    def _only_leader_grants(self) -> bool:
+        """Return whether, before any fault, one node made all grants, and each other one sent its clients away."""
+        history = self._history
+        healthy_until_ns = history.faults[0].inject_ns if history.faults else NEVER_COMPLETES
+        takes = [take for take in history.operations(roles.TAKES) if take.events[-1].time < healthy_until_ns]
+        granting = {take.invocation.node for take in takes if take.answer}
+        redirecting = {take.invocation.node for take in takes if take.events[-1].failure == Failure.NOT_LEADER}
+        others = {take.invocation.node for take in takes} - granting
+        return len(granting) == 1 and bool(others) and others <= redirecting
 
     def _is_at_other_node(self, operation: RecordedOperation) -> bool:
         return self._node_by_process.get(holder_of(operation)) != operation.invocation.node

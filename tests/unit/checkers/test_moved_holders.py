@@ -8,6 +8,8 @@ from kingslayer.checkers.locks.checker import MutualExclusion
 from kingslayer.history.failures import Failure
 from tests.unit.checkers.histories import Did, history
 
+REDIRECT = Did("try_acquire", "x", None, "fail", UNSET, 8, 9, 9, "n3", "no", Failure.NOT_LEADER)
+
 
 def grant(process, at, key="l"):
     value = {"token": process + 1, "ttl_s": 3, "id": process}
@@ -39,7 +41,8 @@ def test_a_release_at_another_node_ends_the_hold():
     [
         ("n1", [], {"lost early"}),
         ("n2", [], set()),
-        ("n2", [Did("try_acquire", "x", None, "fail", UNSET, 8, 9, 9, "n3", "no", Failure.NOT_LEADER)], {"lost early"}),
+        ("n2", [REDIRECT], {"lost early"}),
+        ("n2", [REDIRECT, grant(7, 10, "y")._replace(node="n3")], set()),
         ("n2", [grant(0, 8, "x"), moved("extend", 9, "n2", held=True, key="x")], {"lost early"}),
     ],
 )
