@@ -94,7 +94,7 @@ class SituationReader:
         questions = [op for op in during if op.invocation.node == takeover.old_leader]
         news = takeover.changes
         if self._granted_ns:  # a holder must go on renewing until the other side has ended its hold
-            questions = [op for op in questions if op.invocation.f not in roles.TAKES]
+            questions = [op for op in questions if op.invocation.f not in roles.TAKES and not _is_refused(op)]
             of_others = (op for op in during if op.invocation.node not in fault.nodes_hit(self._nodes))
             news = [op for op in of_others if _shows_end(op) and self._is_of_old_hold(op, takeover)]
         last_asked_ns = {_key(op): op.begin_ns for op in questions}

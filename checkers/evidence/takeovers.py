@@ -65,7 +65,13 @@ def takeovers_in(history: History, nodes: Sequence[str], changes: Sequence[Recor
     A successor that has just restarted does not count: a cluster that never fails over also elects at its start.
     """
     absences = [fault for fault in history.faults if fault.verified and any(map(fault.has, ABSENCES))]
-    for old, new in pairwise(reigns_in(history)):
+    reigns = reigns_in(history)
+    if absences and reigns and not reigns[0].node:
+        serving = {op.invocation.node or "" for op in changes if op.end_ns < absences[0].inject_ns}
+        if len(serving) == 1:
+            reigns[0] = Reign(serving.pop(), 0)
+
+    for old, new in pairwise(reigns):
         for fault in absences:
             heal_ns = fault.heal_ns or 0
             if not fault.inject_ns <= new.since_ns <= heal_ns + SEEN_WITHIN_NS:

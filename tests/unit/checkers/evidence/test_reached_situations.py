@@ -5,10 +5,10 @@ import itertools
 import pytest
 
 from kingslayer.checkers.evidence.situations import SituationReader
-from kingslayer.history.op import NEMESIS
+from kingslayer.history.op import GUESS, NEMESIS, RUN
 from kingslayer.promises import situations
 from kingslayer.promises.cluster import TAKEOVERS
-from tests.unit.checkers.histories import Did, history, status
+from tests.unit.checkers.histories import NO_CALL, Did, history, status
 
 NODES = ["n1", "n2", "n3"]
 NUMBERS = itertools.count()
@@ -52,7 +52,7 @@ HELD = asked("try_acquire", "l", "n1", 1)
 GROWTH = fault("grow", 3, 4, healed={"bytes": 3 << 20})
 HISTORIES = {
     TAKEOVERS: FAILOVER,
-    situations.STALE_LEADER.name: [*FAILOVER, HELD, asked("extend", "l", "n1", 7, held=False)],
+    situations.STALE_LEADER.name: [*FAILOVER, HELD, asked("extend", "l", "n1", 7)._replace(kind="info")],
     situations.LEADS_AGAIN.name: [*FAILOVER, leads("n1", 12)],
     situations.HOLDERS_GO_ON.name: [
         *FAILOVER,
@@ -88,6 +88,12 @@ def test_a_situation_needs_each_of_its_parts(name):
 def test_an_election_after_a_restart_is_no_failover():
     """A cluster that never fails over also elects a leader when it starts."""
     assert TAKEOVERS not in counts([*FAILOVER, kill(2.1, *NODES)])
+
+
+def test_the_first_failover_counts_without_statuses():
+    """The first leader is then the only node that has served."""
+    guess = Did(GUESS, None, {}, "info", None, NO_CALL, 3, RUN, "n2")
+    assert counts([HELD, cut_off("n1", 2, 9), guess, asked("try_acquire", "l", "n2", 6)])[TAKEOVERS] == 1
 
 
 def test_a_leader_that_has_restarted_brings_no_old_state():
