@@ -188,7 +188,9 @@ class Play:
 
     def roamer(self, request: ScriptRequest) -> ScriptClient | None:
         """Return a client for a request that any client can send; None unless the request names a side."""
-        return self.stage.sides.roamer(request.side) if request.side and self.stage.sides else None
+        if not (request.side and self.stage.sides):
+            return None
+        return self.stage.sides.roamer(request.side, is_patient=request.manner is Manner.PATIENTLY)
 
     async def deliver(self, client: ScriptClient, call: Call, request: ScriptRequest) -> Answer:
         """Make a call that any process may make: at the request's side, or else at a node that serves."""

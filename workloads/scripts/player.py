@@ -116,7 +116,7 @@ class Player:
         holders = defaultdict[object, dict[type, Any]](dict) if source.moves_holders else None
         self._clients = {worker: ScriptClient(self._contexts[worker], wake, holders) for worker in self._workers}
         clients = [*self._clients.values()]
-        roamers = min(ROAMERS, len(clients) // 3, len(clients) - source.clients_min) if self.sides else 0
+        roamers = min(ROAMERS, len(clients) // 2, len(clients) - source.clients_min) if self.sides else 0
         pool = Pool(clients[roamers:], nodes, rate, holds_many=source.holds_many)
         if self.sides:
             self.sides.roamers = clients[:roamers] or pool.probers

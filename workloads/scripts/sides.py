@@ -16,6 +16,8 @@ from kingslayer.workloads.scripts.times import now_s, until
 
 ROAMERS: Final = 8
 """How many clients go from side to side. A request to a node that is cut off keeps one busy until its timeout."""
+PATIENT_ROAMERS: Final = 2
+"""These send the requests that may hang for a whole fault, so that no renewal waits behind one."""
 EXTRA_CLIENTS: Final = ROAMERS + 4
 """The clients that a run adds for the roamers, and for the actors that get their grants on one side."""
 
@@ -80,11 +82,12 @@ class Sides:
         """Return the node of a side."""
         return self._old if side == "old" else self._new
 
-    def roamer(self, side: Side) -> ScriptClient:
+    def roamer(self, side: Side, *, is_patient: bool) -> ScriptClient:
         """Return an idle roamer, if possible one that need not connect again."""
-        idle = [client for client in self.roamers if not client.users]
+        roamers = (self.roamers[:PATIENT_ROAMERS] if is_patient else self.roamers[PATIENT_ROAMERS:]) or self.roamers
+        idle = [client for client in roamers if not client.users]
         near = [client for client in idle if self._placement.node_of(client.worker) == self.node(side)]
-        return least_busy(near or self.roamers)
+        return least_busy(near or roamers)
 
     async def bring(self, client: ScriptClient, side: Side) -> str:
         """Connect a client to a side during its turn, and return the node."""
