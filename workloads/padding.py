@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import hashlib
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final, Literal, NamedTuple
 
+from kingslayer.api.protocols import Client
 from kingslayer.history.op import Call
 
 Part = Literal["value", "key"]
@@ -25,13 +26,13 @@ class Bulk(NamedTuple):
         parts: what its client can pad, the preferred part first.
         store: returns the call that stores something under a fresh name.
         calls_max: the most calls in one growth. The final phase may have to visit each.
-        read: returns the call that must answer with the value of `store`, if there is one.
+        comes_back: lets a client test whether the server gives back whole what it has stored under a name.
     """
 
     parts: Sequence[Part]
     store: Callable[[str], Call]
     calls_max: int
-    read: Callable[[str], Call] | None = None
+    comes_back: Callable[[Client, str], Awaitable[bool]] | None = None
 
 
 def big_name(number: int, part: Part, size_bytes: int) -> str:

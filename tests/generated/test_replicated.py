@@ -1,9 +1,13 @@
 """One episode of conditions finds a mistake of a replicated service, and does not accuse its correct twin."""
 
+from pathlib import Path
+
 import pytest
 
+from kingslayer.harness.run.store import RunFolder
 from kingslayer.promises.cluster import FAILOVER
 from kingslayer.promises.standing import PromiseRun, PromiseState, standings
+from kingslayer.workloads.padding import padded
 from tests.generated.replicated import (
     FORWARDING,
     LEADER_ONLY,
@@ -40,6 +44,8 @@ def soak(*values):
         soak("grant-before-commit", CUT_OFF, "double grant"),
         soak("tokens-from-memory", KILLED, "broken fencing"),
         soak("no-timers-at-takeover", KILLED, "stuck"),
+        soak("timers-of-former-term", LEADS_AGAIN, "double grant"),
+        soak("answer-by-index", LEADS_AGAIN, "lost task"),
         soak("stale-leader-read", CUT_OFF, "led after it resigned"),
         soak("renewals-not-replicated", LEADS_AGAIN, "lost early"),
         soak("snapshot-without-ttl", LEADS_AGAIN, "lost early"),
@@ -52,6 +58,20 @@ def test_a_mistake_shows_as_its_kind_of_anomaly(mistake, conditions, kind, tmp_p
     summary = run(MISTAKEN[mistake], tmp_path, conditions=conditions)
     assert summary.verdict == "invalid", summary.reasons
     assert kind in {anomaly.kind for anomaly in summary.anomalies}
+
+
+def test_a_worker_keeps_its_heartbeats_going_at_the_cut_off_leader(tmp_path):
+    """Requests that hang there for the whole fault do not hold them up."""
+    summary = run(Server(Tasks, LEADER_ONLY, "cut-off-leader-renews"), tmp_path, conditions=CUT_OFF)
+    assert "double claim" in {anomaly.kind for anomaly in summary.anomalies}
+
+
+def test_a_queue_that_gets_no_payload_grows_by_its_ids(tmp_path):
+    """Padding in a payload that the description drops would never reach the server."""
+    summary = run(Server(Tasks, FORWARDING), tmp_path, conditions="follower+large", scenario="large-log")
+    submits = RunFolder(Path(summary.store)).history().operations(["submit"])
+    assert summary.verdict == "valid"
+    assert sum(len(padded(submit.invocation.key, "key")) for submit in submits if submit.answer) > 2 << 20
 
 
 def test_an_election_after_a_restart_of_all_nodes_is_no_failover(tmp_path):

@@ -103,6 +103,10 @@ class RegisterClient(FacetClient):
         return DAMAGED
 
 
+async def _is_whole(client: Client, key: str) -> bool:
+    return bool(await client.invoke(Call("read", key)) == WHOLE)
+
+
 def _is_possible_value(value: Any) -> bool:
     """Return whether a value could have been written by this workload, or means "no value"."""
     # `isinstance` would also accept True.
@@ -201,7 +205,7 @@ class RegisterWorkload:
         # The subclasses store lists, whose models have no delete.
         self._has_delete = "delete" in features_in(options) and self.name == "register"
         if self.name == "register":
-            bulk = Bulk(("value", "key"), self._big_write, BULK_WRITES, lambda key: Call("read", key))
+            bulk = Bulk(("value", "key"), self._big_write, BULK_WRITES, _is_whole)
             self.traits = self.traits._replace(bulk=bulk)
 
     def client(self, facet: Register) -> Client:

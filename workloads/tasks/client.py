@@ -281,7 +281,7 @@ class TaskClient(FacetClient):
         board.left[name] = None
         board.names[name] = name
         board.tasks[name] = task
-        sent = replace(task, id=name.removesuffix(SECOND_USE), payload=padded(task.payload, "value"))
+        sent = replace(task, id=padded(name.removesuffix(SECOND_USE), "key"), payload=padded(task.payload, "value"))
         server_id = await self._facet.submit(sent)
         if "server_ids" in self._features:
             require(
@@ -311,7 +311,7 @@ class TaskClient(FacetClient):
         is_unknown = has_server_ids and name not in self._board.ids
         if is_unknown or not self._board.has_id(name):
             raise NotSent("not sent: the task has no id of its own")
-        return self._board.ids[name] if has_server_ids else name.removesuffix(SECOND_USE)
+        return self._board.ids[name] if has_server_ids else padded(name.removesuffix(SECOND_USE), "key")
 
     async def _status(self, task: str) -> Any:
         """Read a task's status, and record it on the board."""

@@ -39,9 +39,9 @@ from kingslayer.primitives import roles
 from kingslayer.primitives import tasks as promises
 from kingslayer.promises.facts import AWAITED_S, RETURN_S, WHOLE_PROTOCOL
 from kingslayer.units import SECOND_NS
-from kingslayer.workloads.padding import Bulk
 from kingslayer.workloads.scripts.options import SCRIPT_OPTIONS, Mode, mode_in
 from kingslayer.workloads.scripts.source import UsualLoad
+from kingslayer.workloads.tasks.big_tasks import BigTasks
 from kingslayer.workloads.tasks.client import Board, TaskClient, naming, plain_task, report
 from kingslayer.workloads.tasks.drain import drain_queue
 from kingslayer.workloads.tasks.source import TaskScripts
@@ -68,9 +68,6 @@ SHORT_TIMEOUT_S: Final = 5.0
 
 BACKLOG: Final = 2
 """Workers submit no more tasks while there are this many unfinished ones for each client."""
-
-BULK_TASKS: Final = 150
-"""The most tasks of one growth. Workers must finish them all before the run ends."""
 
 _DIE: Final = "die"
 """Stands in a plan for a worker that forgets its claim without a word."""
@@ -370,20 +367,13 @@ class TaskClaimWorkload:
             delay_s=delay_s,
             only_add=self._board.only_submit,
             further_delay_s=lambda: self._board.ledger.longest_wait_s(self._board.tasks.values()),
-            bulk=Bulk(("value",), self._big_submit, BULK_TASKS),
+            bulk=BigTasks(self._board, features, self._timeout_s).bulk(),
         )
 
         self.scripts: TaskScripts | None = None
         if mode_in(options) is not Mode.NO:
             self.scripts = TaskScripts(options, self._board, features, self._timeout_s, comes_back=comes_back)
         self._last_tasks = (plain_task(f"{LAST}{number}", self._timeout_s) for number in itertools.count())
-
-    def _big_submit(self, name: str) -> Call:
-        """Return the submit of a task whose payload the client pads."""
-        task = plain_task(name, self._timeout_s)
-        if "retries" in self._features and not self._board.ledger.keeps_dead_tasks:  # a dead task would look lost
-            task = replace(task, retries_max=self._board.retries.choose())
-        return Call("submit", name, msgspec.to_builtins(task))
 
     def client(self, facet: Tasks) -> Client:
         """Return a client that performs this workload's operations through the system's task queue client."""

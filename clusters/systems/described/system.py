@@ -49,7 +49,7 @@ from kingslayer.clusters.systems.described.shared_state import facet_to_probe, k
 from kingslayer.clusters.systems.described.starter import Starter
 from kingslayer.clusters.systems.described.status import StatusFetcher
 from kingslayer.clusters.systems.described.steps import MACHINE_PID, SendStep, step_of
-from kingslayer.clusters.systems.described.templates import Values
+from kingslayer.clusters.systems.described.templates import Values, names_in
 from kingslayer.clusters.systems.described.upgrades import Upgrades
 from kingslayer.clusters.systems.shared.answers import answers
 from kingslayer.clusters.systems.shared.http import Reply
@@ -207,6 +207,12 @@ class DescribedSystem:
         if self.description.server.compose is None:
             return None
         return sum(map(self._compose.replicas, self._compose.services))
+
+    @property
+    def sends_payloads(self) -> bool:
+        """Whether a task's payload leaves kingslayer. Many descriptions send only {task.id}."""
+        submit = self.description.requests.get("tasks", {}).get("submit")
+        return submit is None or not names_in(submit).isdisjoint(("task", "task.payload"))
 
     @property
     def has_client_program(self) -> bool:

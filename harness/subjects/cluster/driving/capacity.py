@@ -50,6 +50,8 @@ class CapacityProbe:
         bulk = traits_of(workload).bulk
         assert bulk is not None
         self._bulk = bulk
+        is_payload_dropped = "tasks" in workload.facets and not getattr(cluster.system, "sends_payloads", True)
+        self._parts = [part for part in bulk.parts if part == "key" or not is_payload_dropped]
         self._cluster = cluster
         self._client = client
         self._boot = boot
@@ -57,7 +59,7 @@ class CapacityProbe:
 
     async def capacity(self, growths: Sequence[Step]) -> Capacity | None:
         """Return how much of these growths the server accepts; None if it takes no padding at all."""
-        for part, node in itertools.product(self._bulk.parts, await self._leader_first()):
+        for part, node in itertools.product(self._parts, await self._leader_first()):
             if item_bytes := await self._largest_bytes(part, node):
                 return await self._with_total(Capacity(part, item_bytes), growths)
         return None
@@ -73,9 +75,8 @@ class CapacityProbe:
             async with opened(self._client(node)) as client:
                 for size_bytes in SIZES_BYTES:
                     name = big_name(next(self._numbers), part, size_bytes)
-                    call = self._bulk.store(name)
-                    await limited(CALL_S, client.invoke, call)
-                    if self._bulk.read and await limited(CALL_S, client.invoke, self._bulk.read(name)) != call.value:
+                    await limited(CALL_S, client.invoke, self._bulk.store(name))
+                    if self._bulk.comes_back and not await limited(CALL_S, self._bulk.comes_back, client, name):
                         break
                     largest_bytes = size_bytes
         except (Definite, ErrorReply):
