@@ -93,7 +93,7 @@ def plan_scenario(
         """Return the faults of an episode with conditions."""
         conditions = draw(text, scenario.facts.always, random).fitted(len(nodes), missing)
         if (conditions.target == "walk") != bool(walked):
-            raise UsageError(f"{name}: the condition `walk` needs a [walk], which allows no other target", HINT)
+            raise UsageError(f"{name}: the target `{conditions.target}` does not fit this scenario", HINT)
         if not conditions.families():
             raise UsageError(f"{name}: the conditions {text!r} leave no fault that is possible here", HINT)
         return DrawnEpisode(conditions, nodes, Units(failover_s, hold_s), missing, random).tables(walked)

@@ -69,6 +69,8 @@ def line_of(step: Step, nodes: int) -> str:
         target = "all"
     elif target == "isolate-leader" or hits_episode_leader:
         target = LEADER
+    elif target in ("halves", "one-way") and step.episode and first_nodes == ["n1"]:
+        params["order"] = step.params["order"]  # it keeps the leader on the smaller side
 
     lasts_s = round(step.when.lasts_s if step.when else step.stop_s - step.start_s, 2)
     if lasts_s != _default_duration_s(family, target):

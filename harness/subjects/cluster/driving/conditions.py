@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from kingslayer.api.errors import UsageError
 from kingslayer.history.op import SCRIPT
 from kingslayer.nemesis.scenarios import NODES_FOR_FAILOVER, ScenarioSpec, scenario_in
-from kingslayer.nemesis.scenarios.conditions import EPISODES_MAX, HINT, Conditions, draw, pairwise
+from kingslayer.nemesis.scenarios.conditions import EPISODES_MAX, HINT, Conditions, choices_in, draw, pairwise
 from kingslayer.options.conditions import CONDITIONS, SEPARATOR, has_conditions, spelled_episodes
 from kingslayer.options.config import RunConfig
 from kingslayer.workloads.scripts.options import ACROSS_FAULTS, CYCLES
@@ -41,7 +41,9 @@ def with_drawn_conditions(
     scenario = scenario_in(config.nemesis)
     is_spelled = bool(spelled_episodes(config.options))
     if scenario is None or not scenario.facts.conditions:
-        if is_spelled:
+        for text in spelled_episodes(config.options):
+            choices_in(text)
+        if is_spelled and config.nemesis:  # `shrink` keeps the option, and also tries a run without faults
             hint = "give yes or no, or choose a scenario that draws conditions, as in --nemesis leader-under-fire"
             raise UsageError(f"{CONDITIONS}={config.options[CONDITIONS]} does not apply to these faults", hint)
         return config
@@ -52,7 +54,12 @@ def with_drawn_conditions(
     facts = scenario.facts
     if is_store and facts.few_conditions and config.workload not in THOROUGH_IN_STORES:
         facts = replace(facts, conditions=facts.few_conditions)
-    fitted = [episode.fitted(config.nodes, missing) for episode in _episodes(config, facts, missing)]
+    wanted = _episodes(config, facts, missing)
+    fitted = [episode.fitted(config.nodes, missing) for episode in wanted]
+    for episode, rest in zip(wanted, fitted, strict=True):
+        if is_spelled and episode.families() and not rest.families():
+            message = f"the conditions {episode} need the fault {' or '.join(episode.families())}"
+            raise UsageError(message, "this run cannot have it; give it to --nemesis to see why")
     if not is_spelled:  # episodes may have lost what told them apart
         fitted = [episode for episode in dict.fromkeys(fitted) if episode.families()]
     if not fitted:

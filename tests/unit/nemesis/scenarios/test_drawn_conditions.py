@@ -6,6 +6,7 @@ from random import Random
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from kingslayer.api.errors import UsageError
 from kingslayer.harness.batch.shrink.cases import Case
@@ -14,6 +15,7 @@ from kingslayer.harness.subjects.cluster.driving.conditions import PAIRWISE_EPIS
 from kingslayer.nemesis.scenarios.conditions import FAMILY_OF, WORDS, Conditions, draw, pairwise
 from kingslayer.nemesis.schedule.overlap import first_conflict
 from kingslayer.nemesis.schedule.run_plan import families_of, plan_run
+from kingslayer.nemesis.schedule.script_faults import line_of, plan_script
 from kingslayer.options.config import RunConfig
 
 ANY_CONDITIONS = st.builds(
@@ -100,7 +102,17 @@ def test_shrinking_tries_less_of_each_condition():
     steps = plan_run(run, hold_s=30).steps
     tried = [{step.kind: step for step in reduction.case.steps} for reduction in smaller(Case(run, steps))]
     partitions = [kinds["partition"] for kinds in tried if "partition" in kinds]
-    assert any(kinds.keys() == {"partition", "grow"} for kinds in tried)
+    assert any(kinds.keys() == {"partition", "grow", "idle"} for kinds in tried)
     assert any(kinds["grow"].params["mib"] < 2 for kinds in tried if "grow" in kinds)
     assert any(step.stop_s - step.start_s < 20 for step in partitions)
     assert any(step.params["shape"] == "one" for step in partitions)
+
+
+def test_a_shrunk_script_keeps_the_leader_in_its_minority():
+    """With a drawn order, most runs of the case would leave the leader its majority. The case may have no scenario."""
+    run = config("minority+long")
+    (partition,) = plan_run(run).steps
+    for seed in range(5):
+        (again,) = plan_script((line_of(partition, 5),), run.node_names(), Random(seed)).steps
+        assert again.params["order"] == partition.params["order"]
+    assert drawn(replace(run, nemesis=())) == ["minority+long"]
