@@ -71,7 +71,7 @@ class Conditions(NamedTuple):
 WORDS: Final[Mapping[str, Sequence[str]]] = {
     "target": ("leader", "follower", "walk"),
     "shape": ("alone", "minority", "one-way", "paused", "killed", "stopped"),
-    "length": ("brief", "long"),
+    "length": ("brief", "barely", "long"),
     "clocks": ("ahead", "behind"),
     "size": ("large",),
     "disk": ("slow", "full", "read-only"),

@@ -191,7 +191,8 @@ class DrawnEpisode:
             return
         if absence and not is_walk:
             self._await_write(absence[0])
-            self._now += WORK
+            if self._conditions.length != "barely":  # otherwise the others have not compacted what the target lacks
+                self._now += WORK
         if self._conditions.length == "long":
             self._now += self._in_failovers(self._units.hold_s)
 
