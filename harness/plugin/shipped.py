@@ -185,7 +185,9 @@ class RunShipped(RunWorkload):
 
         test_function = self._test().partition("[")[0]
         cycles = SCRIPTED.get(test_function)
-        return with_options(config, DENSE | {CONDITIONS: OF_SCENARIO} | ({CYCLES: cycles} if cycles else {}))
+        if scenario or cycles:
+            config = with_options(config, {CONDITIONS: OF_SCENARIO})
+        return with_options(config, DENSE | ({CYCLES: cycles} if cycles else {}))
 
     def _as_further_run(self, config: RunConfig, *, draws_conditions: bool) -> RunConfig:
         """Give a run longer scripts, and the next pairs of conditions: further runs have consecutive base seeds."""
