@@ -71,7 +71,7 @@ def test_a_queue_that_gets_no_payload_grows_by_its_ids(tmp_path):
     summary = run(Server(Tasks, FORWARDING), tmp_path, conditions="follower+large", scenario="large-log")
     submits = RunFolder(Path(summary.store)).history().operations(["submit"])
     assert summary.verdict == "valid"
-    assert sum(len(padded(submit.invocation.key, "key")) for submit in submits if submit.answer) > 2 << 20
+    assert sum(len(padded(submit.invocation.value["id"], "key")) for submit in submits if submit.answer) > 2 << 20
 
 
 def test_an_election_after_a_restart_of_all_nodes_is_no_failover(tmp_path):

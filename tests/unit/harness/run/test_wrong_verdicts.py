@@ -6,8 +6,8 @@ from functools import partial
 import pytest
 
 from kingslayer import Definite, Indefinite, NotLeader
+from kingslayer.checkers.evidence.takeovers import reigns_in
 from kingslayer.clusters.systems.shared.members import MemberSystem
-from kingslayer.harness.subjects.cluster.driving.scenario import _elections
 from kingslayer.history.causes import Cause, gravest
 from tests import virtual_time
 from tests.unit.checkers.histories import SECOND_NS, history, status
@@ -137,7 +137,7 @@ def test_only_another_node_counts_as_a_new_leader(told, at):
     events = history(
         status(node, second - 0.5, second, role, int(term)) for second, (node, role, term) in enumerate(parts)
     )
-    assert _elections(events) == [second * SECOND_NS for second in at]
+    assert [reign.since_ns for reign in reigns_in(events)[1:]] == [second * SECOND_NS for second in at]
 
 
 def test_the_leader_is_asked_first_to_remove_a_member():
