@@ -26,6 +26,8 @@ TESTS = [
 ]
 # Three clusters share the machine, so each gets twice the usual time to elect the leader for the next fault.
 OPTIONS = ["--cluster=5", "--cluster-jobs=3", "--cluster-stretch=2"]
+# These three episodes have each of the four basic faults, in half of the suite's time.
+OPTIONS += ["--cluster-option=conditions=minority/paused/killed+ahead"]
 LATEST_SESSION = Path("store", LATEST)
 
 
