@@ -142,6 +142,10 @@ class Nemesis:
         """Return the calls that heal the active faults, the latest fault first."""
         return [Call(HEAL, number, {"kind": self._active[number].family.name}) for number in reversed(self._active)]
 
+    def has_failed_heal(self) -> bool:
+        """Return whether a fault is still active after its heal. Only the end of the run tries that heal again."""
+        return not self._over.isdisjoint(self._active)
+
     def verified(self) -> list[str]:
         """Return the kinds of the active faults that are confirmed to have taken effect.
 

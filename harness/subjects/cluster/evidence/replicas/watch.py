@@ -160,6 +160,8 @@ class ReplicaWatch:
         stops = self._cluster.traffic.stops
         while True:
             await asyncio.sleep(POLL_S)
+            if self._faults and self._faults.has_failed_heal():  # no undisturbed time will come
+                stops.discard(CATCH_UP)
             if CATCH_UP in stops and not self._is_disturbed():
                 await self.catch_up()
                 stops.discard(CATCH_UP)

@@ -4,6 +4,10 @@ from functools import partial
 
 import pytest
 
+from kingslayer.api.errors import FaultError
+from kingslayer.harness.subjects.cluster import session
+from kingslayer.harness.subjects.cluster.configure import configure
+from kingslayer.nemesis.families.kill import Kill
 from kingslayer.reports.applied import applied
 from tests.unit.harness.subjects.cluster.driving import test_progress
 from tests.unit.harness.subjects.cluster.driving.test_progress import fault, kinds
@@ -86,3 +90,15 @@ def test_a_deleted_key_stays_deleted(tmp_path, system, verdict):
 def test_only_the_line_that_a_kill_has_cut_is_left_out(tmp_path, system, found):
     """Any later difference counts."""
     assert kinds(run(tmp_path, system, fault(at=0.3, lasts=0.2, params='target = "one", nodes = ["n3"]'))) == found
+
+
+def test_idle_clients_do_not_wait_for_a_fault_whose_heal_has_failed(tmp_path, monkeypatch):
+    """That fault stays active, so the run would never end."""
+
+    async def fail(self):
+        raise FaultError("broken")
+
+    monkeypatch.setattr(Kill, "heal", fail)
+    values = {"backend": "simulated", "nodes": 3, "seed": 1, "rate": 20.0, "workload": "lease"}
+    values |= {"nemesis": ("large-log",), "options": {"conditions": "follower+killed+large"}}
+    assert session.run(configure("coordinator", values), tmp_path, has_report=False).summary.verdict == "error"
