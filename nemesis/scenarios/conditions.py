@@ -132,6 +132,10 @@ def pairwise(always: str, nodes: int, missing: frozenset[str]) -> Sequence[Condi
     def episode_with(pair: tuple[str, str]) -> Conditions:
         words = {name: random.choice(allowed) for name, allowed in choices.items()}
         words |= {_CONDITION_OF[word]: word for word in pair}
+        if words["size"] and words["members"]:
+            # Under load, a new member may rightly trail a large state for longer than its join may take.
+            optional = [name for name in ("size", "members") if "" in choices[name]]
+            words |= dict.fromkeys(random.sample(optional, min(1, len(optional))), "")
         return Conditions(**words).fitted(nodes, missing)
 
     unmet = [

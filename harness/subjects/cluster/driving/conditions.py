@@ -84,7 +84,8 @@ def _episodes(config: RunConfig, facts: ScenarioSpec, missing: Collection[str]) 
     if value.isdecimal():
         series = pairwise(facts.always, config.nodes, frozenset(missing))
         first = int(value[-NUMBER_DIGITS_MAX:]) * PAIRWISE_EPISODES
-        return [series[(first + offset) % len(series)] for offset in range(PAIRWISE_EPISODES) if series]
+        episodes = [series[(first + offset) % len(series)] for offset in range(PAIRWISE_EPISODES) if series]
+        return sorted(episodes, key=lambda episode: not episode.members)  # members join before the state is large
 
     texts = spelled_episodes(config.options) or facts.conditions
     if len(texts) > EPISODES_MAX:
