@@ -88,7 +88,7 @@ def repeated(
         start_s: the start time of the first episode.
         rest_s: the time from the last heal of an episode to the start of the next one.
         end_s: the latest end of an episode.
-        least: so many episodes are planned even if they do not fit.
+        least: the minimum number of episodes, even if they do not fit.
 
     Raises:
         UsageError: there are too many faults.

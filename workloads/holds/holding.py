@@ -75,8 +75,9 @@ LATE_MIN_S: Final = 2.0
 """The minimum grace period for expiry, because a service may sweep expired locks only about once a second."""
 
 BULK_TTL_S: Final = 10.0
+"""The holds of a growth must last until a follower has caught up on them."""
 BULK_HOLDS: Final = 500
-"""The holds of a growth last until a follower has caught up on them, and are at most so many."""
+"""The maximum number of holds in one growth."""
 
 FEW_CLIENTS: Final = 3
 """This many clients or fewer may never meet on six keys in a short run, so they use fewer keys than they are."""

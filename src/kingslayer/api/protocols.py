@@ -219,7 +219,7 @@ class Traffic:
     Attributes:
         stops: the reasons for which they begin no operation now.
         calls: how many operations they have begun.
-        grow: lets them store so many bytes, and returns how many were acknowledged. None if they cannot.
+        grow: lets them store a number of bytes, and returns how many were acknowledged. None if they cannot.
         writes: how many writes each node has acknowledged.
     """
 
