@@ -11,6 +11,7 @@ from typing import Final
 
 import msgspec
 
+from kingslayer.checkers.every_run.crashes import Crash, cause_in, trace_text
 from kingslayer.checkers.every_run.server_ends import EndedEvent, is_busy_port
 from kingslayer.checkers.excuses import Symptom, SymptomKind, must_outlive
 from kingslayer.checkers.findings import Finding
@@ -36,7 +37,7 @@ class _Line(msgspec.Struct):
 
     `is_own` says that the system has supplied the pattern, and `is_excused` that it declares the line harmless.
     `shortage` is an error of the machine that the line names, such as "no space left". `place` is the function that
-    failed.
+    failed, and `trace` is as in Crash.
     """
 
     log: str
@@ -45,11 +46,16 @@ class _Line(msgspec.Struct):
     at: int = 0
     shortage: str = ""
     place: str = ""
+    trace: tuple[str, ...] = ()
     is_own: bool | None = None
     is_excused: bool = False
     is_bare: bool = False
     born_ns: int = 0
     unless: tuple[str, ...] = (Effect.FAILS_CALLS,)
+
+    @property
+    def crash(self) -> Crash:
+        return Crash(cause_in(self.line), self.trace)
 
     @property
     def kinds(self) -> tuple[SymptomKind, ...]:
@@ -108,7 +114,7 @@ class LogPatterns:
         self._logs = logs
 
     def check(self, history: History) -> Verdict:
-        """Report the first line of each node, pattern and place.
+        """Report the first line of each crash of each node.
 
         Raises:
             HistoryError: an event is not a line of a log.
@@ -126,8 +132,16 @@ class LogPatterns:
         last_words = {
             (node, line) for node, end in ends if not (end.is_excused or end.is_from_outside) for line in end.log
         }
-        lines = ((op, history.value(op, _Line)) for op in events if op.type != "info")
-        symptoms = (_symptom(history, op, line, has_ended=(op.node, line.line) in last_words) for op, line in lines)
+        symptoms = []
+        first_of_process: dict[object, _Line] = {}
+        for op in (op for op in events if op.type != "info"):
+            line = history.value(op, _Line)
+            source = (op.node, line.pattern, line.place, str(op.key))
+            # A system's own pattern may match several lines of one crash, or one that the runtime then repeats.
+            first = first_of_process.setdefault((source, line.born_ns), line)
+            is_repeated = SymptomKind.OWN_PATTERN in (*first.kinds, *line.kinds) or op.key is not None
+            crash = first.crash if is_repeated else line.crash
+            symptoms.append(_symptom(history, op, line, (source, crash), has_ended=(op.node, line.line) in last_words))
         return judged(self.name, history, symptoms, others=self._searched(history), reasons=_never_held(unmet))
 
     def _searched(self, history: History) -> list[checks.Check]:
@@ -157,9 +171,10 @@ class LogPatterns:
         return results or [checks.not_applicable(self.name, "the system has no logs")]
 
 
-def _symptom(history: History, op: Op, line: _Line, *, has_ended: bool) -> Symptom:
+def _symptom(history: History, op: Op, line: _Line, bug: tuple[object, Crash], *, has_ended: bool) -> Symptom:
     """Return a matching line as a symptom. `has_ended` says that it was among the last lines of a server that ended."""
-    seen = f"{line.log} of {op.node} says: {line.line}" + (f" (in {line.place})" if line.place else "")
+    frames = line.trace if line.place in ("", *line.trace) else (*line.trace, line.place)
+    seen = f"{line.log} of {op.node} says: {line.line}" + (f" (in {trace_text(frames)})" if frames else "")
     doubt = ""
     cause = Cause.UNDECIDED
     if line.shortage and not must_outlive(history, op.node, line.shortage):
@@ -170,7 +185,6 @@ def _symptom(history: History, op: Op, line: _Line, *, has_ended: bool) -> Sympt
     finding = Finding(line.pattern, seen, (op,), logged=line.line, place=line.place)
     # A line has no time, so its offset places it among the faults. Lines with the same `bug` are reported as one.
     where = (f"{op.node}/{line.log}", line.at)
-    bug = (op.node, line.pattern, line.place, str(op.key))
     return Symptom(seen, finding, doubt, cause, line.kinds, (op.node or "",), born_ns=line.born_ns, line=where, bug=bug)
 
 

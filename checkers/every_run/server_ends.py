@@ -7,7 +7,6 @@ Each end is a symptom, which a fault may excuse; see excuses.py.
 
 from __future__ import annotations
 
-import re
 import signal
 from collections import defaultdict
 from collections.abc import Iterator
@@ -15,6 +14,7 @@ from typing import Final
 
 import msgspec
 
+from kingslayer.checkers.every_run.crashes import Crash, cause_in, trace_text
 from kingslayer.checkers.excuses import Symptom, SymptomKind, must_outlive
 from kingslayer.checkers.findings import Finding
 from kingslayer.checkers.symptoms import judged
@@ -47,6 +47,9 @@ class EndedEvent(msgspec.Struct, frozen=True, omit_defaults=True):
         alarm: the last alarm that it logged, such as a panic.
         shortage: an error of the machine that its last lines name.
         is_excused: whether its system says that it may end like this.
+        error: its last error line, which may be empty. None beside an alarm or an exception, and before 0.8.0.
+        place: the function that raised that error.
+        trace: its native frames, or the trace of its alarm; see Crash.
     """
 
     time_ns: int
@@ -57,6 +60,21 @@ class EndedEvent(msgspec.Struct, frozen=True, omit_defaults=True):
     alarm: str = ""
     shortage: str = ""
     is_excused: bool = False
+    error: str | None = None
+    place: str = ""
+    trace: tuple[str, ...] = ()
+
+    @property
+    def crash(self) -> Crash:
+        """What identifies this end. It is empty for a plain exit from before 0.8.0."""
+        if self.exception or self.alarm:
+            return Crash(cause_in(self.exception or self.alarm), self.trace)
+        if self.error is None:
+            return Crash()
+        if self.trace:  # the last error may have nothing to do with a segmentation fault
+            return Crash(how_ended(self.code), self.trace)
+        cause = f"{how_ended(self.code)}: {cause_in(self.error) or 'no error was logged'}"
+        return Crash(cause, (self.place,) if self.place else ())
 
     @property
     def is_from_outside(self) -> bool:
@@ -143,9 +161,7 @@ def _symptom(history: History, op: Op, end: EndedEvent) -> Symptom:
     seen = (
         f"the server of {op.node} {how_ended(end.code)} at {seconds(end.time_ns)[0]}, and kingslayer had not ended it"
     )
-    last_words = end.exception or end.alarm or " / ".join(end.log[-2:])
-    if last_words:
-        seen += f": {last_words}"
+    seen += _last_words(end)
     kinds = [_kind_of(end)]
     if end.is_excused:
         kinds.append(SymptomKind.DECLARED_END)
@@ -166,8 +182,9 @@ def _symptom(history: History, op: Op, end: EndedEvent) -> Symptom:
         doubt = "the signal that stopped the run may have reached the server"
         cause = Cause.INTERRUPTED
 
-    # Ends whose messages differ only in numbers, such as times and addresses, are reported as one.
-    bug = op.node, end.code, re.sub(r"\w*\d\w*", "#", end.exception or end.alarm or "".join(end.log[-1:]))
+    # The ends of one node by the same crash are reported as one.
+    crash = end.crash if end.crash.cause else Crash(cause_in("".join(end.log[-1:])))
+    bug = op.node, end.code, crash
     finding = Finding("server crashed", seen, (op,), logged=end.exception or end.alarm)
     return Symptom(
         seen,
@@ -181,6 +198,19 @@ def _symptom(history: History, op: Op, end: EndedEvent) -> Symptom:
         born_ns=end.born_ns or 0,
         bug=bug,
     )
+
+
+def _last_words(end: EndedEvent) -> str:
+    """Return the end of the sentence about a crash, which quotes what identifies it."""
+    if end.error is not None and end.trace:
+        last_error = f"; its last error was: {end.error}" if end.error else ""
+        return f": it crashed in {trace_text(end.trace)}{last_error}"
+
+    line = end.exception or end.alarm or end.error or " / ".join(end.log[-2:])
+    where = trace_text(end.trace) or end.place
+    if where:
+        line += f" (in {where})"
+    return f": {line}" if line else ""
 
 
 def _first_trouble_ns(history: History) -> int:

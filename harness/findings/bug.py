@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Sequence
+from textwrap import shorten
 from typing import Final, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
 
+from kingslayer.checkers.every_run.crashes import Crash
 from kingslayer.history.effects import Effect
 from kingslayer.history.verdict import LATE, Circumstances
 from kingslayer.nemesis import FAMILIES
@@ -32,7 +34,8 @@ class AnomalyTraits(NamedTuple):
 
     Attributes:
         promise: the name of the promise that it breaks.
-        message, place: for a crash or an alarm, the server's words as `normalized` returns them, and the function.
+        crash, place: what identifies a crash or an alarm, and the function that raised it.
+        message: what marks from before 0.8.0 know that crash by; see `released_message`.
         published: the name of the published bug whose signature it has.
         is_plain_exit: the server has raised no alarm, so `message` has its exit code and its last line.
         is_of_script: its key belongs to a script, and not to the workload's usual clients.
@@ -46,6 +49,7 @@ class AnomalyTraits(NamedTuple):
     published: str = ""
     is_plain_exit: bool = False
     is_of_script: bool = False
+    crash: Crash = Crash()
 
     @property
     def is_hold_lost_at_restart(self) -> bool:
@@ -64,7 +68,8 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
         requests: what the holders in its shrunk script send, such as "late release".
         faults: the fault families of its shrunk case.
         life_cycle: the late call that a case of release 0.6.0 names, such as "release when finished".
-        message, place: as in AnomalyTraits. They identify a crash, whatever has led to it.
+        cause, trace, place: as in Crash and AnomalyTraits. They identify a crash, whatever has led to it.
+        message: stands for `cause` in a mark or a run from before 0.8.0.
         published: the name of a published bug. That bug's signature then decides which anomalies belong to it.
     """
 
@@ -74,6 +79,8 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
     requests: tuple[str, ...] = ()
     faults: tuple[str, ...] = ()
     life_cycle: str = ""
+    cause: str = ""
+    trace: tuple[str, ...] = ()
     message: str = ""
     place: str = ""
     published: str = ""
@@ -85,7 +92,9 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
             promises=(anomaly.promise,),
             kinds=(anomaly.kind,),
             any_kind=True,
-            message=anomaly.message,
+            cause=anomaly.crash.cause,
+            trace=anomaly.crash.trace,
+            message="" if anomaly.crash.cause else anomaly.message,
             place=anomaly.place,
             published=anomaly.published,
         )
@@ -101,10 +110,12 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
     @property
     def trigger(self) -> str:
         """A phrase such as "after partition" or "in store.defrag"; empty if nothing narrows the bug."""
-        if self.place:
-            return f"in {self.place}"
-        if self.message:
-            return f"({self.message})"
+        if self.place and self.trace[:1] not in ((), (self.place,)):
+            return f"in {self.place} ({self.trace[0]})"
+        if self.place or self.trace:
+            return f"in {self.place or self.trace[0]}"
+        if self.cause or self.message:
+            return f"({shorten(self.cause or self.message, MESSAGE_CHARS_MAX, placeholder=' …')})"
         causes = [*filter(None, (*self.requests, *self.faults, self.life_cycle))]
         return f"after {' and '.join(causes)}" if causes else ""
 
@@ -121,7 +132,8 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
 
     def narrowed(self, reproductions: Sequence[AnomalyTraits]) -> Bug:
         """Return the bug with the requests and the faults that came before each reproduction of its shrunk case."""
-        if self.message or self.place or not reproductions:
+        is_crash = self.cause or self.message or self.place
+        if is_crash or not reproductions:
             return self
         first = reproductions[0].circumstances
         requests = _with_plain_requests(first.requests)
@@ -192,7 +204,12 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
         return anomaly.kind in self.kinds or (bool(self.trigger) and is_early_end)
 
     def _is_same_crash(self, anomaly: AnomalyTraits) -> bool:
-        """Compare the messages and the places. If a stack trace was cut off, the message alone decides."""
+        """Compare the causes and the places. If a stack trace was cut off, the cause alone decides."""
+        if self.cause not in ("", anomaly.crash.cause):
+            return False
+        if any(mine != theirs for mine, theirs in zip(self.trace, anomaly.crash.trace, strict=False)):
+            return False
+
         if self.is_known_by_trigger:
             # Release 0.6.0 joined a plain exit to the bug of an alarm, and took the message from that alarm alone.
             is_exit_ignored = anomaly.is_plain_exit and len(self.kinds) > 1
@@ -201,7 +218,7 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
 
         if self.message and self.message != anomaly.message:
             return False
-        is_cut_off = bool(self.message) and not anomaly.place
+        is_cut_off = bool(self.cause or self.message) and not anomaly.place
         return is_cut_off or self.place in ("", anomaly.place)
 
 
@@ -225,8 +242,8 @@ def with_plain_families(families: Iterable[str]) -> set[str]:
     return expanded
 
 
-def normalized(line: str) -> str:
-    """Return a log line with "#" in place of its times, numbers and quoted names."""
+def released_message(line: str) -> str:
+    """Return a log line as marks from before 0.8.0 have stored it. Any change here breaks those marks."""
     field = _OF_JSON.search(line)
     message = field[1] if field else line
     return _MONTH.sub("", _VARYING.sub("#", message))[:MESSAGE_CHARS_MAX]

@@ -11,16 +11,18 @@ from msgspec.structs import replace
 
 from kingslayer.api.errors import HarnessError, HistoryError
 from kingslayer.checkers.circumstances import CircumstanceReader
+from kingslayer.checkers.every_run.crashes import Crash, cause_in
 from kingslayer.checkers.every_run.server_ends import EndedEvent
 from kingslayer.checkers.life_cycles import is_of_cycle
 from kingslayer.checkers.locks.kept import is_kept
 from kingslayer.checkers.words import how_ended
 from kingslayer.harness.findings import published
-from kingslayer.harness.findings.bug import AnomalyTraits, Bug, normalized
+from kingslayer.harness.findings.bug import AnomalyTraits, Bug, released_message
 from kingslayer.harness.findings.known import Known
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.criteria import criteria_of
 from kingslayer.history.history import History
+from kingslayer.history.onset import after_first_crashes
 from kingslayer.history.op import ENDED, LOG
 from kingslayer.history.verdict import Anomaly, Summary
 from kingslayer.options.config import RunConfig, RunRecord
@@ -34,6 +36,7 @@ class BugSighting(NamedTuple):
     Attributes:
         number: its position in the run's report, from 1.
         known: the known bug that excuses it.
+        follows_crash: its node had crashed before, which may be its cause.
     """
 
     config: RunConfig
@@ -41,6 +44,7 @@ class BugSighting(NamedTuple):
     number: int
     traits: AnomalyTraits
     known: Known | None = None
+    follows_crash: bool = False
 
     @property
     def anomaly(self) -> Anomaly:
@@ -76,6 +80,11 @@ class SightedBug(NamedTuple):
         return {sighting.run for sighting in self.sightings}
 
     @property
+    def first_hand(self) -> list[BugSighting]:
+        """The sightings that no earlier crash of their node can have caused."""
+        return [sighting for sighting in self.sightings if not sighting.follows_crash]
+
+    @property
     def example(self) -> BugSighting:
         """The sighting that is easiest to understand, and to shrink."""
 
@@ -85,7 +94,7 @@ class SightedBug(NamedTuple):
             config = sighting.config
             return not has_main_kind, sighting.summary.interrupted, len(families), config.nodes, config.time_limit_s
 
-        return min(self.sightings, key=difficulty)
+        return min(self.first_hand or self.sightings, key=difficulty)
 
 
 def sightings_of(
@@ -120,15 +129,18 @@ def sightings_in(
     entries.sort(key=_width)
 
     sightings = []
+    after_crashes = after_first_crashes(summary.anomalies, history)
     for number, anomaly in enumerate(_with_circumstances(summary, record, history), 1):
         assert anomaly.circumstances
         published_bug = published.matching(anomaly, tested_config, history)
-        alarm = normalized(anomaly.logged or _quoted_line(anomaly, history))
+        alarm_line = anomaly.logged or _quoted_line(anomaly, history)
+        alarm = released_message(alarm_line)
         last_words = "" if alarm else _last_words(anomaly, history)
         traits = AnomalyTraits(
             promise=promise_broken_by(anomaly, PromiseRun(tested_config.workload, summary)).name,
             kind=anomaly.kind,
             circumstances=anomaly.circumstances,
+            crash=_crash(anomaly, alarm_line, history),
             message=alarm or last_words,
             is_plain_exit=bool(last_words),
             is_of_script=is_of_cycle(anomaly.key) or is_kept(anomaly.key),
@@ -140,7 +152,7 @@ def sightings_in(
             excuse = Known(
                 system=config.system, version=config.version, note=published_bug.note, source=published.SOURCE
             )
-        sightings.append(BugSighting(config, summary, number, traits, excuse))
+        sightings.append(BugSighting(config, summary, number, traits, excuse, number - 1 in after_crashes))
     return [_as_aftermath(sighting, sightings) for sighting in sightings]
 
 
@@ -165,19 +177,27 @@ def _width(entry: Known) -> tuple[bool, bool, bool]:
 
 
 def grouped(sightings: Sequence[BugSighting]) -> list[SightedBug]:
-    """Return a bug for each broken promise, crash and published bug of one system, the most frequent first."""
+    """Return a bug for each broken promise, crash and published bug of one system, the most frequent first.
+
+    A bug that has only followed other crashes comes last.
+    """
     groups: list[SightedBug] = []
     # The narrow bugs come first, because a promise's bug would take their anomalies.
     ungrouped = sorted(
         sightings,
-        key=lambda sighting: (not sighting.traits.published, not sighting.traits.place, not sighting.traits.message),
+        key=lambda sighting: (
+            not sighting.traits.published,
+            not sighting.traits.place,
+            -len(sighting.traits.crash.trace),
+            not sighting.traits.message,
+        ),
     )
     while ungrouped:
         bug = Bug.of(ungrouped[0].traits)
         explained = [sighting for sighting in ungrouped if bug.explains(sighting.traits)]
         ungrouped = [sighting for sighting in ungrouped if not bug.explains(sighting.traits)]
         groups.append(SightedBug(replace(bug, kinds=_kinds_of(explained)), explained))
-    return sorted(groups, key=lambda group: -len(group.runs))
+    return sorted(groups, key=lambda group: (not group.first_hand, -len(group.runs)))
 
 
 def _kinds_of(sightings: Sequence[BugSighting]) -> tuple[str, ...]:
@@ -210,6 +230,16 @@ def _with_circumstances(summary: Summary, record: RunRecord | None, history: His
     return [reader.described(anomaly) for anomaly in summary.anomalies]
 
 
+def _crash(anomaly: Anomaly, alarm_line: str, history: History) -> Crash:
+    """Return what identifies an anomaly's crash; an empty value if the anomaly is no crash."""
+    for op in (history.events[index] for index in anomaly.witness if 0 <= index < len(history.events)):
+        if (op.f, op.type) == (ENDED, "ok"):
+            return history.value(op, EndedEvent).crash
+        if op.f == LOG and isinstance(op.value, dict):
+            return Crash(cause_in(alarm_line), tuple(op.value.get("trace", ())))
+    return Crash(cause_in(alarm_line))
+
+
 def _quoted_line(anomaly: Anomaly, history: History) -> str:
     """Return the log line in a witness. Anomalies from before 0.3.0 have it only there."""
     events = (history.events[index] for index in anomaly.witness if 0 <= index < len(history.events))
@@ -217,9 +247,9 @@ def _quoted_line(anomaly: Anomaly, history: History) -> str:
 
 
 def _last_words(anomaly: Anomaly, history: History) -> str:
-    """Return the signal or the exit code of a server that has ended without an alarm, and its last line."""
+    """Return what marks from before 0.8.0 know a plain exit by: its signal or exit code, and its last line."""
     events = (history.events[index] for index in anomaly.witness if 0 <= index < len(history.events))
     exits = [history.value(op, EndedEvent) for op in events if (op.f, op.type) == (ENDED, "ok")]
     if not exits:
         return ""
-    return ": ".join([how_ended(exits[0].code), *map(normalized, exits[0].log[-1:])])
+    return ": ".join([how_ended(exits[0].code), *map(released_message, exits[0].log[-1:])])

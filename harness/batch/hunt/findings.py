@@ -43,7 +43,7 @@ class Tried(msgspec.Struct, frozen=True, kw_only=True):
         bug = group.bug
         return cls(
             kinds=bug.kinds,
-            message=bug.message,
+            message=bug.cause or bug.message,
             place=bug.place,
             faults=tuple(faults),
             store=group.example.summary.store or "",

@@ -6,6 +6,7 @@ import os
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from enum import Enum, auto
+from operator import attrgetter
 from typing import Final
 
 import msgspec
@@ -229,8 +230,9 @@ def _shrunk_case(finding: FoundBug, tried: Sequence[Tried]) -> str:
     for result in tried:
         if not (result.test and result.bug and finding.bug and result.store in finding.stores):
             continue
-        is_same_bug = result.bug.place == finding.bug.place and {*result.bug.promises} & {*finding.bug.promises}
-        if is_same_bug:
+        crash_of = attrgetter("place", "cause", "trace")
+        is_same_crash = crash_of(result.bug) == crash_of(finding.bug)
+        if is_same_crash and {*result.bug.promises} & {*finding.bug.promises}:
             return result.test
     return ""
 

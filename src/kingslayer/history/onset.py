@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 import numpy as np
 
 from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History, RecordedOperation
-from kingslayer.history.op import ENDED, LOG, NEMESIS, WORKERS, Op
+from kingslayer.history.op import ENDED, LOG, NEMESIS, READY, WORKERS, Op
 from kingslayer.history.verdict import Anomaly, Blame
 
 SUSPECTS_MAX: Final = 3
@@ -54,6 +54,41 @@ def onset(anomaly: Anomaly, history: History) -> Onset:
     faults = (*(fault for fault, _ in hits(anomaly, history)), *_suspects(history.faults, right_ns, wrong_ns))
     distinct = {fault.fault: fault for fault in faults}.values()
     return Onset(right_ns, wrong_ns, wrong.node, (*distinct,)[:SUSPECTS_MAX])
+
+
+def after_first_crashes(anomalies: Sequence[Anomaly], history: History) -> set[int]:
+    """Return the positions of the crashes and failed recoveries that follow another crash of their node.
+
+    The first crash may have damaged the node's files, so it is the one to look at.
+    """
+    troubles = []
+    for position, anomaly in enumerate(anomalies):
+        last_index = max(anomaly.witness, default=-1)
+        if not 0 <= last_index < len(history.events):
+            continue
+        op = history.events[last_index]
+        if op.f in (LOG, ENDED, READY) and type(op.process) is not int:
+            troubles.append((_trouble_order(op, history), position, op))
+
+    later = set()
+    crashed_nodes = set()
+    for _, position, op in sorted(troubles):
+        if op.node in crashed_nodes:
+            later.add(position)
+        elif op.f != READY:
+            crashed_nodes.add(op.node)
+    return later
+
+
+def _trouble_order(op: Op, history: History) -> tuple[int, bool]:
+    """Return a sort key for an alarm, an exit or a failed recovery. An alarm precedes the exit that it announces."""
+    if op.f != LOG:
+        return _ended_ns(op), True
+
+    # A line may be noticed only after its server has ended.
+    ends = (end for end in history.non_client_events if (end.f, end.node) == (ENDED, op.node))
+    exits_ns = [_ended_ns(end) for end in ends if _field(end.value, "alarm") == _field(op.value, "line")]
+    return min([_logged_ns(op, history), *exits_ns]), False
 
 
 def hits(anomaly: Anomaly, history: History) -> list[tuple[FaultWindow, RecordedOperation]]:

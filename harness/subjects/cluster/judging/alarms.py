@@ -17,7 +17,9 @@ from kingslayer.api.protocols import HasLogPatterns
 from kingslayer.api.system_info import info_of
 from kingslayer.checkers.every_run.log_patterns import DATA_RACE
 from kingslayer.checkers.every_run.server_ends import BY_SIGNAL, CRASH_SIGNALS, EndedEvent
-from kingslayer.harness.subjects.cluster.judging.stacks import place_of
+from kingslayer.harness.subjects.cluster.judging.last_error import LastError, last_error
+from kingslayer.harness.subjects.cluster.judging.native_frames import stack_after
+from kingslayer.harness.subjects.cluster.judging.stacks import TRACE_BYTES, place_of
 from kingslayer.harness.subjects.cluster.judging.tracebacks import bugs_in
 
 LINE_CHARS_MAX: Final = 500
@@ -86,6 +88,7 @@ SHORTAGE: Final = re.compile(
 
 _FRAME: Final = re.compile(r"at \S+\(.*\)|\.\.\. \d+ (more|common frames omitted)")
 """Matches Java stack frames, which would otherwise push the message out of a log's last lines."""
+_COLOUR: Final = re.compile(r"\x1b\[[\d;]*m")
 
 
 class Alarm(NamedTuple):
@@ -100,6 +103,7 @@ class Alarm(NamedTuple):
         is_excused: whether the message matches `log_excuses`, the patterns that the system declares harmless.
         place: the function that panicked or failed its assertion; "" if the log has no stack trace.
         is_bare: whether the pattern needs a stack trace as a second sign, and none follows.
+        trace: as in Crash.
     """
 
     pattern: str
@@ -110,10 +114,14 @@ class Alarm(NamedTuple):
     is_excused: bool
     place: str = ""
     is_bare: bool = False
+    trace: tuple[str, ...] = ()
 
     def value(self, log: str, offset: int = 0) -> dict[str, object]:
         """Return this log message as the value of a history event. `offset` is added to its position in the log."""
-        return self._asdict() | {"log": log, "at": offset + self.at}
+        value = self._asdict() | {"log": log, "at": offset + self.at}
+        if not self.trace:
+            del value["trace"]
+        return value
 
 
 class Alarms:
@@ -146,10 +154,10 @@ class Alarms:
         by_offset = {alarm.at: alarm for alarm in self._default_alarms(log)}
         by_offset |= {alarm.at: alarm for alarm in self._own_alarms(log)}  # on the same line, the system's pattern wins
         alarms = [by_offset[offset] for offset in sorted(by_offset)]
-        return [alarm._replace(place=alarm.place or place_of(log, alarm.at)) for alarm in alarms]
+        return [_located(alarm, log) for alarm in alarms]
 
     def explain(self, end: ServerEnd, time_ns: int) -> EndedEvent:
-        """Describe a server's exit: its last log lines, its last panic or assertion, and whether it was by design."""
+        """Describe a server's exit: its last log lines, its last alarm or error, and whether it was by design."""
         lines = last_lines(end.output)
         alarm = next(reversed(self.find(end.output.encode())), None)
 
@@ -163,6 +171,8 @@ class Alarms:
         is_by_design = is_listed or self._by_design is True
         is_excused = is_by_design or self.excuses("\n".join(lines)) or (alarm is not None and alarm.is_excused)
         may_be_deliberate = code >= 0 or code == -signal.SIGABRT  # nobody plans a SIGSEGV
+
+        error = LastError() if alarm else last_error(_cut_lines(end.output), is_by_signal=not 0 <= code < BY_SIGNAL)
         return EndedEvent(
             time_ns=time_ns,
             code=end.code,
@@ -172,6 +182,9 @@ class Alarms:
             alarm=alarm.line if alarm else "",
             shortage=shortage("\n".join((*lines, alarm.line if alarm else ""))),
             is_excused=is_excused and may_be_deliberate,
+            error=None if alarm or end.exception else error.line,
+            place=error.place,
+            trace=alarm.trace if alarm else error.frames,
         )
 
     def _default_alarms(self, log: bytes) -> Iterator[Alarm]:
@@ -194,6 +207,7 @@ class Alarms:
                 shortage=shortage(line),
                 is_excused=self.excuses(message),
                 place=bug.place,
+                trace=(bug.statement[:LINE_CHARS_MAX],) if bug.statement else (),
             )
 
     def _matches(self, name: str, pattern: str, text: bytes) -> Iterator[Alarm]:
@@ -231,6 +245,24 @@ class Alarms:
                     name, line[:LINE_CHARS_MAX], offset, is_own=True, shortage="", is_excused=self.excuses(line)
                 )
             offset += len(raw)
+
+
+def _located(alarm: Alarm, log: bytes) -> Alarm:
+    """Return an alarm with the place and the native frames of the stack trace that follows it."""
+    if alarm.place:
+        return alarm
+
+    stack = stack_after(_cut_lines(log[alarm.at : alarm.at + TRACE_BYTES].decode(errors="replace")))
+    trace = stack.innermost() if stack else ()
+    if "assert" in f"{alarm.pattern} {alarm.line}".lower():
+        # An assertion is the same for each caller, and in each build. So only the name of its function counts.
+        trace = tuple(name for name in trace[:1] if "0x" not in name)
+    return alarm._replace(place=place_of(log, alarm.at), trace=trace)
+
+
+def _cut_lines(log: str) -> list[str]:
+    """Return the lines of a log, without colours, and at most LINE_CHARS_MAX long."""
+    return [line[:LINE_CHARS_MAX] for line in _COLOUR.sub("", log).splitlines()]
 
 
 def last_lines(log: str) -> tuple[str, ...]:

@@ -22,6 +22,7 @@ _CHAINED: Final = re.compile(
 )
 """Matches the text that links a caught exception to the next one in its chain."""
 _FRAME: Final = re.compile(rb'File "(?:.*/)?(.+)", line \d+,? in (\S+)')
+_ASSERT_STATEMENT: Final = re.compile(rb"^[ |]+(assert\b.*?)\r?$", re.MULTILINE)
 _BEFORE_BYTES: Final = 2000
 """How far before a traceback to look for the header that says that nobody caught its exception."""
 
@@ -33,12 +34,14 @@ class LoggedException(NamedTuple):
         at: the offset of the newline before `text`.
         text: the exception, preceded by the header and traceback of its thread or task if it was uncaught.
         place: the file and the function that raised it.
+        statement: the `assert` that has failed, if the traceback shows it.
     """
 
     at: int
     text: bytes
     is_assertion: bool
     place: str
+    statement: str = ""
 
 
 def bugs_in(log: bytes) -> Iterator[LoggedException]:
@@ -54,6 +57,19 @@ def bugs_in(log: bytes) -> Iterator[LoggedException]:
         for exception in traceback.exceptions:
             if bug := _as_bug(log, traceback, exception):
                 yield bug
+
+
+def last_place(log: bytes) -> str:
+    """Return the file and the function that raised the exception in a log's last line; "" if it has no traceback."""
+    for traceback in _final_tracebacks(log):
+        if any(exception.end() == len(log) for exception in traceback.exceptions):
+            return _innermost_place(log[traceback.frames_at :])
+    return ""
+
+
+def _innermost_place(frames: bytes) -> str:
+    places = _FRAME.findall(frames)
+    return b":".join(places[-1]).decode(errors="replace") if places else ""
 
 
 class _Traceback(NamedTuple):
@@ -94,11 +110,12 @@ def _as_bug(log: bytes, traceback: _Traceback, exception: re.Match[bytes]) -> Lo
 
     line = exception[1]
     line_at = exception.start(1)
-    frames = _FRAME.findall(log, traceback.frames_at, line_at)
-    file_and_function = frames[-1] if frames else ()
-    place = b":".join(file_and_function).decode(errors="replace")
+    frames = log[traceback.frames_at : line_at]
+    place = _innermost_place(frames)
     if _ASSERTION.match(line):
-        return LoggedException(log.rfind(b"\n", 0, line_at), line, is_assertion=True, place=place)
+        source = _ASSERT_STATEMENT.search(frames.rpartition(b'File "')[2])
+        statement = source[1].decode(errors="replace").partition("  #")[0] if source else ""
+        return LoggedException(log.rfind(b"\n", 0, line_at), line, is_assertion=True, place=place, statement=statement)
     if traceback.uncaught and _BUG.match(line):
         header_at = traceback.uncaught.start()
         return LoggedException(header_at, log[header_at + 1 : line_at] + b"\n" + line, is_assertion=False, place=place)

@@ -103,7 +103,7 @@ def test_a_verdict_of_an_earlier_release_gets_its_message_from_the_history(monke
     old = identity_of(Anomaly(checker="", kind="panic", summary="", witness=new.witness))
     others = (
         identity_of(new),
-        old._replace(message="panic: closed channel"),
+        identity_of(Anomaly(checker="", kind="panic", summary="", logged="panic: closed channel")),
         AnomalyTraits("register.linearizable", "stale read"),
     )
     assert [matches(old, each) for each in others] == [True, False, False]
