@@ -1,33 +1,30 @@
 """Finds what lay between the first and the last operation of an anomaly's proof: requests, and faults.
 
-It blames none of them. They only show whether an anomaly meets the conditions of a known case, or of `without`.
+It blames none of them. They only show whether an anomaly meets the conditions of a known case.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import astuple, replace
 
 from kingslayer.checkers.life_cycles import Cycle, LateCall, by_key, is_of_cycle, late_calls
 from kingslayer.checkers.locks.evidence import Holders
+from kingslayer.checkers.premises import witness_premise
 from kingslayer.checkers.races import trigger_of
 from kingslayer.checkers.situations import was_sent
 from kingslayer.checkers.struck_statements import with_statements
 from kingslayer.checkers.tasks.operations import REPORTS
-from kingslayer.history.effects import OF_LOAD
-from kingslayer.history.history import NEVER_COMPLETES, History, RecordedOperation
-from kingslayer.history.onset import onset
+from kingslayer.contract.freedoms import freedoms_of
+from kingslayer.history.history import History, RecordedOperation
 from kingslayer.history.op import freeze
 from kingslayer.history.verdict import LATE, Anomaly, Circumstances, Verdict
 
 if TYPE_CHECKING:
     from kingslayer.api.protocols import Checker
-
-RECOVERY_NS: Final = 2_000_000_000
-"""A fault counts for this long after its heal: the default rest in which a cluster recovers."""
 
 
 class CircumstanceReader:
@@ -35,7 +32,7 @@ class CircumstanceReader:
 
     def __init__(self, history: History, checkers: Sequence[Checker]) -> None:
         self._history = history
-        self._faults = [fault for fault in history.faults if fault.kind not in OF_LOAD and not fault.why_harmless]
+        self._timeline = freedoms_of(history).timeline
         self._late_calls: dict[Any, list[LateCall]] = defaultdict(list)
         self._calls: dict[Any, list[RecordedOperation]] = defaultdict(list)
         holds = [hold for checker in checkers if isinstance(checker, Holders) for hold in checker.holds(history)]
@@ -47,25 +44,20 @@ class CircumstanceReader:
 
     def described(self, anomaly: Anomaly) -> Anomaly:
         """Return the anomaly with its circumstances."""
-        events = self._history.events
-        times_ns = [events[index].time for index in anomaly.witness if 0 <= index < len(events)]
-        is_recorded_at_end = anomaly.logged or anomaly.kind == "server crashed"
-        if is_recorded_at_end or not times_ns:
-            times_ns = [onset(anomaly, self._history).wrong_ns]
-        first_ns = min(times_ns)
-        last_ns = max(times_ns)
+        whole_proof = witness_premise(anomaly, self._history)
+        first_ns = whole_proof.made_ns
+        last_ns = whole_proof.seen_ns
+        premise = anomaly.premise or whole_proof
 
-        earlier_faults = [fault for fault in reversed(self._faults) if fault.inject_ns <= last_ns]
-        recent_faults = [
-            fault for fault in earlier_faults if (fault.end_ns or NEVER_COMPLETES) >= first_ns - RECOVERY_NS
-        ]
+        faults = self._timeline.between(premise.made_ns, premise.seen_ns)
         circumstances = Circumstances(
             life_cycles=self._life_cycles(anomaly, first_ns, last_ns),
-            faults=_distinct(fault.kind for fault in recent_faults),
-            earlier_faults=_distinct(fault.kind for fault in earlier_faults),
+            faults=_distinct(fault.window.kind for fault in reversed(faults)),
+            earlier_faults=_distinct(fault.window.kind for fault in reversed(self._timeline.before(last_ns))),
             requests=self._requests(anomaly, first_ns, last_ns),
+            occasions=tuple(sorted({name for fault in faults for name in fault.occasions})),
         )
-        return replace(anomaly, circumstances=circumstances)
+        return replace(anomaly, circumstances=circumstances, premise=premise)
 
     def _requests(self, anomaly: Anomaly, first_ns: int, last_ns: int) -> tuple[str, ...]:
         """Return the names of the requests that the holders of a key sent during an anomaly's proof.

@@ -11,7 +11,7 @@ from msgspec import UNSET
 from kingslayer.history.causes import gravest
 from kingslayer.history.checks import Check, CheckResult
 from kingslayer.history.op import Op, freeze
-from kingslayer.history.verdict import Anomaly, Blame, Held, Link, Verdict
+from kingslayer.history.verdict import Anomaly, Blame, Held, Link, Premise, Verdict
 from kingslayer.promises.row import Promise
 
 MAX_REPORTED: Final = 10
@@ -30,6 +30,7 @@ class Finding(NamedTuple):
         wrong: the operation whose answer is wrong, or one of its events. None: the one that ended last.
         why: what is wrong with that answer, as a short sentence.
         promise: the promise that it breaks, where its kind does not tell.
+        premise: by default, that its kind's freedoms were not used between its first and its last event.
     """
 
     kind: str
@@ -43,6 +44,7 @@ class Finding(NamedTuple):
     logged: str = ""
     place: str = ""
     promise: Promise | None = None
+    premise: Premise | None = None
 
     @property
     def seen_ns(self) -> int:
@@ -160,4 +162,5 @@ def _anomaly(checker: str, finding: Finding) -> Anomaly:
         logged=finding.logged or UNSET,
         place=finding.place or UNSET,
         promise=finding.promise.name if finding.promise else UNSET,
+        premise=finding.premise or UNSET,
     )

@@ -15,8 +15,8 @@ from typing import Final, NamedTuple, TypeVar
 from kingslayer.checkers.leases.lifetimes import BEGIN, QuietPeriods
 from kingslayer.checkers.locks.hold import Hold
 from kingslayer.checkers.words import seconds
+from kingslayer.contract.freedoms import freedoms_of
 from kingslayer.history import checks
-from kingslayer.history.effects import Effect
 from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History, RecordedOperation
 from kingslayer.history.verdict import Verdict
 
@@ -58,7 +58,7 @@ class AnsweredRequest(NamedTuple):
     Attributes:
         grant: identifies the grant that the request names, or that it got.
         valid_until_ns: until when a grant or a renewal by this request lasts at least.
-        calm_since_ns: when the last fault, stall or change of the leader was over. See `Freedoms`.
+        calm_since_ns: when the last fault, stall or change of the leader was over. See `AllowedDelays`.
         is_repeat: the same client has ended this grant before.
         may_be_last: a claim may be the last attempt of its task. It is the ledger that counts attempts.
         latest_ns: the time up to which the search has come.
@@ -107,8 +107,8 @@ def answer_to(call: RecordedOperation, hold: Hold) -> str | None:
     return UNKNOWN if call.outcome == "info" else None
 
 
-class Freedoms:
-    """What the faults of a history allow a service besides its specification.
+class AllowedDelays:
+    """The delays that the faults of a history allow every service, whatever its contract.
 
     - After a fault, a stall or a new leader, it may begin each time to live again. It may not shorten one.
     - After a fault, a node may refuse every grant, as if it waited for old holds. That ends with its next grant.
@@ -118,6 +118,7 @@ class Freedoms:
     def __init__(self, history: History, grants: Iterable[RecordedOperation]) -> None:
         self.quiet = QuietPeriods(history)
         self._faults = history.faults
+        self._timeline = freedoms_of(history).timeline
         self._grants: dict[str | None, list[RecordedOperation]] = defaultdict(list)
         for grant in sorted(grants, key=BEGIN):
             self._grants[grant.invocation.node].append(grant)
@@ -129,8 +130,7 @@ class Freedoms:
             take: the name of the request that asks for a grant.
         """
         first_ns = min(step.operation.begin_ns for step in steps)
-        skews = [fault for fault in self._faults if fault.has(Effect.SKEWS_CLOCKS) and _end_ns(fault) >= first_ns]
-        skewed_ns = min((fault.inject_ns for fault in skews), default=NEVER_COMPLETES)
+        skewed_ns = self._timeline.skewed_since_ns(first_ns)
 
         def calm_since_ns(step: AnsweredRequest) -> int:
             if step.end_ns >= skewed_ns:  # also true for every unknown outcome
@@ -175,6 +175,15 @@ def before(steps: Iterable[AnsweredRequest], end_ns: int) -> Iterator[AnsweredRe
             yield step._replace(answer=UNKNOWN)
 
 
+def after(steps: Iterable[AnsweredRequest], begin_ns: int) -> Iterator[AnsweredRequest]:
+    """Yield the steps for a search that begins anew at a time."""
+    for step in steps:
+        if step.operation.begin_ns >= begin_ns:
+            yield step
+        elif step.end_ns > begin_ns:  # it may have taken effect before that time, or after it
+            yield step._replace(answer=UNKNOWN)
+
+
 State = TypeVar("State", bound=Hashable)
 Specification = Callable[[State, AnsweredRequest], Iterable[State]]
 
@@ -185,6 +194,7 @@ def first_unexplained(
     steps: Sequence[AnsweredRequest],
     *,
     repeats_unknown: bool = True,
+    other_initials: Iterable[State] = (),
 ) -> AnsweredRequest | None:
     """Return the first answer that no order of the steps explains; None if there is none.
 
@@ -197,7 +207,7 @@ def first_unexplained(
     unsent = sorted(range(len(steps)), key=lambda number: steps[number].operation.invoke, reverse=True)
     pending: dict[int, AnsweredRequest] = {}
     unknown: dict[tuple[str, int], AnsweredRequest] = {}
-    possible: set[tuple[State, frozenset[int]]] = {(initial, frozenset())}
+    possible: set[tuple[State, frozenset[int]]] = {(state, frozenset()) for state in (initial, *other_initials)}
 
     for returning in sorted(answered, key=lambda number: steps[number].operation.ret):
         while unsent and steps[unsent[-1]].operation.invoke < steps[returning].operation.ret:

@@ -13,12 +13,14 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from kingslayer.checkers.leases.lifetimes import BEGIN, CLOCKS_AGREE, LeaseHold
+from kingslayer.checkers.leases.lifetimes import BEGIN, LeaseHold
 from kingslayer.checkers.life_cycles import by_key
 from kingslayer.checkers.locks.evidence import Holders
 from kingslayer.checkers.locks.hold import UNLIMITED_NS, Hold
 from kingslayer.checkers.words import show
+from kingslayer.contract.expiry import CLOCKS_AGREE, earliest_expiry_ns
 from kingslayer.history.history import History, RecordedOperation
+from kingslayer.history.kinds import Freedom, about
 from kingslayer.history.leaders import LEADER
 from kingslayer.history.op import RUN, TTL_LIMIT, freeze
 from kingslayer.history.verdict import Anomaly
@@ -30,10 +32,6 @@ if TYPE_CHECKING:
 
 PRECISION_S: Final = 0.5
 """How much a measured lifetime may differ from the true one, because of polls and a busy machine."""
-_EARLY_ENDS: Final = (
-    *("lost early", "lost state", "denied", "early grant", "double grant", "two leaders at once"),
-    *("double claim", "stale status", "stale claim accepted"),
-)
 
 
 class TtlLimit(msgspec.Struct, frozen=True):
@@ -58,7 +56,7 @@ class EarlyEnd(NamedTuple):
 
     def is_shown_by(self, anomaly: Anomaly) -> bool:
         """Return whether an anomaly reports this end, or the harm that its unsuspecting holder did afterwards."""
-        if anomaly.kind not in _EARLY_ENDS or anomaly.key != self.hold.key:
+        if Freedom.ENDS_EARLY not in about(anomaly.kind).freedoms or anomaly.key != self.hold.key:
             return False
         if any(event.index in anomaly.witness for op in (self.hold.grant, self.start) for event in op.events):
             return True
@@ -96,7 +94,7 @@ def _ends_of_key(holds: Sequence[Hold], empty_reads: Sequence[RecordedOperation]
         start = max([hold.grant, *(call for call in hold.renewed if call.end_ns < gone_ns)], key=BEGIN)
         ttl_ns = hold.ttl_ns_of(start) if isinstance(hold, LeaseHold) else hold.ttl_ns
         age_ns = gone_ns - start.begin_ns
-        if age_ns < ttl_ns * (1 - CLOCKS_AGREE):
+        if gone_ns < earliest_expiry_ns(start.begin_ns, ttl_ns):
             yield EarlyEnd(hold, start, ttl_ns / SECOND_NS, age_ns / SECOND_NS)
 
 

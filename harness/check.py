@@ -32,6 +32,7 @@ from kingslayer.history.causes import Cause, gravest
 from kingslayer.history.checks import not_checked
 from kingslayer.history.columns import NULL
 from kingslayer.history.history import History, HistoryWarning
+from kingslayer.history.kinds import about
 from kingslayer.history.op import ANSWERS, FINAL_READ, GIVES, INITIAL, STATUS
 from kingslayer.history.verdict import WORST_FIRST, Anomaly, OpCounts, Seconds, Summary
 from kingslayer.text import progress
@@ -43,10 +44,6 @@ if TYPE_CHECKING:
     from kingslayer.options.config import RunRecord
 
 _REGISTERS: Final = ("register", "cas-register", "multi-register")
-_TIMELESS: Final = ("two leaders in one term", "job ran twice")
-"""No clock and no expiry explains these anomalies."""
-_CERTAIN: Final = ("value never written",)
-"""Neither does a refusal or a key that was overlooked."""
 _MISSING: Final = ("comments", "sequential")
 """Models of elle-cli that kingslayer lacks."""
 
@@ -159,11 +156,11 @@ def _settled(summary: Summary, source: Imported, choices: detect.FormatChoices) 
 
     # Keep only the anomalies that no doubt about the file could explain. `doubt(False)` ignores doubts about timing.
     if anomalies and (doubt := source.doubt(True)):
-        doubt_beyond_timing = source.doubt(False)
-        doubt, certain_kinds = (
-            (doubt_beyond_timing, _CERTAIN) if doubt_beyond_timing else (doubt, (*_CERTAIN, *_TIMELESS))
-        )
-        if not (certain := [anomaly for anomaly in anomalies if anomaly.kind in certain_kinds]):
+        certain = [anomaly for anomaly in anomalies if about(anomaly.kind).is_timeless]
+        if doubt_beyond_timing := source.doubt(False):
+            doubt = doubt_beyond_timing
+            certain = [anomaly for anomaly in certain if about(anomaly.kind).is_certain]
+        if not certain:
             raise HistoryError(f'{doubt.message}. That may explain the anomaly "{anomalies[0].kind}"', doubt.hint)
         anomalies = (*certain,)
     elif summary.verdict == "unknown" and choices.model in OPERATIONS and (doubt := source.doubt(True)):

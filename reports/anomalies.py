@@ -6,12 +6,12 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from kingslayer.history.history import FaultWindow, History
+from kingslayer.history.kinds import AnomalyKind, about
 from kingslayer.history.verdict import Anomaly
 from kingslayer.reports import proof, words
 from kingslayer.reports.clues import LOST, clues, is_alarm
 from kingslayer.reports.cycle import CycleDrawing, draw_cycle
 from kingslayer.reports.drawing import SPANS_MAX, Drawing, Marks, draw
-from kingslayer.reports.kinds import AnomalyKind, about
 from kingslayer.reports.logs import Line
 from kingslayer.reports.messages import Diagram, draw_messages
 from kingslayer.reports.story import naming_lines
@@ -93,7 +93,11 @@ def views(
                 drawing=draw(spans, anomaly_clues.faults, tints, history.clock, marks),
                 cycle=draw_cycle(anomaly.cycle or (), all_spans),
                 messages=draw_messages(anomaly.messages or ()),
-                clues=(*anomaly_clues.sentences, *naming_lines(anomaly, all_spans, history, lines)),
+                clues=(
+                    *anomaly_clues.sentences,
+                    *anomaly_clues.story,
+                    *naming_lines(anomaly, all_spans, history, lines),
+                ),
                 is_lost=anomaly_clues.is_lost,
                 is_alarm=is_alarm(anomaly, history),
             )

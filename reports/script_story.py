@@ -7,13 +7,15 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from kingslayer.history.history import History
+from kingslayer.history.kinds import about
 from kingslayer.history.scripts import FAULT_BEGINS, Played, is_fault
 from kingslayer.history.verdict import Anomaly
 from kingslayer.reports import words
 from kingslayer.reports.faults import fault_text
-from kingslayer.reports.kinds import about
 from kingslayer.reports.witness import WitnessSpan
 
+SCRIPT_TITLE: Final = "The script, with its answers:"
+WRONG: Final = "← WRONG"
 STEPS_MAX: Final = 12
 ANSWERS_MAX: Final = 4
 """How many steps are shown, and how many different answers in each."""
@@ -44,7 +46,7 @@ def script_story(
         step_lines[:-STEPS_MAX] = [f"- {words.amount(len(step_lines) - STEPS_MAX, 'earlier step')}"]
     kind = about(anomaly.kind)
     allowed = f"The specification allowed only {kind.allowed}." if kind.allowed else kind.rule
-    return [*filter(None, ("The script, with its answers:", *step_lines, allowed))]
+    return [*filter(None, (SCRIPT_TITLE, *step_lines, allowed))]
 
 
 def _faults(played: Played, position: int, history: History) -> Iterator[str]:
@@ -60,5 +62,5 @@ def _answers(calls: Sequence[WitnessSpan], wrong: WitnessSpan, history: History)
         text = f"at {words.moment(first.start_ns, history.clock)}, {did}"
         if repeats:
             text += f" ({len(repeats) + 1} times)"
-        answers.append(f"{text} ← WRONG" if is_wrong else text)
+        answers.append(f"{text} {WRONG}" if is_wrong else text)
     return answers if len(answers) <= ANSWERS_MAX else ["…", *answers[-ANSWERS_MAX:]]

@@ -8,7 +8,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
-from itertools import accumulate
+from itertools import accumulate, chain
 from typing import Any, NamedTuple
 
 import msgspec
@@ -27,7 +27,7 @@ from kingslayer.checkers.leases.holds import (
 from kingslayer.checkers.leases.lifetimes import LeaseHold
 from kingslayer.checkers.leases.unsafe_writes import unsafe_writes
 from kingslayer.checkers.locks.hold import conflicts
-from kingslayer.checkers.locks.kept import with_lost_state
+from kingslayer.checkers.locks.kept import anomalies_of_holds
 from kingslayer.checkers.promise_rules import PromiseRules
 from kingslayer.checkers.words import seconds
 from kingslayer.history.history import History, RecordedOperation
@@ -100,7 +100,7 @@ class Elections:
             HistoryError: an operation's value is not what the workload election records.
         """
         held = holds(history, ELECTIONS, self._features)
-        findings = with_lost_state(history, self._findings(history, held))
+        findings = anomalies_of_holds(history, self._findings(history, held), chain.from_iterable(held.values()))
         return verdict_of(
             self.name,
             findings,
@@ -173,7 +173,10 @@ def older_terms(sightings: Sequence[Sighting]) -> Iterator[Finding]:
 
         ended_before = bisect_left(ends, sighting.begin_ns)
         if ended_before and sighting.term < greatest[ended_before - 1].term:
-            before = greatest[ended_before - 1]
+            # The previous answer is the better proof: no earlier fault can explain it.
+            previous = by_end[ended_before - 1]
+            is_newer = previous.how != WATCH and sighting.term < previous.term
+            before = previous if is_newer else greatest[ended_before - 1]
             learned, asked = seconds(before.end_ns, sighting.begin_ns)
             summary = (
                 f"{saw(before)} at {learned}, but {saw(sighting)}, although it asked later, at {asked}: terms only grow"

@@ -12,12 +12,17 @@ from typing import Literal, NamedTuple
 import msgspec
 
 from kingslayer.checkers.findings import Finding, verdict_of
+from kingslayer.checkers.premises import forbidden, premise_for
 from kingslayer.checkers.words import seconds, show
+from kingslayer.contract.freedoms import freedoms_of
 from kingslayer.history import checks
 from kingslayer.history.effects import Effect
 from kingslayer.history.history import FaultWindow, History
 from kingslayer.history.op import CANARY, Op
+from kingslayer.history.timeline import POWER, TimedFault
 from kingslayer.history.verdict import Verdict
+from kingslayer.promises import cluster
+from kingslayer.promises.row import Promise
 
 Seen = Literal["stored", "found", "missing", "expired", "unclear"]
 
@@ -98,10 +103,11 @@ class Durability:
         # A canary with a time to live counts as lost only if a control canary lasted longer without any fault.
         confirmed = {reading.control_of for _, reading in events if reading.state == "found"}
         lost = [
-            _lost(store, read, reading)
+            _lost(store, read, reading, history)
             for store, read, reading in read_backs
             if reading.state == "missing" and (not reading.ttl_s or read.key in confirmed)
         ]
+        lost = forbidden(history, lost)
 
         restarts = [fault for fault in history.faults if fault.has(Effect.RESTARTS)]
         if restarts and self._why_not:
@@ -140,6 +146,8 @@ def verdict_on_restarts(history: History, lost: Sequence[Finding], outcomes: Seq
         # restart without surviving state leaves the verdict unknown.
         if "found" in states:
             survived += 1
+        elif entry := _entry_allowing_loss(history, fault, outcomes):
+            results[entry] = checks.excused(name, f'`without` has "{entry}"', ())
         elif "expired" in states or (states == {"unclear"} and was_any_found):
             results[why] = checks.gap(name, why)
         else:
@@ -148,13 +156,21 @@ def verdict_on_restarts(history: History, lost: Sequence[Finding], outcomes: Seq
     return verdict_of(name, lost, checks=[*results.values()], situations=situations)
 
 
+def _entry_allowing_loss(history: History, fault: FaultWindow, outcomes: Sequence[StateSeen]) -> str:
+    """Return the entry of `without` by which no state had to be found after a restart; else an empty string."""
+    spans = [(stored_ns, read_ns) for stored_ns, read_ns, _ in outcomes if stored_ns <= fault.inject_ns <= read_ns]
+    made_ns, seen_ns = max(spans, default=(fault.inject_ns, fault.inject_ns))
+    permission = next(freedoms_of(history).permissions("", premise_for("lost state", made_ns, seen_ns)), None)
+    return str(permission.entry) if permission else ""
+
+
 def _states_after(history: History, fault: FaultWindow, outcomes: Sequence[StateSeen]) -> set[Seen]:
     """Return the results of reading back, after a fault, the state that was stored before that fault."""
     end_ns = fault.end_ns or history.events[-1].time
     return {seen for stored_ns, read_ns, seen in outcomes if stored_ns <= fault.inject_ns and end_ns <= read_ns}
 
 
-def _lost(stored: Op, missing: Op, reading: CanaryReading) -> Finding:
+def _lost(stored: Op, missing: Op, reading: CanaryReading, history: History) -> Finding:
     """Return the anomaly of a canary that was acknowledged and later missing."""
     before, after = seconds(stored.time, missing.time)
     lifetime = f" for {reading.ttl_s:g} s" if reading.ttl_s else ""
@@ -162,6 +178,11 @@ def _lost(stored: Op, missing: Op, reading: CanaryReading) -> Finding:
         f"the {reading.what} {show(stored.key)} was acknowledged at {before}{lifetime}, and no client touched it, "
         f"but at {after} it was gone"
     )
-    return Finding(
-        "lost state", summary, (stored, missing), stored.key, wrong=missing, why="But nobody had removed it."
-    )
+    promise = durability_at(freedoms_of(history).timeline.between(stored.time, missing.time))
+    why = "But nobody had removed it."
+    return Finding("lost state", summary, (stored, missing), stored.key, wrong=missing, why=why, promise=promise)
+
+
+def durability_at(faults: Sequence[TimedFault]) -> Promise:
+    """Return the promise that a loss at one of these faults certainly breaks."""
+    return cluster.POWER if any(POWER in fault.occasions for fault in faults) else cluster.CRASH

@@ -18,14 +18,17 @@ from kingslayer.checkers.excuses import Symptom
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.symptoms import judged
 from kingslayer.checkers.words import seconds, show
+from kingslayer.contract.freedoms import freedoms_of
 from kingslayer.history import checks
 from kingslayer.history.causes import Cause
 from kingslayer.history.failures import Failure, failure_of, was_held_back
 from kingslayer.history.history import History, RecordedOperation
+from kingslayer.history.kinds import Freedom
 from kingslayer.history.op import FINAL, RUN, TIMED_OUT, Op, freeze
 from kingslayer.history.stalls import stalls
 from kingslayer.history.unexpected import mistakes
-from kingslayer.history.verdict import Verdict
+from kingslayer.history.verdict import Premise, Verdict
+from kingslayer.primitives import roles
 from kingslayer.promises.row import Promise
 from kingslayer.units import SECOND_NS
 
@@ -118,6 +121,7 @@ class Liveness:
             for (_, key), tried in tries.items()
             if not any(op.answer for op in tried)
             and (last_success.get(key, -1) < tried[-1].invoke or self._is_unsettled(history, tried))
+            and not self._may_stay_taken(history, tried)
         ]
         served = checks.passed(self.name, keys_served_after_the_faults=len(last_success))
         if end.value:  # the phase was cut off
@@ -141,6 +145,11 @@ class Liveness:
             if operation.completion is not None and f in self._all:
                 tries[f, key].append(operation)
         return _Tries(tries, answered, maybe_held)
+
+    def _may_stay_taken(self, history: History, tried: list[RecordedOperation]) -> bool:
+        """Return whether the contract lets the last hold of a key keep these tries out."""
+        premise = _premise_of_free_key(history, tried)
+        return premise is not None and freedoms_of(history).allows(self._expiry.name if self._expiry else "", premise)
 
     def _is_unsettled(self, history: History, tried: list[RecordedOperation]) -> bool:
         """Return whether failed tries count despite a later answer on their key, such as that a task is done.
@@ -191,7 +200,9 @@ class Liveness:
         if not self._is_refused_by_cluster(begin, patient, nodes_with_success):
             return Symptom(seen, doubt="not every node was asked, and perhaps only the leader serves")
         works_elsewhere = any(other.answer and other.begin_ns >= begin.time for other in history.operations([last.f]))
-        return Symptom(seen, _stuck(begin, patient)._replace(promise=self._expiry if works_elsewhere else None))
+        promise = self._expiry if works_elsewhere else None
+        premise = _premise_of_free_key(history, tried)
+        return Symptom(seen, _stuck(begin, patient)._replace(promise=promise, premise=premise))
 
     def _is_refused_by_cluster(
         self, begin: Op, tried: list[RecordedOperation], nodes_with_success: set[str | None]
@@ -205,6 +216,27 @@ class Liveness:
         asked_after_bound = {op.invocation.node for op in tried if op.begin_ns - first.begin_ns >= self._bound_ns}
         node_count = int(begin.value.get("nodes", 1))
         return len(asked_after_bound) >= node_count
+
+
+def _premise_of_free_key(history: History, tried: list[RecordedOperation]) -> Premise | None:
+    """Return the premise that a key's last hold has ended; None if no hold explains how these tries failed."""
+    first = tried[0].invocation
+    kept_out = (Failure.REFUSED, Failure.TIMEOUT) if first.f in roles.WAITING_TAKES else (Failure.REFUSED,)
+    if first.f not in roles.EXCLUSIVE_TAKES or not any(failure_of(op.events[-1]) in kept_out for op in tried):
+        return None
+
+    requests = [op for op in history.operations(roles.EXCLUSIVE_TAKES) if op.invocation.key == first.key]
+    grants = [request for request in requests if request.answer]
+    made_ns = (grants[-1] if grants else requests[0]).begin_ns
+    # If a release is lost, its hold lasts as long as it was granted for. That explains the tries only if it is long.
+    ttls_s = [_ttl_s(request.events[-1]) or math.inf for request in grants]
+    may_be_restored = max(ttls_s, default=0.0) * SECOND_NS > _lasted_ns(tried[0], tried[-1])
+    freedoms = (Freedom.ENDS_LATE, Freedom.LOSES_STATE) if may_be_restored else (Freedom.ENDS_LATE,)
+    return Premise(made_ns, first.time, freedoms)
+
+
+def _ttl_s(event: Op) -> Any:
+    return event.value.get("ttl_s") if isinstance(event.value, dict) else None
 
 
 def _what_was_tried(op: Op) -> str:
@@ -237,15 +269,11 @@ def _asks_for_ungranted_ttl(history: History, tried: list[RecordedOperation]) ->
 
     The service may then reject that time to live as too long or too short, which is no sign of a stuck key.
     """
-
-    def ttl_s(operation: RecordedOperation) -> Any:
-        value = operation.invocation.value
-        return value.get("ttl_s") if isinstance(value, dict) else None
-
-    if ttl_s(tried[0]) is None or any(op.completion and op.completion.observed not in (UNSET, None) for op in tried):
+    asked_s = _ttl_s(tried[0].invocation)
+    if asked_s is None or any(op.completion and op.completion.observed not in (UNSET, None) for op in tried):
         return False
     grants = (op for op in history.operations() if op.answer and op.invocation.f != "extend")
-    return not any(ttl_s(op) == ttl_s(tried[0]) for op in grants)
+    return not any(_ttl_s(op.invocation) == asked_s for op in grants)
 
 
 def _stuck(begin: Op, tried: list[RecordedOperation]) -> Finding:

@@ -13,6 +13,7 @@ from msgspec import UNSET
 from kingslayer.checkers.evidence.pieces import Disconnects, EvidencePiece, is_rejected, last_before
 from kingslayer.checkers.leases.lifetimes import BEGIN, LeaseHold
 from kingslayer.checkers.life_cycles import by_key
+from kingslayer.contract.freedoms import freedoms_of
 from kingslayer.history.failures import Failure, failure_of
 from kingslayer.history.history import History, RecordedOperation
 from kingslayer.history.leaders import LEADER
@@ -39,6 +40,7 @@ class _Succession(NamedTuple):
     renewal: RecordedOperation
     disconnect: RecordedOperation | None
     may_be_released: bool
+    met_wrong_clock: bool  # the specification then allows a refusal for any time
 
     @property
     def changes_hands(self) -> bool:
@@ -60,6 +62,7 @@ class HoldsOfRun:
     def __init__(self, history: History, holds: Sequence[LeaseHold], late_ns: float) -> None:
         self.history = history
         self.late_ns = late_ns
+        self._timeline = freedoms_of(history).timeline
         self.serving = _ServingNodes(history)
         self._disconnects = Disconnects(history)
 
@@ -116,7 +119,10 @@ class HoldsOfRun:
         last_renewal = max([hold.grant, *(other for other in hold.renewed if other.ret < next_grant.ret)], key=BEGIN)
         disconnect = self._disconnects.between(hold.grant, next_grant)
         may_be_released = any(end.outcome != "fail" and end.invoke < next_grant.ret for end in hold.releases)
-        self.successions.append(_Succession(hold, successor, last_renewal, disconnect, may_be_released))
+        met_wrong_clock = self._timeline.skewed_since_ns(hold.grant.begin_ns) <= next_grant.end_ns
+        self.successions.append(
+            _Succession(hold, successor, last_renewal, disconnect, may_be_released, met_wrong_clock)
+        )
 
 
 def read_backs(reading: HoldsOfRun) -> Iterator[RecordedOperation]:
@@ -227,7 +233,7 @@ def grants_after_disconnect(reading: HoldsOfRun, promise: Promise) -> Iterator[E
 def grants_after_release(reading: HoldsOfRun, promise: Promise) -> Iterator[EvidencePiece]:
     """Yield the grants that only a release explains."""
     for pair in reading.successions:
-        if not (pair.changes_hands and pair.may_be_released):
+        if pair.met_wrong_clock or not (pair.changes_hands and pair.may_be_released):
             continue
         grant = pair.successor.grant
         # A later grant would have come without the release, too. That is so whatever lock delay is declared.
@@ -238,7 +244,7 @@ def grants_after_release(reading: HoldsOfRun, promise: Promise) -> Iterator[Evid
 def grants_after_expiry(reading: HoldsOfRun, promise: Promise) -> Iterator[EvidencePiece]:
     """Yield the grants that only an expiry explains."""
     for pair in reading.successions:
-        if pair.may_be_released or pair.disconnect:
+        if pair.may_be_released or pair.disconnect or pair.met_wrong_clock:
             continue
         expiry_ns = pair.hold.exists_until_ns(pair.renewal)
         if pair.changes_hands and pair.successor.grant.end_ns >= expiry_ns:

@@ -10,10 +10,13 @@ import numpy as np
 from numpy.typing import NDArray
 
 from kingslayer.checkers.evidence.pieces import Pieces, place
+from kingslayer.contract.freedoms import Freedoms, freedoms_of
 from kingslayer.history.effects import OF_LOAD
 from kingslayer.history.evidence import ALL, NO_FAULT
 from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History
+from kingslayer.history.kinds import Freedom, about
 from kingslayer.history.op import HEAL, INJECT, NEMESIS
+from kingslayer.history.timeline import TimedFault
 from kingslayer.promises.cluster import DURABILITY
 from kingslayer.promises.row import Promise
 
@@ -35,6 +38,7 @@ class _Strike(NamedTuple):
     begun: int
     active: int
     healing: int
+    timed: TimedFault
 
 
 class _Selection(NamedTuple):
@@ -49,7 +53,8 @@ def tally(history: History, found: Iterable[Pieces]) -> dict[tuple[Promise, str]
 
     A piece counts under a fault if its state was made before the fault, was still binding when the fault began, and was
     tested after the fault had struck. It also counts if its answer was given during the fault. It counts once for each
-    family, and under NO_FAULT if it came before the first fault.
+    family, and under NO_FAULT if it came before the first fault. It never counts if the contract would have
+    allowed the opposite answer.
 
     Detects: nothing. It tells a promise that held from one that was not tested.
     Cannot detect: whether the fault hit the node that had the state.
@@ -58,11 +63,14 @@ def tally(history: History, found: Iterable[Pieces]) -> dict[tuple[Promise, str]
     precede the whole injection, and an answer must follow it. Faults that were not verified count for nothing.
     """
     strikes = _strikes(history)
+    all_strikes = [strike for of_family in strikes.values() for strike in of_family]
+    freedoms = freedoms_of(history)
     first_fault = _first_fault(history)
     counts: dict[tuple[Promise, str], Count] = {}
 
     def add(promise: Promise, column: str, pieces: Pieces, selections: Iterable[_Selection]) -> None:
-        count = _count(pieces, selections)
+        is_binding = ~_opposite_allowed(pieces, promise, all_strikes, freedoms)
+        count = _count(pieces, (_Selection(mask & is_binding, fault) for mask, fault in selections))
         if count is None:
             return
         if earlier := counts.get((promise, column)):
@@ -79,6 +87,23 @@ def tally(history: History, found: Iterable[Pieces]) -> dict[tuple[Promise, str]
             for column in (ALL, promise.fault):
                 add(promise, column, pieces, _read_back(pieces, strikes.get(promise.fault, ())))
     return counts
+
+
+def _opposite_allowed(
+    pieces: Pieces, promise: Promise, strikes: Sequence[_Strike], freedoms: Freedoms
+) -> NDArray[np.bool_]:
+    """Return the mask of the pieces that span a fault at which the contract would have allowed the opposite answer."""
+    allowed = np.zeros(len(pieces.given), np.bool_)
+    if not freedoms.contract.withdrawals:
+        return allowed
+
+    # The opposite answer is an anomaly of the promise's main kind. Without a built-in kind, it is a loss.
+    has_own_kind = promise.broken_by and not (promise.is_own or promise.fault)
+    excusing = about(promise.broken_by[0]).freedoms if has_own_kind else (Freedom.LOSES_STATE,)
+    for strike in strikes:
+        if freedoms.entries_at(strike.timed, promise.name, excusing):
+            allowed |= (pieces.made < strike.healing) & (strike.begun < pieces.given)
+    return allowed
 
 
 def _under(pieces: Pieces, strikes: Sequence[_Strike]) -> Iterator[_Selection]:
@@ -146,11 +171,11 @@ def _strikes(history: History) -> dict[str, list[_Strike]]:
             events.setdefault((op.key, op.f, op.type), place(history, op))
 
     strikes = defaultdict(list)
-    for fault in history.faults:
-        has_struck = fault.verified and not fault.why_harmless
-        if has_struck and fault.kind not in OF_LOAD:
+    for timed in freedoms_of(history).timeline.faults:
+        fault = timed.window
+        if fault.verified and not fault.why_harmless:
             begun = events.get((fault.fault, INJECT, "invoke"), 0)
             active = events[fault.fault, INJECT, "ok"]
             healing = events.get((fault.fault, HEAL, "invoke"), active)
-            strikes[fault.kind].append(_Strike(fault, begun, active, healing))
+            strikes[fault.kind].append(_Strike(fault, begun, active, healing, timed))
     return strikes

@@ -15,8 +15,8 @@ from typing import Final, NamedTuple
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.jobs.repeats import JOBS_MIN
 from kingslayer.checkers.jobs.runs import SUBMIT, runs_of
-from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE
 from kingslayer.checkers.words import seconds
+from kingslayer.contract.expiry import CLOCKS_AGREE
 from kingslayer.history.causes import Cause
 from kingslayer.history.history import NEVER_COMPLETES, History, RecordedOperation
 from kingslayer.history.op import ENDED, WATCHED

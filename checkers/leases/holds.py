@@ -19,6 +19,7 @@ from kingslayer.checkers.leases.connections import ClientConnections
 from kingslayer.checkers.leases.lifetimes import LeaseHold, ResourceWrite
 from kingslayer.checkers.locks.hold import UNLIMITED_NS
 from kingslayer.checkers.moved_holders import MovedHolders, holder_of
+from kingslayer.checkers.premises import premise_for
 from kingslayer.checkers.races import twin_of, without_answer
 from kingslayer.checkers.situations import contended
 from kingslayer.history.history import History, RecordedOperation
@@ -230,4 +231,11 @@ def contended_requests(history: History, fs: Sequence[str], locks: Iterable[Sequ
 def both_held(kind: str, summary: str, first: LeaseHold, second: LeaseHold) -> Finding:
     """Return the finding that `second` began during `first`."""
     events = (*first.events, *second.events)
-    return Finding(kind, summary, events, first.key, wrong=second.grant, holds=(first.held, second.held))
+    # If only a later answer shows that the first hold had lasted, a fault up to that answer may have brought it back.
+    earlier_renewals = [renewal for renewal in first.renewals if renewal.end_ns <= second.since_ns]
+    was_promised = any(second.since_ns < first.exists_until_ns(renewal) for renewal in earlier_renewals)
+    seen_ns = second.since_ns if was_promised else max(second.since_ns, first.certain().proof[0].end_ns)
+    premise = premise_for(kind, first.grant.begin_ns, seen_ns)
+    return Finding(
+        kind, summary, events, first.key, wrong=second.grant, holds=(first.held, second.held), premise=premise
+    )

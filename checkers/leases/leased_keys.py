@@ -19,7 +19,7 @@ from kingslayer.checkers.leases.lifetimes import (
     kept_promises,
     lease_situations,
 )
-from kingslayer.checkers.locks.kept import with_lost_state
+from kingslayer.checkers.locks.kept import anomalies_of_holds
 from kingslayer.checkers.promise_rules import PromiseRules
 from kingslayer.checkers.words import seconds, show
 from kingslayer.history.history import NEVER_COMPLETES, History, RecordedOperation
@@ -91,7 +91,7 @@ class LeasedKeys:
         # without `attach` has no keys to speak of.
         situations = lease_situations(lease_holds(history), expires=True)
         proved = kept_promises("key" if "attach" in self._promised.facts else "grant", situations)
-        findings = with_lost_state(history, self.findings(history))
+        findings = anomalies_of_holds(history, self.findings(history), ())
         return verdict_of(
             self.name, findings, engine=ENGINE, proved=proved, situations=situations, one_for_each=["key"]
         )

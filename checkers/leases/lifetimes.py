@@ -27,7 +27,9 @@ from msgspec import UNSET
 
 from kingslayer.checkers.findings import Finding, events_of
 from kingslayer.checkers.locks.hold import UNLIMITED_NS, Hold
+from kingslayer.checkers.premises import premise_for
 from kingslayer.checkers.words import seconds, show
+from kingslayer.contract.expiry import CLOCKS_AGREE, earliest_expiry_ns
 from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History, RecordedOperation
 from kingslayer.history.op import STATUS, UNANSWERED, Op
 from kingslayer.history.stalls import stalls
@@ -35,9 +37,6 @@ from kingslayer.history.verdict import Held
 from kingslayer.primitives import roles
 from kingslayer.primitives.operation import Role
 from kingslayer.units import SECOND_NS
-
-CLOCKS_AGREE: Final = 0.01
-"""Two clocks differ by at most this share of the time that they measure."""
 
 USUAL_TTL_NS: Final = 3 * SECOND_NS
 """The longest time to live that a workload asks for by default."""
@@ -172,7 +171,7 @@ class LeaseHold(Hold):
 
     def exists_until_ns(self, renewal: RecordedOperation) -> int:
         """Return until when the lease certainly exists, by its grant or by one renewal alone."""
-        return min(self.connected_ns, renewal.begin_ns + int(self.ttl_ns_of(renewal) * (1 - CLOCKS_AGREE)))
+        return min(self.connected_ns, earliest_expiry_ns(renewal.begin_ns, self.ttl_ns_of(renewal)))
 
     def certain(self) -> CertainUntil:
         """Return until when the client that got the lease certainly held it.
@@ -373,12 +372,17 @@ def _lost(hold: LeaseHold, renewal: RecordedOperation, gone: RecordedOperation) 
         min([hold.exists_until_ns(renewal), *(release.begin_ns for release in hold.releases if release is not gone)]),
     )
     holds = (Held(renewal.invocation.index, "has a valid lease", begin_ns, end_ns),)
+    premise = premise_for("lost early", renewal.begin_ns, gone.end_ns)
     seen = _seen_after(hold, gone)
     if seen is None:
         summary += ", and nobody had ended it"
-        return Finding("lost early", summary, events_of(renewal, gone), hold.key, wrong=gone, holds=holds)
+        return Finding(
+            "lost early", summary, events_of(renewal, gone), hold.key, wrong=gone, holds=holds, premise=premise
+        )
     summary += f", and a request at {seconds(seen.begin_ns)[0]} found it again"
-    return Finding("denied", summary, events_of(renewal, gone, seen), hold.key, wrong=gone, holds=holds)
+    return Finding(
+        "denied", summary, events_of(renewal, gone, seen), hold.key, wrong=gone, holds=holds, premise=premise
+    )
 
 
 def _seen_after(hold: LeaseHold, end: RecordedOperation) -> RecordedOperation | None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import chain
 from typing import Final
 
 from kingslayer.api.features import FULL, Features
@@ -16,7 +17,7 @@ from kingslayer.checkers.leases.lifetimes import (
     kept_promises,
     lease_situations,
 )
-from kingslayer.checkers.locks.kept import with_lost_state
+from kingslayer.checkers.locks.kept import anomalies_of_holds
 from kingslayer.checkers.promise_rules import PromiseRules
 from kingslayer.checkers.words import seconds, show
 from kingslayer.history.history import History
@@ -75,7 +76,7 @@ class LockLeases:
             HistoryError: events do not pair, or lack what the workload lock puts there.
         """
         locks = holds(history, LOCKS, self._features).values()
-        findings = with_lost_state(history, self._findings(history, locks))
+        findings = anomalies_of_holds(history, self._findings(history, locks), chain.from_iterable(locks))
         # Count the answers that could have shown a bug, so that a valid verdict claims only what was tested.
         situations = lease_situations([hold for held in locks for hold in held], expires=LOCK_EXPIRY in self._promised)
         proved = kept_promises("lock", situations)

@@ -9,13 +9,13 @@ from typing import Final
 
 from kingslayer.checkers.excuses import Symptom
 from kingslayer.checkers.findings import Finding, events_of
-from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE
 from kingslayer.checkers.libraries.workers import AGAIN, Life, Lives, name_of, was_cancelled
 from kingslayer.checkers.locks.hold import Hold, conflicts
 from kingslayer.checkers.locks.late_calls import HoldDisturbance
 from kingslayer.checkers.situations import contended
 from kingslayer.checkers.symptoms import judged
 from kingslayer.checkers.words import seconds
+from kingslayer.contract.expiry import earliest_expiry_ns
 from kingslayer.history.causes import Cause
 from kingslayer.history.history import NEVER_COMPLETES, History, RecordedOperation
 from kingslayer.history.verdict import Verdict
@@ -104,7 +104,7 @@ def holds_of(history: History, timeout_s: float | None) -> dict[str | None, list
     holds_by_key: dict[str | None, list[Hold]] = defaultdict(list)
     open_holds: dict[str, Hold] = {}
     last_of_slot: dict[str | None, Hold] = {}
-    ttl_ns = NEVER_COMPLETES if timeout_s is None else int(timeout_s * (1 - CLOCKS_AGREE) * 1e9)
+    ttl_ns = NEVER_COMPLETES if timeout_s is None else timeout_s * 1e9
     lives = Lives(history)
     first_cancelled_ns: dict[tuple[str | None, Life | None], int] = {}
 
@@ -126,7 +126,7 @@ def holds_of(history: History, timeout_s: float | None) -> dict[str | None, list
             first_cancelled_ns.setdefault(worker, operation.begin_ns)
         elif operation.answer:
             # A cancelled request may have started this hold, so the timeout counts from that request.
-            expiry_ns = min(first_cancelled_ns.get(worker, operation.begin_ns) + ttl_ns, NEVER_COMPLETES)
+            expiry_ns = earliest_expiry_ns(first_cancelled_ns.get(worker, operation.begin_ns), ttl_ns)
             hold = Hold(operation, expiry_ns, life.alive_ns if life else NEVER_COMPLETES)
             open_holds[operation.who] = hold
             last_of_slot[operation.invocation.node] = hold

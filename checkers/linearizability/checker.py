@@ -22,6 +22,8 @@ from kingslayer.checkers.models import Model
 from kingslayer.checkers.models.register import step_register
 from kingslayer.checkers.situations import reads_after_writes
 from kingslayer.checkers.words import LINEARIZABLE, NOT_SMALLEST, after_others, not_decided
+from kingslayer.contract.freedoms import freedoms_of
+from kingslayer.history.checks import not_checked
 from kingslayer.history.history import History
 from kingslayer.history.op import INITIAL
 from kingslayer.history.verdict import Anomaly, Status, Verdict
@@ -147,12 +149,18 @@ class Linearizable:
             status = "invalid"
         elif undecided:
             status = "unknown"
+        undecided_reasons = self._undecided(history, undecided)
+        # A contract may allow the first anomalies, so then each key needs its proof.
+        proof_count = len(bad) if bad and freedoms_of(history).contract.withdrawals else MAX_REPORTED
+        anomalies = tuple(self._prove(history, bad[:proof_count], deadline_s)) if bad else ()
         return Verdict(
             status=status,
-            anomalies=tuple(self._prove(history, bad[:MAX_REPORTED], deadline_s)) if bad else (),
+            anomalies=anomalies[:MAX_REPORTED],
+            unreported=anomalies[MAX_REPORTED:],
             engine=" + ".join(engines),
             proved=() if bad or undecided else (LINEARIZABLE,),
-            reasons=(*_more(len(bad) - MAX_REPORTED), *self._undecided(history, undecided)),
+            reasons=(*_more(len(bad) - proof_count), *undecided_reasons),
+            checks=tuple(not_checked(self.name, why) for why in undecided_reasons) if bad else (),
             situations=reads_after_writes(history),
         )
 

@@ -5,30 +5,34 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 from msgspec import UNSET
 
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
+from kingslayer.checkers.key_judge import SpecifiedKey, left_to_rules_until_ns, state_made_ns
 from kingslayer.checkers.leases.lifetimes import LeaseHold
 from kingslayer.checkers.life_cycles import by_key, is_of_cycle
 from kingslayer.checkers.locks.specification import CHECK, RELEASE, RENEW, TAKE, HoldSpecification, KeyState
 from kingslayer.checkers.locks.waits import Waits, asked_ttl_s
+from kingslayer.checkers.premises import forbidden, premise_for
 from kingslayer.checkers.races import is_of_crowd
 from kingslayer.checkers.specifications import (
     NO,
     UNKNOWN,
     YES,
+    AllowedDelays,
     AnsweredRequest,
-    Freedoms,
     answer_to,
     explained,
-    first_unexplained,
     story_of,
 )
 from kingslayer.checkers.words import show
+from kingslayer.contract.freedoms import freedoms_of
 from kingslayer.history.checks import Check, not_checked
 from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History, RecordedOperation
+from kingslayer.history.op import freeze
 from kingslayer.history.verdict import Verdict
 from kingslayer.primitives import roles
 from kingslayer.primitives.lock import LOCK_EXPIRY
@@ -56,7 +60,7 @@ class HoldAnswers:
     Cost: linear in the requests, and exponential in those that are open on one key at once.
 
     Why it is sound: every order is tried that the times allow. Only the service's own answers count, and no error. An
-    early end is judged by the earliest times, and a late one by the latest, with the `Freedoms` that faults give.
+    early end is judged by the earliest times, and a late one by the latest, with the `AllowedDelays` that faults give.
 
     Args:
         holds: reads the holds of a history.
@@ -71,15 +75,15 @@ class HoldAnswers:
     def check(self, history: History) -> Verdict:
         """Report the first unexplained answer of each kind."""
         all_holds = [*self.holds(history)]
-        freedoms = Freedoms(history, (hold.grant for hold in all_holds))
-        waits = Waits(self.specification, freedoms, all_holds)
+        delays = AllowedDelays(history, (hold.grant for hold in all_holds))
+        waits = Waits(self.specification, delays, all_holds)
         requests_by_key: dict[str, list[RecordedOperation]] = defaultdict(list)
         for operation in history.operations((*roles.EXCLUSIVE_TAKES, "leader")):
             if is_of_cycle(operation.invocation.key):
                 requests_by_key[operation.invocation.key].append(operation)
-        accused_keys = [finding.key for rule in self.rules for finding in rule(history)]
+        ruled_until_ns = left_to_rules_until_ns(history, (finding for rule in self.rules for finding in rule(history)))
         granted_ttls_s = {asked_ttl_s(hold.grant) for hold in all_holds}
-        limit_reached_ns = _first_full_ns(requests_by_key.values(), granted_ttls_s, freedoms)
+        limit_reached_ns = _first_full_ns(requests_by_key.values(), granted_ttls_s, delays)
 
         def may_exceed_limit(request: RecordedOperation) -> bool:
             """Return whether a limit on the number of holds, or on the time to live, may explain a refusal."""
@@ -90,19 +94,24 @@ class HoldAnswers:
         findings = []
         doubts: list[Check] = []
         answer_count = 0
-        for holds in by_key(hold for hold in all_holds if is_of_cycle(hold.key) and hold.key not in accused_keys):
+        for holds in by_key(hold for hold in all_holds if is_of_cycle(hold.key)):
             if is_of_crowd(holds[0].key):  # a service may take its time with hundreds of expiries
                 continue
             requests = [request for request in requests_by_key[holds[0].key] if not may_exceed_limit(request)]
             steps = [*_steps_of_holders(holds), *_steps_of_others(requests, holds)]
-            steps = freedoms.applied_to(steps, TAKE)
+            steps = delays.applied_to(steps, TAKE)
             answer_count += sum(step.answer != UNKNOWN for step in steps)
             initial = KeyState(changed_ns=holds[0].since_ns)
-            if wrong := first_unexplained(self.specification.step, initial, steps):
-                findings.append(_finding(holds[0], steps, wrong, history.faults))
+            explain = partial(_finding, holds[0], faults=history.faults)
+            key = SpecifiedKey(self.specification.step, initial, initial, holds, explain)
+            since_ns = ruled_until_ns[freeze(holds[0].key)]
+            if finding := key.first_forbidden(history, steps, since_ns):
+                findings.append(finding)
+            elif since_ns:
+                continue
             elif waiter := waits.forgotten_waiter(holds, requests):
-                findings.append(waiter)
-            else:
+                findings += forbidden(history, [waiter])
+            elif not _may_stay_taken(history, holds, requests):
                 doubts += [not_checked(self.name, why) for why in waits.in_vain(holds, requests)]
 
         if findings or doubts:
@@ -110,8 +119,15 @@ class HoldAnswers:
         return explained(self.name, answer_count)
 
 
+def _may_stay_taken(history: History, holds: Sequence[LeaseHold], requests: Sequence[RecordedOperation]) -> bool:
+    """Return whether the contract lets a key outlast its holds, so that requests may wait for it in vain."""
+    seen_ns = max((request.events[-1].time for request in requests), default=0)
+    premise = premise_for("late expiry", holds[0].grant.begin_ns, seen_ns)
+    return any(freedoms_of(history).permissions(LOCK_EXPIRY.name, premise))
+
+
 def _first_full_ns(
-    requests_by_key: Iterable[Sequence[RecordedOperation]], granted_ttls_s: set[float], freedoms: Freedoms
+    requests_by_key: Iterable[Sequence[RecordedOperation]], granted_ttls_s: set[float], delays: AllowedDelays
 ) -> int:
     """Return when a healthy service first refused a key that nobody had used. It may limit the number of its holds.
 
@@ -119,7 +135,7 @@ def _first_full_ns(
     """
     refusals_of_unused_keys = [first for first, *later in requests_by_key if not later and _is_refusal(first)]
     outside_faults = [
-        request for request in refusals_of_unused_keys if request.begin_ns >= freedoms.quiet.since_ns(request.end_ns)
+        request for request in refusals_of_unused_keys if request.begin_ns >= delays.quiet.since_ns(request.end_ns)
     ]
     times_ns = (request.begin_ns for request in outside_faults if asked_ttl_s(request) in granted_ttls_s)
     return min(times_ns, default=NEVER_COMPLETES)
@@ -189,7 +205,10 @@ def _finding(
         # Only a leadership has a `candidate`.
         if kind == "late expiry" and not first_hold.candidate:
             promise = LOCK_EXPIRY
-    return Finding(kind, summary, events_of(*evidence), first_hold.key, wrong=wrong.operation, promise=promise)
+    premise = premise_for(kind, state_made_ns(steps, wrong), wrong.end_ns)
+    return Finding(
+        kind, summary, events_of(*evidence), first_hold.key, wrong=wrong.operation, promise=promise, premise=premise
+    )
 
 
 def _is_released(steps: Sequence[AnsweredRequest], refusal: AnsweredRequest) -> bool:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
+from itertools import chain
 from typing import Final
 
 from kingslayer.api.features import FULL, Features
@@ -15,7 +16,7 @@ from kingslayer.checkers.leases.holds import LOCKS, both_held, certain_holds, co
 from kingslayer.checkers.leases.lifetimes import LeaseHold
 from kingslayer.checkers.leases.unsafe_writes import GuardedAccess, accesses, unsafe_writes
 from kingslayer.checkers.locks.hold import conflicts
-from kingslayer.checkers.locks.kept import with_lost_state
+from kingslayer.checkers.locks.kept import anomalies_of_holds
 from kingslayer.checkers.promise_rules import PromiseRules
 from kingslayer.checkers.words import seconds, show
 from kingslayer.history.history import History
@@ -75,7 +76,7 @@ class MutualExclusion:
 
         return verdict_of(
             self.name,
-            with_lost_state(history, self._rules.findings(locks)),
+            anomalies_of_holds(history, self._rules.findings(locks), chain.from_iterable(locks)),
             one_for_each=("key", "kind"),
             engine=ENGINE,
             proved=f"{proved}.",
@@ -112,12 +113,13 @@ def wrong_tokens(held: Sequence[LeaseHold]) -> list[Finding]:
 
 def _same_tokens(held: Sequence[LeaseHold]) -> Iterator[Finding]:
     """Find the grants that got the token of an earlier grant."""
-    first_with_token: dict[int, LeaseHold] = {}
+    last_with_token: dict[int, LeaseHold] = {}
     for hold in held:
         if hold.token is None:
             continue
-        other = first_with_token.setdefault(hold.token, hold)
-        if other is not hold:
+        other = last_with_token.get(hold.token)
+        last_with_token[hold.token] = hold
+        if other:
             first_at, second_at = seconds(other.grant.end_ns, hold.grant.end_ns)
             summary = (
                 f"process {other.process}, at {first_at}, and process {hold.process}, at {second_at}, got the same "
@@ -137,7 +139,9 @@ def _smaller_tokens(held: Sequence[LeaseHold]) -> Iterator[Finding]:
         returned_before = bisect_left(returned_ns, hold.grant.begin_ns)
         if not returned_before:
             continue
-        other = greatest[returned_before - 1]
+        # The previous grant is the better proof: no earlier fault can explain it.
+        previous = with_token[returned_before - 1]
+        other = previous if _token(previous) > _token(hold) else greatest[returned_before - 1]
         if _token(other) > _token(hold):
             returned, asked = seconds(other.grant.end_ns, hold.grant.begin_ns)
             summary = (

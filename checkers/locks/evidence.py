@@ -14,11 +14,14 @@ from kingslayer.checkers.evidence.holds import QUESTIONS, HoldsOfRun
 from kingslayer.checkers.evidence.pieces import JudgedRun
 from kingslayer.checkers.evidence.tasks import TasksOfRun
 from kingslayer.checkers.findings import verdict_of
-from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE, LeaseHold, QuietPeriods
+from kingslayer.checkers.leases.lifetimes import LeaseHold, QuietPeriods
 from kingslayer.checkers.life_cycles import RIGHTFUL, by_key, calls_by_state, is_of_cycle
 from kingslayer.checkers.locks.hold import Hold
+from kingslayer.checkers.premises import premise_for
 from kingslayer.checkers.tasks.claim_holds import ClaimHold
 from kingslayer.checkers.tasks.operations import REPORTS
+from kingslayer.contract.expiry import earliest_expiry_ns
+from kingslayer.contract.freedoms import freedoms_of
 from kingslayer.history import checks
 from kingslayer.history.effects import Effect
 from kingslayer.history.failures import Failure, failure_of
@@ -90,7 +93,7 @@ class Holders:
         """Return whether a grant came so soon after a release that the old hold's expiry does not explain it."""
         renewed_ns = max(renewal.begin_ns for renewal in (hold.grant, *hold.renewed))
         # This is the earliest grant that an expiry allows: the TTL on a clock that runs fast, plus the lock delay.
-        is_early = successor.since_ns < renewed_ns + hold.ttl_ns * (1 - CLOCKS_AGREE) + self.delay_ns
+        is_early = successor.since_ns < earliest_expiry_ns(renewed_ns, hold.ttl_ns) + self.delay_ns
         return bool(hold.released) and is_early and successor.holder != hold.holder
 
 
@@ -150,7 +153,7 @@ def _never_worked_after_restart(history: History, holds: Sequence[Hold]) -> Iter
     for hold in (hold for hold in holds if restarts and is_of_cycle(hold.key)):
         for call in hold.calls:
             is_rightful = call.begin_ns <= hold.expiry_ns and all(end.row >= call.row for end in hold.released)
-            if is_rightful and spans_restart(hold.grant, call):
+            if is_rightful and spans_restart(hold.grant, call) and not _may_be_lost(history, hold, call):
                 tries[call.invocation.f].append(call)
 
     for f, calls in tries.items():
@@ -169,3 +172,9 @@ def _never_worked_after_restart(history: History, holds: Sequence[Hold]) -> Iter
                 f"`{f}` never worked for a hold from before a restart, in {len(calls):,} tries; "
                 f"the last error: {errors[-1].events[-1].error}"
             )
+
+
+def _may_be_lost(history: History, hold: Hold, call: RecordedOperation) -> bool:
+    """Return whether the contract lets the service forget a hold before a call."""
+    premise = premise_for("lost early", hold.grant.begin_ns, call.events[-1].time)
+    return any(freedoms_of(history).permissions("", premise))

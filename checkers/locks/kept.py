@@ -7,19 +7,22 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
-from kingslayer.checkers.every_run.durability import Seen, StateSeen, verdict_on_restarts
+from kingslayer.checkers.every_run.durability import Seen, StateSeen, durability_at, verdict_on_restarts
 from kingslayer.checkers.evidence.holds import HoldsOfRun, read_backs
 from kingslayer.checkers.findings import Finding, first_of_each
 from kingslayer.checkers.leases.lifetimes import LeaseHold
 from kingslayer.checkers.life_cycles import by_key
+from kingslayer.checkers.premises import forbidden, premise_of
+from kingslayer.contract.freedoms import freedoms_of
 from kingslayer.history.history import History
+from kingslayer.history.kinds import Freedom, about
 from kingslayer.history.leaders import LEADER
+from kingslayer.history.timeline import CLOCK
 from kingslayer.history.verdict import Verdict
 from kingslayer.primitives import roles
 
 KEPT: Final = "kept-hold"
 """Begins the key of a kept hold."""
-_EARLY_ENDS: Final = ("lost early", "denied", "early grant", "double grant", "two leaders at once")
 
 
 def is_kept(key: Any) -> bool:
@@ -27,32 +30,42 @@ def is_kept(key: Any) -> bool:
     return isinstance(key, str) and key.startswith(KEPT)
 
 
-def with_lost_state(history: History, findings: Iterable[Finding]) -> list[Finding]:
-    """Return the findings with one "lost state" for each kept hold that has ended early.
+def anomalies_of_holds(history: History, findings: Iterable[Finding], holds: Iterable[LeaseHold]) -> list[Finding]:
+    """Return the findings that the contract forbids, with only one for each kept hold that has ended early.
 
-    No client has touched such a hold, so its end breaks durability. Its other anomalies, such as a repeated token, only
-    follow from the loss. If the last observer has seen the hold, an earlier read was only stale. That is no
-    anomaly here, as for a canary; other scripts test observers.
+    Its other anomalies, such as a repeated token, only follow from that end. If the last observer has seen the hold, an
+    earlier read was only stale. That is no anomaly here, as for a canary; other scripts test observers.
     """
     findings = [*findings]
-    early_ends = [finding for finding in findings if is_kept(finding.key) and finding.kind in _EARLY_ENDS]
+    of_kept = (finding for finding in findings if is_kept(finding.key))
+    early_ends = [finding for finding in of_kept if Freedom.ENDS_EARLY in about(finding.kind).freedoms]
     if not early_ends:
-        return findings
+        return forbidden(history, findings, holds)
 
     reads = history.operations((*roles.HOLD_CHECKS, LEADER))
     last_read_value = {read.answer.key: read.answer.value for read in reads if read.answer and is_kept(read.answer.key)}
     # "denied" means that the hold was found again, so it was not lost.
     gone = [finding for finding in early_ends if last_read_value.get(finding.key) is None and finding.kind != "denied"]
-    losses = [finding._replace(kind="lost state", promise=None) for finding in first_of_each(gone, "key")]
+    losses = [_as_loss(finding, history) for finding in first_of_each(gone, "key")]
     lost_keys = [loss.key for loss in losses]
-    return [finding for finding in findings if finding.key not in lost_keys and finding not in early_ends] + losses
+    others = [finding for finding in findings if finding.key not in lost_keys and finding not in early_ends]
+    return forbidden(history, others + losses, holds)
+
+
+def _as_loss(early_end: Finding, history: History) -> Finding:
+    """Call the end of a kept hold "lost state" if it has met a fault, and no wrong clock. No client has touched it."""
+    premise = premise_of(early_end)
+    faults = freedoms_of(history).timeline.between(premise.made_ns, premise.seen_ns)
+    if not faults or any(CLOCK in fault.occasions for fault in faults):
+        return early_end
+    return early_end._replace(kind="lost state", promise=durability_at(faults))
 
 
 @dataclass(frozen=True)
 class KeptHolds:
     """A kept hold was seen to survive each restart.
 
-    Detects: a restart without such evidence. The workload's checkers report a loss; see `with_lost_state`.
+    Detects: a restart without such evidence. The workload's checkers report a loss; see `anomalies_of_holds`.
     Cannot detect: the loss of a hold whose time to live was over before the cluster served again.
     Cost: one pass over the holds, and one over the probes for each fault.
     Why it is sound: it never accuses; it only withholds the verdict valid.

@@ -12,7 +12,7 @@ from kingslayer.checkers.leases.lifetimes import BEGIN, SLOW_NS, LeaseHold
 from kingslayer.checkers.life_cycles import by_key
 from kingslayer.checkers.locks.hold import UNLIMITED_NS
 from kingslayer.checkers.locks.specification import HoldSpecification
-from kingslayer.checkers.specifications import GRACE_NS, REFUSALS_MAX, Freedoms
+from kingslayer.checkers.specifications import GRACE_NS, REFUSALS_MAX, AllowedDelays
 from kingslayer.checkers.words import seconds, show
 from kingslayer.history.history import NEVER_COMPLETES, RecordedOperation
 from kingslayer.primitives import roles
@@ -25,9 +25,9 @@ WAKE_NS: Final = 5 * SECOND_NS
 class Waits:
     """The rules about unanswered requests. Each method takes the holds and the requests of one key."""
 
-    def __init__(self, specification: HoldSpecification, freedoms: Freedoms, all_holds: Sequence[LeaseHold]) -> None:
+    def __init__(self, specification: HoldSpecification, delays: AllowedDelays, all_holds: Sequence[LeaseHold]) -> None:
         self._specification = specification
-        self._freedoms = freedoms
+        self._delays = delays
         successions = (pair for of_key in by_key(all_holds) for pair in pairwise(of_key))
         self._takeovers = [(old, new) for old, new in successions if not old.releases and old.holder != new.holder]
 
@@ -66,7 +66,7 @@ class Waits:
                 continue
             hold = _newest(holds, request)
             renewal = _last_renewal(hold)
-            waited_ns = _ended_ns(request) - max(_ended_ns(renewal), self._freedoms.grants_since_ns(request))
+            waited_ns = _ended_ns(request) - max(_ended_ns(renewal), self._delays.grants_since_ns(request))
             is_overdue = waited_ns > self._specification.granted_after_ns(hold.ttl_ns_of(renewal))
             if is_overdue or (request is first_unknown and self._has_waited_while_free(holds, request)):
                 overdue_requests += 1
@@ -85,7 +85,7 @@ class Waits:
         """Return whether a blocking request was still open long after its key had to be free."""
         hold = _newest(holds, request)
         can_wait = request.invocation.f in roles.WAITING_TAKES
-        may_be_swallowed = self._freedoms.has_met_fault(request)
+        may_be_swallowed = self._delays.has_met_fault(request)
         if not can_wait or may_be_swallowed or hold.maybe_renewed:
             return False
 
@@ -95,7 +95,7 @@ class Waits:
     def _free_ns(self, hold: LeaseHold, request: RecordedOperation) -> int:
         """Return by when a hold had to leave its key free for the node of a request."""
         specification = self._specification
-        calm_ns = self._freedoms.grants_since_ns(request)
+        calm_ns = self._delays.grants_since_ns(request)
         if hold.released:
             return max(hold.released[0].end_ns, calm_ns) + specification.late_ns + GRACE_NS
 

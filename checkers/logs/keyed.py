@@ -25,6 +25,7 @@ from kingslayer.checkers.logs.logged_holds import ENDS, ROLES, Client, HoldReade
 from kingslayer.checkers.words import moments
 from kingslayer.history.causes import Cause
 from kingslayer.history.history import NEVER_COMPLETES, History, RecordedOperation
+from kingslayer.history.kinds import about
 from kingslayer.history.verdict import Verdict
 
 _GRANTS: Final = {**GRANTS, "campaign": GRANTS["lead"]}
@@ -45,7 +46,6 @@ _FOREIGN_ENDS: Final = (
     "calls that gave back what their client did not hold, and so may have ended another client's hold"
 )
 _RESUBMITTED: Final = "tasks that were submitted more than once, and so were not checked"
-_OF_REDELIVERY: Final = ("job ran twice", "claimed after its completion")
 _UNSHARED: Final = (
     "each key has only one client, so no second holder could have been seen. Check that the key has no part that "
     "differs between clients, such as a host or a token"
@@ -266,7 +266,7 @@ class OneHolderPerKey:
         notes = []
         if seen.found and reader.lacks_ttl and not self.at_most_once:
             notes.append("no time to live is known. If holds expire, give it, as in --ttl 30s")
-        if not self.at_most_once and any(finding.kind in _OF_REDELIVERY for finding in seen.found):
+        if not self.at_most_once and any(about(finding.kind).is_redelivery for finding in seen.found):
             notes.append(_REDELIVERY)
         if allowed := seen.allowed:
             notes.append(f"tasks that ran again, as --at-least-once allows: {len(allowed):,}; {allowed[0].summary}")

@@ -11,8 +11,8 @@ from typing import Final
 
 import msgspec
 
-from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE
 from kingslayer.checkers.locks.hold import Hold
+from kingslayer.contract.expiry import earliest_expiry_ns
 from kingslayer.history.history import NEVER_COMPLETES, History, RecordedOperation
 
 ENDS: Final = frozenset(("release", "resign", "complete", "fail"))
@@ -168,8 +168,7 @@ class HoldReader:
         ttl_s = details_of(self._history, operation).ttl_s if isinstance(answer, dict) and "ttl_s" in answer else None
         if ttl_s is None:
             ttl_s = hold.ttl_s if hold else self._ttl_s
-        length_ns = math.inf if ttl_s is None else ttl_s * (1 - CLOCKS_AGREE) * 1e9
-        expiry_ns = begin_ns + int(length_ns) if length_ns < 2**62 else NEVER_COMPLETES
+        expiry_ns = earliest_expiry_ns(begin_ns, math.inf if ttl_s is None else ttl_s * 1e9)
 
         if not is_answered:
             if hold:  # a request of unknown outcome may have shortened the lease

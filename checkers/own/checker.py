@@ -10,8 +10,9 @@ from kingslayer.api.errors import ContractError
 from kingslayer.checkers.evidence.pieces import EvidencePiece
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.own.reading import read_requests
-from kingslayer.checkers.own.steps import KeyJudge
+from kingslayer.checkers.own.steps import KeyJudge, own_premise
 from kingslayer.checkers.own.verdicts import well_formed
+from kingslayer.checkers.premises import forbidden
 from kingslayer.history import checks
 from kingslayer.history.causes import Cause
 from kingslayer.history.history import History, RecordedOperation
@@ -33,8 +34,8 @@ class OwnPromise:
     Detects: each Broken of a function over the history; and on each key, the first answer that a step function or a
     model rejects in every order of the requests.
 
-    Cannot detect: a wrong answer after a lost one whose result the step function reads; an early expiry under a wrong
-    clock; a mistake in the user's own rule.
+    Cannot detect: a wrong answer after a lost one whose result the step function reads; a
+    mistake in the user's own rule.
 
     Cost: that of the function. The search is exponential in the open requests of a key, which the workload keeps few.
 
@@ -65,7 +66,7 @@ class OwnPromise:
             return _mistake(self.name, error)
 
         self.evidence = [result for result in results if isinstance(result, EvidencePiece)]
-        findings = [result for result in results if isinstance(result, Finding)]
+        findings = forbidden(history, (result for result in results if isinstance(result, Finding)))
         unchecked = [result for result in results if isinstance(result, checks.Check)]
         undecided = [check for check in unchecked if check.required]
         gaps = [check for check in unchecked if not check.required]
@@ -103,6 +104,7 @@ class OwnPromise:
                 case Broken(sentence=str()) if all(isinstance(request, Request) for request in judgement.requests):
                     wrong = judgement.requests[-1]
                     events = events_of(*(operations[request] for request in judgement.requests))
+                    times_ns = [event.time for event in events]
                     results[wrong] = Finding(
                         promise.broken_by[0],
                         judgement.sentence,
@@ -110,6 +112,7 @@ class OwnPromise:
                         wrong.key,
                         wrong=operations[wrong],
                         promise=promise,
+                        premise=own_premise(min(times_ns), max(times_ns)),
                     )
                 case _:
                     hint = "yield Kept(earlier_request, request) or Broken(sentence, request, …)"

@@ -11,8 +11,8 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from kingslayer.api.errors import ContractError
-from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE
 from kingslayer.checkers.specifications import NO, UNKNOWN, AnsweredRequest
+from kingslayer.contract.expiry import CLOCKS_AGREE
 from kingslayer.history.op import Op
 from kingslayer.primitives.operation import Role
 from kingslayer.primitives.requests import EXPIRE, Request, UnknownResult
@@ -44,6 +44,7 @@ class OwnSpecification:
     Attributes:
         met: by row, the user's states in which the request may have taken effect.
         changes: the rows of the requests that may have changed the state.
+        reached: each state that a request may have met.
     """
 
     def __init__(
@@ -51,6 +52,7 @@ class OwnSpecification:
     ) -> None:
         self.met: dict[int, set[Hashable]] = {row: set() for row in steps}
         self.changes: set[int] = set()
+        self.reached: set[OwnState] = set()
         self._rule = rule
         self._steps = steps
         self._requests = requests
@@ -66,6 +68,7 @@ class OwnSpecification:
     def __call__(self, state: OwnState, step: AnsweredRequest) -> Iterator[OwnState]:
         """Yield the states that may follow a step."""
         row = step.operation.row
+        self.reached.add(state)
         for value, timers in self._after_expiries(state, step):
             self.met[row].add(value)
             for request in self._with_possible_answers(step):

@@ -7,13 +7,24 @@ from typing import Final
 
 from kingslayer.checkers.evidence.pieces import ONLY_NOW, EvidencePiece
 from kingslayer.checkers.findings import Finding, events_of
-from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE
 from kingslayer.checkers.own.specification import ANYTHING, OwnSpecification, OwnState, TooManyOrders
-from kingslayer.checkers.specifications import NO, NOBODY, UNKNOWN, YES, AnsweredRequest, Freedoms, first_unexplained
+from kingslayer.checkers.specifications import (
+    NO,
+    NOBODY,
+    UNKNOWN,
+    YES,
+    AllowedDelays,
+    AnsweredRequest,
+    after,
+    first_unexplained,
+)
 from kingslayer.checkers.words import show
+from kingslayer.contract.expiry import earliest_expiry_ns
+from kingslayer.contract.freedoms import freedoms_of
 from kingslayer.history import checks
-from kingslayer.history.effects import Effect
 from kingslayer.history.history import NEVER_COMPLETES, History, RecordedOperation
+from kingslayer.history.kinds import Freedom
+from kingslayer.history.verdict import Premise
 from kingslayer.options.limits import cut
 from kingslayer.primitives.operation import Role
 from kingslayer.primitives.requests import Request, Requests
@@ -46,9 +57,9 @@ class KeyJudge:
         self._rule = rule
         self._roles = roles
         self._operations = operations
-        self._skews = [fault for fault in history.faults if fault.has(Effect.SKEWS_CLOCKS)]
+        self._freedoms = freedoms_of(history)
         grants = [operations[request] for request in operations if request.ok and roles.get(request.f) is Role.TAKE]
-        self._freedoms = Freedoms(history, grants)
+        self._delays = AllowedDelays(history, grants)
 
     def results(self) -> Iterator[Finding | EvidencePiece | checks.Check]:
         """Yield for each key its first wrong answer, or its evidence, or why it is undecided."""
@@ -71,14 +82,14 @@ class KeyJudge:
 
     def _of_key(self, requests: Requests) -> Iterator[Finding | EvidencePiece | checks.Check]:
         """Yield the first wrong answer on one key, or else the key's evidence."""
-        steps = self._freedoms.applied_to([*map(self._step_of, requests)], Role.TAKE)
+        steps = self._delays.applied_to([*map(self._step_of, requests)], Role.TAKE)
         by_row = {self._operations[request].row: request for request in requests}
         specification = OwnSpecification(self._rule, {step.operation.row: step for step in steps}, by_row)
 
         wrong = first_unexplained(specification, OwnState(self._rule.initial), steps, repeats_unknown=False)
         changes = [step for step in steps if step.operation.row in specification.changes]
         if wrong:
-            yield self._finding(by_row[wrong.operation.row], changes, specification)
+            yield from self._forbidden(wrong, steps, by_row, specification)
             return
 
         if any(step.answer != UNKNOWN and ANYTHING in specification.met[step.operation.row] for step in steps):
@@ -87,15 +98,39 @@ class KeyJudge:
             if step.answer != UNKNOWN and specification.forbids_another_answer(step):
                 yield self._piece(step, changes, specification)
 
+    def _forbidden(
+        self,
+        wrong: AnsweredRequest,
+        steps: Sequence[AnsweredRequest],
+        requests: Mapping[int, Request],
+        specification: OwnSpecification,
+    ) -> Iterator[Finding]:
+        """Yield the anomaly of a wrong answer, or if the contract allows it, the next one that it does not allow.
+
+        The key is judged on if the answer is explained by a restart of all nodes that has undone the latest changes.
+        After any other use of a freedom, the user's state is unknown for good.
+        """
+        made_ns = steps[0].operation.begin_ns
+        while self._freedoms.allows(self._promise.name, premise := own_premise(made_ns, wrong.end_ns)):
+            faults = [permission.fault for permission in self._freedoms.permissions(self._promise.name, premise)]
+            restarts = [fault for fault in faults if fault and fault.restarts and not fault.spares_nodes]
+            if len(restarts) < len(faults) or restarts[-1].end_ns < made_ns:
+                return
+
+            made_ns = restarts[-1].end_ns + 1
+            next_wrong = _first_wrong_after(made_ns, steps, specification)
+            if next_wrong is None or next_wrong.end_ns <= wrong.end_ns:
+                return
+            wrong = next_wrong
+
+        changes = [step for step in steps if step.operation.row in specification.changes and step.end_ns >= made_ns]
+        yield self._finding(requests[wrong.operation.row], changes, specification)._replace(premise=premise)
+
     def _step_of(self, request: Request) -> AnsweredRequest:
         """Return a request as a step of the search, with the earliest time at which its time to live may end."""
         operation = self._operations[request]
         ttl_ns = int(request.arguments.get("ttl_s", 0) * SECOND_NS)
-        valid_until_ns = operation.begin_ns + int(ttl_ns * (1 - CLOCKS_AGREE))
-        for skew in self._skews:  # a wrong clock may end the time to live at once
-            if operation.begin_ns <= (skew.end_ns or NEVER_COMPLETES):
-                valid_until_ns = min(valid_until_ns, skew.inject_ns)
-
+        valid_until_ns = earliest_expiry_ns(operation.begin_ns, ttl_ns)
         role = self._roles.get(request.f, Role.WRITE)
         grant = NOBODY if request.grant is None else request.grant
         return AnsweredRequest(operation, role, _ANSWERS[request.outcome], grant, ttl_ns, valid_until_ns)
@@ -130,3 +165,18 @@ class KeyJudge:
         )
         events = events_of(*(step.operation for step in changes), wrong)
         return Finding(self._promise.broken_by[0], summary, events, request.key, wrong=wrong, promise=self._promise)
+
+
+def own_premise(made_ns: int, seen_ns: int) -> Premise:
+    """Return the premise of a user's promise. Lost state can break any of them."""
+    return Premise(made_ns, seen_ns, (Freedom.LOSES_STATE,))
+
+
+def _first_wrong_after(
+    restart_ns: int, steps: Sequence[AnsweredRequest], specification: OwnSpecification
+) -> AnsweredRequest | None:
+    """Return the first answer after a restart that is wrong, whichever of its earlier states the key has recovered."""
+    first, *others = specification.reached
+    return first_unexplained(
+        specification, first, [*after(steps, restart_ns)], repeats_unknown=False, other_initials=others
+    )

@@ -4,27 +4,31 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 
 from kingslayer.api.facet_values import Task
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
+from kingslayer.checkers.key_judge import SpecifiedKey, left_to_rules_until_ns, state_made_ns
+from kingslayer.checkers.premises import premise_for
 from kingslayer.checkers.specifications import (
+    NOBODY,
     UNKNOWN,
     YES,
+    AllowedDelays,
     AnsweredRequest,
-    Freedoms,
     answer_to,
     before,
     explained,
-    first_unexplained,
     story_of,
 )
 from kingslayer.checkers.tasks.backlog import Backlog, longest_timeout_s, suits_everybody
 from kingslayer.checkers.tasks.checker import Claims
-from kingslayer.checkers.tasks.claim_holds import ClaimReader
+from kingslayer.checkers.tasks.claim_holds import ClaimHold, ClaimReader
 from kingslayer.checkers.tasks.ledger import GONE
 from kingslayer.checkers.tasks.operations import REPORTS, TaskHistory, TaskLog, TaskOp
 from kingslayer.checkers.tasks.specification import TaskSpecification
 from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History
+from kingslayer.history.op import freeze
 from kingslayer.history.verdict import Verdict
 from kingslayer.primitives import tasks as promises
 from kingslayer.units import SECOND_NS
@@ -44,7 +48,7 @@ class TaskAnswers:
     task at once.
 
     Why it is sound: every order is tried that the times allow. Only the service's own answers count, and no error. An
-    empty claim counts only for a task that any worker may have, with the `Freedoms` that faults give.
+    empty claim counts only for a task that any worker may have, with the `AllowedDelays` that faults give.
 
     Args:
         claims: the rules for long histories. They explain an anomaly better, so it is left to them.
@@ -59,10 +63,10 @@ class TaskAnswers:
         specification: TaskSpecification = promises.TASKS.specification(claims.promised, claims.features.redelivery_s)
         reader = ClaimReader(history, claims.features, claims.certain_timeout_s)
         tasks = TaskHistory(history)
-        freedoms = Freedoms(history, (op.operation for log in tasks.logs.values() for op in log.grants))
+        delays = AllowedDelays(history, (op.operation for log in tasks.logs.values() for op in log.grants))
         backlog = Backlog(tasks, claims.timeout_s)
         unknown_open_claims = [op for op in tasks.open_claims if op.possible and not op.succeeded]
-        already_reported = {finding.key for finding in claims.findings(history, tasks, claims.certain_timeout_s)}
+        ruled_until_ns = left_to_rules_until_ns(history, claims.findings(history, tasks, claims.certain_timeout_s))
 
         findings = []
         answer_count = 0
@@ -70,14 +74,18 @@ class TaskAnswers:
             submit = next((op for op in log.submits if op.succeeded), None)
             if not (submit and submit.task and log.grants):
                 continue
-            if submit.task.deadline_s is not None or log.id in already_reported:
+            if submit.task.deadline_s is not None or ruled_until_ns[freeze(log.id)] == NEVER_COMPLETES:
                 continue
             # A delayed second submit may have created a new task with this id, and the specification describes only
             # one.
             if log.may_be_two_tasks(claims.promised):
                 continue
 
-            steps = [*_steps_of_workers(log, reader, submit.task, claims.timeout_s), *self._statuses(log, submit)]
+            holds = reader.holds(log)
+            steps = [
+                *_steps_of_workers(log, holds, reader, submit.task, claims.timeout_s),
+                *self._statuses(log, submit),
+            ]
             # The search lets a step of unknown outcome happen again and again, so the first open claim stands for all.
             steps += [
                 AnsweredRequest(op.operation, "claim", UNKNOWN)
@@ -85,10 +93,13 @@ class TaskAnswers:
             ]
             if suits_everybody(submit.task):
                 steps += backlog.refusals(log, submit.end)
-            steps = [*before(freedoms.applied_to(steps, "claim"), self._judged_until_ns(log))]
+            steps = [*before(delays.applied_to(steps, "claim"), self._judged_until_ns(log))]
             answer_count += sum(step.answer != UNKNOWN for step in steps)
-            if wrong := first_unexplained(specification.step, specification.submitted(submit.end), steps):
-                findings.append(_finding(log, steps, wrong, history.faults))
+            new = specification.submitted(submit.end)
+            explain = partial(_finding, log, faults=history.faults)
+            task = SpecifiedKey(specification.step, new, new._replace(owner=NOBODY), holds, explain)
+            if finding := task.first_forbidden(history, steps, ruled_until_ns[freeze(log.id)]):
+                findings.append(finding)
 
         if findings:
             return verdict_of(self.name, findings, one_for_each=["kind"])
@@ -110,9 +121,11 @@ class TaskAnswers:
         return min((op.begin for op in unspecified_ops), default=NEVER_COMPLETES)
 
 
-def _steps_of_workers(log: TaskLog, reader: ClaimReader, task: Task, usual_s: float) -> Iterator[AnsweredRequest]:
+def _steps_of_workers(
+    log: TaskLog, holds: Sequence[ClaimHold], reader: ClaimReader, task: Task, usual_s: float
+) -> Iterator[AnsweredRequest]:
     """Yield a step for each claim of a task, and for each report that may have reached the queue."""
-    for hold in reader.holds(log):
+    for hold in holds:
         # This decides when the task must be back, so the longer timeout is the safe one: a task may have its own.
         ttl_ns = max(hold.ttl_ns, int(longest_timeout_s(hold.op, task, usual_s) * SECOND_NS))
         # Unless a later claim followed, the task may have used up its attempts with this one.
@@ -156,4 +169,9 @@ def _finding(
         promise = promises.DELIVERY
         if accepted:
             promise = promises.RETRY if "fail" in accepted else promises.REDELIVERY
-    return Finding(kind, summary, events_of(*log.submits, *evidence), log.id, wrong=wrong.operation, promise=promise)
+
+    was_claimed = log.grants[0].end <= wrong.operation.begin_ns
+    made_ns = state_made_ns(steps, wrong) if was_claimed else log.submits[0].begin
+    events = events_of(*log.submits, *evidence)
+    premise = premise_for(kind, made_ns, wrong.end_ns)
+    return Finding(kind, summary, events, log.id, wrong=wrong.operation, promise=promise, premise=premise)

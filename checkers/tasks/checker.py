@@ -16,6 +16,7 @@ from kingslayer.checkers.excuses import Symptom
 from kingslayer.checkers.findings import Finding, first_of_each
 from kingslayer.checkers.life_cycles import is_of_cycle
 from kingslayer.checkers.locks.hold import UNLIMITED_NS
+from kingslayer.checkers.premises import forbidden
 from kingslayer.checkers.promise_rules import PromiseRules
 from kingslayer.checkers.situations import contended
 from kingslayer.checkers.symptoms import judged
@@ -37,12 +38,7 @@ SHORTEST_S: Final = 0.25
 
 _CAUSES: Final = ("claimed after its completion", "double claim")
 """Of a task's anomalies that show at the same moment, these are reported, because they explain the others."""
-_BY_DESIGN: Final = {
-    "stale completion accepted": 'answers a former owner with success, state without = ["owner_check"]',
-    "stale claim accepted": 'answers a former owner with success, state without = ["owner_check"]',
-    "completed twice": 'answers a former owner with success, state without = ["owner_check"]',
-    "priority inversion": "takes the smallest number first, send {task.rank} as the priority",
-}
+_RANK_HINT: Final = "if the service takes the smallest number first, send {task.rank} as the priority"
 
 
 @dataclass(frozen=True)
@@ -113,17 +109,16 @@ class Claims:
         promised = self.promised
         tasks = TaskHistory(history, needs_epochs=promises.EPOCHS in promised)
         findings, symptoms = self._examine(history, tasks, self.certain_timeout_s)
+        findings = forbidden(history, findings, self.holds(history))
         first_findings = first_of_each(findings, "key")
         results = []
         # What is wrong only under the guessed timeout proves nothing. The first such case makes the verdict unknown.
         if self.is_guess:
-            for doubt in first_of_each(self.findings(history, tasks, self.timeout_s)):
+            for doubt in first_of_each(forbidden(history, self.findings(history, tasks, self.timeout_s))):
                 why = f"if claims last for {self.timeout_s:g} s, then {doubt.summary}. Give their timeout as ttl_s"
                 results.append(checks.not_checked(self.name, why))
 
-        hints = dict.fromkeys(
-            f"if the service {_BY_DESIGN[finding.kind]}" for finding in first_findings if finding.kind in _BY_DESIGN
-        )
+        hints = [_RANK_HINT] if any(finding.kind == "priority inversion" for finding in first_findings) else []
         proved = "Each task was claimed by one worker at a time." if promises.EXCLUSION in promised else ""
         situations = claim_situations(history, tasks, expires=self.features.expires)
         # The queue must refuse a worker once its task has gone to another one. Count how often it did.

@@ -12,9 +12,9 @@ from typing import NamedTuple
 
 from kingslayer.api.facets import Task
 from kingslayer.checkers.findings import Finding, events_of
-from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE
 from kingslayer.checkers.tasks.operations import TaskHistory, TaskLog, TaskOp
 from kingslayer.checkers.tasks.reading import QueueReading
+from kingslayer.contract.expiry import earliest_expiry_ns
 from kingslayer.history.history import NEVER_COMPLETES
 from kingslayer.units import SECOND_NS
 
@@ -80,7 +80,7 @@ def _available(log: TaskLog) -> _Available | None:
     submit = log.submits[0]
     gone = min([op.begin for ops in (log.grants, log.unknown_claims, log.ends) for op in ops], default=NEVER_COMPLETES)
     if task.deadline_s is not None:
-        gone = min(gone, submit.begin + int(task.deadline_s * (1 - CLOCKS_AGREE) * SECOND_NS))
+        gone = min(gone, earliest_expiry_ns(submit.begin, task.deadline_s * SECOND_NS))
     return _Available(gone, submit, task)
 
 

@@ -14,15 +14,18 @@ from kingslayer.api.facet_values import UNNUMBERED
 from kingslayer.api.features import Features
 from kingslayer.checkers.excuses import Symptom
 from kingslayer.checkers.leases.connections import ClientConnections
-from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE
 from kingslayer.checkers.life_cycles import is_of_cycle
 from kingslayer.checkers.locks.hold import UNLIMITED_NS, Hold
 from kingslayer.checkers.locks.late_calls import HoldDisturbance
 from kingslayer.checkers.tasks.operations import REPORTS, TaskLog, TaskOp
+from kingslayer.contract.expiry import earliest_expiry_ns
+from kingslayer.contract.freedoms import freedoms_of
 from kingslayer.history.history import NEVER_COMPLETES, History
+from kingslayer.history.verdict import Premise
 from kingslayer.primitives import tasks as promises
 from kingslayer.primitives.registry import resolve
 from kingslayer.promises.facts import WHOLE_PROTOCOL
+from kingslayer.promises.row import Promise
 from kingslayer.units import SECOND_NS
 
 
@@ -73,6 +76,7 @@ class ClaimReader:
     def __init__(self, history: History, features: Features, timeout_s: float) -> None:
         self.symptoms: list[Symptom] = []
         self._promised = resolve("tasks", features)
+        self._freedoms = freedoms_of(history)
         # Many queues acknowledge a report about a finished task, and ignore it. Only one that implements the whole
         # Tasks protocol must refuse it.
         self._allows_idempotence = WHOLE_PROTOCOL not in self._promised.facts
@@ -87,9 +91,18 @@ class ClaimReader:
             _note_answers(hold)
             self._apply_accepted_reports(log, hold)
             self._set_end(hold)
-        if promises.FENCED_REPORTS not in self._promised:  # a former worker's report may end the present claim
+        # Without this promise, a former worker's report may end the present claim.
+        if not all(self._keeps(promises.FENCED_REPORTS, hold) for hold in holds):
             self.symptoms += HoldDisturbance(holds).symptoms(attrgetter("who"))
         return holds
+
+    def _keeps(self, promise: Promise, hold: ClaimHold) -> bool:
+        """Return whether the service makes a promise from the grant of a claim until the last report about it."""
+        is_made = promise in self._promised
+        if not (is_made and self._freedoms.contract.withdrawals):
+            return is_made
+        seen_ns = max(op.events[-1].time for op in (hold.op, *hold.reports))
+        return not any(self._freedoms.permissions(promise.name, Premise(hold.op.begin, seen_ns, ())))
 
     def _hold_of(self, log: TaskLog, grant: TaskOp) -> ClaimHold:
         """Return a grant's hold, with the shortest timeout that may apply: the task's, or the claim's."""
@@ -115,7 +128,7 @@ class ClaimReader:
                 hold.promised_ns = self.lasts_until_ns(hold, op)
                 hold.renewals.append(op)
             # A queue that checks owners refuses a former worker, so this worker still had the task.
-            if promises.OWNER_CHECK in self._promised:
+            if self._keeps(promises.OWNER_CHECK, hold):
                 hold.confirmation = op
                 if op.f == "heartbeat" and is_late:
                     hold.revival = op
@@ -124,9 +137,8 @@ class ClaimReader:
     def lasts_until_ns(self, hold: ClaimHold, op: TaskOp) -> int:
         """Return until when a claim lasts at least, by its grant or by one heartbeat alone."""
         open_ns = self._connections.open_until_ns(op.operation) if self._connections else NEVER_COMPLETES
-        # The server's clock may run fast by the fraction CLOCKS_AGREE.
-        length_ns = UNLIMITED_NS if hold.timeout_s is None else int(hold.timeout_s * (1 - CLOCKS_AGREE) * SECOND_NS)
-        return min(op.begin + length_ns, open_ns - 1)  # at `open_ns` the connection may already be closed
+        expiry_ns = earliest_expiry_ns(op.begin, hold.ttl_ns)
+        return min(expiry_ns, open_ns - 1)  # at `open_ns` the connection may already be closed
 
     def _set_end(self, hold: ClaimHold) -> None:
         """Set until when a claim had certainly not expired, and which report ended it."""

@@ -19,7 +19,7 @@ from typing import Any, Final
 
 from kingslayer.api.facet_values import Task
 from kingslayer.api.features import Features
-from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE
+from kingslayer.contract.expiry import CLOCKS_AGREE
 from kingslayer.history.op import EventType
 from kingslayer.primitives import roles
 from kingslayer.primitives import tasks as promises
@@ -42,6 +42,7 @@ class Fate(StrEnum):
     DELIVERED_ONCE = "were delivered once, as promised"
     STILL_CLAIMED = "are still claimed"
     BACKING_OFF = "may be waiting for a retry"
+    LOST_BY_DESIGN = "were lost or delayed, as `without` allows"
     OWED = "are missing"
 
 
@@ -104,9 +105,8 @@ class Ledger:
         self._unknown_timeout_s: float | None = None  # the longest that a claim of unknown outcome has asked for
         self._expires = expires
         needed = (promises.FENCED_REPORTS, promises.EXCLUSION, promises.FINAL_COMPLETION)
-        # A queue that hands out duplicates may still honour the first claim. `promised` keeps a promise that
-        # `without` withdraws by its full name.
-        self._is_fenced = all(promise in self.promised and promise.name not in features.without for promise in needed)
+        # A queue that hands out duplicates may still honour the first claim.
+        self._is_fenced = all(promise in self.promised for promise in needed)
 
     def note_request(self, f: str, task: str | None, value: Any, outcome: EventType, sent_s: float) -> None:
         """Note when a request was sent, and which timeout it asked for. `task` is the task that it names or got."""

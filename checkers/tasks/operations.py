@@ -16,10 +16,10 @@ from msgspec import UNSET
 from kingslayer.api.errors import HistoryError
 from kingslayer.api.facet_values import UNNUMBERED
 from kingslayer.api.facets import Claim, Task, TaskStatus
-from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE
 from kingslayer.checkers.moved_holders import MovedHolders
 from kingslayer.checkers.races import REUSE, SECOND_USE, trigger_of, twin_of, without_answer
 from kingslayer.checkers.words import seconds
+from kingslayer.contract.expiry import earliest_expiry_ns
 from kingslayer.history.history import NEVER_COMPLETES, History, RecordedOperation
 from kingslayer.history.op import DISCONNECT, Op
 from kingslayer.primitives import roles
@@ -210,7 +210,7 @@ class TaskLog:
             op.status and op.status.state == "failed" for op in self.statuses
         ):
             return False
-        expiry_ns = last_grant.begin + self.task.timeout_s * (1 - CLOCKS_AGREE) * SECOND_NS
+        expiry_ns = earliest_expiry_ns(last_grant.begin, self.task.timeout_s * SECOND_NS)
         return expiry_ns <= report.end or any(last_grant.end <= op.begin <= report.end for op in ends_by_others)
 
 

@@ -19,9 +19,11 @@ from kingslayer.checkers.excuses import Symptom, SymptomKind
 from kingslayer.checkers.findings import Finding, events_of
 from kingslayer.checkers.leases.lifetimes import QuietPeriods
 from kingslayer.checkers.symptoms import judged
+from kingslayer.checkers.tasks.disappearance import Disappearances
 from kingslayer.checkers.tasks.ledger import GONE, Attempt, Fate, Ledger
 from kingslayer.checkers.tasks.lost import asked_for, can_explain, lost_task
 from kingslayer.checkers.tasks.operations import TaskHistory, TaskLog, TaskOp
+from kingslayer.contract.freedoms import freedoms_of
 from kingslayer.history import checks
 from kingslayer.history.effects import Effect
 from kingslayer.history.history import NEVER_COMPLETES, History
@@ -103,7 +105,7 @@ class Redelivery:
         totals = ", ".join(f"{count:,} {fate}" for fate, count in fates.most_common())
         proved = f"Of {len(logs):,} submitted tasks, {totals}." if logs else ""
         findings = [*filter(None, [audit.ended_early()]), *audit.losses()]
-        # If the losses of one promise are known, or by design, the other missing tasks still need their explanation.
+        # If the losses of one promise are known, the other missing tasks still need their explanation.
         reported = {finding.key for finding in findings}
         others_missing = [log for log in audit.missing if log.id not in reported]
         symptoms = [audit.symptom(others_missing)] if others_missing else []
@@ -155,6 +157,13 @@ class _Audit:
         ]
         if len(dead) <= len(self._unknown):
             self.fates |= dict.fromkeys(dead, Fate.GIVEN_UP)
+
+        self._disappearances = Disappearances(history, self._tasks, checker.features.redelivery_s)
+        freedoms = freedoms_of(history)
+        for log in self.acknowledged if freedoms.contract.withdrawals else ():
+            is_owed = self.fates[log.id] is Fate.OWED
+            if is_owed and freedoms.allows(self._last_known_event(log).promise.name, self._disappearances.premise(log)):
+                self.fates[log.id] = Fate.LOST_BY_DESIGN
         self.missing = [log for log in self.acknowledged if self.fates[log.id] is Fate.OWED]
 
     def _enter(self, log: TaskLog) -> None:
@@ -450,7 +459,7 @@ class _Audit:
         finding = lost_task(
             log.id, news.story, evidence, [op.operation for op in self._empty], missing_count, news.remark
         )
-        return finding._replace(promise=news.promise)
+        return finding._replace(promise=news.promise, premise=self._disappearances.premise(log))
 
 
 def _task_of(log: TaskLog) -> Task:

@@ -14,10 +14,10 @@ from itertools import pairwise
 from typing import Final
 
 from kingslayer.checkers.findings import Finding, events_of
-from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE
 from kingslayer.checkers.tasks.operations import UNNAMED, TaskLog, TaskOp
 from kingslayer.checkers.tasks.reading import TaskReading
 from kingslayer.checkers.words import seconds, show
+from kingslayer.contract.expiry import CLOCKS_AGREE
 from kingslayer.history.history import NEVER_COMPLETES
 from kingslayer.history.op import freeze
 from kingslayer.primitives import tasks as promises

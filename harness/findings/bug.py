@@ -1,4 +1,4 @@
-"""The identity of a bug: a broken promise, narrowed only by what `shrink` has confirmed."""
+"""The identity of a bug: a broken promise, narrowed by its blame and by what `shrink` has confirmed."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _PLAIN_FAMILIES: Final = {Effect.RESTARTS: "kill", Effect.PAUSES: "pause", Effec
 _EARLY_ENDS: Final = frozenset(
     ("lost early", "early grant", "double grant", "two leaders at once", "double claim", "stale claim accepted")
 )
-"""The ways to notice that a hold has ended too early: its holder is told so, or another client gets or ends it."""
+"""The kinds that marks of release 0.6.0 take for one early end. A further kind would widen those marks."""
 
 
 class AnomalyTraits(NamedTuple):
@@ -39,6 +39,7 @@ class AnomalyTraits(NamedTuple):
         published: the name of the published bug whose signature it has.
         is_plain_exit: the server has raised no alarm, so `message` has its exit code and its last line.
         is_of_script: its key belongs to a script, and not to the workload's usual clients.
+        released_loss: for a lost canary or kept hold, the promise that releases before 0.8.0 blamed.
     """
 
     promise: str
@@ -50,6 +51,7 @@ class AnomalyTraits(NamedTuple):
     is_plain_exit: bool = False
     is_of_script: bool = False
     crash: Crash = Crash()
+    released_loss: str = ""
 
     @property
     def is_hold_lost_at_restart(self) -> bool:
@@ -67,6 +69,7 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
         kinds: the kinds of its anomalies, the main one first. With `any_kind`, they only name the bug.
         requests: what the holders in its shrunk script send, such as "late release".
         faults: the fault families of its shrunk case.
+        under: the occasion on which the service takes a freedom, such as "clock". It means the same as in `without`.
         life_cycle: the late call that a case of release 0.6.0 names, such as "release when finished".
         cause, trace, place: as in Crash and AnomalyTraits. They identify a crash, whatever has led to it.
         message: stands for `cause` in a mark or a run from before 0.8.0.
@@ -78,6 +81,7 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
     any_kind: bool = False
     requests: tuple[str, ...] = ()
     faults: tuple[str, ...] = ()
+    under: str = ""
     life_cycle: str = ""
     cause: str = ""
     trace: tuple[str, ...] = ()
@@ -117,7 +121,9 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
         if self.cause or self.message:
             return f"({shorten(self.cause or self.message, MESSAGE_CHARS_MAX, placeholder=' …')})"
         causes = [*filter(None, (*self.requests, *self.faults, self.life_cycle))]
-        return f"after {' and '.join(causes)}" if causes else ""
+        if causes:
+            return f"after {' and '.join(causes)}"
+        return f"under {self.under}" if self.under else ""
 
     @property
     def scope(self) -> str:
@@ -145,8 +151,10 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
         # If there are late requests, only they count. The other requests are just one of several ways to end the hold.
         late_requests = [name for name in requests if name.startswith(LATE)]
         # A family that another one implies is dropped, such as `kill` beside `power`.
+        needs_occasion = all(self.under in anomaly.circumstances.occasions for anomaly in reproductions)
         return replace(
             self,
+            under=self.under if needs_occasion else "",
             requests=tuple(sorted(late_requests or requests)),
             faults=tuple(sorted(name for name in faults if name not in with_plain_families(faults - {name}))),
         )
@@ -155,6 +163,8 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
         """Return whether an anomaly meets all conditions. If the bug is known, that excuses the anomaly."""
         if self.published:
             return anomaly.published == self.published
+        if not self.under and anomaly.released_loss in self.promises:
+            anomaly = anomaly._replace(kind=LOST_STATE, promise=anomaly.released_loss)
         if not self._may_break_promise_of(anomaly):
             return False
         if self._is_limited_to_kinds and not self._meets_released_conditions(anomaly):
@@ -163,6 +173,7 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
         seen = anomaly.circumstances
         return (
             self._is_same_crash(anomaly)
+            and self.under in ("", *seen.occasions)
             and self.life_cycle in ("", *seen.life_cycles)
             and _with_plain_requests(seen.requests).issuperset(self.requests)
             and with_plain_families(seen.earlier_faults).issuperset(self.faults)

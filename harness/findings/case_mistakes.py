@@ -13,14 +13,15 @@ from kingslayer.checkers.leases.holds import ELECTIONS, LOCKS
 from kingslayer.checkers.tasks.operations import FS as TASKS
 from kingslayer.harness.findings.bug import Bug
 from kingslayer.harness.findings.published import published
+from kingslayer.history.kinds import kinds, plain_name
 from kingslayer.history.scripts import Lines, ScriptMistake
+from kingslayer.history.timeline import FAILOVER, RESTART
 from kingslayer.history.verdict import LATE
 from kingslayer.nemesis import FAMILIES
 from kingslayer.options.limits import cut
 from kingslayer.primitives.catalog import functions_of
 from kingslayer.primitives.classes import ClassPrimitive
 from kingslayer.primitives.registry import OWN, promise_table
-from kingslayer.reports.kinds import kinds, plain_name
 from kingslayer.text.text_files import read_text
 
 OTHER: Final = "other."
@@ -43,6 +44,8 @@ def check_names(path: Path, bug: Bug) -> None:
     _check(path, "promises", table_promises, [row.name for row in promise_table()])
     _check(path, "faults", bug.faults, FAMILIES)
     _check(path, "requests", bug.requests, [*_REQUESTS, *(LATE + name for name in _REQUESTS)])
+    if bug.under:
+        _check(path, "under", [bug.under], [RESTART, FAILOVER, *FAMILIES])
     if bug.published:
         _check(path, "published", [bug.published], [entry.name for entry in published() if entry.name])
     if any(map(_has_own_kinds, bug.promises)):

@@ -3,17 +3,22 @@
 from __future__ import annotations
 
 from msgspec import UNSET
+from msgspec.structs import replace
 
+from kingslayer.checkers.every_run.liveness import Liveness
 from kingslayer.checkers.races import TRIGGERS, Races
 from kingslayer.harness.findings.bug import Bug, with_plain_families
 from kingslayer.harness.findings.known import Known
+from kingslayer.history.checks import CheckResult
 from kingslayer.history.effects import OF_LOAD
 from kingslayer.history.history import FaultWindow, History
+from kingslayer.history.timeline import CLOCK, FAILOVER, KILL, RESTART
 from kingslayer.history.verdict import Summary
 from kingslayer.nemesis import FAMILIES
 from kingslayer.options.config import CLUSTER, RunConfig
 from kingslayer.primitives.registry import promise_table
 from kingslayer.promises.row import Promise
+from kingslayer.promises.rule import LIVENESS
 from kingslayer.promises.standing import PromiseRun, own_situations, times_held
 from kingslayer.workloads.scripts.options import AWAITED, CYCLES
 
@@ -40,6 +45,8 @@ def could_show(entry: Known, config: RunConfig, summary: Summary) -> bool:
 def tests(bug: Bug, config: RunConfig, summary: Summary) -> bool:
     """Return whether a run has evidence for the promise of a bug, under each fault that the bug needs."""
     run = PromiseRun(config.workload, summary)
+    if bug.under and not bug.faults:
+        bug = replace(bug, faults=(KILL if bug.under in (RESTART, FAILOVER) else bug.under,))
     if not with_plain_families(run.faults).issuperset(bug.faults):
         return False
 
@@ -78,7 +85,8 @@ def faults_without_evidence(bug: Bug, config: RunConfig, summary: Summary, histo
     tested_fault_numbers = {
         number for cell in (summary.evidence or {}).get(promise.name, {}).values() for number in cell.faults
     }
-    return [fault for fault in history.faults if fault.fault not in tested_fault_numbers and fault.kind not in OF_LOAD]
+    exempt = {*OF_LOAD, *_left_to_liveness(promise, summary)}
+    return [fault for fault in history.faults if fault.fault not in tested_fault_numbers and fault.kind not in exempt]
 
 
 def _main_promise(bug: Bug, config: RunConfig, summary: Summary) -> Promise | None:
@@ -96,7 +104,13 @@ def _is_counted_by_fault(promise: Promise, summary: Summary) -> bool:
 
 
 def _families_with_evidence(row: Promise, summary: Summary) -> set[str]:
-    return with_plain_families((summary.evidence or {}).get(row.name, ()))
+    return with_plain_families((summary.evidence or {}).get(row.name, ())) | _left_to_liveness(row, summary)
+
+
+def _left_to_liveness(row: Promise, summary: Summary) -> set[str]:
+    """Return the families under which no single answer has to show an expiry, if the last phase found no stuck key."""
+    is_live = any(check.name == Liveness.name and check.result is CheckResult.PASSED for check in summary.checks)
+    return {CLOCK} if LIVENESS in row.rules and is_live else set()
 
 
 def _has_played(life_cycle: str, summary: Summary) -> bool:

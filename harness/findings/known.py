@@ -81,7 +81,8 @@ class Known(msgspec.Struct, frozen=True):
         if self.bug:
             is_same = self.bug.explains(traits)
         else:
-            is_same = anomaly.kind == self.kind or (self.kind == LOST_STATE and traits.is_hold_lost_at_restart)
+            is_loss = traits.is_hold_lost_at_restart or bool(traits.released_loss)
+            is_same = anomaly.kind == self.kind or (self.kind == LOST_STATE and is_loss)
         return is_same and self.signature.fit(anomaly, config, history)
 
 

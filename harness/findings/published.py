@@ -8,14 +8,13 @@ from typing import Final
 
 from kingslayer.harness.findings.signatures import Signature
 from kingslayer.history.history import History
+from kingslayer.history.kinds import about
 from kingslayer.history.verdict import Anomaly
 from kingslayer.nemesis import family
 from kingslayer.options.config import RunConfig
 from kingslayer.options.settings_files import read_toml
 
 SOURCE: Final = "`kingslayer docs findings`"
-_CRASHES: Final = ("server crashed", "restart loop", "panic")
-"""Anomaly kinds that mean a server crash. A known-bug entry covers them only if it lists them explicitly."""
 
 
 class Published(Signature, frozen=True, kw_only=True):
@@ -48,7 +47,7 @@ def matching(anomaly: Anomaly, config: RunConfig, history: History) -> Published
     if config.binary or config.image:
         entries += [entry for entry in published() if entry.system == config.system and entry.versions]
     for entry in entries:
-        may_cover_kind = entry.kinds or anomaly.kind not in _CRASHES
+        may_cover_kind = entry.kinds or not about(anomaly.kind).is_crash  # a crash must be listed
         if may_cover_kind and entry.fit(anomaly, config, history):
             return entry
     return None

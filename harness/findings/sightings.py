@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from kingslayer.api.errors import HarnessError, HistoryError
@@ -16,17 +17,22 @@ from kingslayer.checkers.every_run.server_ends import EndedEvent
 from kingslayer.checkers.life_cycles import is_of_cycle
 from kingslayer.checkers.locks.kept import is_kept
 from kingslayer.checkers.words import how_ended
+from kingslayer.contract.blame import Charge, Explanation, explanations
+from kingslayer.contract.terms import Contract
 from kingslayer.harness.findings import published
-from kingslayer.harness.findings.bug import AnomalyTraits, Bug, released_message
+from kingslayer.harness.findings.bug import LOST_STATE, AnomalyTraits, Bug, released_message
 from kingslayer.harness.findings.known import Known
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.criteria import criteria_of
 from kingslayer.history.history import History
+from kingslayer.history.kinds import Freedom, about
 from kingslayer.history.onset import after_first_crashes
 from kingslayer.history.op import ENDED, LOG
+from kingslayer.history.timeline import CLOCK, POWER, RESTART
 from kingslayer.history.verdict import Anomaly, Summary
 from kingslayer.options.config import RunConfig, RunRecord
 from kingslayer.primitives.registry import promise_table
+from kingslayer.promises import cluster
 from kingslayer.promises.standing import PromiseRun, promise_broken_by
 
 
@@ -50,6 +56,11 @@ class BugSighting(NamedTuple):
     def anomaly(self) -> Anomaly:
         """The anomaly as the verdict has it."""
         return self.summary.anomalies[self.number - 1]
+
+    @property
+    def charge(self) -> Charge:
+        """The anomaly in the form that blame needs."""
+        return Charge(self.traits.promise, self.anomaly, Contract(self.config.workload, self.summary.promises or ()))
 
     @property
     def run(self) -> tuple[str, int]:
@@ -144,6 +155,7 @@ def sightings_in(
             message=alarm or last_words,
             is_plain_exit=bool(last_words),
             is_of_script=is_of_cycle(anomaly.key) or is_kept(anomaly.key),
+            released_loss=_released_loss(anomaly, PromiseRun(tested_config.workload, summary)),
             place=anomaly.place or "",
             published=published_bug.name if published_bug else "",
         )
@@ -154,6 +166,14 @@ def sightings_in(
             )
         sightings.append(BugSighting(config, summary, number, traits, excuse, number - 1 in after_crashes))
     return [_as_aftermath(sighting, sightings) for sighting in sightings]
+
+
+def _released_loss(anomaly: Anomaly, run: PromiseRun) -> str:
+    """Return the promise under which earlier marks know a lost canary or kept hold; else an empty string."""
+    is_end_of_kept_hold = is_kept(anomaly.key) and Freedom.ENDS_EARLY in about(anomaly.kind).freedoms
+    if anomaly.ttl_limit_s or not (is_end_of_kept_hold or anomaly.kind == LOST_STATE):
+        return ""
+    return cluster.POWER.name if POWER in run.faults else cluster.CRASH.name
 
 
 def _as_aftermath(sighting: BugSighting, of_run: Sequence[BugSighting]) -> BugSighting:
@@ -177,7 +197,7 @@ def _width(entry: Known) -> tuple[bool, bool, bool]:
 
 
 def grouped(sightings: Sequence[BugSighting]) -> list[SightedBug]:
-    """Return a bug for each broken promise, crash and published bug of one system, the most frequent first.
+    """Return a bug for each freedom, other broken promise, crash and published bug, the most frequent first.
 
     A bug that has only followed other crashes comes last.
     """
@@ -192,21 +212,52 @@ def grouped(sightings: Sequence[BugSighting]) -> list[SightedBug]:
             not sighting.traits.message,
         ),
     )
+    of_freedoms = [*_bugs_of_freedoms(sightings)]
     while ungrouped:
-        bug = Bug.of(ungrouped[0].traits)
+        first = ungrouped[0].traits
+        bug = next((bug for bug in of_freedoms if not first.published and bug.explains(first)), Bug.of(first))
         explained = [sighting for sighting in ungrouped if bug.explains(sighting.traits)]
         ungrouped = [sighting for sighting in ungrouped if not bug.explains(sighting.traits)]
-        groups.append(SightedBug(replace(bug, kinds=_kinds_of(explained)), explained))
+        groups.append(SightedBug(replace(bug, kinds=_kinds_of(bug, explained)), explained))
     return sorted(groups, key=lambda group: (not group.first_hand, -len(group.runs)))
 
 
-def _kinds_of(sightings: Sequence[BugSighting]) -> tuple[str, ...]:
+def _bugs_of_freedoms(sightings: Sequence[BugSighting]) -> Iterator[Bug]:
+    """Yield a bug for each freedom that a user's service takes at a wrong clock or a restart.
+
+    Its mark covers all ways to notice that freedom, and nothing on another occasion. So the occasion must be certain:
+    some anomaly has met no other kind of fault.
+    """
+    of_users = (sighting for sighting in sightings if sighting.summary.withdrawn is not UNSET)
+    charges = [
+        sighting.charge for sighting in of_users if sighting.anomaly.premise and not sighting.anomaly.ttl_limit_s
+    ]
+    for found in explanations(charges):
+        circumstances = (charge.anomaly.circumstances for charge in found.charges)
+        is_certain = any(seen and len(seen.faults) == 1 for seen in circumstances)
+        if isinstance(found.weakness, Freedom) and found.occasion in (CLOCK, POWER, RESTART) and is_certain:
+            yield Bug(promises=_promises_of(found), any_kind=True, under=found.occasion)
+
+
+def _promises_of(found: Explanation) -> tuple[str, ...]:
+    """Return the promises that a freedom has broken, and then those that it breaks in other tests."""
+    seen = {charge.promise for charge in found.charges}
+    promises = [*(row.name for row in promise_table() if row.name in seen), *sorted(seen)]
+    for charge in found.charges:
+        promises += charge.contract.ruling_out(found.weakness)
+        timers = charge.contract.ruling_out(Freedom.ENDS_EARLY)
+        if timers and Freedom.ENDS_EARLY in charge.freedoms and found.occasion != CLOCK:
+            promises += [*timers, *(row.name for row in cluster.DURABILITY)]
+    return tuple(dict.fromkeys(promises))
+
+
+def _kinds_of(bug: Bug, sightings: Sequence[BugSighting]) -> tuple[str, ...]:
     """Return the kinds of a bug's anomalies, in the order in which its promise lists them.
 
     The first kind names the bug, so the order must not depend on chance.
     """
     seen = [sighting.traits.kind for sighting in sightings]
-    listed = [kind for row in promise_table() if row.name == sightings[0].traits.promise for kind in row.broken_by]
+    listed = [kind for row in promise_table() if row.name == bug.promises[0] for kind in row.broken_by]
     return tuple(dict.fromkeys(kind for kind in listed + seen if kind in seen))
 
 

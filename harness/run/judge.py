@@ -12,6 +12,7 @@ import traceback
 from collections import Counter
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
@@ -20,9 +21,12 @@ from msgspec.structs import replace
 
 from kingslayer.api.errors import HarnessError, describe
 from kingslayer.checkers import COMPILED
+from kingslayer.checkers.by_contract import checked_by_contract
 from kingslayer.checkers.circumstances import with_circumstances
 from kingslayer.checkers.every_run.stats import OK_MIN, Stats, errors_without_fault
 from kingslayer.checkers.ttl_limit import with_ttl_limit
+from kingslayer.contract.freedoms import freedoms_of, under_contract
+from kingslayer.contract.terms import Contract
 from kingslayer.harness.run.coverage import coverage
 from kingslayer.harness.run.doubts import with_doubts
 from kingslayer.harness.run.evidence import evidence_of
@@ -39,7 +43,6 @@ from kingslayer.text.quoting import command_line
 
 if TYPE_CHECKING:
     from kingslayer.api.protocols import Checker
-    from kingslayer.harness.run.by_design import ByDesign, Design
 
 SLOW_S: Final = 10.0
 """If reading and checking a history takes longer than this, warn that the Cython extensions are not compiled."""
@@ -62,7 +65,7 @@ class Criteria(NamedTuple):
     stats: Stats | None = None
     remarks: Sequence[str] = ()
     promises: dict[str, str] | None = None
-    design: Design | None = None
+    design: Contract | None = None
     own_promises: dict[str, str] | None = None
 
 
@@ -74,7 +77,7 @@ def judge(
     remarks: Sequence[str] = (),
     promises: dict[str, str] | None = None,
     own_promises: dict[str, str] | None = None,
-    design: Design | None = None,
+    design: Contract | None = None,
     interrupted: bool = False,
     of_run: bool = True,
     min_ok: int = OK_MIN,
@@ -94,7 +97,7 @@ def judge(
         errors: other reasons why the run cannot be judged.
         remarks: notes to show with the verdict. They do not change it.
         promises, own_promises: as in Expected, for the summary.
-        design: only for a user's system, which may withdraw promises.
+        design: the contract; only for a user's system, which may withdraw promises.
         interrupted: a signal has ended the run early.
         of_run: whether a run recorded the history. If not, no minimum of successful operations applies.
         min_ok: how many operations of a run must succeed.
@@ -106,8 +109,8 @@ def judge(
     early_end = early_end_remarks(end, is_stopped=interrupted) if of_run else ()
 
     start = time.perf_counter()
-    by_design = design.applied_to(history) if design else None
-    verdict, is_complete = _check_all(checkers, history, by_design, warn, store, of_run=of_run)
+    history = under_contract(history, design)
+    verdict, is_complete = _check_all(checkers, history, warn, store, of_run=of_run)
     if not is_complete:
         interrupted = True
     check_s = time.perf_counter() - start
@@ -167,7 +170,13 @@ def judge(
         evidence=evidence if promises else UNSET,
         interrupted=interrupted,
     ).with_problems(problems)
-    return by_design.noted_in(summary) if by_design else summary
+    if design is None:
+        return summary
+
+    # The check of an imported history need not wait for the import of all fault families.
+    from kingslayer.harness.run.withdrawals import with_contract
+
+    return with_contract(summary, freedoms_of(history))
 
 
 def _evidence(history: History, name: str, count: int) -> dict[str, int]:
@@ -269,7 +278,6 @@ def _anomalies(verdict: Verdict, history: History, checkers: Sequence[Checker]) 
 def _check_all(
     checkers: Sequence[Checker],
     history: History,
-    by_design: ByDesign | None,
     warn: Callable[[str], None],
     store: Path | None,
     *,
@@ -280,9 +288,7 @@ def _check_all(
     # The garbage collector is off meanwhile: it would visit millions of objects that are all in use.
     with suppress(KeyboardInterrupt), without_collections(), interruptible():
         for checker in checkers:
-            verdict = _check(checker, history, warn)
-            if by_design:
-                verdict = by_design.sifted(checker.name, verdict)
+            verdict = checked_by_contract(checker.name, partial(_check, checker, warn=warn), history)
             verdicts.append(_with_checks(checker.name, verdict, history, of_run=of_run))
     unfinished = checkers[len(verdicts) :]
     if unfinished:

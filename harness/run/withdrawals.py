@@ -1,64 +1,24 @@
-"""The promises that `without` withdraws, wholly or under some faults, as in "tasks.exclusion under restart"."""
+"""Validates the entries of `without`, and puts into a run's summary what they withdraw and what they lack."""
 
 from __future__ import annotations
 
-import re
-from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 from difflib import get_close_matches
-from typing import Final, NamedTuple
+
+from msgspec.structs import replace
 
 from kingslayer.api.errors import UsageError
+from kingslayer.contract.blame import Charge, advice, explanations
+from kingslayer.contract.freedoms import Freedoms
+from kingslayer.contract.withdrawal import Withdrawal
 from kingslayer.history.effects import Effect
-from kingslayer.history.verdict import Anomaly
+from kingslayer.history.kinds import Freedom
+from kingslayer.history.timeline import FAILOVER, RESTART, Timeline
+from kingslayer.history.verdict import Anomaly, Summary
 from kingslayer.nemesis import FAMILIES
 from kingslayer.options.limits import cut
-from kingslayer.promises.cluster import DURABILITY, LOSSES
-from kingslayer.text.quoting import toml_string
-
-RESTART: Final = "restart"
-"""Stands for each fault family that may restart a server. The faults of a shared database are not among them."""
-_RESTARTS: Final = frozenset(
-    name
-    for name, family in FAMILIES.items()
-    if Effect.RESTARTS in family.effects and Effect.LOSES_SERVICE not in family.effects
-)
-_ENTRY: Final = re.compile(r"\s*(?P<promise>.*?)(?:\s+under\b(?P<faults>.*))?\s*", re.DOTALL)
-
-
-class Withdrawal(NamedTuple):
-    """One entry of `without`. Without faults, the promise is withdrawn wholly."""
-
-    promise: str
-    faults: tuple[str, ...] = ()
-
-    @classmethod
-    def read(cls, entry: str) -> Withdrawal:
-        """Return the parts of an entry, whether or not its names exist."""
-        match = _ENTRY.fullmatch(entry)
-        assert match
-        faults = () if match["faults"] is None else match["faults"].split(",")
-        return cls(match["promise"], tuple(fault.strip() for fault in faults))
-
-    def __str__(self) -> str:
-        return f"{self.promise} under {', '.join(self.faults)}" if self.faults else self.promise
-
-    @property
-    def families(self) -> frozenset[str]:
-        """The fault families that the entry names. "restart" expands to all families that restart a server."""
-        named = frozenset(self.faults)
-        return (named - {RESTART}) | _RESTARTS if RESTART in named else named
-
-    def covers(self, promise: str, anomaly: Anomaly) -> bool:
-        """Return whether this entry declares an anomaly, which breaks `promise`, to be by design."""
-        faults = _faults_of(anomaly)
-        if self.faults and self.families.isdisjoint(faults):
-            return False
-
-        # A workload sees lost data as a breach of another promise. So an entry that withdraws durability under one of
-        # the anomaly's faults covers such losses, too.
-        withdraws_durability = any(row.name == self.promise and row.fault in faults for row in DURABILITY)
-        return promise == self.promise or (withdraws_durability and anomaly.kind in LOSSES)
+from kingslayer.promises.cluster import DURABILITY
+from kingslayer.promises.standing import PromiseRun, promise_broken_by
 
 
 def check_entries(entries: Iterable[str], promises: Sequence[str], where: str) -> None:
@@ -69,56 +29,57 @@ def check_entries(entries: Iterable[str], promises: Sequence[str], where: str) -
             similar = get_close_matches(cut(withdrawal.promise), promises, cutoff=0)
             hint = f"did you mean {' or '.join(similar)}? `kingslayer docs promises` lists all"
             raise UsageError(f"{where}: without: {cut(withdrawal.promise)!r} is not the name of a promise", hint)
-        for fault in withdrawal.faults:
-            if fault not in (RESTART, *FAMILIES):
-                hint = f"separate faults by commas, and choose from {RESTART}, {', '.join(FAMILIES)}"
+        for fault in withdrawal.occasions:
+            if fault not in (RESTART, FAILOVER, *FAMILIES):
+                hint = f"separate faults by commas, and choose from {RESTART}, {FAILOVER}, {', '.join(FAMILIES)}"
                 raise UsageError(f"{where}: without: {cut(fault)!r} is not a fault", hint)
 
 
-def advice(breaches: Iterable[tuple[str, Anomaly]]) -> str:
-    """Return a sentence with the narrowest declarations that cover some anomalies, each given with its promise."""
-    faults_by_promise = defaultdict(list)
-    limits_s = defaultdict(list)
-    for promise, anomaly in breaches:
-        if anomaly.ttl_limit_s:
-            limits_s[promise.partition(".")[0]].append(anomaly.ttl_limit_s)
-        else:
-            faults_by_promise[promise].append(_names_of(_faults_of(anomaly)))
+def with_contract(summary: Summary, freedoms: Freedoms) -> Summary:
+    """Return the summary with the withdrawn promises, the blamed faults, and a line that allows its anomalies."""
+    run = PromiseRun(freedoms.contract.workload, summary)
+    charges = [
+        Charge(promise_broken_by(anomaly, run).name, anomaly, freedoms.contract) for anomaly in summary.anomalies
+    ]
+    occasions = {id(charge): found.occasion for found in explanations(charges) for charge in found.charges}
+    anomalies = [_with_blame(charge.anomaly, occasions[id(charge)], freedoms.timeline) for charge in charges]
 
-    entries = [Withdrawal(promise, _fewest(fault_sets)) for promise, fault_sets in sorted(faults_by_promise.items())]
-    lines = [f"ttl_max_s = {min(measured_s):g} for the {name}" for name, measured_s in sorted(limits_s.items())]
-    if entries:
-        lines.append(f"without = [{', '.join(toml_string(str(entry)) for entry in entries)}]")
-    cause = "the server shortens a time to live without saying so; " if limits_s else ""
-    return f"{cause}if that is by design, declare it: {', and '.join(lines)}"
+    notes = [advice(charges)] if charges else []
+    return replace(
+        summary, anomalies=tuple(anomalies), withdrawn=_withdrawn(freedoms), reasons=(*summary.reasons, *notes)
+    )
 
 
-def _faults_of(anomaly: Anomaly) -> Sequence[str]:
-    return anomaly.circumstances.faults if anomaly.circumstances else ()
+def _with_blame(anomaly: Anomaly, occasion: str, timeline: Timeline) -> Anomaly:
+    if anomaly.ttl_limit_s or not (anomaly.premise and anomaly.circumstances):
+        return anomaly
+    faults = timeline.between(anomaly.premise.made_ns, anomaly.premise.seen_ns)
+    blamed = tuple(fault.window.fault for fault in faults if occasion in fault.occasions)
+    return replace(anomaly, circumstances=replace(anomaly.circumstances, blamed=blamed))
 
 
-def _names_of(faults: Sequence[str]) -> set[str]:
-    """Return the names by which `without` can cover any of these faults.
+def _withdrawn(freedoms: Freedoms) -> dict[str, tuple[str, ...]]:
+    """Return the fault families under which each promise is withdrawn. An empty tuple withdraws the whole promise."""
+    families: dict[str, set[str]] = {}
+    whole = set()
+    for entry in freedoms.contract.withdrawals:
+        families.setdefault(entry.promise, set()).update(_families(entry, freedoms.timeline))
+        if not entry.occasions:
+            whole.add(entry.promise)
 
-    "restart" replaces "kill", because every other crash loses what a kill loses.
-    """
-    names = set(faults) - {"kill"}
-    return names if _RESTARTS.isdisjoint(faults) else names | {RESTART}
+    # Durability has not held if something that may be a loss was by design.
+    for _, fault, premise in freedoms.used:
+        if fault and Freedom.LOSES_STATE in premise.freedoms:
+            whole.update(row.name for row in DURABILITY if row.fault == fault.window.kind)
+    return {promise: tuple(sorted(names)) for promise, names in families.items()} | dict.fromkeys(sorted(whole), ())
 
 
-def _fewest(fault_sets: list[set[str]]) -> tuple[str, ...]:
-    """Greedily choose few fault names, at least one from each set. If a set is empty, return no names.
+def _families(entry: Withdrawal, timeline: Timeline) -> set[str]:
+    """Return the families of the run's faults at which an entry applies, and the others at which it may."""
+    possible = set(entry.occasions) - {RESTART}
+    if RESTART in entry.occasions:
+        restarting = (family for family in FAMILIES.values() if Effect.RESTARTS in family.effects)
+        possible.update(family.name for family in restarting if Effect.LOSES_SERVICE not in family.effects)
 
-    Each set has the faults that would cover one anomaly. If two faults cover equally many, both are returned.
-    """
-    if not all(fault_sets):
-        return ()
-    chosen: set[str] = set()
-    while fault_sets:
-        counts = Counter(name for names in fault_sets for name in names)
-        most_common = {name for name, count in counts.items() if count == max(counts.values())}
-        if not _RESTARTS.isdisjoint(most_common):
-            most_common.discard(RESTART)  # a narrower name covers as many sets
-        chosen |= most_common
-        fault_sets = [names for names in fault_sets if names.isdisjoint(most_common)]
-    return tuple(sorted(chosen))
+    of_run = {fault.window.kind for fault in timeline.faults} - set(entry.occasions)
+    return (possible - of_run) | {fault.window.kind for fault in timeline.faults if entry.applies_at(fault)}

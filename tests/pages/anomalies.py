@@ -28,17 +28,17 @@ from kingslayer.checkers.libraries.shared import AtMostHolders, ReadersOrWriter
 from kingslayer.harness.subjects.maelstrom.options import Options
 from kingslayer.harness.subjects.maelstrom.workloads import WORKLOADS, checkers_for
 from kingslayer.history.history import History
+from kingslayer.history.kinds import kinds, plain_name
 from kingslayer.history.op import Op
 from kingslayer.reports import pages
 from kingslayer.reports.anomalies import AnomalyView, views
 from kingslayer.reports.data import tints_of
-from kingslayer.reports.kinds import kinds, plain_name
 from kingslayer.text.time_format import UNTIMED
 from tests.source import ROOT
 from tests.unit.checkers.models import test_examples_of_the_page as models
 
 FOLDER = ROOT / "docs" / "anomalies"
-MADE = "<!-- Written by `make pictures`, from reports/kinds.toml. -->\n"
+MADE = "<!-- Written by `make pictures`, from src/kingslayer/history/kinds.toml. -->\n"
 CHECKERS = {
     "jobs": [AtLeastOnce(10, ["w1"]), AtMostOnce(), NeverAtTheSameTime()],
     "periodic": [OncePerPeriod(1), EveryPeriod(1, wait_s=1)],

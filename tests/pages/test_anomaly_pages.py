@@ -6,7 +6,7 @@ import re
 
 from kingslayer.clusters.systems.coordinator.system import Coordinator
 from kingslayer.clusters.systems.memory import Memory
-from kingslayer.reports.kinds import kinds, plain_name
+from kingslayer.history.kinds import kinds, plain_name
 from tests.attacks import bugs
 from tests.pages import anomalies
 from tests.source import ROOT

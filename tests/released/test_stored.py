@@ -296,14 +296,15 @@ def test_a_script_finds_its_bug_again(path, tmp_path, monkeypatch):
 
 @pytest.mark.parametrize("name", ["scripts-lock-valid", "withdrawals-valid"])
 def test_a_run_keeps_its_evidence_and_its_withdrawals(name):
-    """Each cell of the grid that had evidence still has some."""
+    """Each cell of the grid that had evidence still has some, unless its fault may lose the tested state."""
     folder = RUNS[f"{V0_7.name}-{name}"]
     stored = RunFolder(folder).summary()
     summary, _ = check(folder, "", None, pytest.fail)
     assert summary.withdrawn == stored.withdrawn
     assert stored.evidence
+    may_lose_state = {"kill"} if stored.withdrawn else set()
     for promise, cells in stored.evidence.items():
-        assert cells.keys() <= summary.evidence[promise].keys()
+        assert cells.keys() - may_lose_state <= summary.evidence[promise].keys()
 
 
 def test_a_description_withdraws_what_it_did():

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from kingslayer.api.features import Features
-from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE
+from kingslayer.contract.expiry import CLOCKS_AGREE
 from kingslayer.workloads.scripts.script import Milestone, ScriptWait, Ttl
 
 TICK_S: Final = 0.05

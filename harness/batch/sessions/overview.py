@@ -10,6 +10,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from kingslayer.checkers.every_run.statements import HIT, HIT_BY, SEEN
+from kingslayer.contract.blame import advice
 from kingslayer.harness.batch.night.omissions import Missing, gaps_of, missing_checks
 from kingslayer.harness.batch.night.promises import standings_of
 from kingslayer.harness.batch.night.results import BatchStatus, FoundBug, counted, results_of
@@ -17,7 +18,6 @@ from kingslayer.harness.batch.outcome import Outcome, is_judged
 from kingslayer.harness.batch.sessions.record import PytestOutcome, RecordedRun, RecordedTest, SessionRecord
 from kingslayer.harness.findings.known import Known
 from kingslayer.harness.findings.sightings import BugSighting
-from kingslayer.harness.run.withdrawals import advice
 from kingslayer.harness.subjects.cluster.judging.reached import NEW_LEADERS
 from kingslayer.history.causes import Cause
 from kingslayer.history.effects import OF_LOAD
@@ -71,7 +71,7 @@ class Overview:
         self._marked = {name for entry in known if entry.bug for name in entry.bug.promises}
         # Only a user's system can withdraw promises with `without`.
         declarable = [seen for seen in sightings if not seen.known and seen.summary.withdrawn is not UNSET]
-        self.by_design = advice((seen.traits.promise, seen.anomaly) for seen in declarable) if declarable else ""
+        self.by_design = advice(seen.charge for seen in declarable) if declarable else ""
 
         has_tested = self.judged or any(test.state == "passed" for test in self.cases)
         results = results_of(
@@ -172,7 +172,7 @@ class Overview:
         return ", ".join(f"{workload} {count}" for workload, count in counts.most_common() if count)
 
     def remarks(self) -> list[str]:
-        """Return why a session ended early or failed without a failed test, and its errors without any fault."""
+        """Return why a session ended early or failed without a failed test."""
         evaded = self.evaded()
         remarks = [
             f'The session fails, because the server avoided every test of "{standing.promise.sentence}".'
@@ -183,12 +183,14 @@ class Overview:
                 remarks.append(f"The session ended early: {record.stopped}" if record.stopped else _UNFINISHED)
             elif record.exit_code and not evaded and not any(test.state == "failed" for test in record.cases):
                 remarks.append(f"No test failed, but pytest ended with exit code {record.exit_code}. See its output.")
+        return [*dict.fromkeys(remarks)]
 
+    def errors_without_fault(self) -> list[str]:
+        """Return sentences about the errors that clients got before any fault. They break no promise."""
         # The run with the most kinds of errors speaks for its workload.
         by_errors = sorted(self.outcomes, key=lambda outcome: len(outcome.summary.errors_without_fault))
         errors = {outcome.config.workload: outcome.summary.errors_without_fault for outcome in by_errors}
-        remarks += [f"In a run of {workload}, {error}" for workload, quoted in errors.items() for error in quoted]
-        return [*dict.fromkeys(remarks)]
+        return [f"In a run of {workload}, {error}" for workload, quoted in errors.items() for error in quoted]
 
     def _skipped_tests(self) -> Iterator[Missing]:
         return (("test", test.why, short_id(test)) for test in self.cases if test.state in ("skipped", "not run"))

@@ -89,7 +89,7 @@ def read_failure(path: Path, kind: Choice, warn: Callable[[str], None], *, runs_
         case = case._replace(config=runnable(case.config, warn))
     # Which faults the bug needs is only a guess so far. Shrinking finds that out.
     # A trial needs OK_MIN successful operations, but at most half as many as the failed run itself had.
-    goal = Goal(replace(bug, faults=()), min(OK_MIN, summary.ops.ok // 2))
+    goal = Goal(replace(bug, faults=(), under=""), min(OK_MIN, summary.ops.ok // 2))
     smaller = guesses(case, history, onset(of_bug[0].anomaly, history))
     chosen_by_number = [sighting for sighting in of_bug if sighting.number == kind]
     return FailedRun(record, bug, (chosen_by_number or of_bug)[0], case, goal, smaller, history)

@@ -6,10 +6,11 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from kingslayer.checkers.by_contract import checked_by_contract
 from kingslayer.checkers.circumstances import CircumstanceReader
+from kingslayer.contract.freedoms import under_contract
 from kingslayer.harness.findings.bug import AnomalyTraits, Bug
 from kingslayer.harness.findings.sightings import BugSighting, sightings_of
-from kingslayer.harness.run.by_design import ByDesign
 from kingslayer.harness.subjects.criteria import criteria_of
 from kingslayer.history.history import History
 from kingslayer.history.scripts import ANY_FAULT, FAULT_BEGINS, FAULT_ENDS, Lines, Played, faults_in, played_scripts
@@ -47,9 +48,8 @@ def script_sightings(record: RunRecord, summary: Summary, history: History, bug:
         return []
     criteria = criteria_of(record)
     checkers = criteria.checkers()
-    verdict = merge(checker.check(history) for checker in checkers)
-    if criteria.design:
-        verdict = ByDesign(criteria.design, history).sifted("scripts", verdict)
+    history = under_contract(history, criteria.design)
+    verdict = merge(checked_by_contract(checker.name, checker.check, history) for checker in checkers)
     reader = CircumstanceReader(history, checkers)
     on_scripts = [anomaly for anomaly in (*verdict.anomalies, *verdict.unreported) if str(anomaly.key) in scripts]
 

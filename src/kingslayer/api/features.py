@@ -198,8 +198,25 @@ def is_full_name(entry: object) -> bool:
     return isinstance(entry, str) and "." in entry
 
 
+def with_short_names(facet: str, features: Features, entries: Sequence[str]) -> Features:
+    """Return the features as if each promise that `entries` withdraws wholly were named by its short name, too."""
+    primitive = BUILT_IN.get(facet.partition("=")[0])
+    if primitive is None or not entries:
+        return features
+
+    full_names = [str(entry).strip() for entry in entries]
+    short_names = [row.short_name for row in primitive.promises if row.short_name and row.name in full_names]
+    added = [name for name in short_names if name in features]
+    if not added:
+        return features
+    # A further promise ends with the part that it needs.
+    promises = [name for name in features.promises if {name, *_PROMISE_NEEDS.get(name, ())}.isdisjoint(added)]
+    return msgspec.structs.replace(features, without=[*features.without, *added], promises=promises)
+
+
 def facts_of(facet: str, features: Features) -> frozenset[str]:
     """Return all that the features of one facet state or imply."""
+    features = with_short_names(facet, features, features.without)
     facts = {name for name in _known(facet) if name in features}
     facts.update(features.promises)
 

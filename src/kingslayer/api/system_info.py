@@ -10,10 +10,8 @@ from difflib import get_close_matches
 from inspect import getattr_static
 from typing import Final
 
-import msgspec
-
 from kingslayer.api.errors import ContractError
-from kingslayer.api.features import FENCED_REPORTS, FULL, Features, is_full_name
+from kingslayer.api.features import FULL, Features, is_full_name, with_short_names
 from kingslayer.primitives.primitive import Primitive
 
 FAILOVER_MAX_S: Final = 3600
@@ -121,16 +119,7 @@ class SystemInfo:
         Raises:
             ContractError: those of any facet are wrong.
         """
-        features = self._declared(facet)
-        if facet != "tasks":
-            return features
-
-        # Without some promises a late report counts, and the rules of the other promises must know that.
-        withdrawn = self.withdrawn()
-        more = [entry for entry in withdrawn if str(entry).startswith("tasks.") and entry not in features.without]
-        if f"tasks.{FENCED_REPORTS}" in withdrawn:
-            more.append(FENCED_REPORTS)
-        return msgspec.structs.replace(features, without=[*features.without, *more]) if more else features
+        return with_short_names(facet, self._declared(facet), self.withdrawn())
 
     def _declared(self, facet: str) -> Features:
         """Validate the features of all facets, and return those of `facet` as the System states them."""

@@ -282,6 +282,8 @@ MODULES = {
     "kingslayer.harness.exact.replay": "kingslayer.harness.replays.replay",
     "kingslayer.harness.exact.export": "kingslayer.harness.replays.export",
     # 0.4.0
+    "kingslayer.harness.run.by_design": "kingslayer.contract.freedoms",
+    "kingslayer.reports.kinds": "kingslayer.history.kinds",
     "kingslayer.reports.grid": "kingslayer.reports.results",
     "kingslayer.harness.subjects.cluster.aim": "kingslayer.harness.subjects.cluster.driving.aim",
     "kingslayer.harness.subjects.cluster.baseline": "kingslayer.harness.subjects.cluster.driving.baseline",

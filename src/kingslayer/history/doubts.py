@@ -6,24 +6,12 @@ from typing import Final
 
 import msgspec
 
+from kingslayer.history.kinds import about
+
 HIDDEN_FILE: Final = "hidden file"
 MISSING_SERVICE: Final = "missing service"
 OLD_DATA: Final = "old data"
 REFUSED_WRITE: Final = "refused write"
-
-_NEVER_SENT: Final = frozenset(
-    {
-        "phantom task", "never enqueued", "never a candidate", "change never made", "value never written",
-        "value never attached", "element never added", "element never appended",
-    }
-)  # fmt: skip
-_NEED_EXPIRY: Final = frozenset(
-    {
-        "stuck", "outage", "no successor", "denied", "late expiry", "revived", "lost task", "task withheld",
-        "stale status", "claimed after its deadline", "priority inversion", "lost element", "element missed",
-    }
-)  # fmt: skip
-"""What a correct server shows if nothing ends its holds, or moves its tasks back into the queue."""
 
 
 class Doubt(msgspec.Struct, frozen=True):
@@ -41,9 +29,7 @@ class Doubt(msgspec.Struct, frozen=True):
         """Return whether a correct server could show this kind of anomaly because of the doubt."""
         if self.kind in (HIDDEN_FILE, REFUSED_WRITE):
             return True  # the file may have been the settings, the data, or a lock that the nodes share
-        if self.kind == MISSING_SERVICE:
-            return anomaly_kind in _NEED_EXPIRY
-        return self.kind == OLD_DATA and anomaly_kind in _NEVER_SENT
+        return self.kind in about(anomaly_kind).doubts
 
     @property
     def is_always_shown(self) -> bool:

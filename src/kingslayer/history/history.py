@@ -276,11 +276,11 @@ class History:
 
         In a file of another tool, a process may begin an operation before its last one ended: both have the same time.
         """
-        return History(events, self.source, pair(events, self.source, overlapping=True), self.clock, self.clients)
+        return replace(self, events=events, paired=pair(events, self.source, overlapping=True), timing=self.clock)
 
     def only(self, fs: Collection[str]) -> History:
         """Return the history with only these operations of clients, and with all other events."""
-        return History(self.events, self.source, self.columns.only(fs), self.clock, self.clients)
+        return replace(self, paired=self.columns.only(fs), timing=self.clock)
 
     def with_names(self, text: str) -> str:
         """Return a sentence with the clients' own names in place of their numbers, as in "process web-1"."""

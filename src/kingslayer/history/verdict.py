@@ -64,20 +64,38 @@ LATE: Final = "late "
 """Begins the name of a request about a hold that had ended or expired."""
 
 
+class Premise(msgspec.Struct, frozen=True):
+    """What a proof takes for granted: that the service used none of some freedoms between two times.
+
+    Attributes:
+        made_ns: when the request was sent that made the state on which the proof rests.
+        seen_ns: when an answer first contradicted that state. No later fault can be the cause.
+        freedoms: values of `Freedom`.
+    """
+
+    made_ns: int
+    seen_ns: int
+    freedoms: tuple[str, ...]
+
+
 class Circumstances(msgspec.Struct, frozen=True, omit_defaults=True):
     """What happened before an anomaly. None of it need be the cause. The latest fault comes first.
 
     Attributes:
         life_cycles: the late or repeated calls on its key, such as "release when finished".
-        faults: the families of the faults during its proof, or just before.
+        faults: the families of the faults that may have changed the state of its premise.
         earlier_faults: the families of all faults up to the end of its proof.
         requests: what the holders of its key sent, such as "extend" and "late release". From 0.7.0 on.
+        blamed: the numbers of the faults at which a freedom would explain it. From 0.8.0 on.
+        occasions: the words that mean any of its `faults` after `under`. From 0.8.0 on.
     """
 
     life_cycles: tuple[str, ...] = ()
     faults: tuple[str, ...] = ()
     earlier_faults: tuple[str, ...] = ()
     requests: tuple[str, ...] = ()
+    blamed: tuple[int, ...] = ()
+    occasions: tuple[str, ...] = ()
 
 
 class Anomaly(msgspec.Struct, frozen=True, kw_only=True):
@@ -98,6 +116,7 @@ class Anomaly(msgspec.Struct, frozen=True, kw_only=True):
         promise: the name of the promise that it breaks, where its kind does not tell.
         circumstances: present in the summary of a run, from 0.6.0 on.
         ttl_limit_s: the measured limit on the time to live, if that is the cause. No fault is a suspect then.
+        premise: present in the summary of a run, from 0.8.0 on.
     """
 
     checker: str
@@ -115,6 +134,7 @@ class Anomaly(msgspec.Struct, frozen=True, kw_only=True):
     promise: str | msgspec.UnsetType = msgspec.UNSET
     circumstances: Circumstances | msgspec.UnsetType = msgspec.UNSET
     ttl_limit_s: float | msgspec.UnsetType = msgspec.UNSET
+    premise: Premise | msgspec.UnsetType = msgspec.UNSET
 
 
 class Verdict(msgspec.Struct, frozen=True, kw_only=True):

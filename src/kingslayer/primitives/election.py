@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from kingslayer.api.facets import Election
+from kingslayer.history.kinds import Freedom
 from kingslayer.primitives.built_in import BuiltIn, ClientCode
 from kingslayer.primitives.operation import Operation, Role
 from kingslayer.primitives.primitive import Trait
@@ -23,6 +24,7 @@ ELECTION_EXCLUSION: Final = Promise(
     rules=(BuiltInRule("kingslayer.checkers.elections.checker:leaders_at_once", rank=4),),
     evidence=Code("kingslayer.checkers.evidence.holds:rivals_kept_out"),
     broken_by=("two leaders at once",),
+    rules_out=Freedom.ENDS_EARLY,
 )
 ELECTION_LASTS: Final = Promise(
     name="election.lasts",
@@ -32,6 +34,7 @@ ELECTION_LASTS: Final = Promise(
     rules=(HOLD_SPECIFICATION,),
     evidence=Code("kingslayer.checkers.evidence.holds:confirmations"),
     broken_by=("lost early",),
+    rules_out=Freedom.ENDS_EARLY,
 )
 ELECTION_RELEASE: Final = Promise(
     name="election.release",
@@ -55,6 +58,7 @@ ELECTION_EXPIRY: Final = Promise(
     rules=(HOLD_SPECIFICATION, LIVENESS),
     evidence=Code("kingslayer.checkers.evidence.holds:grants_after_expiry"),
     broken_by=("late expiry",),
+    rules_out=Freedom.ENDS_LATE,
 )
 ELECTION_STAYS_ENDED: Final = Promise(
     name="election.stays_ended",

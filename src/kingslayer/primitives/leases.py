@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from kingslayer.api.facets import Leases
+from kingslayer.history.kinds import Freedom
 from kingslayer.primitives.built_in import BuiltIn, ClientCode
 from kingslayer.primitives.operation import Operation, Role
 from kingslayer.primitives.primitive import Trait
@@ -23,6 +24,7 @@ LEASE_LASTS: Final = Promise(
     ),
     evidence=Code("kingslayer.checkers.evidence.holds:confirmations"),
     broken_by=("lost early", "denied", "value never attached"),
+    rules_out=Freedom.ENDS_EARLY,
 )
 LEASE_STAYS_ENDED: Final = Promise(
     name="lease.stays_ended",
@@ -42,6 +44,8 @@ LEASE_FINAL_EXPIRY: Final = Promise(
     rules=(BuiltInRule("kingslayer.checkers.leases.lifetimes:late_expiry", scope=RuleScope.LEASE, rank=3),),
     evidence=Code("kingslayer.checkers.evidence.holds:denials_after_expiry"),
     broken_by=("late expiry",),
+    rules_out=Freedom.ENDS_LATE,
+    short_name="final_expiry",
 )
 
 LEASES: Final = BuiltIn(

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from kingslayer.api.facets import Lock
+from kingslayer.history.kinds import Freedom
 from kingslayer.primitives.built_in import Addition, BuiltIn, ClientCode
 from kingslayer.primitives.operation import Operation, Role
 from kingslayer.primitives.primitive import Trait
@@ -30,6 +31,7 @@ LOCK_EXCLUSION: Final = Promise(
     ),
     evidence=Code("kingslayer.checkers.evidence.holds:rivals_kept_out"),
     broken_by=("double grant", "early grant"),
+    rules_out=Freedom.ENDS_EARLY,
 )
 LOCK_LASTS: Final = Promise(
     name="lock.lasts",
@@ -38,6 +40,7 @@ LOCK_LASTS: Final = Promise(
     rules=(BuiltInRule("kingslayer.checkers.leases.lifetimes:early_end", scope=RuleScope.LEASE, rank=1),),
     evidence=Code("kingslayer.checkers.evidence.holds:confirmations"),
     broken_by=("lost early", "denied"),
+    rules_out=Freedom.ENDS_EARLY,
 )
 LOCK_RELEASE: Final = Promise(
     name="lock.release",
@@ -56,6 +59,7 @@ LOCK_EXPIRY: Final = Promise(
     situation="a grant after the holder went silent",
     rules=(HOLD_SPECIFICATION, LIVENESS),
     evidence=Code("kingslayer.checkers.evidence.holds:grants_after_expiry"),
+    rules_out=Freedom.ENDS_LATE,
 )
 LOCK_DISCONNECT: Final = Promise(
     name="lock.disconnect",
@@ -89,6 +93,8 @@ LOCK_FINAL_EXPIRY: Final = Promise(
     ),
     evidence=Code("kingslayer.checkers.evidence.holds:denials_after_expiry"),
     broken_by=("late expiry",),
+    rules_out=Freedom.ENDS_LATE,
+    short_name="final_expiry",
 )
 LOCK_TOKENS: Final = Promise(
     name="lock.tokens",

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from kingslayer.api.facets import Heartbeats, Tasks
+from kingslayer.history.kinds import Freedom
 from kingslayer.primitives.built_in import Addition, BuiltIn, ClientCode
 from kingslayer.primitives.operation import Operation, Role
 from kingslayer.primitives.primitive import Trait
@@ -45,6 +46,7 @@ REDELIVERY: Final = Promise(
     situation="a claim after the timeout of an abandoned one",
     rules=(_REDELIVERY_CHECKER, _SPECIFICATION),
     evidence=Code("kingslayer.checkers.evidence.tasks:claims_after_timeout"),
+    rules_out=Freedom.ENDS_LATE,
 )
 DISCONNECT: Final = Promise(
     name="tasks.disconnect",
@@ -71,6 +73,8 @@ EXCLUSION: Final = Promise(
     rules=(BuiltInRule("kingslayer.checkers.tasks.hold_rules:overlapping_claims", rank=14),),
     evidence=Code("kingslayer.checkers.evidence.tasks:rivals_kept_out"),
     broken_by=("double claim",),
+    rules_out=Freedom.ENDS_EARLY,
+    short_name="exclusion",
 )
 LASTS: Final = Promise(
     name="tasks.lasts",
@@ -80,6 +84,7 @@ LASTS: Final = Promise(
     rules=(BuiltInRule("kingslayer.checkers.tasks.hold_rules:lost_early", rank=15),),
     evidence=Code("kingslayer.checkers.evidence.tasks:timely_reports"),
     broken_by=("lost early",),
+    rules_out=Freedom.ENDS_EARLY,
 )
 FINAL_COMPLETION: Final = Promise(
     name="tasks.final_completion",
@@ -89,6 +94,7 @@ FINAL_COMPLETION: Final = Promise(
     rules=(BuiltInRule("kingslayer.checkers.tasks.hold_rules:claims_after_completion", needs=ALWAYS, rank=13),),
     evidence=Code("kingslayer.checkers.evidence.tasks:stays_completed"),
     broken_by=("claimed after its completion", "completion lost"),
+    short_name="final_completion",
 )
 NO_PHANTOMS: Final = Promise(
     name="tasks.no_phantoms",
@@ -127,6 +133,7 @@ OWNER_CHECK: Final = Promise(
     evidence=Code("kingslayer.checkers.evidence.tasks:denials_of_former_workers"),
     broken_by=("stale completion accepted", "stale claim accepted", "completed twice"),
     is_discovered=True,
+    short_name="owner_check",
 )
 FENCED_REPORTS: Final = Promise(
     name="tasks.fenced_reports",
@@ -136,6 +143,7 @@ FENCED_REPORTS: Final = Promise(
     rules=(_SPECIFICATION, _AS_OVERLAP),
     evidence=Code("kingslayer.checkers.evidence.tasks:reports_of_former_workers"),
     is_discovered=True,
+    short_name="fenced_reports",
 )
 NAMED_GRANTS: Final = Promise(
     name="tasks.named_grants",

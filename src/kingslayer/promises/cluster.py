@@ -20,19 +20,6 @@ TAKEOVERS: Final = "takeovers"
 
 _THREE_NODES: Final = Condition(MAJORITY, "use three nodes or more")
 
-LOSSES: Final = (
-    "lost task",
-    "completion lost",
-    "claimed after its completion",
-    "lost update",
-    "lost element",
-    "lost append",
-    "stale read",
-    "lost early",
-    "double grant",
-)
-"""The kinds of anomalies as which a workload sees lost data. They may have other causes, too."""
-
 POWER: Final = Promise(
     name="durability.power",
     sentence="What was acknowledged survives a power failure",

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple
 
+from kingslayer.history.kinds import Freedom, plain_name
 from kingslayer.promises.code import Code
 from kingslayer.promises.rule import BuiltInRule, JudgedBy
 
@@ -43,6 +44,8 @@ class Promise:
         broken_by: the kinds of anomalies that break it. An anomaly may also name its promise itself.
         is_discovered: only a run shows whether the service makes it. Without the situation, it does not apply.
         is_own: a user has added it.
+        rules_out: a service has this freedom where it withdraws all its promises that rule the freedom out.
+        short_name: the word in a facet's `without` that means the same as `name`.
     """
 
     name: str
@@ -62,6 +65,8 @@ class Promise:
     broken_by: tuple[str, ...] = ()
     is_discovered: bool = False
     is_own: bool = False
+    rules_out: Freedom | None = None
+    short_name: str = ""
 
     def is_tested_by(self, workload: str) -> bool:
         """Return whether runs of a workload can test it."""
@@ -109,3 +114,14 @@ def own_row(name: str, sentence: str, *rules: Rule) -> Promise:
         broken_by=(f"{name} broken",),
         is_own=True,
     )
+
+
+def row_broken_by(rows: Sequence[Promise], kind: str, checker: str = "", named: str = "") -> Promise:
+    """Return the first row that an anomaly names, or else that lists its checker or its kind, or else a new one."""
+    kind = plain_name(kind)
+    rows_by_name = [row for row in rows if row.name == named]
+    rows_by_checker = [row for row in rows if checker in row.checks]
+    rows_by_kind = [row for row in rows if kind in row.broken_by]
+
+    fallback = Promise(name=f"other.{kind}", sentence=f'No run shows the anomaly "{kind}"', situation="")
+    return next(iter(rows_by_name + rows_by_checker + rows_by_kind), fallback)

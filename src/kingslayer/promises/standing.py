@@ -15,10 +15,11 @@ from kingslayer.history.causes import Cause
 from kingslayer.history.checks import CheckResult
 from kingslayer.history.effects import OF_LOAD
 from kingslayer.history.evidence import ALL, NO_FAULT, Evidence
+from kingslayer.history.kinds import about
 from kingslayer.history.verdict import Anomaly, Summary
 from kingslayer.primitives.registry import promise_table
 from kingslayer.promises import cluster
-from kingslayer.promises.row import Promise
+from kingslayer.promises.row import Promise, row_broken_by
 
 SITUATIONS: Final = "situations"
 """The count of the check that has the name of a promise of a user's whole workload."""
@@ -288,21 +289,15 @@ def _losses(runs: Sequence[PromiseRun]) -> Iterator[Breach]:
     for run in runs:
         for anomaly in run.summary.anomalies:
             needs_no_restart = anomaly.ttl_limit_s or anomaly.kind in without_restarts
-            if anomaly.kind in cluster.LOSSES and not needs_no_restart:
+            if about(anomaly.kind).shows_loss and not needs_no_restart:
                 yield Breach(run, anomaly)
 
 
 def promise_broken_by(anomaly: Anomaly, run: PromiseRun) -> Promise:
     """Return the row that an anomaly breaks. If the table has none, as for a user's checker, return a new one."""
-    kind = anomaly.kind.partition(" (")[0]
     rows = [row for row in promise_table(run.summary.own_promises or {}) if row.is_tested_by(run.workload)]
     rows.sort(key=lambda row: not run.concerns(row))  # the promises that the system makes come first
-
-    rows_by_name = [row for row in rows if row.name == anomaly.promise]
-    rows_by_checker = [row for row in rows if anomaly.checker in row.checks]
-    rows_by_kind = [row for row in rows if kind in row.broken_by]
-    if cluster.POWER in rows_by_kind and cluster.POWER.fault not in run.faults:
-        rows_by_kind.remove(cluster.POWER)
-
-    fallback = Promise(name=f"other.{kind}", sentence=f'No run shows the anomaly "{kind}"', situation="")
-    return next(iter(rows_by_name + rows_by_checker + rows_by_kind), fallback)
+    row = row_broken_by(rows, anomaly.kind, anomaly.checker, anomaly.promise or "")
+    # Before 0.8.0, lost state did not name its promise.
+    is_without_power_cut = row is cluster.POWER and not anomaly.promise and row.fault not in run.faults
+    return cluster.CRASH if is_without_power_cut else row

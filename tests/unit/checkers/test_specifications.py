@@ -250,7 +250,7 @@ def test_the_first_workers_completion_counts_on_a_queue_with_duplicates(without,
 
 def test_the_features_of_tasks_have_what_the_whole_system_withdraws_of_them():
     info = SystemInfo(without=["tasks.exclusion", "lock.exclusion"])
-    assert info.features_of("tasks").without == ["tasks.exclusion"]
+    assert info.features_of("tasks").without == ["exclusion"]
 
 
 REQUESTS = st.tuples(

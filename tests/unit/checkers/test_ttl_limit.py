@@ -6,8 +6,9 @@ import pytest
 
 from kingslayer import workloads
 from kingslayer.checkers.ttl_limit import limit_of
+from kingslayer.contract.blame import Charge, advice
+from kingslayer.contract.terms import Contract
 from kingslayer.harness.run.judge import judge
-from kingslayer.harness.run.withdrawals import advice
 from kingslayer.history.history import History
 from kingslayer.history.op import RUN, TTL_LIMIT, Op
 from tests.unit.checkers.histories import Did, fault, history
@@ -41,6 +42,6 @@ def test_a_fault_is_blamed_unless_the_hold_had_reached_a_measured_limit(rival_s,
         events.append(Op(index=len(events), time=events[-1].time, process=RUN, type="info", f=TTL_LIMIT, value=limit))
 
     summary = judge(History(events), workloads.make("lock", {}).checkers())
-    line = advice(("lock.exclusion", anomaly) for anomaly in summary.anomalies)
+    line = advice(Charge("lock.exclusion", anomaly, Contract()) for anomaly in summary.anomalies)
     assert summary.verdict == "invalid"
     assert ("ttl_max_s = 10" in line, "under pause" in line) == (is_limit, not is_limit)

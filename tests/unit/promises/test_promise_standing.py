@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from kingslayer.harness.batch.night.promises import by_change
 from kingslayer.history import checks
 from kingslayer.history.evidence import ALL, NO_FAULT, Evidence
+from kingslayer.history.kinds import kinds
 from kingslayer.history.verdict import Anomaly, Circumstances, FaultOutcome, Summary
 from kingslayer.primitives import tasks
 from kingslayer.primitives.election import ELECTION_TERMS
@@ -16,7 +17,6 @@ from kingslayer.primitives.register import LINEARIZABLE
 from kingslayer.primitives.registry import promise_table
 from kingslayer.promises import cluster
 from kingslayer.promises.standing import PromiseRun, PromiseState, standings, times_tested
-from kingslayer.reports.kinds import kinds
 from tests.source import ROOT
 
 READS = checks.passed("linearizable", reads_after_a_write=7)

@@ -20,9 +20,9 @@ import msgspec
 from kingslayer.api.errors import Definite, HarnessError, NotLeader, OpError
 from kingslayer.api.facet_values import Claim
 from kingslayer.api.protocols import Client
-from kingslayer.checkers.leases.lifetimes import CLOCKS_AGREE
 from kingslayer.checkers.life_cycles import PREFIX
 from kingslayer.checkers.ttl_limit import PRECISION_S, EarlyEnd, TtlLimit, early_ends, limit_of
+from kingslayer.contract.expiry import CLOCKS_AGREE
 from kingslayer.harness.run.judge import judge
 from kingslayer.harness.run.runner import Run
 from kingslayer.harness.signals.computing import computing

@@ -24,7 +24,7 @@ from kingslayer.checkers.every_run.stats import Stats
 from kingslayer.checkers.given_scripts import GivenScripts
 from kingslayer.checkers.omissions import Omissions
 from kingslayer.checkers.own.checker import MissingCode
-from kingslayer.harness.run.by_design import Design
+from kingslayer.contract.terms import Contract
 from kingslayer.harness.run.judge import Criteria
 from kingslayer.harness.subjects.cluster.driving.scenario import old_holds_s
 from kingslayer.harness.subjects.cluster.judging.reached import Reached
@@ -43,13 +43,14 @@ def criteria(record: RunRecord, workload: workloads.Workload | None = None) -> C
 
     If `workload` is not given, it is rebuilt from the configuration in `record`.
     """
+    contract = _contract_of(record)
 
     def checkers() -> Sequence[Checker]:
         config = record.config
         if workload is None and (missing := _missing_code(record)):
             return [*map(MissingCode, missing), *of_every_run(record)]
 
-        features = record.expected.features if record.expected else None
+        features = contract.features
         # The features that the run discovered decide which checkers the workload has.
         chosen = workload if workload and not features else workloads.make(config.workload, config.options, features)
         # This checker only lists what the run cannot test, because the system lacks the feature.
@@ -72,9 +73,19 @@ def criteria(record: RunRecord, workload: workloads.Workload | None = None) -> C
     expected = record.expected
     if expected is None:
         return Criteria(checkers)
-    design = None if expected.without is None else Design(record.config.workload, expected.promises, expected.without)
+    design = None if expected.without is None else contract
     stats = Stats(knows_names=False) if expected.own_promises else None
     return Criteria(checkers, stats, promises=expected.promises, design=design, own_promises=expected.own_promises)
+
+
+def _contract_of(record: RunRecord) -> Contract:
+    expected = record.expected
+    if expected is None:
+        return Contract()
+    without = expected.without or ()
+    return Contract.resolve(
+        record.config.workload, expected.promises, without, expected.features, expected.own_promises
+    )
 
 
 def _missing_code(record: RunRecord) -> list[str]:

@@ -65,7 +65,11 @@ def test_a_promise_depends_on_the_options():
 
 def test_the_entries_name_what_exists():
     """A misspelt name would make an entry fit nothing."""
-    kinds = {kind for topic in tomllib.loads((ROOT / "reports/kinds.toml").read_text()).values() for kind in topic}
+    kinds = {
+        kind
+        for topic in tomllib.loads((ROOT / "src/kingslayer/history/kinds.toml").read_text()).values()
+        for kind in topic
+    }
     for each in published.published():
         system = find_system(each.system)
         assert {*each.kinds} <= kinds

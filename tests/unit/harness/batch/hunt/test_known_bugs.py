@@ -34,7 +34,11 @@ def stale(tmp_path_factory):
 
 def test_the_rows_name_what_exists():
     """A misspelt name would make a row fit nothing. The findings name each row."""
-    kinds = {kind for topic in tomllib.loads((ROOT / "reports/kinds.toml").read_text()).values() for kind in topic}
+    kinds = {
+        kind
+        for topic in tomllib.loads((ROOT / "src/kingslayer/history/kinds.toml").read_text()).values()
+        for kind in topic
+    }
     page = (ROOT / "docs/findings.md").read_text().partition("make known-bugs")[2]
     for row in read_rows():
         fits = row.fits

@@ -1,0 +1,75 @@
+"""Runs a checker under the contract of its history, and lists the freedoms that its verdict has needed."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Sequence
+
+from msgspec.structs import replace
+
+from kingslayer.checkers.findings import MAX_UNREPORTED
+from kingslayer.checkers.premises import witness_premise
+from kingslayer.contract.freedoms import Permission, freedoms_of
+from kingslayer.history import checks
+from kingslayer.history.causes import Cause, gravest
+from kingslayer.history.history import History
+from kingslayer.history.verdict import Anomaly, Verdict
+from kingslayer.promises.row import row_broken_by
+
+
+def checked_by_contract(name: str, check: Callable[[History], Verdict], history: History) -> Verdict:
+    """Return the verdict of a checker, with an excused check for each entry of `without` that it has needed."""
+    freedoms = freedoms_of(history)
+    if not freedoms.contract.withdrawals:
+        return check(history)
+
+    used_before = len(freedoms.used)
+    verdict = _without_allowed(name, check(history), history)
+    # The checker of a user's promise is named after that promise. A withdrawn promise needs no evidence.
+    if verdict.cause is Cause.UNDECIDED and freedoms.contract.withdrawing(name, None):
+        return Verdict(status="valid", checks=(checks.excused(name, f'`without` has "{name}"', ()),))
+    needed = freedoms.used[used_before:]
+    if not needed:
+        return verdict
+    return replace(verdict, proved=(), checks=(*verdict.checks, *_excuses(name, needed)))
+
+
+def _without_allowed(name: str, verdict: Verdict, history: History) -> Verdict:
+    """Ask the contract on behalf of a checker that knows none, such as that of transactions, or a user's."""
+    anomalies = (*verdict.anomalies, *verdict.unreported)
+    remaining = tuple(anomaly for anomaly in anomalies if not _is_allowed(anomaly, history))
+    if len(remaining) == len(anomalies):
+        return verdict
+
+    results = [check for check in verdict.checks if check.result is not checks.CheckResult.FAILED]
+    if len(verdict.unreported) >= MAX_UNREPORTED:
+        results.append(checks.not_checked(name, "there are too many anomalies to tell that all are by design"))
+    missing = [check for check in results if check.is_missing]
+    verdict = replace(
+        verdict,
+        anomalies=remaining[: len(verdict.anomalies)],
+        unreported=remaining[len(verdict.anomalies) :],
+        checks=tuple(results),
+        reasons=tuple(check.why for check in missing[:1]),
+        cause=gravest(check.cause for check in missing),
+    )
+    return verdict if remaining else replace(verdict, status="unknown" if missing else "valid")
+
+
+def _is_allowed(anomaly: Anomaly, history: History) -> bool:
+    freedoms = freedoms_of(history)
+    promise = row_broken_by(freedoms.contract.rows, anomaly.kind, anomaly.checker, anomaly.promise or "")
+    return freedoms.allows(promise.name, anomaly.premise or witness_premise(anomaly, history))
+
+
+def _excuses(name: str, permissions: Sequence[Permission]) -> list[checks.Check]:
+    faults_by_entry = defaultdict(list)
+    for entry, fault, _ in permissions:
+        faults_by_entry[entry].append(fault)
+
+    excuses = []
+    for entry, faults in faults_by_entry.items():
+        times = "1 time" if len(faults) == 1 else f"{len(faults):,} times"
+        numbers = sorted({fault.window.fault for fault in faults if fault})
+        excuses.append(checks.excused(name, f'`without` has "{entry}", which was needed {times}', numbers))
+    return excuses

@@ -1,0 +1,117 @@
+"""The faults of a history by their recorded effects, and the one meaning of "under a fault"."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final, NamedTuple
+
+from kingslayer.history.effects import OF_LOAD, Effect
+from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History
+from kingslayer.history.op import FINAL, RUN
+
+RECOVERY_NS: Final = 2_000_000_000
+"""A cluster may still react to a fault this long after its heal. It is the default rest between two faults."""
+
+CLOCK: Final = "clock"
+KILL: Final = "kill"
+PARTITION: Final = "partition"
+PAUSE: Final = "pause"
+POWER: Final = "power"
+RESTART: Final = "restart"
+FAILOVER: Final = "failover"
+
+_OF_EFFECTS: Final = {Effect.PAUSES: PAUSE, Effect.CUTS_LINKS: PARTITION}
+_OF_FAILPOINTS: Final = {"kill": KILL, "power": POWER, "tear": POWER}
+
+
+class TimedFault(NamedTuple):
+    """A fault that may have had an effect between two times.
+
+    Attributes:
+        occasions: the words that mean it after `under`: its family, and the names of what it did.
+        spares_nodes: some nodes may have gone on while it was active.
+    """
+
+    window: FaultWindow
+    begin_ns: int
+    end_ns: int
+    occasions: frozenset[str]
+    spares_nodes: bool
+
+    @property
+    def restarts(self) -> bool:
+        """Whether a server or its database has started again from what it had stored."""
+        return self.window.has(Effect.RESTARTS)
+
+
+class Timeline:
+    """The faults of a history, in the order of their injection. Those that did nothing to a server are left out."""
+
+    def __init__(self, history: History) -> None:
+        node_count = _node_count(history)
+        self.faults = [_timed(window, node_count) for window in history.faults if _may_have_struck(window)]
+
+    def before(self, time_ns: int) -> list[TimedFault]:
+        """Return the faults that had begun by a time."""
+        return [fault for fault in self.faults if fault.begin_ns <= time_ns]
+
+    def between(self, made_ns: int, seen_ns: int) -> list[TimedFault]:
+        """Return the faults that may have changed a state between the request that made it and an answer about it.
+
+        A fault that has just been healed counts, too: a deposed leader may still accept a write, and lose it. If the
+        fault hit all nodes, there is no such leader. It then counts only if no other fault does.
+        """
+        recent = [fault for fault in self.before(seen_ns) if made_ns - RECOVERY_NS <= fault.end_ns]
+        if all(fault.end_ns < made_ns for fault in recent):
+            return recent
+        return [fault for fault in recent if made_ns <= fault.end_ns or fault.spares_nodes]
+
+    def skewed_since_ns(self, made_ns: int) -> int:
+        """Return from when on a timer that began at a time has met a wrong clock; NEVER_COMPLETES if it met none."""
+        skews = (fault for fault in self.faults if CLOCK in fault.occasions and made_ns <= fault.end_ns)
+        return min((fault.begin_ns for fault in skews), default=NEVER_COMPLETES)
+
+
+def _may_have_struck(window: FaultWindow) -> bool:
+    # A failpoint in a server's start needs a restart, even if the server does not reach it.
+    is_harmless = bool(window.why_harmless) and window.params.get("during") != "start"
+    return window.kind not in OF_LOAD and not is_harmless
+
+
+def _node_count(history: History) -> int | None:
+    """Return the size of the cluster, which the last phase of a run records."""
+    for op in history.non_client_events:
+        if (op.process, op.f, op.type) == (RUN, FINAL, "invoke") and isinstance(op.value, dict):
+            return op.value.get("nodes")
+    return None
+
+
+def _timed(window: FaultWindow, node_count: int | None) -> TimedFault:
+    nodes = window.params.get("nodes")
+    names_all = window.params.get("target") == "all" or (isinstance(nodes, list | tuple) and len(nodes) == node_count)
+    stops_servers = window.has(Effect.KILLS) or window.has(Effect.PAUSES) or window.has(Effect.SIGNALS)
+    spares_nodes = node_count != 1 and not (names_all and stops_servers)
+
+    end_ns = NEVER_COMPLETES if window.end_ns is None else window.end_ns
+    return TimedFault(window, window.inject_ns, end_ns, _occasions(window, spares_nodes=spares_nodes), spares_nodes)
+
+
+def _occasions(window: FaultWindow, *, spares_nodes: bool) -> frozenset[str]:
+    """Return a fault's family, and the names of what it has done to the servers themselves."""
+    occasions = {window.kind}
+    hits_database = window.has(Effect.LOSES_SERVICE)
+    if window.has(Effect.RESTARTS) and "services" not in window.params:
+        occasions.add(RESTART)
+    if not hits_database:
+        occasions.update(name for effect, name in _OF_EFFECTS.items() if window.has(effect))
+
+    if window.has(Effect.SKEWS_CLOCKS):
+        occasions.add(CLOCK)
+    elif spares_nodes and not hits_database:
+        occasions.add(FAILOVER)
+
+    hits = window.params.get("hits")
+    for hit in hits.values() if isinstance(hits, Mapping) else ():
+        if isinstance(hit, Mapping) and hit.get("action") in _OF_FAILPOINTS:
+            occasions.add(_OF_FAILPOINTS[hit["action"]])
+    return frozenset(occasions)
