@@ -5,9 +5,9 @@
 mutmut makes the mistakes, as [tool.mutmut] in pyproject.toml says. Prints those that no test notices, and exits with 1
 if there are any. To try one function again: mutmut run '*FUNCTION*'.
 
-It covers checkers/leases, the checker of liveness, excuses, symptoms, situations and life cycles, the judge, the
-recorder, stalls, and two modules of the agent. mutmut changes only functions, so unit/checkers/test_excuses.py breaks
-the table itself.
+It covers the contract, the tally of evidence, checkers/leases, the checker of liveness, excuses, symptoms, situations
+and life cycles, the judge, the recorder, stalls, and two modules of the agent. mutmut changes only functions, so
+unit/checkers/test_excuses.py breaks the table itself.
 It leaves out all other checkers, among them linearizability, transactions, elections, watches and tasks. The first two
 decide in compiled kernels, which mutmut cannot change. All five are compared with brute-force oracles instead,
 and unit/checkers/linearizability/test_forward_mutations.py breaks the search for a linearization on purpose.

@@ -25,8 +25,10 @@ def response(result):
 
 class Service:
     def __init__(self, mistake, make_raft):
-        self.mistake = mistake
+        self.is_asynchronous = mistake.startswith("asynchronous")
+        self.mistake = mistake.removeprefix("asynchronous+")
         self.state = State()
+        self.uncommitted = State()  # the leader's state after its whole log, for asynchronous replication
         self.deadlines_s = {}
         self.waiting = {}
         self.tokens = itertools.count(1)
@@ -43,6 +45,9 @@ class Service:
         if answer := self._answer_without_quorum(command):
             return answer
 
+        if self.is_asynchronous:
+            return response(self._propose(command)) if self.raft.has_taken_over else (421, {"leader": None})
+
         done = asyncio.get_running_loop().create_future()
         self.waiting[self.raft.propose(command)] = (self.raft.log.term, done)
         await asyncio.wait([done], timeout=COMMIT_TIMEOUT_S)
@@ -57,7 +62,7 @@ class Service:
             for key in [key for key, deadline_s in self.deadlines_s.items() if deadline_s <= now_s]:
                 del self.deadlines_s[key]
                 if hold := self.state.holds.get(key):
-                    self.raft.propose({"op": "expire", "key": key, "version": hold["version"]})
+                    self._propose({"op": "expire", "key": key, "version": hold["version"]})
 
     def apply(self, index, entry):
         result = self.state.execute(index, entry)
@@ -72,6 +77,7 @@ class Service:
         if self.raft.has_taken_over:
             if entry["op"] == "take_over":
                 self._inherit_timers()
+                self.uncommitted = State(**json.loads(self.dump()))
             if is_grant or is_renewal:
                 self._start_timer(result)
             if is_grant and self.mistake == "tokens-from-memory":
@@ -95,6 +101,10 @@ class Service:
             if self.mistake == "snapshot-without-claimed":
                 del self.state.holds[key]
                 del self.state.tasks[key]
+
+    def _propose(self, command):
+        """Return the result that a command will have if this leader commits it."""
+        return self.uncommitted.execute(self.raft.propose(command), command)
 
     def _start_timer(self, hold, age_s=0.0):
         self.deadlines_s[hold["key"]] = time.monotonic() + hold["ttl_ms"] / 1000 - age_s

@@ -34,7 +34,7 @@ async def route(service, design, request):
     return UNKNOWN if status == 421 else (status, body)
 
 
-async def serve_http(service, design, reader, writer):
+async def serve_http(answer, reader, writer):
     with closing(writer), suppress(OSError, EOFError):
         while True:
             head = (await reader.readuntil(b"\r\n\r\n")).decode()
@@ -42,7 +42,7 @@ async def serve_http(service, design, reader, writer):
             data = await reader.readexactly(int(length[1]) if length else 0)
             request = json.loads(data or "{}") | {"op": head.split()[1].removeprefix("/")}
 
-            status, result = await route(service, design, request)
+            status, result = await answer(request)
             body = json.dumps(result).encode()
             writer.write(b"HTTP/1.1 %d -\r\nContent-Length: %d\r\n\r\n%s" % (status, len(body), body))
 
@@ -56,7 +56,7 @@ async def simulated(arguments, environment):
 
         handlers = (raft.pre_vote, raft.vote, raft.append, raft.install, service.execute)
         await listen(ip, {handler.__name__: handler for handler in handlers})
-        await asyncio.start_server(partial(serve_http, service, design), ip, PORT)
+        await asyncio.start_server(partial(serve_http, partial(route, service, design)), ip, PORT)
         tasks.create_task(raft.hold_elections())
         tasks.create_task(service.reap())
 

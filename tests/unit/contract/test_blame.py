@@ -1,0 +1,108 @@
+"""The advice and the marks that follow from the smallest freedom."""
+
+import pytest
+
+from kingslayer import RunConfig
+from kingslayer.harness.findings.bug import Bug
+from kingslayer.harness.findings.sightings import grouped, sightings_of
+from tests.unit.contract.behaviours import FAULTS, advised, early_ends, end, judged, played, struck, take
+from tests.unit.contract.test_freedoms import stuck_after
+
+BY_THE_CLOCK = [f"lock.{name} under clock" for name in ("exclusion", "expiry", "lasts")]
+RESTARTS = {"kill", "stop", "power"}
+
+
+def seen_by_rival(*faults, key="k"):
+    return [take("lock", 1, 1, key=key), *faults, take("lock", 2, 8, key=key)]
+
+
+def seen_by_holder(*faults):
+    return [take("lock", 1, 1), *faults, end("lock", 1, 8, ok=False)]
+
+
+def seen_by_kept_hold(*faults):
+    return seen_by_rival(*faults, key="kept-hold1")
+
+
+def token_reset(fault, **details):
+    grants = [take("lock", at_s, at_s, key="t", ttl_s=1, token=1) for at_s in (100, 105)]
+    return [*grants, struck(fault, 102, **details)]
+
+
+@pytest.mark.parametrize(
+    ("frees_at", "without"),
+    [
+        ({"power"}, ["durability.power"]),
+        ({"stop"}, early_ends("lock", "process")),
+        ({"burst"}, early_ends("lock", "pause")),
+        ({"partition"}, early_ends("lock", "partition")),
+        (RESTARTS, early_ends("lock", "restart")),
+        ({"kill", "pause"}, early_ends("lock", "pause, restart")),
+        ({"clock", "power"}, ["durability.power", *BY_THE_CLOCK]),
+    ],
+)
+def test_the_advice_names_only_the_faults_that_matter(frees_at, without):
+    assert advised("lock", played("lock", FAULTS, frees_at)) == without
+
+
+@pytest.mark.parametrize("seen", [seen_by_rival, seen_by_holder, seen_by_kept_hold])
+def test_the_advice_does_not_depend_on_who_noticed(seen):
+    assert advised("lock", seen(struck("kill", 2))) == early_ends("lock", "restart")
+
+    both = seen(struck("clock", 2), struck("power", 5))
+    assert advised("lock", both) == advised("lock", stuck_after("clock")) == BY_THE_CLOCK
+    assert {anomaly.circumstances.blamed for anomaly in judged("lock", both).anomalies} == {(2,)}
+
+
+@pytest.mark.parametrize(
+    ("done", "without"),
+    [
+        (token_reset("kill"), ["lock.tokens under restart"]),
+        (token_reset("clock"), ["lock.tokens under clock"]),
+        ([*token_reset("clock"), struck("power", 103)], ["durability.power"]),
+        ([*token_reset("clock"), *seen_by_rival(struck("clock", 2))], [*BY_THE_CLOCK, "lock.tokens under clock"]),
+        (stuck_after("kill"), ["lock.expiry under restart"]),
+        ([*seen_by_rival(), *token_reset("kill")], ["lock.exclusion", "lock.tokens under restart"]),
+        ([*seen_by_rival(struck("kill", 2)), *token_reset("kill")], ["durability.crash", "durability.power"]),
+        (
+            [*seen_by_rival(struck("kill", 2)), *token_reset("power")],
+            ["durability.power", *early_ends("lock", "restart")],
+        ),
+        ([*seen_by_rival(struck("partition", 2)), *token_reset("partition")], ["durability.crash under partition"]),
+        (
+            [*seen_by_rival(struck("partition", 2)), *token_reset("kill", target="leader")],
+            ["durability.crash under failover", "durability.power under failover"],
+        ),
+    ],
+)
+def test_a_loss_of_state_is_blamed_only_if_nothing_smaller_explains_all(done, without):
+    assert advised("lock", done) == without
+    assert advised("lock", done, without) == []
+
+
+def sightings(done):
+    return sightings_of(RunConfig(system="mine", workload="lock"), judged("lock", done))
+
+
+def explains(bug, done):
+    return all(bug.explains(sighting.traits) for sighting in sightings(done))
+
+
+def test_the_mark_of_a_clock_bug_hides_no_restart_bug():
+    (marked,) = grouped(sightings(stuck_after("clock")))
+    assert explains(marked.bug, seen_by_rival(struck("clock", 2)))
+    assert not explains(marked.bug, stuck_after("kill"))
+
+
+def test_a_forgetful_server_has_one_bug_whichever_test_meets_it():
+    (marked,) = grouped(sightings(played("lock", FAULTS, RESTARTS)))
+    assert explains(marked.bug, seen_by_kept_hold(struck("power", 2)))
+    assert not explains(marked.bug, seen_by_rival())
+
+
+@pytest.mark.parametrize("fault", ["clock", "kill"])
+def test_a_released_mark_of_lost_state_still_matches(fault):
+    """It named the power cut of its run, whatever had ended the kept hold."""
+    released = Bug(promises=("durability.power",), kinds=("lost state",), any_kind=True)
+    assert explains(released, [*seen_by_kept_hold(struck(fault, 2)), struck("power", 20)])
+    assert not explains(released, seen_by_kept_hold(struck(fault, 2)))
