@@ -38,14 +38,16 @@ class Clues:
     Attributes:
         spans: the operations of the witness. A stuck lock also has its last grant, and an alarm its true time.
         faults: those that can matter.
-        sentences: when it began, which faults these are, and the story of its key.
+        sentences: when it began, and which faults these are.
         is_lost: a stale read lacks a write that is gone for good.
+        story: what happened to its key.
     """
 
     spans: tuple[WitnessSpan, ...]
     faults: tuple[FaultWindow, ...]
     sentences: tuple[str, ...]
     is_lost: bool = False
+    story: tuple[str, ...] = ()
 
 
 def clues(anomaly: Anomaly, history: History, events: Events, faults: Sequence[FaultWindow]) -> Clues:
@@ -58,13 +60,17 @@ def clues(anomaly: Anomaly, history: History, events: Events, faults: Sequence[F
         return _of_alarm(spans[0], onset(anomaly, history), faults, clock)
 
     time_clues = _by_time(anomaly, history, events, faults, spans)
-    key_story = story(anomaly, timed, history, events)
+    key_story = tuple(story(anomaly, timed, history, events))
     if anomaly.ttl_limit_s:
-        return Clues(spans, (), tuple(key_story))
+        return Clues(spans, (), (), story=key_story)
+
+    blamed_numbers = anomaly.circumstances.blamed if anomaly.circumstances else ()
+    if blamed := [fault for fault in faults if fault.fault in blamed_numbers]:
+        return replace(time_clues, faults=tuple(blamed), sentences=_blamed(blamed, clock), story=key_story)
 
     hit_calls = hits(anomaly, history)
     if not hit_calls:
-        return replace(time_clues, sentences=(*time_clues.sentences, *key_story))
+        return replace(time_clues, story=key_story)
 
     sentences = [
         line
@@ -77,7 +83,15 @@ def clues(anomaly: Anomaly, history: History, events: Events, faults: Sequence[F
     ]
     if other_faults:
         sentences += _named("Also active", other_faults, clock)
-    return Clues(time_clues.spans, (*direct_faults, *other_faults), (*sentences, *key_story))
+    return Clues(time_clues.spans, (*direct_faults, *other_faults), tuple(sentences), story=key_story)
+
+
+def _blamed(faults: Sequence[FaultWindow], clock: TimeUnit) -> tuple[str, ...]:
+    """Return the lines that name the faults which the judge blames."""
+    title = "The fault that matters" if len(faults) == 1 else "The faults that matter"
+    if len(faults) > SUSPECTS_MAX:
+        title = f"The first of {len(faults)} faults that matter"
+    return tuple(_named(title, faults[:SUSPECTS_MAX], clock))
 
 
 def _by_time(
@@ -100,7 +114,7 @@ def _by_time(
         return Clues(
             spans,
             (*active[-SUSPECTS_MAX:],),
-            (*_lines(loss_sentence), *_during(timed, faults, clock)),
+            (*_lines(loss_sentence), *_during(timed, wrong, faults, clock)),
             bool(loss_sentence),
         )
 
@@ -203,9 +217,13 @@ def _narrowed(
     return (*suspects,), [sentence, *(_named(title, suspects, clock) if suspects else ())]
 
 
-def _during(spans: Sequence[WitnessSpan], faults: Sequence[FaultWindow], clock: TimeUnit) -> list[str]:
+def _during(
+    spans: Sequence[WitnessSpan], wrong: WitnessSpan, faults: Sequence[FaultWindow], clock: TimeUnit
+) -> list[str]:
     """Return which faults were active while the operations of a witness ran, or else which one came last before."""
     if active := active_faults(spans, faults)[-SUSPECTS_MAX:]:
+        if all(fault.end_ns is not None and fault.end_ns < wrong.start_ns for fault in active):
+            return _named("Before the wrong answer", active, clock)
         return _named("Active fault" if len(active) == 1 else "Active faults", active, clock)
     if earlier := [fault for fault in faults if fault.inject_ns <= spans[0].start_ns]:
         return _named("No fault was active. The last one", earlier[-1:], clock)

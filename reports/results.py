@@ -138,6 +138,7 @@ class ResultsPage(msgspec.Struct, frozen=True, kw_only=True):
         legend: how to read the grids.
         failures: the failed tests that no finding explains, by cause.
         excuses: (check, run, what was excused and why).
+        errors: sentences about the errors that clients got before any fault.
         additions: what a description could add: (benefit, example lines, page of the manual).
     """
 
@@ -156,6 +157,7 @@ class ResultsPage(msgspec.Struct, frozen=True, kw_only=True):
     grids: Sequence[Grid] = ()
     tests: Sequence[CaseRow] = ()
     excuses: Sequence[tuple[str, ReportLink, str]] = ()
+    errors: Sequence[str] = ()
     gaps: Sequence[Gap] = ()
     additions: Sequence[tuple[str, str, str]] = ()
 

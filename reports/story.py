@@ -21,7 +21,7 @@ from kingslayer.primitives.tasks import TASKS
 from kingslayer.reports import proof, words
 from kingslayer.reports.faults import fault_text
 from kingslayer.reports.logs import Line
-from kingslayer.reports.script_story import script_story
+from kingslayer.reports.script_story import WRONG, script_story
 from kingslayer.reports.witness import Events, WitnessSpan
 from kingslayer.units import SECOND_NS
 
@@ -66,7 +66,7 @@ def story(anomaly: Anomaly, spans: Sequence[WitnessSpan], history: History, even
         return []
 
     for span in events.spans(call.invocation.index for call in chosen):
-        entries.append(_Entry(span.start_ns, f"{span.did} ← WRONG" if span.index == wrong.index else span.did))
+        entries.append(_Entry(span.start_ns, f"{span.did} {WRONG}" if span.index == wrong.index else span.did))
     left_out = (
         f", without {words.amount(len(nearby) - len(chosen), 'further request')}" if nearby[len(chosen) :] else ""
     )

@@ -6,8 +6,10 @@ import re
 import textwrap
 from collections import Counter
 from collections.abc import Sequence
+from itertools import takewhile
 from typing import Final
 
+from kingslayer.history.causes import Cause
 from kingslayer.history.checks import CheckResult
 from kingslayer.history.history import History
 from kingslayer.history.op import CONDITION, FOREIGN_NEMESIS
@@ -16,6 +18,7 @@ from kingslayer.reports import words
 from kingslayer.reports.clues import LOST, clues, is_alarm
 from kingslayer.reports.foreign_faults import faults_of
 from kingslayer.reports.messages import figures
+from kingslayer.reports.script_story import SCRIPT_TITLE, WRONG
 from kingslayer.reports.vocabulary import vocabulary
 from kingslayer.reports.witness import Events, WitnessSpan, latest
 
@@ -34,28 +37,33 @@ KINDS_MAX: Final = 5
 _SPANS_MAX: Final = 40
 COLUMNS: Final = 100
 _CELL_CHARS: Final = 70
+_SHORT_SPANS_MAX: Final = 8
+_SHORT_SCRIPT_LINES: Final = 12
+"""These limits keep a failure within a window of about 25 lines."""
+_TOO_LITTLE: Final = (Cause.FAULT_MISSED, Cause.TOO_FEW_OPERATIONS)
+"""These causes say that a run has tested too little, which an anomaly refutes."""
+_UNLISTED: Final = re.compile(r"(\d+) more anomal\w+ \w+ found")
 
 
-def explain(summary: Summary, history: History, columns: int = COLUMNS, most: int = KINDS_MAX) -> list[str]:
+def explain(summary: Summary, history: History, columns: int = COLUMNS) -> list[str]:
     """Return the verdict for a terminal: the result, one anomaly of each kind with its witness, and the faults.
 
     Args:
         summary: the verdict.
         history: what was checked.
         columns: width of the window.
-        most: how many anomalies are shown.
 
     Returns:
         Lines of plain text, without colours. The first one is the verdict in a few words.
     """
-    lines = [textwrap.shorten(f"{summary.verdict.upper()}: {headline(summary)}", columns, placeholder=" …")]
+    lines = [verdict_line(summary, columns)]
     lines += textwrap.wrap(sentence(summary, history), columns)
     notes = [
         line for remark in remarks(summary) for line in textwrap.wrap(f"- {remark}", columns, subsequent_indent="  ")
     ]
     is_decided = summary.verdict in ("valid", "invalid")
     lines += [] if is_decided else notes
-    lines += _anomalies(summary, history, columns, most)
+    lines += _anomalies(summary, history, columns)
     if faults_text := faults(summary, history):
         lines += ["", *textwrap.wrap(faults_text, columns), *coverage_table(summary, columns)]
     if summary.store and summary.checks:
@@ -64,6 +72,11 @@ def explain(summary: Summary, history: History, columns: int = COLUMNS, most: in
         lines += ["", *(f"{name:<15}{number:>11}  ({note})" for name, number, note in figures(summary.statistics))]
     lines += ["", "Notes:", *notes] if is_decided and notes else []
     return [words.one_line(line) for line in lines]
+
+
+def verdict_line(summary: Summary, columns: int = COLUMNS) -> str:
+    """Return the first line of every verdict, such as "VALID: no anomaly found"."""
+    return textwrap.shorten(f"{summary.verdict.upper()}: {headline(summary)}", columns, placeholder=" …")
 
 
 def name_of(anomaly: Anomaly) -> str:
@@ -106,9 +119,34 @@ def sentence(summary: Summary, history: History) -> str:
 
 def remarks(summary: Summary) -> tuple[str, ...]:
     """Return the reasons for the verdict and what else a reader should know, as sentences."""
-    errors = [problem.message for problem in summary.problems] or [summary.error or ""]
     gaps = [check.why for check in summary.checks if not check.required and check.why not in summary.reasons]
-    return tuple(words.sentence(remark) for remark in (*errors, *summary.reasons, *gaps[:KINDS_MAX]) if remark)
+    notes = (*errors(summary), *reasons(summary), *gaps[:KINDS_MAX])
+    return tuple(words.sentence(note) for note in notes if note)
+
+
+def errors(summary: Summary) -> list[str]:
+    """Return what has gone wrong with the run itself."""
+    if not summary.problems:
+        return [summary.error] if summary.error else []
+    return [problem.message for problem in summary.problems if not (summary.anomalies and problem.cause in _TOO_LITTLE)]
+
+
+def reasons(summary: Summary) -> Sequence[str]:
+    """Return a verdict's reasons. An invalid run loses those that it refutes, and counts its other anomalies once."""
+    if not (summary.anomalies and summary.store):
+        return summary.reasons
+
+    refuted = {check.why for check in summary.checks if check.cause in _TOO_LITTLE}
+    kept = []
+    unlisted_count = 0
+    for reason in summary.reasons:
+        if unlisted := _UNLISTED.fullmatch(reason):
+            unlisted_count += int(unlisted[1])
+        elif reason not in refuted:
+            kept.append(reason)
+    if unlisted_count:
+        kept.append(f"further anomalies, which are not listed: {unlisted_count}")
+    return kept
 
 
 def checked(summary: Summary) -> str:
@@ -175,32 +213,66 @@ def _coverage_sentence(row: Coverage) -> str:
     return f"{words.cut(row.kind)}: {', '.join(counts) or 'none verified'}"
 
 
-def _anomalies(summary: Summary, history: History, columns: int, kinds_max: int) -> list[str]:
+def _anomalies(summary: Summary, history: History, columns: int) -> list[str]:
     """Return the lines for the first anomaly of each kind."""
     first_of_kind = {anomaly.kind: anomaly for anomaly in reversed(summary.anomalies)}
-    shown = [anomaly for anomaly in summary.anomalies if first_of_kind[anomaly.kind] is anomaly][:kinds_max]
+    shown = [anomaly for anomaly in summary.anomalies if first_of_kind[anomaly.kind] is anomaly][:KINDS_MAX]
     lines = [line for anomaly in shown for line in ("", *anomaly_lines(anomaly, history, columns))]
     if len(shown) < len(summary.anomalies):
         lines += ["", f"The report shows {len(summary.anomalies)} anomalies."]
     return lines
 
 
-def anomaly_lines(anomaly: Anomaly, history: History, columns: int) -> list[str]:
-    """Return one anomaly for a terminal: its summary, its witness, and what happened around it."""
+def anomaly_lines(anomaly: Anomaly, history: History, columns: int, *, is_short: bool = False) -> list[str]:
+    """Return one anomaly for a terminal: its summary, its witness, its faults, and the story of its key.
+
+    The short form has no story. But if a script has met the anomaly, that script takes the place of the witness.
+    """
     anomaly_clues = clues(anomaly, history, Events(history), faults_of(history))
-    # An alarm gets no table, because its summary already says all that its event does.
-    spans = () if is_alarm(anomaly, history) else anomaly_clues.spans
     lost_note = LOST if anomaly_clues.is_lost else ""
     lines = [name_of(anomaly) + lost_note, *_indented(words.sentence(anomaly.summary), columns)]
 
+    if is_short and SCRIPT_TITLE in anomaly_clues.story:
+        lines += _short_script(anomaly_clues.story, columns)
+    elif not is_alarm(anomaly, history):  # an alarm's summary already says all that its event does
+        lines += _witness(anomaly_clues.spans, history, columns, is_short=is_short)
+
+    lines += _listed(anomaly_clues.sentences, columns)
+    return lines if is_short else lines + _listed(anomaly_clues.story, columns)
+
+
+def _witness(spans: Sequence[WitnessSpan], history: History, columns: int, *, is_short: bool) -> list[str]:
+    """Return the table of a witness. A short one keeps the first operation, which the later ones often contradict."""
+    shown = [*spans[:1], *latest(spans[1:], _SHORT_SPANS_MAX - 1)] if is_short else latest(spans, _SPANS_MAX)
     timed = bool(history.clock.unit)
     of_workers = vocabulary(history).of_workers
-    for row in _table(latest(spans, _SPANS_MAX), columns - 4, timed=timed, of_workers=of_workers):
+    lines = []
+    for row in _table(shown, columns - 4, timed=timed, of_workers=of_workers):
         lines += textwrap.wrap(f"    {row}", columns, subsequent_indent=" " * 8)
-    if len(spans) > _SPANS_MAX:
-        lines.append(f"    and {words.amount(len(spans) - _SPANS_MAX, 'earlier operation')}")
+    if left_out := len(spans) - len(shown):
+        lines.append(f"    and {words.amount(left_out, 'other operation' if is_short else 'earlier operation')}")
+    return lines
 
-    for sentence in anomaly_clues.sentences:
+
+def _short_script(story: Sequence[str], columns: int) -> list[str]:
+    """Return a script's steps up to the wrong answer. A long script keeps its first step and its last ones."""
+    steps = []
+    for step in takewhile(lambda line: line.startswith("- "), story[1:]):
+        steps.append(step)
+        if WRONG in step:
+            break
+
+    kept = list(steps)
+    while len(kept) > 2 and len(_listed(kept, columns)) > _SHORT_SCRIPT_LINES:
+        del kept[1]
+    if len(kept) < len(steps):
+        kept.insert(1, f"- … {words.amount(len(steps) - len(kept), 'step')}, which the report shows")
+    return _listed([SCRIPT_TITLE, *kept], columns)
+
+
+def _listed(sentences: Sequence[str], columns: int) -> list[str]:
+    lines = []
+    for sentence in sentences:
         indent = "    " if sentence.startswith("- ") else "  "
         lines += textwrap.wrap(sentence, columns, initial_indent="  ", subsequent_indent=indent)
     return lines

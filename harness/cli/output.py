@@ -79,10 +79,32 @@ class Console(logging.Handler):
 
         if self._as_json:
             json_result(found.summary)
+            return
+
+        config = found.record.config
+        command = replay_command(found.folder.path) if config.exact else config.command()
+        # A Maelstrom program is also measured by its statistics, so it gets the whole verdict.
+        if found.summary.anomalies and not found.summary.statistics:
+            _failure(found, command)
         else:
-            config = found.record.config
-            command = replay_command(found.folder.path) if config.exact else config.command()
             result(found.summary, found.history, command=command)
+
+
+def _failure(found: Result, replay: str) -> None:
+    """Print an invalid run on one screen."""
+    from kingslayer.promises.standing import PromiseRun
+    from kingslayer.reports.failure import failure_lines, main_anomaly, shrink_command
+
+    number = main_anomaly(found.summary, found.history)
+    run = PromiseRun(found.record.config.workload, found.summary)
+    headline, *details = failure_lines(run, found.history, number, columns())
+
+    say("")
+    say(headline, fg=_COLOURS["invalid"], bold=True)
+    lines(details)
+    say(one_line(f"report: {found.folder.path / 'report.html'}"))
+    say(one_line(f"next: {shrink_command(str(found.folder.path), number)}"))
+    say(f"replay: {replay}")
 
 
 def warn(text: str) -> None:

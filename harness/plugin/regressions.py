@@ -148,7 +148,8 @@ class CaseTest(pytest.Item):
         what = "This is another bug than that of the case."
         if sighting in repetition.hits:
             what = f"The bug of this case is back: {repetition.counts()}."
-        return f"{verdict_text(result, command_line(['kingslayer', 'replay', near(self.path)]))}\n{what}"
+        replay_case = command_line(["kingslayer", "replay", near(self.path)])
+        return f"{verdict_text(result, '', next_command=replay_case)}\n{what}"
 
     def repr_failure(self, excinfo: pytest.ExceptionInfo[BaseException], style: Any = None) -> Any:
         """Show the message without a traceback, because a case has no code."""

@@ -1,4 +1,4 @@
-"""Keeps pytest from printing the proof of one bug for each test that has found it."""
+"""Keeps pytest from printing the suite's own code, and the proof of one bug for each test that has found it."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from kingslayer.workloads import suite
 
 
 def shorten_repeats(failures: Iterable[pytest.TestReport], bugs: Sequence[FoundBug]) -> None:
-    """Cut the failure of a suite's test to one line if earlier failures have shown its bug.
+    """Cut the failure of a suite's test to one line if earlier failures have shown its bug, else to its message.
 
     JUnit's file and the page are written by now, and keep the whole message.
     """
@@ -28,7 +28,19 @@ def shorten_repeats(failures: Iterable[pytest.TestReport], bugs: Sequence[FoundB
         if proved and all(bug in shown for bug in proved):
             report.longrepr = one_line(f"the same bug as above; report: {near(Path(min(stores)) / REPORT)}")
             report.sections.clear()
+        elif proved:
+            _hide_code(report)
         shown += proved
+
+
+def _hide_code(report: pytest.TestReport) -> None:
+    """Remove the source and the arguments of a test from its failure. pytest begins each line of the message with E."""
+    traceback = getattr(report.longrepr, "reprtraceback", None)
+    for entry in traceback.reprentries if traceback else ():
+        if entry.style == "long":
+            entry.lines = [line for line in entry.lines if line.startswith("E ")]
+            entry.reprfuncargs = None
+            entry.reprfileloc = None
 
 
 def _is_proved_by(report: pytest.TestReport, found: FoundBug) -> bool:

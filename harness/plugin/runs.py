@@ -20,7 +20,7 @@ from kingslayer.clusters.packages.shipment import UnlistedFiles
 from kingslayer.compat import forwarding
 from kingslayer.harness.batch import search
 from kingslayer.harness.findings import cases
-from kingslayer.harness.findings.sightings import sightings_of
+from kingslayer.harness.findings.sightings import BugSighting, sightings_of
 from kingslayer.harness.plugin import options
 from kingslayer.harness.plugin.log import PytestLog
 from kingslayer.harness.plugin.old_regressions import is_old_regression, nodes_of
@@ -34,6 +34,7 @@ from kingslayer.harness.subjects.cluster.driving.scenario import suited
 from kingslayer.harness.subjects.cluster.evidence.recovery import is_virtual
 from kingslayer.harness.subjects.cluster.registry import node_count, split_system
 from kingslayer.harness.subjects.cluster.standing import StandingCluster
+from kingslayer.history.verdict import Summary
 from kingslayer.nemesis.scenarios import scenario_in
 from kingslayer.options.config import OPTIONS, RunConfig
 
@@ -222,13 +223,15 @@ class RunWorkload:
             raise error.with_traceback(None) from None  # the test is wrong: our frames would hide the message
         finally:
             run = describe(self._test(), config, self._seconds(start_s), result, sys.exception())
-            xfail_reason = self._xfail_reason(result) if result else ""
+            sightings = self._sightings(result) if result else []
+            xfail_reason = _xfail_reason(result.summary, sightings) if result else ""
             if xfail_reason:
                 run = run._replace(verdict="known")
             self._item.user_properties += run.as_pairs()
         if xfail_reason:
             raise KnownAnomaly(verdict_text(result, replay), xfail_reason)
-        require_valid(result, replay, self._stop_session)
+        new = [sighting.number for sighting in sightings if not sighting.known]
+        require_valid(result, replay, self._stop_session, new)
         return result
 
     def _seconds(self, start_s: float) -> float:
@@ -239,27 +242,19 @@ class RunWorkload:
         """Stop pytest after this test. The run has caught a signal, so pytest has not seen it."""
         self._item.session.shouldstop = why
 
-    def _xfail_reason(self, result: Result) -> str:
-        """Return the reason for an xfail if all anomalies of a run are known bugs, and otherwise ""."""
+    def _sightings(self, result: Result) -> list[BugSighting]:
+        """Return a run's anomalies, each with its known bug. Return none if no known bug may excuse the run."""
         summary = result.summary
         config = result.record.config
         # After Ctrl-C or a checker's crash, the known anomalies may not be all that the history has.
         if summary.interrupted or summary.has_crashed or not summary.anomalies:
-            return ""
+            return []
         known = options.known(self._item.config)
         # A regression test that `shrink` once wrote in Python must fail even if a case file marks its bug as known.
         if is_old_regression(self._item):
             known = [entry for entry in known if not entry.source.endswith(cases.SUFFIX)]
 
-        notes = []
-        for sighting in sightings_of(config, summary, known, with_published=self._knows_published):
-            entry = sighting.known
-            if entry is None:
-                return ""
-            notes.append(f"known, see {entry.source}: {sighting.anomaly.kind}: {entry.note}".removesuffix(": "))
-        if missing := dict.fromkeys(check.name for check in summary.checks if check.is_missing):
-            notes.append(f"not checked in this run: {', '.join(missing)}")
-        return "; ".join(dict.fromkeys(notes))
+        return sightings_of(config, summary, known, with_published=self._knows_published)
 
     def _derived_seed(self) -> int:
         """Return a seed that differs for each test and each call, whichever other tests run.
@@ -326,10 +321,26 @@ def passing_on_signals(stop_session: Callable[[str], None]) -> Iterator[None]:
             stop_session("stopped by a signal")
 
 
-def require_valid(result: Result, replay: str, stop_session: Callable[[str], None]) -> None:
-    """Fail the test unless the run is valid. `replay` is the command that replays the test, or ""."""
+def _xfail_reason(summary: Summary, sightings: Sequence[BugSighting]) -> str:
+    """Return the reason for an xfail if all anomalies of a run are known bugs, and otherwise ""."""
+    if not sightings:
+        return ""
+
+    notes = []
+    for sighting in sightings:
+        entry = sighting.known
+        if entry is None:
+            return ""
+        notes.append(f"known, see {entry.source}: {sighting.anomaly.kind}: {entry.note}".removesuffix(": "))
+    if missing := dict.fromkeys(check.name for check in summary.checks if check.is_missing):
+        notes.append(f"not checked in this run: {', '.join(missing)}")
+    return "; ".join(dict.fromkeys(notes))
+
+
+def require_valid(result: Result, replay: str, stop_session: Callable[[str], None], new: Sequence[int] = ()) -> None:
+    """Fail the test unless the run is valid. `replay` and `new` are as for `verdict_text`."""
     __tracebackhide__ = True
-    message = verdict_text(result, replay)
+    message = verdict_text(result, replay, new)
     if result.summary.interrupted:
         stop_session(stopped_text(result))
         if result.summary.verdict == "invalid":

@@ -13,7 +13,9 @@ from kingslayer.harness.subjects.cluster.judging.reached import SITUATION
 from kingslayer.history.causes import Cause
 from kingslayer.history.verdict import Summary
 from kingslayer.options.config import RunConfig
-from kingslayer.reports.text import explain, name_of
+from kingslayer.promises.standing import PromiseRun
+from kingslayer.reports.failure import failure_lines, main_anomaly, shrink_command
+from kingslayer.reports.text import explain, name_of, verdict_line
 from kingslayer.text.printable import visible
 from kingslayer.text.quoting import command_line
 from kingslayer.text.terminal import columns
@@ -110,20 +112,32 @@ def runs_of(properties: Iterable[tuple[str, object]]) -> list[RunProperties]:
     return [RunProperties(*values[start : start + size]) for start in range(0, len(values), size)]
 
 
-def verdict_text(result: Result, replay_test: str) -> str:
-    """Return a failed test's message: the verdict with one anomaly, the report's path, and how to replay the run.
+def verdict_text(result: Result, replay_test: str, new: Sequence[int] = (), next_command: str = "") -> str:
+    """Return a failed test's message: the verdict with one anomaly, the report's path, and what to type next.
 
     Args:
         replay_test: the command that replays the test; "" if the one that replays the run is enough.
+        new: the numbers of the anomalies that are no known bugs. One of them is shown.
+        next_command: takes the place of the commands that shrink and replay an invalid run.
     """
-    lines = [name_of(anomaly) for anomaly in result.summary.anomalies[:1]]  # pytest's summary shows the first line
+    summary = result.summary
+    folder = near(result.folder.path)
     # pytest puts this prefix before each line of a failure.
-    lines += explain(result.summary, result.history, columns() - len("E       "), most=1)
-    lines += ["", f"report: {near(result.folder.path / REPORT)}"]
-    lines += ["replay this run:", f"  {replay_command(near(result.folder.path))}"]
-    if not replay_test:
-        lines += ["or, without its folder:", f"  {result.record.config.command()}"]
-    return visible("\n".join([*lines, *_replay_lines(replay_test)]))
+    width = columns() - len("E       ")
+    replay = _replay_lines(replay_test) or ("replay this run:", f"  {result.record.config.command()}")
+
+    if summary.anomalies:
+        number = main_anomaly(summary, result.history, new)
+        lines = [name_of(summary.anomalies[number - 1])]  # pytest's summary shows the first line
+        lines += failure_lines(PromiseRun(result.record.config.workload, summary), result.history, number, width)
+        # Only its folder replays an exact run, so the message must have that command.
+        step = replay_command(folder) if result.record.config.exact else shrink_command(folder, number)
+    else:
+        lines = [*explain(summary, result.history, width), ""]
+        step = replay_command(folder)
+
+    commands = [f"next: {next_command}"] if next_command else [f"next: {step}", *replay]
+    return visible("\n".join([*lines, f"report: {near(result.folder.path / REPORT)}", *commands]))
 
 
 def failure_text(error: Exception, replay_test: str) -> str:
@@ -133,7 +147,7 @@ def failure_text(error: Exception, replay_test: str) -> str:
 
 def stopped_text(result: Result) -> str:
     """Return one line with the verdict on a run that a signal stopped."""
-    verdict = explain(result.summary, result.history)[0]
+    verdict = verdict_line(result.summary)
     return visible(f"stopped early; so far {verdict} ({near(result.folder.path / REPORT)})")
 
 

@@ -23,6 +23,7 @@ from kingslayer.harness.findings.published import resemblance
 from kingslayer.harness.findings.sightings import BugSighting, SightedBug, grouped
 from kingslayer.history.verdict import EXIT_CODES, WORST_FIRST
 from kingslayer.options.limits import cut
+from kingslayer.reports.failure import shrink_command
 from kingslayer.reports.words import amount
 from kingslayer.text.quoting import command_line
 
@@ -93,8 +94,7 @@ class FoundBug(Known, frozen=True, kw_only=True):
         """Return what to type about a new bug: replay its case, or else shrink its run."""
         if self.source or self.case:
             return command_line(["kingslayer", "replay", self.source or os.path.relpath(self.case)])
-        words = ["kingslayer", "shrink", os.path.relpath(self.store or ".")]
-        return command_line([*words, "--anomaly", str(self.anomaly)])
+        return shrink_command(os.path.relpath(self.store or "."), self.anomaly)
 
 
 class Results(msgspec.Struct, frozen=True, kw_only=True):

@@ -79,6 +79,7 @@ def page_of(folder: Path, overview: Overview) -> ResultsPage:
         row_title="injected",
         grids=grids(_entries(folder, overview)),
         tests=[_row(folder, test) for test in overview.cases if test.runs or test.state not in ("skipped", "not run")],
+        errors=overview.errors_without_fault(),
         gaps=overview.gaps,
         additions=[
             *dict.fromkeys(astuple(addition) for record in overview.records for addition in record.scope.additions)
@@ -107,6 +108,7 @@ def lines(overview: Overview, *, is_short: bool = False) -> list[str]:
         "note": [*(finding.resemblance for finding in results.new if finding.resemblance), *overview.remarks()],
         "tested": [overview.evidence()] if overview.judged else [],
         "changes of leader": [overview.leaders()] if overview.leaders() and not is_short else [],
+        "unknown outcomes": [] if is_short else overview.errors_without_fault(),
         "excused": [results.excused] if results.excused else [],
     }
     status_label = overview.status[0]

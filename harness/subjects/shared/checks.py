@@ -22,6 +22,8 @@ from kingslayer.harness.subjects.shared.variation import SEED
 from kingslayer.history.verdict import Summary
 from kingslayer.options.config import OPTIONS, RunConfig
 from kingslayer.options.option import Option, options_of, read_values
+from kingslayer.promises.standing import PromiseRun
+from kingslayer.reports.failure import failure_lines
 from kingslayer.reports.text import explain, name_of
 from kingslayer.text.printable import visible
 from kingslayer.text.quoting import command_line
@@ -149,8 +151,12 @@ def _required_valid(result: Result, stacklevel: int) -> Summary:
         warnings.warn(visible(f"the run is valid, but {'; '.join(doubts)}; {report}"), stacklevel=stacklevel)
         return summary
 
-    lines = [name_of(anomaly) for anomaly in summary.anomalies[:1]]  # pytest's summary shows the first line
-    lines += explain(summary, history, columns() - len("E       "), most=1)
-    lines += ["", report, f"seed: {summary.seed}", f"replay: {result.record.config.command()}"]
+    width = columns() - len("E       ")
+    if summary.anomalies:
+        lines = [name_of(summary.anomalies[0])]  # pytest's summary shows the first line
+        lines += failure_lines(PromiseRun(result.record.config.workload, summary), history, number=1, columns=width)
+    else:
+        lines = [*explain(summary, history, width), ""]
+    lines += [report, f"seed: {summary.seed}", f"replay: {result.record.config.command()}"]
     message = visible("\n".join(lines))
     raise AnomalyFound(message) if summary.anomalies else Inconclusive(message, cause=summary.cause)

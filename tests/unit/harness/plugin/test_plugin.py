@@ -120,7 +120,7 @@ def test_anomaly_fails_the_test(pytester: pytest.Pytester) -> None:
             "E * INVALID: anomal*",
             "E * start * end * process * node * operation * outcome",
             "E * report: store/memory-1-register/*/report.html",
-            "E * kingslayer replay store/memory-1-register/*",
+            "E * next: kingslayer shrink store/memory-1-register/* --anomaly 1",
             "E * pytest *::test_broken --cluster=3 --cluster-system=memory:1 *--cluster-seed=7",
             "INVALID *::test_broken *",
         ]

@@ -168,7 +168,7 @@ def test_a_partition_while_a_node_joins(bug: str, code: int, tmp_path: Path) -> 
     options = ["--nemesis", str(ROOT / "tests/attacks/joiner-cut-off.toml"), "--store", str(tmp_path)]
     found = subprocess.run([KINGSLAYER, *words.split(), *options], capture_output=True, text=True, check=False)
     assert found.returncode == code, found.stdout + found.stderr
-    assert "membership (3) and partition (3), all verified" in found.stdout
+    assert "membership (3) and partition (3), all verified" in (tmp_path / "latest/report.html").read_text()
 
 
 def test_a_run_whose_folder_is_removed_accuses_nobody(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
