@@ -62,6 +62,7 @@ class Recovery:
     Detects: "never recovered": a node that does not serve within BOUND_S and the length of the longest fault, although
     the harness started its server again whenever it was dead. That includes a node that says that it is ready, but
     answers no client any more, not even with "not the leader"; and one on which a step of a life cycle keeps failing.
+    It also includes a replica that keeps refusing fresh locks or elections, which another replica grants.
 
     Cannot detect: a node that serves again for a moment only; a ready node that does not answer, if followers never do.
 
@@ -76,7 +77,8 @@ class Recovery:
     is undecided: a standby serves only during faults. A change of members that did not finish leaves one silent node
     undecided, but not a cluster that hangs. A single operation must work only on a node that made changes before the
     first fault, and that has done it before or has just granted the hold. It must work on another node now, and have
-    worked on a majority.
+    worked on a majority. A refusal counts only from a node that granted the same keys side by side with others before
+    the first fault, so it is neither a leader nor a shard. It also gets the longest time to live and the lock delay.
 
     Args:
         nodes: those that must have been asked after the last heal.

@@ -13,10 +13,11 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from kingslayer.api.errors import Indefinite, NotLeader
 from kingslayer.history.op import UNANSWERED, Call
+from kingslayer.primitives import roles
 
 UNANSWERED_MAX: Final = 3
 """A client that is looking for the leader moves to another node after this many unanswered operations in a row."""
@@ -24,6 +25,16 @@ ERRORS_MAX: Final = 6
 """A node that has served nobody, and has replied with this many errors of unknown outcome, is taken for a follower."""
 SKIPS_MAX: Final = 3
 """A worker has given up a failing call if it has only sent others for the recovery time limit, and more than this."""
+EARLY_GRANTS_MAX: Final = 2000
+"""Limits the memory of a long run without faults."""
+
+
+class EarlyGrant(NamedTuple):
+    """A lock or a leadership that a node granted before the first fault."""
+
+    node: str
+    key: str
+    f: str
 
 
 @dataclass(slots=True)
@@ -38,6 +49,8 @@ class Routes:
         read: one of those calls that is a plain read.
         done, done_early: by node, the operations that succeeded, and those that did before the first fault.
         erred_early: by node, the operations that got an error of unknown outcome before the first fault.
+        early_grants: in the order of their answers.
+        longest_ttl_s: the longest time to live that a successful call has asked for.
         worked: the last successful call of each operation.
         served, errors: how often each node has answered a call, and how often it replied with an unknown outcome.
         answering: the nodes that have answered any call in the last phase.
@@ -53,6 +66,8 @@ class Routes:
     done: defaultdict[str, set[str]] = field(default_factory=lambda: defaultdict(set))
     done_early: defaultdict[str, set[str]] = field(default_factory=lambda: defaultdict(set))
     erred_early: defaultdict[str, set[str]] = field(default_factory=lambda: defaultdict(set))
+    early_grants: list[EarlyGrant] = field(default_factory=list)
+    longest_ttl_s: float = 0.0
     worked: dict[str, Call] = field(default_factory=dict)
     served: Counter[str] = field(default_factory=Counter)
     errors: Counter[str] = field(default_factory=Counter)
@@ -87,9 +102,15 @@ class Routes:
         self.answered(node, call)
         self.done[node].add(call.f)
         self.worked[call.f] = call
+        ttl_s = call.value.get("ttl_s") if isinstance(call.value, dict) else None
+        if isinstance(ttl_s, int | float):
+            self.longest_ttl_s = max(self.longest_ttl_s, ttl_s)
+
         is_before_last_phase = self.bound_ns is None
         if not self.is_disturbed and is_before_last_phase:
             self.done_early[node].add(call.f)
+            if call.f in roles.EXCLUSIVE_TAKES and len(self.early_grants) < EARLY_GRANTS_MAX:
+                self.early_grants.append(EarlyGrant(node, str(call.key), call.f))
 
     def answered(self, node: str, call: Call) -> None:
         """Note that a node has answered a call.

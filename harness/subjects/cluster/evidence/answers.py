@@ -1,4 +1,4 @@
-"""Finds the nodes that say that they are ready, but answer no client any more, or fail one operation for good.
+"""Finds the nodes that say that they are ready, but answer no client, or fail or refuse one operation for good.
 
 The probes come after the final operations, and are not in the history.
 """
@@ -17,6 +17,7 @@ from kingslayer.harness.run.routes import Routes
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.evidence import recovery
 from kingslayer.harness.subjects.cluster.evidence.probes import ProbeAttempt, RecoveryProbe
+from kingslayer.harness.subjects.cluster.evidence.refusals import refusing_nodes
 from kingslayer.history.op import READY
 
 
@@ -98,6 +99,9 @@ async def require(
     if probe.has_life_cycle:
         must_serve |= routes.served.keys() & routes.done_early.keys()
     attempts = await _probe_all(probe, must_serve)
+    for node, silence in (await refusing_nodes(cluster, routes, probe, attempts, patience_s, tell)).items():
+        recorder.record(f"{READY}:{node}", "invoke", READY, node, None, None)
+        recovery.record(cluster, recorder, node, silence)
     if not any(attempt.why_failed for attempt in attempts.values()):
         return
 

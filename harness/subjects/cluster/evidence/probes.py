@@ -39,11 +39,13 @@ class ProbeAttempt:
         done: the operations that succeeded.
         last: the operation that was tried last.
         why_failed: empty if the node answered each request.
+        refusal: its answer, if it said that a fresh lock or election is taken.
     """
 
     done: list[str] = field(default_factory=list)
     last: str = ""
     why_failed: str = ""
+    refusal: str = ""
 
     @property
     def has_grant(self) -> bool:
@@ -146,6 +148,8 @@ class RecoveryProbe:
         except Exception as error:  # a client may raise anything
             # A refusal is an answer, too, if it names the node's role or reports the state that it saw.
             has_seen_state = isinstance(error, Definite) and error.observed is not msgspec.UNSET
+            if has_seen_state and attempt.last in roles.EXCLUSIVE_TAKES:
+                attempt.refusal = f"it refuses even keys that nobody has used ({error})"
             if isinstance(error, NotLeader) or has_seen_state:
                 return attempt
             attempt.why_failed = _describe_failure(error, attempt.last)

@@ -7,16 +7,19 @@ from functools import partial
 import pytest
 from msgspec.structs import replace
 
-from kingslayer.api.errors import Indefinite, NotLeader
+from kingslayer.api.errors import Definite, Indefinite, NotLeader
+from kingslayer.harness.run.routes import EarlyGrant
 from kingslayer.harness.subjects.cluster import session
+from kingslayer.harness.subjects.cluster.evidence.refusals import equal_replicas
 from tests.unit.harness.evidence_systems import now_s
-from tests.unit.harness.plain_services import Plain, Row
+from tests.unit.harness.plain_services import FORMS, Plain, Row
 from tests.unit.workloads.test_plain_services import config
 from tests.wording import gives
 
 FAULTS = '[[fault]]\nkind = "pause"\nat = 10\nlasts = 1\nparams = { target = "one", nodes = ["n2"] }\n'
 BROKEN_S = 10.5
 ERROR = Indefinite("500")
+TAKEN = Definite("taken", None)
 
 
 class Replicas(Plain):
@@ -87,3 +90,41 @@ def test_a_standby_that_granted_only_during_the_fault_is_not_accused(run):
     """A standby passes although it tells observers the leader all the time."""
     summary = run("election without terms", "campaign", lambda node, s, _: node == "n3" and not 10.5 < s < 15 and ERROR)
     assert summary.verdict == "valid"
+
+
+def unrecovered(summary):
+    return [anomaly.summary.split()[0] for anomaly in summary.anomalies if anomaly.kind == "never recovered"]
+
+
+@pytest.mark.parametrize(("form", "f"), [("fixed lock", "try_acquire"), ("election without terms", "campaign")])
+def test_replicas_that_refuse_fresh_keys_for_good_have_not_recovered(run, form, f):
+    summary = run(form, f, lambda node, time_s, _: node != "n1" and time_s > BROKEN_S and TAKEN)
+    assert unrecovered(summary) == ["n2", "n3"]
+
+
+@pytest.mark.parametrize("failover_s", [5, BROKEN_S])
+def test_a_former_leader_may_say_no(run, failover_s):
+    summary = run("fixed lock", "try_acquire", lambda node, s, _: node != ("n2" if s < failover_s else "n1") and TAKEN)
+    assert not unrecovered(summary)
+
+
+@pytest.mark.parametrize(("timer", "accused"), [({"lock_delay_s": 200}, []), ({"ttl_max_s": 200}, []), ({}, ["n2"])])
+def test_a_replica_may_refuse_until_old_holds_have_ended(run, monkeypatch, timer, accused):
+    kind, features = FORMS["fixed lock"]
+    monkeypatch.setitem(FORMS, "fixed lock", (kind, replace(features, ttl_s=None, **timer)))
+    summary = run("fixed lock", "try_acquire", lambda node, s, _: node == "n2" and BROKEN_S < s < 210 and TAKEN)
+    assert unrecovered(summary) == accused
+
+
+@pytest.mark.parametrize(
+    ("nodes", "keys", "equals"),
+    [
+        ("ababab", "kkklmn", {"a", "b"}),
+        ("ababab", "klklkl", set()),
+        ("aababb", "kkkkkk", set()),
+        ("aaaaabbbbb" * 3, "k" * 30, set()),
+    ],
+    ids=["replicas", "shards", "a late answer of a former leader", "unstable leaders"],
+)
+def test_equal_replicas_grant_the_same_keys_side_by_side(nodes, keys, equals):
+    assert equal_replicas([EarlyGrant(node, key, "acquire") for node, key in zip(nodes, keys, strict=True)]) == equals
