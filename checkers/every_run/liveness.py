@@ -116,16 +116,22 @@ class Liveness:
         tries, last_success, maybe_held = self._read_last_phase(history, begin)
 
         # Failed tries are no symptom if clients stopped because of a later answer, such as that a task is done.
-        symptoms = [
-            self._symptom(history, begin, tried, may_be_held=bool(maybe_held & {key, None}))
+        failed = [
+            (key, tried)
             for (_, key), tried in tries.items()
             if not any(op.answer for op in tried)
             and (last_success.get(key, -1) < tried[-1].invoke or self._is_unsettled(history, tried))
-            and not self._may_stay_taken(history, tried)
+        ]
+        symptoms = [
+            self._symptom(history, begin, tried, may_be_held=bool(maybe_held & {key, None}))
+            for key, tried in failed
+            if not self._may_stay_taken(history, tried)
         ]
         served = checks.passed(self.name, keys_served_after_the_faults=len(last_success))
         if end.value:  # the phase was cut off
             served = checks.not_checked(self.name, "the time for the final operations ran out before all were done")
+        if failed and served.is_missing:
+            served = checks.gap(self.name, "the keys that may stay taken used up the time for the final operations")
         return judged(self.name, history, symptoms, others=[] if symptoms else [served])
 
     def _read_last_phase(self, history: History, begin: Op) -> _Tries:
