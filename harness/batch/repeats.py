@@ -139,7 +139,8 @@ class Repetition:
         A script may make its hold only after the fault. Then it suffices that the script was played to its end.
         """
         bug = self.case.bug
-        return replace(bug, faults=()) if self.case.script and not _holds_at_fault(self.case.script) else bug
+        holds_nothing = self.case.script and not _holds_at_fault(self.case.script)
+        return replace(bug, faults=(), under="") if holds_nothing else bug
 
     def _would_suffice(self, clean_runs: int, clean_tries: int) -> bool:
         """Return whether these numbers of clean runs and tries would rule out luck, at the bug's earlier rate."""
