@@ -20,7 +20,7 @@ from kingslayer.harness.run import stored_paths
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.history.verdict import Summary
 from kingslayer.options.config import OPTIONS
-from kingslayer.platforms.files import lock
+from kingslayer.platforms.files import lock, point_link
 
 NIGHT: Final = "night-"
 LATEST: Final = "latest-night"
@@ -146,9 +146,8 @@ def open_journal(
                 RunFolder(folder).write_json(UNFINISHED, _Start(night, seed, build))
 
             if prefix == NIGHT:
-                (link := folder / LATEST).unlink(missing_ok=True)
-                link.symlink_to(folder.name)
-                link.replace(store / LATEST)  # in one step, because other campaigns may use the store
+                (folder / LATEST).unlink(missing_ok=True)  # a kill may have left it behind
+                point_link(store / LATEST, Path(folder.name), spare=folder / LATEST)
             yield RunJournal(folder, seed, file)
     except OSError as error:
         raise ClusterError(

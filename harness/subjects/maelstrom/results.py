@@ -12,6 +12,7 @@ from kingslayer.formats.edn_atoms import Keyword
 from kingslayer.harness.run.observer import Result
 from kingslayer.history.traffic import Statistics
 from kingslayer.history.verdict import OpCounts, Summary
+from kingslayer.platforms.files import point_link
 
 RESULTS: Final = "results.edn"
 _VALID: Final = {"valid": True, "invalid": False}
@@ -37,9 +38,8 @@ def store_results(result: Result, figures: Statistics, store: Path) -> None:
     result.folder.write(RESULTS, "{" + ",\n ".join(lines) + "}\n")
 
     (workload_folder := store / result.record.config.workload).mkdir(exist_ok=True)
-    new_link = workload_folder / f".latest-{result.folder.path.name}"
-    new_link.symlink_to(os.path.relpath(result.folder.path, workload_folder))
-    new_link.replace(workload_folder / "latest")
+    target = Path(os.path.relpath(result.folder.path, workload_folder))
+    point_link(workload_folder / "latest", target, spare=workload_folder / f".latest-{target.name}")
 
 
 def _members(result: Result, figures: Statistics) -> dict[str, Any]:

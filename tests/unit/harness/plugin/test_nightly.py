@@ -273,6 +273,14 @@ def night(top="", row=""):
     return run_night(Path("night.toml"), Path("store"), print)
 
 
+def test_a_night_runs_in_a_store_whose_links_became_folders():
+    night()
+    shutil.move("store", "uploaded")
+    shutil.copytree("uploaded", "store")
+    assert night().exit_code == 0
+    assert Path("store/latest-night").is_symlink()
+
+
 def test_a_night_runs_its_cases():
     """An open case that stays clean seems fixed, and a closed one whose bug is back fails the night."""
     written(RUN, bug=STALE, known="T-1")
