@@ -11,6 +11,7 @@ import re
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final, Literal, NamedTuple
 
+from kingslayer.api.facet_values import PROBE_PREFIX
 from kingslayer.api.protocols import Client
 from kingslayer.history.op import Call
 
@@ -38,6 +39,11 @@ class Bulk(NamedTuple):
 def big_name(number: int, part: Part, size_bytes: int) -> str:
     """Return the name of a key or a task with padding."""
     return f"{BIG}{number}-{part}-{size_bytes}"
+
+
+def probe_name(number: int, part: Part, size_bytes: int) -> str:
+    """Return such a name for the probe of a server's capacity. No run uses it."""
+    return big_name(number, part, size_bytes).replace(BIG, PROBE_PREFIX, 1)
 
 
 def padded(name: Any, part: Part) -> Any:

@@ -10,7 +10,7 @@ from typing import Final
 
 import msgspec
 
-from kingslayer.api.facet_values import TRIAL_PREFIX
+from kingslayer.api.facet_values import PROBE_PREFIX, TRIAL_PREFIX
 from kingslayer.api.features import FULL, Features
 from kingslayer.checkers.excuses import Symptom
 from kingslayer.checkers.findings import Finding, first_of_each
@@ -158,8 +158,8 @@ class Claims:
         readers: dict[float, ClaimReader] = {}
         anomalies: list[Finding] = []
         for log in tasks.logs.values():
-            # A task that has tested the description was submitted before this history began.
-            if log.id.startswith(TRIAL_PREFIX) or log.may_be_two_tasks(promised):
+            # A task that has tested the description or the capacity was submitted before this history began.
+            if log.id.startswith((TRIAL_PREFIX, PROBE_PREFIX)) or log.may_be_two_tasks(promised):
                 continue
             task_timeout_s = self._timeout_of(log, timeout_s)
             if task_timeout_s not in readers:

@@ -3,7 +3,9 @@
 import pytest
 
 from kingslayer import Indefinite
-from tests.generated.designs import DESIGNS, RUNS, Lock, summary_of
+from kingslayer.harness.subjects.cluster import session
+from kingslayer.harness.subjects.cluster.configure import configure
+from tests.generated.designs import DESIGNS, RUNS, Lock, config, summary_of
 
 IN_THE_GATE = {
     ("DoublesAfterLongOutages", "restarts"),
@@ -28,6 +30,15 @@ def test_a_safe_design_passes(name, run, tmp_path):
     summary = summary_of(name, run, tmp_path)
     missing = [check.why for check in summary.checks if check.is_missing]
     assert summary.verdict == "valid", (summary.anomalies[:2], missing, summary.error)
+
+
+@pytest.mark.slow
+def test_the_tasks_of_the_capacity_probe_are_no_phantoms(tmp_path):
+    """This system keeps its tasks through a second boot."""
+    usual = config("LeaderOnlyQueue", "restarts")
+    values = {"workload": usual.workload, "nemesis": ("large-log",), "nodes": 1, "seed": 1, "rate": 50.0}
+    growing = configure(usual.system, values | {"options": usual.options | {"conditions": "yes"}})
+    assert session.run(growing, tmp_path, has_report=False).summary.verdict == "valid"
 
 
 class LosesTakeovers(Lock):

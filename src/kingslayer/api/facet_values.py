@@ -15,6 +15,8 @@ PRIORITIES: Final = 4
 CLAIM_TIMEOUT_S: Final[ContextVar[float | None]] = ContextVar("claim_timeout_s", default=None)
 """The timeout that the current call asks for, if it is not the run's. `Tasks.claim` has no argument for it."""
 
+PROBE_PREFIX: Final = "big00"
+"""Begins the keys and tasks that measure what a server accepts. A System in memory may keep them through its boot."""
 TRIAL_PREFIX: Final = "0-kingslayer-"
 """The prefix of the keys and tasks that test a description before a run. It sorts before the keys of workloads."""
 

@@ -22,7 +22,7 @@ from kingslayer.nemesis.families.grow import MIB_MAX, GrowParams
 from kingslayer.options.config import Step
 from kingslayer.units import MIB
 from kingslayer.workloads.growth import S_PER_MIB, Capacity, drawn_bytes
-from kingslayer.workloads.padding import Part, big_name
+from kingslayer.workloads.padding import Part, probe_name
 from kingslayer.workloads.scripts.times import now_s
 from kingslayer.workloads.workload import Workload, traits_of
 
@@ -74,7 +74,7 @@ class CapacityProbe:
         try:
             async with opened(self._client(node)) as client:
                 for size_bytes in SIZES_BYTES:
-                    name = big_name(next(self._numbers), part, size_bytes)
+                    name = probe_name(next(self._numbers), part, size_bytes)
                     await limited(CALL_S, client.invoke, self._bulk.store(name))
                     if self._bulk.comes_back and not await limited(CALL_S, self._bulk.comes_back, client, name):
                         break
@@ -104,7 +104,7 @@ class CapacityProbe:
                 async with opened(self._client(next(nodes))) as client:
                     while wants_more():
                         size_bytes = drawn_bytes(capacity, random)
-                        name = big_name(next(self._numbers), capacity.part, size_bytes)
+                        name = probe_name(next(self._numbers), capacity.part, size_bytes)
                         await limited(CALL_S, client.invoke, self._bulk.store(name))
                         sizes_bytes.append(size_bytes)
                         stored_s = now_s()
