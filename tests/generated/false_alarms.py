@@ -2,7 +2,7 @@
 
     python -m tests.generated.false_alarms [SESSIONS] [FIRST_SEED]
 
-The sessions take turns: the Raft service on three or five nodes, a single durable server, and a design of designs.py.
+The servers of raft_service/ and the designs of designs.py take turns. Each third session has three or five nodes.
 """
 
 import shutil
@@ -28,15 +28,15 @@ class Simulated(Designed):
 def session(folder, seed):
     """Return the server of a seed, its exit code and its results."""
     random = Random(seed)
-    if seed % 3 == 0:
+    nodes = random.choice([3, 3, 3, 5]) if seed % 3 == 1 else 1
+    if seed % 2 == 0:
         name = random.choice(sorted(designs.DESIGNS))
         folder.mkdir()
         (folder / "system.py").write_text(DESIGNED.format(name=name))
-        return name, *short_suite(folder, 1, seed)
+        return (name, nodes), *short_suite(folder, nodes, seed)
 
     project = Project(random.choice([*FACETS, "seat"]))
-    if seed % 3 == 1:
-        nodes = random.choice([3, 3, 3, 5])
+    if nodes > 1:
         project = Project(random.choice(FACETS), nodes=nodes, design=random.choice([FORWARDING, LEADER_ONLY]))
     return project, *project.session(folder, seed)
 

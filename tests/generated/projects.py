@@ -47,6 +47,7 @@ class Project(NamedTuple):
         if self.nodes == 1:
             servers = SINGLE.replace("TRAITS", self.traits)
         servers = servers.replace('"none"', f'"{self.traits}"').replace("forwarding", self.design)
+        servers = servers.replace('"20"', '"200"')  # snapshots of a large state would take most of a session's time
 
         text = f'extends = "seat.py"\n{servers}{SEAT}' if self.facet == "seat" else servers + heading + requests
         if facet == "tasks":

@@ -19,6 +19,9 @@ DESIGNS = {
     "an election is in memory": (Project("election", "in-memory"), "time-of-day"),
     "a restart frees all claims": (Project("tasks", "frees-at-restart"), "drops-at-restart"),
     "locks are replicated asynchronously": (Project("lock", "asynchronous", nodes=3), "no-timers-at-takeover"),
+    "claims expire by the time of day": (Project("tasks", "time-of-day"), "drops-at-restart"),
+    "a pause ends all leases": (Project("leases", "frees-at-pause"), "no-fsync"),
+    "a user's primitive has no fsync": (Project("seat", "no-fsync"), "frees-at-restart"),
 }
 """Each design, and a bug that has nothing to do with it."""
 
