@@ -13,6 +13,8 @@ from kingslayer.harness.subjects.cluster.judging.tracebacks import last_place
 
 PLAIN_LINES: Final = 5
 """A line that does not look like an error counts only among this many last lines."""
+ROUTINE_LINES_MAX: Final = 15
+"""A server that logs more routine lines between an error and such a line has survived the error."""
 
 _LEVEL_NAMES: Final = (
     "trace|debug|dbg|info|inf|notice|note|warn|warning|wrn|error|erro|err|fatal|fatl|crit|critical|severe"
@@ -93,11 +95,16 @@ def _before_report(lines: Sequence[str]) -> Sequence[str]:
 def _error_number(lines: Sequence[str]) -> int | None:
     """Return the position of the last error; else that of a last line which is no routine message."""
     fallback = None
+    routine_count = 0
     for number in reversed(range(len(lines))):
         line = lines[number]
         level = _level_initial(line)
         is_routine = level not in ("", "w", *_ERROR_INITIALS)
         is_continuation = line[:1].isspace() and not level
+        if is_routine and fallback is not None:
+            routine_count += 1
+            if routine_count > ROUTINE_LINES_MAX:
+                break
         if is_routine or is_continuation:
             continue
         if is_frame(line) or _is_footer(line):

@@ -89,6 +89,11 @@ def test_an_earlier_error_is_no_part_of_a_crash_with_frames():
     assert len(sightings(f"ERROR no peer\n{frames}", f"ERROR slow disk\n{frames}")) == 1
 
 
+def test_an_error_that_the_server_has_survived_identifies_no_exit():
+    earlier = "ERROR no peer\n" + "INFO served\n" * 30
+    assert len(grouped(sightings(f"{earlier}the snapshot is behind", f"{earlier}the queue overflows"))) == 2
+
+
 def test_frames_without_symbols_are_known_by_their_offsets():
     log = "db(+0x10)[0x5{n}]\n" + LIBC + "db(+0x{what})[0x5{n}]\n" + LIBC + "db(+0x1)[0x5{n}]"
     assert len(sightings(log.format(what=20, n=1), log.format(what=20, n=2), log.format(what=30, n=1))) == 2
