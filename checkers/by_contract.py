@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import dataclasses
+from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Callable, Sequence
+from operator import attrgetter
 
 from msgspec.structs import replace
 
@@ -13,6 +16,7 @@ from kingslayer.contract.freedoms import Permission, freedoms_of
 from kingslayer.history import checks
 from kingslayer.history.causes import Cause, gravest
 from kingslayer.history.history import History
+from kingslayer.history.kinds import about
 from kingslayer.history.verdict import Anomaly, Verdict
 from kingslayer.promises.row import row_broken_by
 
@@ -24,7 +28,7 @@ def checked_by_contract(name: str, check: Callable[[History], Verdict], history:
         return check(history)
 
     used_before = len(freedoms.used)
-    verdict = _without_allowed(name, check(history), history)
+    verdict = _without_allowed(name, check, history)
     # The checker of a user's promise is named after that promise. A withdrawn promise needs no evidence.
     if verdict.cause is Cause.UNDECIDED and freedoms.contract.withdrawing(name, None):
         return Verdict(status="valid", checks=(checks.excused(name, f'`without` has "{name}"', ()),))
@@ -34,26 +38,46 @@ def checked_by_contract(name: str, check: Callable[[History], Verdict], history:
     return replace(verdict, proved=(), checks=(*verdict.checks, *_excuses(name, needed)))
 
 
-def _without_allowed(name: str, verdict: Verdict, history: History) -> Verdict:
+def _without_allowed(name: str, check: Callable[[History], Verdict], history: History) -> Verdict:
     """Ask the contract on behalf of a checker that knows none, such as that of transactions, or a user's."""
+    verdict = check(history)
     anomalies = (*verdict.anomalies, *verdict.unreported)
     remaining = tuple(anomaly for anomaly in anomalies if not _is_allowed(anomaly, history))
     if len(remaining) == len(anomalies):
         return verdict
 
-    results = [check for check in verdict.checks if check.result is not checks.CheckResult.FAILED]
+    remaining = remaining or _before_first_freedom(name, check, history, anomalies)
+    results = [result for result in verdict.checks if result.result is not checks.CheckResult.FAILED]
     if len(verdict.unreported) >= MAX_UNREPORTED:
         results.append(checks.not_checked(name, "there are too many anomalies to tell that all are by design"))
-    missing = [check for check in results if check.is_missing]
+    missing = [result for result in results if result.is_missing]
     verdict = replace(
         verdict,
         anomalies=remaining[: len(verdict.anomalies)],
         unreported=remaining[len(verdict.anomalies) :],
         checks=tuple(results),
-        reasons=tuple(check.why for check in missing[:1]),
-        cause=gravest(check.cause for check in missing),
+        reasons=tuple(result.why for result in missing[:1]),
+        cause=gravest(result.cause for result in missing),
     )
     return verdict if remaining else replace(verdict, status="unknown" if missing else "valid")
+
+
+def _before_first_freedom(
+    name: str, check: Callable[[History], Verdict], history: History, allowed: Sequence[Anomaly]
+) -> tuple[Anomaly, ...]:
+    """Return the losses that show before the first fault that has allowed an anomaly.
+
+    The checker of a set or a list gives one proof for each key, which may span a later fault than the loss.
+    """
+    if not any(about(anomaly.kind).freedoms for anomaly in allowed):
+        return ()
+    faults = [permission.fault for permission in freedoms_of(history).used[-len(allowed) :]]
+    first_ns = min(fault.begin_ns if fault else 0 for fault in faults)
+    count = bisect_left(history.events, first_ns, key=attrgetter("time"))
+    if not 0 < count < len(history):
+        return ()
+    earlier = dataclasses.replace(history, events=[history.events[index] for index in range(count)], paired=None)
+    return _without_allowed(name, check, earlier).anomalies
 
 
 def _is_allowed(anomaly: Anomaly, history: History) -> bool:

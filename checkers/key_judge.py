@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable, Sequence
+from itertools import pairwise
 from typing import Any, Generic, NamedTuple, TypeVar
 
 from kingslayer.checkers.findings import Finding
@@ -16,6 +17,7 @@ from kingslayer.checkers.specifications import (
     AnsweredRequest,
     Specification,
     after,
+    before,
     first_unexplained,
 )
 from kingslayer.contract.freedoms import freedoms_of
@@ -39,36 +41,46 @@ class SpecifiedKey(NamedTuple, Generic[State]):
     holds: Sequence[Hold]
     explain: Callable[[Sequence[AnsweredRequest], AnsweredRequest], Finding]
 
-    def first_forbidden(self, history: History, steps: Sequence[AnsweredRequest], since_ns: int = 0) -> Finding | None:
-        """Return the first anomaly that the contract does not allow, among the grants since a time.
+    def first_forbidden(
+        self, history: History, steps: Sequence[AnsweredRequest], of_rules: Sequence[Finding]
+    ) -> Finding | None:
+        """Return the first anomaly that the contract does not allow.
+
+        The holds in which the interval rules have found something are left to those, which explain an anomaly better.
+        Without withdrawals such a key is wrong, and needs no further judge.
+        """
+        if of_rules and not freedoms_of(history).contract.withdrawals:
+            return None
+        cuts_ns = sorted({premise_of(finding).made_ns + 1 for finding in of_rules})
+        for since_ns, until_ns in pairwise([0, *cuts_ns, NEVER_COMPLETES]):
+            if finding := self._first_since(since_ns, history, [*before(steps, until_ns)]):
+                return finding
+        return None
+
+    def _first_since(self, since_ns: int, history: History, steps: Sequence[AnsweredRequest]) -> Finding | None:
+        """Judge the grants since a time.
 
         When the service has used a freedom, the state of the key is unknown. The next grant makes it known again, so
         the search begins anew there.
         """
-        while since_ns < NEVER_COMPLETES:
+        while True:
             judged = _from_next_grant(steps, since_ns) if since_ns else steps
             wrong = first_unexplained(self.specification, self.free if since_ns else self.initial, judged)
             if wrong is None:
-                break
+                return None
             finding = self.explain(judged, wrong)
             if findings := forbidden(history, [finding], self.holds):
                 return findings[0]
             first_ns = judged[0].operation.begin_ns if since_ns else 0
             since_ns = max(first_ns, premise_of(finding).made_ns) + 1
-        return None
 
 
-def left_to_rules_until_ns(history: History, findings: Iterable[Finding]) -> defaultdict[Any, int]:
-    """Return, by frozen key, up to when the interval rules have dealt with its grants. They explain an anomaly better.
-
-    Without withdrawals, a key with any finding is wrong, and needs no further judge.
-    """
-    has_withdrawals = bool(freedoms_of(history).contract.withdrawals)
-    until_ns: defaultdict[Any, int] = defaultdict(int)
+def findings_by_key(findings: Iterable[Finding]) -> defaultdict[Any, list[Finding]]:
+    """Group findings by their frozen keys."""
+    by_key = defaultdict(list)
     for finding in findings:
-        key = freeze(finding.key)
-        until_ns[key] = max(until_ns[key], premise_of(finding).made_ns + 1 if has_withdrawals else NEVER_COMPLETES)
-    return until_ns
+        by_key[freeze(finding.key)].append(finding)
+    return by_key
 
 
 def state_made_ns(steps: Sequence[AnsweredRequest], wrong: AnsweredRequest) -> int:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 from itertools import pairwise
 from operator import attrgetter
@@ -14,9 +14,10 @@ from kingslayer.checkers.findings import Finding
 from kingslayer.checkers.locks.hold import Hold
 from kingslayer.contract.freedoms import freedoms_of
 from kingslayer.history.history import History
-from kingslayer.history.kinds import about
+from kingslayer.history.kinds import Freedom, about
 from kingslayer.history.onset import onset
-from kingslayer.history.op import freeze
+from kingslayer.history.op import Op, freeze
+from kingslayer.history.timeline import Timeline
 from kingslayer.history.verdict import Anomaly, Premise
 from kingslayer.promises.row import row_broken_by
 
@@ -27,6 +28,7 @@ class _LateChange(NamedTuple):
     begin_ns: int
     end_ns: int
     granted_ns: int
+    names_other_grant: bool  # another grant has got the same receipt
 
 
 def premise_for(kind: str, made_ns: int, seen_ns: int) -> Premise:
@@ -57,31 +59,60 @@ def forbidden(history: History, findings: Iterable[Finding], holds: Iterable[Hol
         return []
 
     freedoms = freedoms_of(history)
-    late_changes = _late_changes(holds)
+    holds_by_key = defaultdict(list)
+    for hold in sorted(holds, key=attrgetter("since_ns")):
+        holds_by_key[freeze(hold.key)].append(hold)
+    changes_by_key = {key: _late_changes(of_key) for key, of_key in holds_by_key.items()}
+
     remaining = []
     for finding in findings:
-        premise = _with_former_holders(premise_of(finding), late_changes[freeze(finding.key)])
+        changes = changes_by_key.get(freeze(finding.key), [])
+        harmful = [change for change in changes if change.names_other_grant or not freedoms.contract.checks_owners]
+        own_premise = _since_confirmation(finding, holds_by_key[freeze(finding.key)], freedoms.timeline)
+        premise = _with_former_holders(own_premise, harmful)
+        # After a loss, even a server that checks owners may confuse two grants, by a receipt that no history shows.
+        losses = tuple(freedom for freedom in premise.freedoms if freedom == Freedom.LOSES_STATE)
+        of_loss = replace(_with_former_holders(own_premise, changes), freedoms=losses)
+
         promise = finding.promise or row_broken_by(freedoms.contract.rows, finding.kind)
-        if not freedoms.allows(promise.name, premise):
+        if not (freedoms.allows(promise.name, premise) or freedoms.allows("", of_loss)):
             remaining.append(finding._replace(premise=premise))
     return remaining
 
 
-def _late_changes(holds: Iterable[Hold]) -> defaultdict[Any, list[_LateChange]]:
-    """Return, by key, the former holders' calls that the service may have accepted, the newest grant first."""
-    holds_by_key = defaultdict(list)
-    for hold in sorted(holds, key=attrgetter("since_ns"), reverse=True):
-        holds_by_key[freeze(hold.key)].append(hold)
+def _since_confirmation(finding: Finding, holds: Sequence[Hold], timeline: Timeline) -> Premise:
+    """Return the premise of a finding, without the restarts of all nodes that its hold was seen to survive."""
+    premise = premise_of(finding)
+    if finding.wrong is None or isinstance(finding.wrong, Op) or not finding.holds:
+        return premise
 
-    changes = defaultdict(list)
-    for key, of_key in holds_by_key.items():
-        for successor, hold in pairwise(of_key):
-            unknown = [call for call in hold.calls if call.outcome == "info"]
-            for call in (*hold.released, *hold.renewed, *unknown):
-                end_ns = call.events[-1].time
-                if end_ns > successor.since_ns:
-                    changes[key].append(_LateChange(call.begin_ns, end_ns, hold.grant.begin_ns))
+    asked_ns = finding.wrong.events[0].time
+    renewals = (renewal for hold in holds if hold.grant.begin_ns == premise.made_ns for renewal in hold.renewed)
+    renewed_ns = max((renewal.begin_ns for renewal in renewals if renewal.end_ns < asked_ns), default=premise.made_ns)
+    # If other nodes went on, the node that has confirmed the hold need not be the one that lost it.
+    if all(fault.stops_all for fault in timeline.between(premise.made_ns, renewed_ns)):
+        return replace(premise, made_ns=renewed_ns)
+    return premise
+
+
+def _late_changes(holds: Sequence[Hold]) -> list[_LateChange]:
+    """Return the former holders' calls on one key that the service may have accepted, the newest grant first."""
+    grants_by_receipt = Counter(map(_receipt, holds))
+    changes = []
+    for successor, hold in pairwise(reversed(holds)):
+        is_reused = _receipt(hold) is not None and grants_by_receipt[_receipt(hold)] > 1
+        unknown = [call for call in hold.calls if call.outcome == "info"]
+        for call in (*hold.released, *hold.renewed, *unknown):
+            end_ns = call.events[-1].time
+            if end_ns > successor.since_ns:
+                changes.append(_LateChange(call.begin_ns, end_ns, hold.grant.begin_ns, is_reused))
     return changes
+
+
+def _receipt(hold: Hold) -> Any:
+    """Return what the history shows of the id by which requests name a hold; None if it shows nothing."""
+    granted = hold.grant.events[-1].value or {}
+    return next((freeze(granted[name]) for name in ("term", "epoch", "id", "token") if granted.get(name)), None)
 
 
 def _with_former_holders(premise: Premise, changes: Sequence[_LateChange]) -> Premise:

@@ -160,7 +160,9 @@ def _entry_allowing_loss(history: History, fault: FaultWindow, outcomes: Sequenc
     """Return the entry of `without` by which no state had to be found after a restart; else an empty string."""
     spans = [(stored_ns, read_ns) for stored_ns, read_ns, _ in outcomes if stored_ns <= fault.inject_ns <= read_ns]
     made_ns, seen_ns = max(spans, default=(fault.inject_ns, fault.inject_ns))
-    permission = next(freedoms_of(history).permissions("", premise_for("lost state", made_ns, seen_ns)), None)
+    freedoms = freedoms_of(history)
+    promise = durability_at(freedoms.timeline.between(made_ns, seen_ns))
+    permission = next(freedoms.permissions(promise.name, premise_for("lost state", made_ns, seen_ns)), None)
     return str(permission.entry) if permission else ""
 
 

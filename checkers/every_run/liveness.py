@@ -16,13 +16,14 @@ from msgspec import UNSET, Meta, Struct
 
 from kingslayer.checkers.excuses import Symptom
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
+from kingslayer.checkers.leases.lifetimes import QuietPeriods
 from kingslayer.checkers.symptoms import judged
 from kingslayer.checkers.words import seconds, show
 from kingslayer.contract.freedoms import freedoms_of
 from kingslayer.history import checks
 from kingslayer.history.causes import Cause
 from kingslayer.history.failures import Failure, failure_of, was_held_back
-from kingslayer.history.history import History, RecordedOperation
+from kingslayer.history.history import NEVER_COMPLETES, History, RecordedOperation
 from kingslayer.history.kinds import Freedom
 from kingslayer.history.op import FINAL, RUN, TIMED_OUT, Op, freeze
 from kingslayer.history.stalls import stalls
@@ -154,7 +155,7 @@ class Liveness:
 
     def _may_stay_taken(self, history: History, tried: list[RecordedOperation]) -> bool:
         """Return whether the contract lets the last hold of a key keep these tries out."""
-        premise = _premise_of_free_key(history, tried)
+        premise = _premise_of_free_key(history, tried, self.bound_s)
         return premise is not None and freedoms_of(history).allows(self._expiry.name if self._expiry else "", premise)
 
     def _is_unsettled(self, history: History, tried: list[RecordedOperation]) -> bool:
@@ -207,7 +208,7 @@ class Liveness:
             return Symptom(seen, doubt="not every node was asked, and perhaps only the leader serves")
         works_elsewhere = any(other.answer and other.begin_ns >= begin.time for other in history.operations([last.f]))
         promise = self._expiry if works_elsewhere else None
-        premise = _premise_of_free_key(history, tried)
+        premise = _premise_of_free_key(history, tried, self.bound_s)
         return Symptom(seen, _stuck(begin, patient)._replace(promise=promise, premise=premise))
 
     def _is_refused_by_cluster(
@@ -224,7 +225,7 @@ class Liveness:
         return len(asked_after_bound) >= node_count
 
 
-def _premise_of_free_key(history: History, tried: list[RecordedOperation]) -> Premise | None:
+def _premise_of_free_key(history: History, tried: list[RecordedOperation], bound_s: float) -> Premise | None:
     """Return the premise that a key's last hold has ended; None if no hold explains how these tries failed."""
     first = tried[0].invocation
     kept_out = (Failure.REFUSED, Failure.TIMEOUT) if first.f in roles.WAITING_TAKES else (Failure.REFUSED,)
@@ -238,7 +239,23 @@ def _premise_of_free_key(history: History, tried: list[RecordedOperation]) -> Pr
     ttls_s = [_ttl_s(request.events[-1]) or math.inf for request in grants]
     may_be_restored = max(ttls_s, default=0.0) * SECOND_NS > _lasted_ns(tried[0], tried[-1])
     freedoms = (Freedom.ENDS_LATE, Freedom.LOSES_STATE) if may_be_restored else (Freedom.ENDS_LATE,)
-    return Premise(made_ns, first.time, freedoms)
+    return Premise(made_ns, min(first.time, _overdue_ns(history, first.key, bound_s)), freedoms)
+
+
+def _overdue_ns(history: History, key: Any, bound_s: float) -> int:
+    """Return when a healthy service first refused a key, although its last hold had expired `bound_s` before."""
+    fs = (*roles.EXCLUSIVE_TAKES, *roles.HOLD_RENEWALS, *roles.HOLD_ENDS)
+    requests = [op for op in history.operations(fs) if op.invocation.key == key]
+    changes = [event for op in requests if op.outcome != "fail" for event in op.events]
+    changed_ns = max((event.time for event in changes), default=0)
+    lasts_s = max(filter(None, map(_ttl_s, changes)), default=math.inf) + bound_s
+
+    quiet = QuietPeriods(history)
+    for request in requests:
+        calm_ns = request.begin_ns - max(changed_ns, quiet.since_ns(request.events[-1].time))
+        if failure_of(request.events[-1]) is Failure.REFUSED and calm_ns > lasts_s * SECOND_NS:
+            return request.end_ns
+    return NEVER_COMPLETES
 
 
 def _ttl_s(event: Op) -> Any:

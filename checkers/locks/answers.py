@@ -11,7 +11,7 @@ from typing import Final
 from msgspec import UNSET
 
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
-from kingslayer.checkers.key_judge import SpecifiedKey, left_to_rules_until_ns, state_made_ns
+from kingslayer.checkers.key_judge import SpecifiedKey, findings_by_key, state_made_ns
 from kingslayer.checkers.leases.lifetimes import LeaseHold
 from kingslayer.checkers.life_cycles import by_key, is_of_cycle
 from kingslayer.checkers.locks.specification import CHECK, RELEASE, RENEW, TAKE, HoldSpecification, KeyState
@@ -35,7 +35,8 @@ from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History, Re
 from kingslayer.history.op import freeze
 from kingslayer.history.verdict import Verdict
 from kingslayer.primitives import roles
-from kingslayer.primitives.lock import LOCK_EXPIRY
+from kingslayer.primitives.election import ELECTION_TERMS
+from kingslayer.primitives.lock import LOCK_EXPIRY, LOCK_TOKENS
 
 _REQUESTS: Final = {
     **dict.fromkeys(roles.EXCLUSIVE_TAKES, TAKE),
@@ -81,7 +82,10 @@ class HoldAnswers:
         for operation in history.operations((*roles.EXCLUSIVE_TAKES, "leader")):
             if is_of_cycle(operation.invocation.key):
                 requests_by_key[operation.invocation.key].append(operation)
-        ruled_until_ns = left_to_rules_until_ns(history, (finding for rule in self.rules for finding in rule(history)))
+        of_tokens = (*LOCK_TOKENS.broken_by, *ELECTION_TERMS.broken_by)  # the specification knows no tokens
+        found = findings_by_key(
+            finding for rule in self.rules for finding in rule(history) if finding.kind not in of_tokens
+        )
         granted_ttls_s = {asked_ttl_s(hold.grant) for hold in all_holds}
         limit_reached_ns = _first_full_ns(requests_by_key.values(), granted_ttls_s, delays)
 
@@ -104,10 +108,10 @@ class HoldAnswers:
             initial = KeyState(changed_ns=holds[0].since_ns)
             explain = partial(_finding, holds[0], faults=history.faults)
             key = SpecifiedKey(self.specification.step, initial, initial, holds, explain)
-            since_ns = ruled_until_ns[freeze(holds[0].key)]
-            if finding := key.first_forbidden(history, steps, since_ns):
+            of_rules = found[freeze(holds[0].key)]
+            if finding := key.first_forbidden(history, steps, of_rules):
                 findings.append(finding)
-            elif since_ns:
+            elif of_rules:
                 continue
             elif waiter := waits.forgotten_waiter(holds, requests):
                 findings += forbidden(history, [waiter])

@@ -24,6 +24,7 @@ from kingslayer.contract.freedoms import freedoms_of
 from kingslayer.history import checks
 from kingslayer.history.history import NEVER_COMPLETES, History, RecordedOperation
 from kingslayer.history.kinds import Freedom
+from kingslayer.history.timeline import TimedFault
 from kingslayer.history.verdict import Premise
 from kingslayer.options.limits import cut
 from kingslayer.primitives.operation import Role
@@ -110,18 +111,26 @@ class KeyJudge:
         The key is judged on if the answer is explained by a restart of all nodes that has undone the latest changes.
         After any other use of a freedom, the user's state is unknown for good.
         """
+        name = self._promise.name
         made_ns = steps[0].operation.begin_ns
-        while self._freedoms.allows(self._promise.name, premise := own_premise(made_ns, wrong.end_ns)):
-            faults = [permission.fault for permission in self._freedoms.permissions(self._promise.name, premise)]
-            restarts = [fault for fault in faults if fault and fault.restarts and not fault.spares_nodes]
-            if len(restarts) < len(faults) or restarts[-1].end_ns < made_ns:
+        premise = own_premise(made_ns, wrong.end_ns)
+        while self._freedoms.allows(name, premise):
+            faults = [permission.fault for permission in self._freedoms.permissions(name, premise)]
+            restarts = [fault for fault in faults if fault and fault.restarts and fault.stops_all]
+            if len(restarts) < len(faults):
                 return
 
-            made_ns = restarts[-1].end_ns + 1
-            next_wrong = _first_wrong_after(made_ns, steps, specification)
-            if next_wrong is None or next_wrong.end_ns <= wrong.end_ns:
+            next_wrong = _first_wrong_after(restarts, steps, specification)
+            if next_wrong is None:
                 return
-            wrong = next_wrong
+            if next_wrong.end_ns > wrong.end_ns:
+                wrong = next_wrong
+                made_ns = restarts[-1].end_ns + 1
+                premise = own_premise(made_ns, wrong.end_ns)
+            elif premise.freedoms:  # no loss explains the answer, so only the withdrawal of this promise can allow it
+                premise = Premise(made_ns, wrong.end_ns, ())
+            else:
+                return
 
         changes = [step for step in steps if step.operation.row in specification.changes and step.end_ns >= made_ns]
         yield self._finding(requests[wrong.operation.row], changes, specification)._replace(premise=premise)
@@ -173,10 +182,15 @@ def own_premise(made_ns: int, seen_ns: int) -> Premise:
 
 
 def _first_wrong_after(
-    restart_ns: int, steps: Sequence[AnsweredRequest], specification: OwnSpecification
+    restarts: Sequence[TimedFault], steps: Sequence[AnsweredRequest], specification: OwnSpecification
 ) -> AnsweredRequest | None:
-    """Return the first answer after a restart that is wrong, whichever of its earlier states the key has recovered."""
-    first, *others = specification.reached
-    return first_unexplained(
-        specification, first, [*after(steps, restart_ns)], repeats_unknown=False, other_initials=others
-    )
+    """Return the first wrong answer after the last restart, whichever earlier state each restart has recovered."""
+    wrong = None
+    for restart in restarts:  # each search adds the states that the next restart may recover
+        later = [
+            step if step.operation.begin_ns > restart.end_ns else step._replace(answer=UNKNOWN)
+            for step in after(steps, restart.begin_ns)
+        ]
+        first, *others = specification.reached
+        wrong = first_unexplained(specification, first, later, repeats_unknown=False, other_initials=others)
+    return wrong

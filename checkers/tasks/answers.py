@@ -8,7 +8,7 @@ from functools import partial
 
 from kingslayer.api.facet_values import Task
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
-from kingslayer.checkers.key_judge import SpecifiedKey, left_to_rules_until_ns, state_made_ns
+from kingslayer.checkers.key_judge import SpecifiedKey, findings_by_key, state_made_ns
 from kingslayer.checkers.premises import premise_for
 from kingslayer.checkers.specifications import (
     NOBODY,
@@ -66,7 +66,7 @@ class TaskAnswers:
         delays = AllowedDelays(history, (op.operation for log in tasks.logs.values() for op in log.grants))
         backlog = Backlog(tasks, claims.timeout_s)
         unknown_open_claims = [op for op in tasks.open_claims if op.possible and not op.succeeded]
-        ruled_until_ns = left_to_rules_until_ns(history, claims.findings(history, tasks, claims.certain_timeout_s))
+        of_rules = findings_by_key(claims.findings(history, tasks, claims.certain_timeout_s))
 
         findings = []
         answer_count = 0
@@ -74,7 +74,7 @@ class TaskAnswers:
             submit = next((op for op in log.submits if op.succeeded), None)
             if not (submit and submit.task and log.grants):
                 continue
-            if submit.task.deadline_s is not None or ruled_until_ns[freeze(log.id)] == NEVER_COMPLETES:
+            if submit.task.deadline_s is not None:
                 continue
             # A delayed second submit may have created a new task with this id, and the specification describes only
             # one.
@@ -98,7 +98,7 @@ class TaskAnswers:
             new = specification.submitted(submit.end)
             explain = partial(_finding, log, faults=history.faults)
             task = SpecifiedKey(specification.step, new, new._replace(owner=NOBODY), holds, explain)
-            if finding := task.first_forbidden(history, steps, ruled_until_ns[freeze(log.id)]):
+            if finding := task.first_forbidden(history, steps, of_rules[freeze(log.id)]):
                 findings.append(finding)
 
         if findings:

@@ -27,6 +27,7 @@ class Disappearances:
         self._timeline = freedoms_of(history).timeline
         self._dispatch_s = max(DISPATCH_S, redelivery_s or 0) + GRACE_NS / SECOND_NS
         self._unknown_claims = [op for op in tasks.open_claims if op.possible and not op.succeeded]
+        self._task_of_claim: dict[int, str] = {}
 
     def premise(self, log: TaskLog) -> Premise:
         """Return the premise of a missing task's loss."""
@@ -37,11 +38,19 @@ class Disappearances:
         made_ns = (log.grants[-1] if log.grants else log.submits[0]).begin
 
         # A wrong clock keeps a task away after its heal only if it has set the task's timer.
-        requests = [*changes, *log.unknown_claims, *(op for op in self._unknown_claims if op.begin <= seen_ns)]
-        has_wrong_timer = any(self._met_wrong_clock(op) for op in requests if op.events[-1].time >= made_ns)
+        requests = [op for op in (*changes, *log.unknown_claims) if op.events[-1].time >= made_ns]
+        has_wrong_timer = any(map(self._met_wrong_clock, requests)) or self._may_be_taken(log, made_ns, seen_ns)
         if has_wrong_timer and not absent_ns:
             return Premise(made_ns, seen_ns, (Freedom.MOVES_DEADLINES, Freedom.LOSES_STATE))
         return Premise(made_ns, seen_ns, (Freedom.LOSES_STATE,))
+
+    def _may_be_taken(self, log: TaskLog, made_ns: int, seen_ns: int) -> bool:
+        """Return whether a claim of unknown outcome under a wrong clock may have the task. Each has only one."""
+        for claim in filter(self._met_wrong_clock, self._unknown_claims):
+            is_in_time = made_ns <= claim.events[-1].time and claim.begin <= seen_ns
+            if is_in_time and self._task_of_claim.setdefault(claim.operation.row, log.id) == log.id:
+                return True
+        return False
 
     def _met_wrong_clock(self, request: TaskOp) -> bool:
         return self._timeline.skewed_since_ns(request.begin) <= request.events[-1].time

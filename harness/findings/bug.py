@@ -39,6 +39,7 @@ class AnomalyTraits(NamedTuple):
         published: the name of the published bug whose signature it has.
         is_plain_exit: the server has raised no alarm, so `message` has its exit code and its last line.
         is_of_script: its key belongs to a script, and not to the workload's usual clients.
+        also_breaks: for a lost kept hold, the promises under which a script would report its end.
         released_loss: for a lost canary or kept hold, the promise that releases before 0.8.0 blamed.
     """
 
@@ -51,6 +52,7 @@ class AnomalyTraits(NamedTuple):
     is_plain_exit: bool = False
     is_of_script: bool = False
     crash: Crash = Crash()
+    also_breaks: tuple[str, ...] = ()
     released_loss: str = ""
 
     @property
@@ -186,6 +188,8 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
 
     def _may_break_promise_of(self, anomaly: AnomalyTraits) -> bool:
         if not self.promises or anomaly.promise in self.promises:
+            return True
+        if self.under and not set(self.promises).isdisjoint(anomaly.also_breaks):
             return True
         if not (self.is_known_by_trigger and self.trigger):
             return False

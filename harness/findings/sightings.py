@@ -155,6 +155,7 @@ def sightings_in(
             message=alarm or last_words,
             is_plain_exit=bool(last_words),
             is_of_script=is_of_cycle(anomaly.key) or is_kept(anomaly.key),
+            also_breaks=_also_broken(anomaly, Contract(tested_config.workload, summary.promises or ())),
             released_loss=_released_loss(anomaly, PromiseRun(tested_config.workload, summary)),
             place=anomaly.place or "",
             published=published_bug.name if published_bug else "",
@@ -166,6 +167,11 @@ def sightings_in(
             )
         sightings.append(BugSighting(config, summary, number, traits, excuse, number - 1 in after_crashes))
     return [_as_aftermath(sighting, sightings) for sighting in sightings]
+
+
+def _also_broken(anomaly: Anomaly, contract: Contract) -> tuple[str, ...]:
+    is_lost_hold = is_kept(anomaly.key) and anomaly.kind == LOST_STATE
+    return tuple(contract.ruling_out(Freedom.ENDS_EARLY)) if is_lost_hold else ()
 
 
 def _released_loss(anomaly: Anomaly, run: PromiseRun) -> str:
@@ -245,10 +251,11 @@ def _promises_of(found: Explanation) -> tuple[str, ...]:
     promises = [*(row.name for row in promise_table() if row.name in seen), *sorted(seen)]
     for charge in found.charges:
         promises += charge.contract.ruling_out(found.weakness)
-        timers = charge.contract.ruling_out(Freedom.ENDS_EARLY)
-        if timers and Freedom.ENDS_EARLY in charge.freedoms and found.occasion != CLOCK:
-            promises += [*timers, *(row.name for row in cluster.DURABILITY)]
-    return tuple(dict.fromkeys(promises))
+        if Freedom.ENDS_EARLY in charge.freedoms:
+            promises += charge.contract.ruling_out(Freedom.ENDS_EARLY)
+    # A lost kept hold also breaks the promises of its own facet. Durability would cover the data of all others.
+    of_data = [] if found.weakness is Freedom.LOSES_STATE else [row.name for row in cluster.DURABILITY]
+    return tuple(name for name in dict.fromkeys(promises) if name not in of_data)
 
 
 def _kinds_of(bug: Bug, sightings: Sequence[BugSighting]) -> tuple[str, ...]:

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 from kingslayer.contract.terms import Contract
 from kingslayer.contract.withdrawal import Withdrawal
 from kingslayer.history.kinds import Freedom
-from kingslayer.history.timeline import CLOCK, FAILOVER, KILL, PARTITION, PAUSE, POWER, RESTART
+from kingslayer.history.timeline import CLOCK, CRASH, FAILOVER, KILL, PARTITION, PAUSE, POWER, RESTART
 from kingslayer.history.verdict import Anomaly
 from kingslayer.promises import cluster
 from kingslayer.text.quoting import toml_string
@@ -67,7 +67,9 @@ class Explanation(NamedTuple):
         elif self.occasion == POWER:
             yield Withdrawal(cluster.POWER.name)
         elif self.occasion == RESTART:
-            yield from (Withdrawal(row.name) for row in cluster.DURABILITY)
+            needs_crash = all(CRASH in charge.occasions for charge in self.charges)
+            yield Withdrawal(cluster.CRASH.name, () if needs_crash else occasions)
+            yield Withdrawal(cluster.POWER.name)
         elif self.occasion == FAILOVER:
             yield from (Withdrawal(row.name, occasions) for row in cluster.DURABILITY)
         else:

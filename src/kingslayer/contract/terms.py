@@ -6,7 +6,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 
-from kingslayer.api.features import Features, with_short_names
+from kingslayer.api.features import FENCED_REPORTS, FULL, Features, with_short_names
 from kingslayer.contract.withdrawal import Withdrawal
 from kingslayer.history.kinds import Freedom
 from kingslayer.history.timeline import CLOCK, TimedFault
@@ -52,6 +52,12 @@ class Contract:
         rows = [row for row in promise_table(self.own_promises) if row.is_tested_by(self.workload)]
         return sorted(rows, key=lambda row: row.name not in self.promises)
 
+    @property
+    def checks_owners(self) -> bool:
+        """Whether a request about a hold that has ended must leave the next hold alone."""
+        features = self.features or FULL
+        return "owner_check" in features and FENCED_REPORTS in features
+
     def withdrawing(self, promise: str, fault: TimedFault | None) -> list[Withdrawal]:
         """Return the entries that withdraw a promise at a fault, or at a time without one."""
         return [entry for entry in self.withdrawals if entry.promise == promise and entry.applies_at(fault)]
@@ -59,7 +65,7 @@ class Contract:
     def granting(self, freedom: str, fault: TimedFault | None) -> list[Withdrawal]:
         """Return the entries that together grant a freedom at a fault; an empty list if it is not granted."""
         if freedom == Freedom.LOSES_STATE:
-            return [entry for entry in self.withdrawals if entry.is_of_durability and entry.applies_at(fault)]
+            return [entry for entry in self.withdrawals if entry.loses_state_at(fault)]
         if freedom == Freedom.MOVES_DEADLINES and not (fault and CLOCK in fault.occasions):
             return []
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import Final, NamedTuple
 
-from kingslayer.history.timeline import POWER, TimedFault
+from kingslayer.history.timeline import CRASH, KILL, POWER, TimedFault
 from kingslayer.promises import cluster
 
 _ENTRY: Final = re.compile(r"\s*(?P<promise>.*?)(?:\s+under\b(?P<faults>.*))?\s*", re.DOTALL)
@@ -44,8 +44,15 @@ class Withdrawal(NamedTuple):
         if not self.is_of_durability:
             return True
 
-        # Each restart tests one of the two promises of durability. Any other fault must be named.
-        if not fault.restarts:
+        # Each restart tests one of the two promises of durability. Another family counts as a whole if it is named.
+        family = fault.window.kind
+        if not fault.restarts or (family in self.occasions and family not in (KILL, POWER)):
             return is_named
         tested = cluster.POWER if POWER in fault.occasions else cluster.CRASH
         return self.promise == tested.name
+
+    def loses_state_at(self, fault: TimedFault | None) -> bool:
+        """Return whether it allows each result of lost state at a fault. Any fault but a crash must be named."""
+        if fault is None or not (self.is_of_durability and self.applies_at(fault)):
+            return False
+        return bool(self.occasions) or CRASH in fault.occasions

@@ -13,6 +13,7 @@ RECOVERY_NS: Final = 2_000_000_000
 """A cluster may still react to a fault this long after its heal. It is the default rest between two faults."""
 
 CLOCK: Final = "clock"
+CRASH: Final = "crash"
 KILL: Final = "kill"
 PARTITION: Final = "partition"
 PAUSE: Final = "pause"
@@ -22,6 +23,7 @@ FAILOVER: Final = "failover"
 
 _OF_EFFECTS: Final = {Effect.PAUSES: PAUSE, Effect.CUTS_LINKS: PARTITION}
 _OF_FAILPOINTS: Final = {"kill": KILL, "power": POWER, "tear": POWER}
+_DEPOSING: Final = (Effect.RESTARTS, Effect.PAUSES, Effect.CUTS_LINKS, Effect.HOLDS_THREADS)
 
 
 class TimedFault(NamedTuple):
@@ -43,6 +45,11 @@ class TimedFault(NamedTuple):
         """Whether a server or its database has started again from what it had stored."""
         return self.window.has(Effect.RESTARTS)
 
+    @property
+    def stops_all(self) -> bool:
+        """Whether no server ran while it was active."""
+        return not self.spares_nodes and (RESTART in self.occasions or PAUSE in self.occasions)
+
 
 class Timeline:
     """The faults of a history, in the order of their injection. Those that did nothing to a server are left out."""
@@ -59,12 +66,12 @@ class Timeline:
         """Return the faults that may have changed a state between the request that made it and an answer about it.
 
         A fault that has just been healed counts, too: a deposed leader may still accept a write, and lose it. If the
-        fault hit all nodes, there is no such leader. It then counts only if no other fault does.
+        fault stopped all nodes, there is no such leader. It then counts only if no other fault does.
         """
         recent = [fault for fault in self.before(seen_ns) if made_ns - RECOVERY_NS <= fault.end_ns]
         if all(fault.end_ns < made_ns for fault in recent):
             return recent
-        return [fault for fault in recent if made_ns <= fault.end_ns or fault.spares_nodes]
+        return [fault for fault in recent if made_ns <= fault.end_ns or not fault.stops_all]
 
     def skewed_since_ns(self, made_ns: int) -> int:
         """Return from when on a timer that began at a time has met a wrong clock; NEVER_COMPLETES if it met none."""
@@ -102,12 +109,15 @@ def _occasions(window: FaultWindow, *, spares_nodes: bool) -> frozenset[str]:
     hits_database = window.has(Effect.LOSES_SERVICE)
     if window.has(Effect.RESTARTS) and "services" not in window.params:
         occasions.add(RESTART)
+        is_graceful = window.has(Effect.SIGNALS) or window.kind == "rolling-restart"
+        if not is_graceful:
+            occasions.add(CRASH)
     if not hits_database:
         occasions.update(name for effect, name in _OF_EFFECTS.items() if window.has(effect))
 
     if window.has(Effect.SKEWS_CLOCKS):
         occasions.add(CLOCK)
-    elif spares_nodes and not hits_database:
+    elif spares_nodes and not hits_database and _may_depose_leader(window):
         occasions.add(FAILOVER)
 
     hits = window.params.get("hits")
@@ -115,3 +125,8 @@ def _occasions(window: FaultWindow, *, spares_nodes: bool) -> frozenset[str]:
         if isinstance(hit, Mapping) and hit.get("action") in _OF_FAILPOINTS:
             occasions.add(_OF_FAILPOINTS[hit["action"]])
     return frozenset(occasions)
+
+
+def _may_depose_leader(window: FaultWindow) -> bool:
+    is_handover = window.kind == "admin" and window.params.get("action") == "move-leader"
+    return is_handover or window.kind == "packets" or any(map(window.has, _DEPOSING))

@@ -61,6 +61,10 @@ def test_the_advice_does_not_depend_on_who_noticed(seen):
         (token_reset("clock"), ["lock.tokens under clock"]),
         ([*token_reset("clock"), struck("power", 103)], ["durability.power"]),
         ([*token_reset("clock"), *seen_by_rival(struck("clock", 2))], [*BY_THE_CLOCK, "lock.tokens under clock"]),
+        (
+            [*seen_by_rival(struck("kill", 2)), *token_reset("stop")],
+            ["durability.crash under restart", "durability.power"],
+        ),
         (stuck_after("kill"), ["lock.expiry under restart"]),
         ([*seen_by_rival(), *token_reset("kill")], ["lock.exclusion", "lock.tokens under restart"]),
         ([*seen_by_rival(struck("kill", 2)), *token_reset("kill")], ["durability.crash", "durability.power"]),
@@ -98,6 +102,7 @@ def test_a_forgetful_server_has_one_bug_whichever_test_meets_it():
     (marked,) = grouped(sightings(played("lock", FAULTS, RESTARTS)))
     assert explains(marked.bug, seen_by_kept_hold(struck("power", 2)))
     assert not explains(marked.bug, seen_by_rival())
+    assert marked.bug.promises == ("lock.exclusion", "lock.lasts")
 
 
 @pytest.mark.parametrize("fault", ["clock", "kill"])

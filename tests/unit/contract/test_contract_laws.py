@@ -29,7 +29,8 @@ MEANINGS = {
     "clock": {"clock"},
     "partition": {"partition"},
     "failover": {"partition"},
-    "durability.crash": {"kill", "stop"},
+    "durability.crash": {"kill"},
+    "durability.crash under restart": {"kill", "stop"},
     "durability.power": {"power"},
 }
 """The oracle: the faults at which each word lets a hold end."""
@@ -112,3 +113,9 @@ def test_a_withdrawal_under_one_fault_hides_no_bug_under_another(facet, faults, 
 def test_a_users_key_is_judged_on_after_each_allowed_restart(frees_at, is_wrong):
     done = played("seat", ["kill", "kill", "pause"], frees_at, on_one_key=True)
     assert bool(broken("seat", done, ["durability.crash"])) == is_wrong
+
+
+@pytest.mark.parametrize("facet", FACETS)
+def test_a_power_cut_explains_no_two_grants_after_it(facet):
+    done = [*played(facet, ["power"], ()), take(facet, 8, 100), take(facet, 9, 101)]
+    assert broken(facet, done, ["durability.power"])

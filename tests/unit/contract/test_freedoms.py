@@ -1,8 +1,9 @@
 """What an entry of `without` allows and what it does not, on fixed histories."""
 
 import pytest
+from msgspec.structs import replace
 
-from kingslayer import Anomaly, Verdict, checker_for
+from kingslayer import Anomaly, Verdict, checker_for, workloads
 from kingslayer.checkers.by_contract import checked_by_contract
 from kingslayer.checkers.every_run.durability import Durability
 from kingslayer.checkers.findings import MAX_UNREPORTED
@@ -12,7 +13,7 @@ from kingslayer.history import checks
 from kingslayer.history.op import FINAL, RUN
 from kingslayer.history.timeline import Timeline
 from tests.unit.checkers.histories import NO_CALL, Did, history
-from tests.unit.contract.behaviours import KEY, broken, early_ends, end, judged, played, struck, submit, take
+from tests.unit.contract.behaviours import FEATURES, KEY, broken, early_ends, end, judged, played, struck, submit, take
 
 
 def last_phase(at_s, nodes=1):
@@ -34,14 +35,17 @@ def verdict_under(without, check, done):
         ("burst", {}, "process pause"),
         ("stop", {}, "process restart"),
         ("clock", {}, "clock"),
-        ("kill", {"target": "leader", "nodes": ["n1"]}, "kill restart failover"),
-        ("kill", {"target": "named", "nodes": ["n1", "n2", "n3"]}, "kill restart"),
+        ("kill", {"target": "leader", "nodes": ["n1"]}, "kill crash restart failover"),
+        ("kill", {"target": "named", "nodes": ["n1", "n2", "n3"]}, "kill crash restart"),
         ("packets", {"effects": []}, "packets failover"),
-        ("crash-point", {"hits": {"n1": {"action": "power"}}}, "crash-point power restart failover"),
+        ("crash-point", {"hits": {"n1": {"action": "power"}}}, "crash-point power crash restart failover"),
         ("lag", {"hits": {"n1": {"action": "delay"}}, "effects": ["pauses"]}, "lag pause"),
         ("crash-point", {"hits": {}}, ""),
-        ("crash-point", {"hits": {}, "during": "start"}, "crash-point restart failover"),
+        ("crash-point", {"hits": {}, "during": "start"}, "crash-point crash restart failover"),
         ("idle", {}, ""),
+        ("rolling-restart", {}, "rolling-restart restart failover"),
+        ("admin", {"action": "compact"}, "admin"),
+        ("admin", {"action": "move-leader"}, "admin failover"),
         ("service-kill", {"services": ["db"], "effects": ["restarts", "loses-service"]}, "service-kill"),
         ("service-cut", {"effects": ["cuts-links", "loses-service"]}, "service-cut"),
     ],
@@ -60,7 +64,8 @@ def test_a_fault_is_named_by_what_it_did(name, details, occasions):
         ("power", 3, 3, 4, [1]),
         ("power", 3, 3, 9, [5]),
         ("partition", 3, 3, 9, [1, 5]),
-        ("partition", 1, 3, 9, [5]),
+        ("clock", 1, 3, 9, [1, 5]),
+        ("pause", 1, 3, 9, [5]),
         ("partition", 3, 4.5, 9, [5]),
     ],
 )
@@ -83,6 +88,8 @@ def canary(seen, at):
         ("durability.crash under kill", "stop", "invalid"),
         ("durability.power", "power", "valid"),
         ("durability.power under restart", "kill", "invalid"),
+        ("durability.power under kill", "kill", "invalid"),
+        ("durability.power under process", "stop", "valid"),
         ("cluster.no_crash", "kill", "invalid"),
     ],
 )
@@ -221,3 +228,50 @@ def test_a_wrong_clock_leaves_no_evidence_of_an_expiry(fault, is_evidence):
 def test_a_fault_that_did_not_strike_gives_no_evidence(details):
     done = [take("lock", 1, 1), struck("crash-point", 2, hits={}, **details), take("lock", 2, 5, ok=False)]
     assert judged("lock", done).evidence["lock.exclusion"].keys() == {"all"}
+
+
+@pytest.mark.parametrize(
+    ("parts", "token", "is_wrong"), [(["owner_check"], 2, True), (["owner_check"], 1, False), ([], 2, False)]
+)
+def test_an_early_end_hides_no_missing_owner_check(parts, token, is_wrong):
+    grants = [take("lock", 1, 1, token=1), take("lock", 2, 10, token=token), take("lock", 3, 12, token=3)]
+    done = [*grants, struck("kill", 2), end("lock", 1, 11)]
+    features = replace(FEATURES["lock"], has=["try_acquire", *parts])
+    assert bool(broken("lock", done, [*early_ends("lock", "restart"), "lock.tokens"], features)) == is_wrong
+
+
+@pytest.mark.parametrize(
+    ("target", "renewed_s", "is_wrong"), [("all", 8, True), ("leader", 8, False), ("all", 11, False)]
+)
+def test_a_restart_that_a_hold_has_survived_explains_nothing(target, renewed_s, is_wrong):
+    renewal = end("lock", 1, renewed_s)._replace(f="extend")
+    done = [take("lock", 1, 1), struck("power", 2, target=target), renewal, take("lock", 2, 10)]
+    assert bool(broken("lock", done, ["durability.power"])) == is_wrong
+
+
+@pytest.mark.parametrize(("refused_s", "is_wrong"), [(16, True), (5, False)])
+def test_a_later_clock_fault_explains_no_key_that_was_stuck_before(refused_s, is_wrong):
+    done = [*stuck_after("kill"), take("lock", 9, refused_s, ok=False, key="k"), struck("clock", 18)]
+    assert bool(broken("lock", done, ["lock.expiry under clock"])) == is_wrong
+
+
+def test_an_allowed_loss_hides_no_earlier_anomaly_of_its_key():
+    done = [take("lock", 1, 0), end("lock", 1, 1), *refusals("lock", 3, 7)]
+    done += [take("lock", 2, 8), struck("power", 9), take("lock", 3, 11)]
+    assert broken("lock", done, ["durability.power"]) == {"lock.release"}
+
+
+@pytest.mark.parametrize(("tasks", "promises"), [(1, set()), (2, {"tasks.delivery"})])
+def test_a_claim_under_a_wrong_clock_keeps_only_one_task(tasks, promises):
+    done = [submit(number / 10, f"t{number}", ttl_s=1) for number in range(tasks)]
+    done += [struck("clock", 2), take("tasks", 1, 2.5, ttl_s=1)._replace(kind="info")]
+    done += [last_phase(5), *refusals("tasks", 6, 30)]
+    assert broken("tasks", done, [*early_ends("tasks", "clock"), "tasks.redelivery under clock"]) == promises
+
+
+@pytest.mark.parametrize(("first_read", "status"), [([], "invalid"), ([1], "valid")])
+def test_a_later_power_cut_explains_no_element_that_was_missing_before(first_read, status):
+    reads = [Did("read", "s", None, "ok", first_read, 4, 5), Did("read", "s", None, "ok", [], 9, 10)]
+    done = [Did("add", "s", 1, "ok", 1, 0, 1), struck("kill", 2), struck("power", 6), *reads]
+    check = workloads.make("set", {}).checkers()[0].check
+    assert verdict_under(["durability.power"], check, done).status == status
