@@ -95,7 +95,7 @@ class Shipment:
             belongs_to_project = path.name.startswith(".env") or any(
                 map(path.is_relative_to, (project.folder, *project.listed))
             )
-            is_decided = self.is_local(path) or _is_generated(path) or _OF_TOOLS.fullmatch(path.name)
+            is_decided = self.is_local(path) or not is_of_build(path)
             if belongs_to_project and path.name.startswith(".") and not is_decided:
                 undecided.append(self._name(path))
 
@@ -140,6 +140,11 @@ class Shipment:
 
     def _name(self, path: Path) -> str:
         return os.path.relpath(path, self._project.folder)
+
+
+def is_of_build(entry: Path) -> bool:
+    """Return whether a server may read an entry: it is sent, or else the description must say that it stays here."""
+    return not (_is_generated(entry) or _OF_TOOLS.fullmatch(entry.name))
 
 
 def _is_generated(entry: Path) -> bool:

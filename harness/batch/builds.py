@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import hashlib
 import os
 import re
@@ -16,13 +17,18 @@ from msgspec.structs import replace
 
 from kingslayer.api.errors import HarnessError
 from kingslayer.clusters.packages.binaries import sha256
+from kingslayer.clusters.packages.shipment import ENTRY_BYTES_MAX, is_of_build
 from kingslayer.clusters.systems import SYSTEMS
 from kingslayer.harness.batch.remote.inputs import CODE, WORD, BuildInputs
+from kingslayer.harness.findings import cases
 from kingslayer.harness.subjects.cluster.registry import find_system
 from kingslayer.options.config import CLUSTER, RunConfig
 
 FILES_MAX: Final = 20_000
 _IMAGE: Final = re.compile(r"""^\s*image\s*[=:]\s*["']?([^\s"']+)""", re.MULTILINE)
+_DERIVED: Final = ("__pycache__", "node_modules")
+"""Other files of the build determine the content of these folders."""
+_JUNIT_START_BYTES: Final = 200
 _WRITTEN: Final = b"`kingslayer shrink` wrote this test"
 
 
@@ -46,7 +52,7 @@ def fingerprint(configs: Iterable[RunConfig]) -> str:
             images.update(inputs.images)
             # The folders of sys.path depend on how Python was started, and on what pytest has collected.
             for path in (inputs.paths | inputs.fixed).difference(inputs.import_roots):
-                files.update(code_below(path) if path.is_dir() else [path])
+                files.update(_build_below(path) if path.is_dir() else [path])
 
     digests = []
     for path in sorted({path.resolve() for path in files if path.is_file()}):
@@ -54,9 +60,52 @@ def fingerprint(configs: Iterable[RunConfig]) -> str:
             if path.suffix in (".toml", ".yaml", ".yml"):
                 images.update(_IMAGE.findall(path.read_text(errors="replace")))
             if not is_written_test(path):
-                digests.append(f"{path.name} {sha256(path)}")
+                digests.append(f"{path.name} {_digest(path)}")
     digests += [image_id(name) or name for name in sorted(images)]
     return hashlib.sha256(os.fsencode("\n".join(digests))).hexdigest() if digests else ""
+
+
+def _digest(path: Path) -> str:
+    """Return what changes with a file's content. A huge file of data is not read."""
+    status = path.stat()
+    is_huge_data = status.st_size > ENTRY_BYTES_MAX and not _is_code(path)
+    return f"{status.st_size} {status.st_mtime_ns}" if is_huge_data else sha256(path)
+
+
+def _build_below(top: Path) -> Iterator[Path]:
+    """Yield the files of a folder that a server may read, and the code in it, which may lie in a compiler's cache."""
+    yield from code_below(top)
+
+    count = 0
+    for folder, folders, names in os.walk(top):
+        count += len(names)
+        if count > FILES_MAX:
+            return
+        folders[:] = sorted(name for name in folders if name not in _DERIVED and is_of_build(Path(folder, name)))
+        paths = (Path(folder, name) for name in names)
+        yield from (path for path in paths if path.is_file() and is_of_build(path) and not _is_result(path))
+
+
+def _is_result(path: Path) -> bool:
+    """Return whether a batch or `triage` writes a file: a mark, a case, a JUnit report, or this command's output."""
+    if path.name == "known.toml" or path.name.endswith(cases.SUFFIX):
+        return True
+    with suppress(OSError):
+        if path.suffix == ".xml":
+            with path.open("rb") as file:
+                return b"<testsuite" in file.read(_JUNIT_START_BYTES)
+        return any(os.path.samestat(path.stat(), output) for output in _outputs())
+    return False
+
+
+@functools.cache
+def _outputs() -> list[os.stat_result]:
+    """Return the files to which this process printed at first. During a test, pytest redirects its output."""
+    return [os.fstat(1), os.fstat(2)]
+
+
+def _is_code(path: Path) -> bool:
+    return path.suffix in CODE or (not path.suffix and os.access(path, os.X_OK))
 
 
 def is_written_test(path: Path) -> bool:
@@ -75,7 +124,7 @@ def _system_files(config: RunConfig) -> Iterator[Path]:
     yield source
 
     is_in_project = source.suffix != ".toml" and source.is_relative_to(Path.cwd())
-    yield from code_below(Path.cwd() if is_in_project else source.parent)
+    yield from _build_below(Path.cwd() if is_in_project else source.parent)
 
     words = {*WORD.findall(source.read_text(errors="replace"))} if source.is_file() else ()
     for word in words:
@@ -88,7 +137,7 @@ def _system_files(config: RunConfig) -> Iterator[Path]:
             matches = source.parent.glob(pattern) if re.match(r"[./]*\w", pattern) else ()
             for path in matches:
                 if path.is_dir():
-                    yield from code_below(path)
+                    yield from _build_below(path)
                 elif path.suffix != ".log":
                     yield path
 
@@ -103,9 +152,9 @@ def code_below(top: Path) -> Iterator[Path]:
         if "pyvenv.cfg" in names or "history.jsonl" in names or (count := count + len(names)) > FILES_MAX:
             folders.clear()
             continue
-        folders[:] = sorted(name for name in folders if not name.startswith((".", "__pycache__", "node_modules")))
+        folders[:] = sorted(name for name in folders if not name.startswith((".", *_DERIVED)))
         paths = (Path(folder, name) for name in names)
-        yield from (path for path in paths if path.suffix in CODE or (not path.suffix and os.access(path, os.X_OK)))
+        yield from filter(_is_code, paths)
 
 
 def image_id(name: str) -> str:
