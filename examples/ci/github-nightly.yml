@@ -23,7 +23,7 @@ jobs:
       - name: Allow user namespaces, which Ubuntu's AppArmor restricts
         run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       # Build your server here.
-      - run: pytest --cluster=5 --cluster-full --cluster-budget=1h
+      - run: exec pytest --cluster=5 --cluster-full --cluster-budget=1h
       # The artifact has the page, and a shrunk case for each new bug.
       - uses: actions/upload-artifact@v6
         if: always()

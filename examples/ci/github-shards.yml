@@ -29,7 +29,7 @@ jobs:
       - name: Allow user namespaces, which Ubuntu's AppArmor restricts
         run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       # Build your server here.
-      - run: pytest --cluster=5 -k "$TESTS" --cluster-store="shards/$SHARD"
+      - run: exec pytest --cluster=5 -k "$TESTS" --cluster-store="shards/$SHARD"
       - uses: actions/upload-artifact@v6
         if: always()
         with:

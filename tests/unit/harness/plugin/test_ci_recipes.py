@@ -56,7 +56,7 @@ def test_a_recipe_is_red_only_for_a_bug(pytester, monkeypatch, recipe, has_bug):
             monkeypatch.setenv(name, value)
         for command in commands:
             match shlex.split(os.path.expandvars(command.replace("budget=1h", "budget=1s"))):
-                case ["pytest", *words]:
+                case ["pytest", *words] | ["exec", "pytest", *words]:
                     result = pytester.runpytest(*words)
                     codes.append(result.ret)
                     printed = result.stdout.str().rpartition("results: ")[2]
