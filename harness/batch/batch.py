@@ -19,7 +19,7 @@ from kingslayer.harness.batch.hunt.findings import CASES, Tried, groups
 from kingslayer.harness.batch.night.journal import RunJournal
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.place import ExecutorConfig
-from kingslayer.harness.batch.repeats import Repetition
+from kingslayer.harness.batch.repeats import CASE_S, Repetition
 from kingslayer.harness.batch.shrink.run import shrink
 from kingslayer.harness.findings.known import Known
 from kingslayer.harness.findings.sightings import BugSighting, SightedBug
@@ -123,6 +123,10 @@ class Batch:
             other_stores = {seen.summary.store for seen in sightings} - {seen.summary.store for seen in of_system}
             bugs += groups(of_system, [result for result in self.tried if result.store not in other_stores])
         return bugs
+
+    def reserve_for_cases(self, count: int) -> None:
+        """Keep a share of the budget for so many regression cases."""
+        self.cases_s = min(self.share_s, CASE_S * count)
 
     def left_s(self) -> float:
         """Return what is left of the budget."""

@@ -23,7 +23,7 @@ from kingslayer.harness.batch.night.results import Results, results_of
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.place import ExecutorConfig
 from kingslayer.harness.batch.pool import RunPool
-from kingslayer.harness.batch.repeats import CASE_S, Repetition, repeat
+from kingslayer.harness.batch.repeats import Repetition, repeat
 from kingslayer.harness.batch.sessions.record import Replayed
 from kingslayer.harness.findings import cases
 from kingslayer.harness.findings.checkout import on_build
@@ -93,7 +93,7 @@ def run_batch(plan: Plan, store: Path, executor: ExecutorConfig, log: Callable[[
                 owes_case=bool(plan.to),
             )
             repetitions = [*_repetitions(plan, batch, case_folders)]
-            batch.cases_s = min(batch.share_s, CASE_S * len(repetitions))
+            batch.reserve_for_cases(len(repetitions))
 
             is_finished = False
             try:

@@ -6,7 +6,7 @@ import hashlib
 import itertools
 import math
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, Literal, Self
@@ -67,6 +67,7 @@ class Repetition:
         rate: how often the bug has appeared, in the case's unit.
         hits, others: the sightings of the case's bug, and all others.
         unjudged: the runs that say nothing about the bug.
+        is_late: once it returns true, the case gets only the runs that it needs to be judged at all.
     """
 
     case: RegressionCase
@@ -80,6 +81,7 @@ class Repetition:
     others: list[BugSighting] = field(default_factory=list)
     unjudged: list[Outcome] = field(default_factory=list)
     running: list[RunConfig] = field(default_factory=list)
+    is_late: Callable[[], bool] = lambda: False
 
     def __post_init__(self) -> None:
         # In release 0.6.0 each described lock promised a final expiry, so a case of that release still tests it.
@@ -126,6 +128,8 @@ class Repetition:
             return False
         if not judged:  # the first run usually decides if the bug is still there, or if the build is broken
             return not self.running
+        if self.is_late() and self.answer != "not judged":
+            return False
 
         # Assume that each run under way stays clean, and has the average number of tries.
         runs = judged + len(self.running)
@@ -289,7 +293,7 @@ class _Wanted:
         wanting = [repetition for repetition in self._repetitions if repetition.wants_run]
         if not wanting:
             raise StopIteration
-        return min(wanting, key=lambda repetition: len(repetition.running)).begin_run()
+        return min(wanting, key=lambda repetition: (len(repetition.running), len(repetition.outcomes))).begin_run()
 
 
 def repeat(

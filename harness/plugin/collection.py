@@ -179,8 +179,12 @@ class Collection:
 
         why_left_out = selection.unfit([*filter(selection.is_case, items)])
         applicable = [item for item in items if selection.is_case(item) and item not in why_left_out]
-        if options.is_on(config, "--cluster-full") or options.value(config, "--cluster-budget"):
-            chosen = applicable  # with a budget, the time decides how many of them run
+        if options.value(config, "--cluster-budget"):
+            chosen = applicable  # the time decides how many of them run
+            for item in set(applicable).difference(self._short_suite(applicable)):
+                item.stash[selection.IS_EXTRA] = True
+        elif options.is_on(config, "--cluster-full"):
+            chosen = applicable
         else:
             chosen = self._short_suite(applicable)
             why_left_out |= {item: selection.LEFT for item in applicable if item not in chosen}

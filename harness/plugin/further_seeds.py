@@ -16,10 +16,11 @@ from kingslayer.harness.batch.least_evidence import FurtherRun, LeastEvidence
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.plugin.collection import shares_cluster
 from kingslayer.harness.plugin.pacing import Pacing
-from kingslayer.harness.plugin.selection import is_case, priority
+from kingslayer.harness.plugin.regressions import CaseTest
+from kingslayer.harness.plugin.selection import IS_EXTRA, is_case, priority
 from kingslayer.harness.plugin.session import ClusterSession
 from kingslayer.harness.plugin.shipped import AlreadyValid, RunShipped
-from kingslayer.harness.plugin.suite_journal import key_of
+from kingslayer.harness.plugin.suite_journal import BATCH, key_of
 from kingslayer.harness.plugin.tally import add_without_files, stored_outcome
 from kingslayer.harness.plugin.text import RunProperties, runs_of
 from kingslayer.history.verdict import Summary
@@ -35,6 +36,11 @@ def _summaries(properties: Iterable[tuple[str, object]]) -> list[Summary]:
     return [outcome.summary for outcome in map(stored_outcome, runs_of(properties)) if outcome]
 
 
+def _turn(item: pytest.Item) -> tuple[bool, bool, int]:
+    """Return a sort key: the user's own tests, the short suite, the regression cases, and the rest of the suite."""
+    return item.stash.get(IS_EXTRA, False), isinstance(item, CaseTest), priority(item)
+
+
 class FurtherSeeds:
     """The pytest plugin that adds `test_further_seeds` to a session with a budget."""
 
@@ -48,7 +54,9 @@ class FurtherSeeds:
         """With `--cluster-budget`, sort the tests by priority, and append a test that tries extra seeds."""
         cases = [*filter(is_case, session.items)]
         if self._pacing.has_budget and cases:
-            session.items.sort(key=priority)
+            session.items.sort(key=_turn)
+            if batch := session.config.stash.get(BATCH, None):
+                batch.reserve_for_cases(sum(isinstance(item, CaseTest) for item in session.items))
 
             def test_further_seeds(request: pytest.FixtureRequest, run_workload: RunShipped) -> None:
                 self._try_further_seeds(request, sorted(cases, key=priority))

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from kingslayer.api.errors import AnomalyFound, HarnessError, Inconclusive
 from kingslayer.clusters.backends.choice import SIMULATED, backend_name
+from kingslayer.harness.batch.batch import Batch
 from kingslayer.harness.batch.hunt.headroom import Headroom, can_look, cpus
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.pool import RunPool
@@ -167,6 +168,7 @@ class Regressions:
     def __init__(self) -> None:
         self._results: dict[CaseTest, Repetition | HarnessError] = {}
         self._is_stopped = False
+        self._spared_s: float | None = None
 
     def finished(self, test: CaseTest) -> Repetition:
         """Return the runs of a case.
@@ -195,6 +197,8 @@ class Regressions:
             pool = stack.enter_context(_pool(config, runnable))
             batch = config.stash.get(BATCH, None)
             live = config.pluginmanager.get_plugin("kingslayer-live")
+            if batch:
+                self._limit(runnable, batch)
             for outcome in repeat(pool, runnable, journal=batch.journal if batch else None):
                 if isinstance(live, LiveProgress):
                     undecided = [case for case in runnable if case.running or case.wants_run]
@@ -203,6 +207,15 @@ class Regressions:
         if batch:
             for repetition in runnable:
                 batch.notice_case(repetition)
+
+    def _limit(self, repetitions: Sequence[Repetition], batch: Batch) -> None:
+        """Give all cases together one share of the budget, or all of it if the session has no suite."""
+        if self._spared_s is None:
+            self._spared_s = batch.left_s() - batch.share_s if batch.cases_s else 0.0
+            batch.cases_s = 0.0
+        spared_s = self._spared_s
+        for repetition in repetitions:
+            repetition.is_late = lambda: batch.left_s() <= spared_s or batch.is_search_over()
 
     def _validate(self, planned: dict[CaseTest, Repetition], config: pytest.Config) -> list[Repetition]:
         """Return the cases that can run here. Each other case gets its error as its result, and fails alone."""

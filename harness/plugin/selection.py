@@ -19,6 +19,8 @@ from kingslayer.workloads.scripts.options import CYCLES
 LEFT: Final = "left to the full suite, which --cluster-full runs; other seeds also choose other tests"
 WHY: Final[pytest.StashKey[str]] = pytest.StashKey()
 """The key under which a test that is left out has the reason. With an empty one, the results do not list it."""
+IS_EXTRA: Final[pytest.StashKey[bool]] = pytest.StashKey()
+"""Marks the tests that a budget adds to the short suite."""
 TESTS: Final = 16
 """The short suite is filled up to this many tests."""
 FREE_PLACES_MIN: Final = 2
