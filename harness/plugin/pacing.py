@@ -22,7 +22,7 @@ from kingslayer.harness.plugin.selection import is_case
 from kingslayer.harness.plugin.session import ClusterSession
 from kingslayer.harness.plugin.shipped import OVER_BUDGET, RunShipped, facets_to_try
 from kingslayer.harness.plugin.side_by_side import ADAPTIVE_JOBS, SideBySide
-from kingslayer.harness.plugin.suite_journal import BATCH, SuiteJournal
+from kingslayer.harness.plugin.suite_journal import BATCH, LISTENER, SuiteJournal
 from kingslayer.harness.subjects.cluster.evidence.recovery import is_virtual
 from kingslayer.options.config import RunConfig
 from kingslayer.options.option import duration_s
@@ -115,8 +115,8 @@ class Pacing:
         """Take over the runs and the used time of an interrupted session, and the script lengths for `--lf`."""
         self.script_lengths = ScriptLengths(self._cluster, getattr(session.config, "cache", None))
         self._batch = session.config.stash.get(BATCH, None)
+        self.journal = SuiteJournal(self._batch, session.config.stash.get(LISTENER, None))
         if self._batch:
-            self.journal = SuiteJournal(self._batch)
             self._cluster.live.until_s = time.monotonic() + self._batch.left_s()
             self._until_s = self._cluster.live.until_s - self._last_run_s
 

@@ -222,6 +222,7 @@ class SideBySide:
     def _publish(self, outcome: Outcome) -> None:
         """Hand an outcome to its test, and plan the second attempt if it gets one."""
         if outcome.summary.cause is Cause.FAULT_MISSED and (retry := self._second_attempt(outcome.config)):
+            self._journal.expect_again(outcome.config, retry)
             # The retry goes first, because its test holds up all later tests.
             self._plan(retry, self._queue.waiting.appendleft)
 

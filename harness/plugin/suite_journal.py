@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final
 
 import msgspec
@@ -15,6 +16,9 @@ from kingslayer.options.config import RunConfig
 
 BATCH: Final[pytest.StashKey[Batch]] = pytest.StashKey()
 """The key of the batch of a session with a budget. Under pytest-xdist there is none."""
+RunListener = Callable[[Outcome, str], None]
+LISTENER: Final[pytest.StashKey[RunListener]] = pytest.StashKey()
+"""The key of the function that gets each finished run and its label, perhaps in a background thread."""
 
 
 def key_of(config: RunConfig) -> bytes:
@@ -23,13 +27,14 @@ def key_of(config: RunConfig) -> bytes:
 
 
 class SuiteJournal:
-    """The finished runs of the suite. Without a batch, it keeps nothing.
+    """The finished runs of the suite. Without a batch, it only tells the listener.
 
     Attributes:
         earlier: the runs that had ended before the session resumed. A test's own run has the offset 0.
     """
 
-    def __init__(self, batch: Batch | None = None) -> None:
+    def __init__(self, batch: Batch | None = None, listener: RunListener | None = None) -> None:
+        self._listener = listener
         self._batch = batch
         self._labels: dict[bytes, str] = {}
         self._outcomes: dict[bytes, Outcome] = {}
@@ -49,21 +54,30 @@ class SuiteJournal:
         """Note for which test and seed a run will be done."""
         self._labels[key_of(config)] = f"{run.seed_offset} {run.test}"
 
+    def expect_again(self, config: RunConfig, retry: RunConfig) -> None:
+        """Note that a second attempt belongs to the test of the first."""
+        self._labels[key_of(retry)] = self._labels.get(key_of(config), "")
+
     def add(self, outcome: Outcome) -> None:
         """Record a run, unless it was stopped before it found a new bug."""
+        key = key_of(outcome.config)
+        label = self._labels.get(key, "")
         if self._batch is None:
+            if self._listener and not outcome.summary.interrupted:
+                self._listener(outcome, label)
             return
         if outcome.summary.interrupted:
             sightings = outcome.sightings(self._batch.known, with_published=True)
             if all(seen.known for seen in sightings):
                 return
 
-        key = key_of(outcome.config)
         # The signal must not stop the session again after it has resumed.
         stored = replace(outcome, summary=replace(outcome.summary, interrupted=False))
-        self._batch.journal.add(stored, label=self._labels.get(key, ""))
+        self._batch.journal.add(stored, label=label)
         self._batch.notice(stored)
         self._outcomes[key] = outcome
+        if self._listener:
+            self._listener(stored, label)
 
     def finished(self, config: RunConfig) -> Outcome | None:
         """Return the outcome of a run; None if it has not ended."""

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import secrets
+import threading
 import time
 from collections import Counter
-from collections.abc import Generator, Iterator
+from collections.abc import Generator, Iterable, Iterator
 from contextlib import contextmanager
 from datetime import UTC, datetime
 from pathlib import Path
@@ -15,17 +16,28 @@ import pytest
 from msgspec.structs import replace
 
 from kingslayer.api.errors import HarnessError
+from kingslayer.harness.batch.night.journal import RUNS, RunJournal
+from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.sessions import formats
 from kingslayer.harness.batch.sessions.overview import Overview
-from kingslayer.harness.batch.sessions.record import LATEST, PREFIX, RECORD, SessionRecord
+from kingslayer.harness.batch.sessions.record import (
+    FURTHER_SEEDS,
+    LATEST,
+    PREFIX,
+    RECORD,
+    RecordedTest,
+    SessionRecord,
+    read_record,
+)
+from kingslayer.harness.findings.bug import Bug
 from kingslayer.harness.plugin import github, options
 from kingslayer.harness.plugin.collection import reports_results
 from kingslayer.harness.plugin.repeats import shorten_repeats
 from kingslayer.harness.plugin.scope import scope_of
-from kingslayer.harness.plugin.selection import LEFT
+from kingslayer.harness.plugin.selection import IS_EXTRA, LEFT
 from kingslayer.harness.plugin.session import ClusterSession
 from kingslayer.harness.plugin.shipped import OVER_BUDGET, STOPPED, UNFIT
-from kingslayer.harness.plugin.suite_journal import BATCH
+from kingslayer.harness.plugin.suite_journal import BATCH, LISTENER
 from kingslayer.harness.plugin.tally import Tally
 from kingslayer.harness.plugin.text import near
 from kingslayer.harness.run.store import RunFolder
@@ -61,6 +73,12 @@ class SessionSummary:
         self._last_line = ""
         self._why_stopped = ""
         self._resume_token = ""
+        self._extra_tests = {FURTHER_SEEDS}
+
+        self._journal: RunJournal | None = None
+        self._shown_bugs: set[str] = set()
+        self._lock = threading.RLock()  # runs end in a background thread
+        config.stash[LISTENER] = self._keep_run
 
     @pytest.hookimpl(trylast=True)
     def pytest_sessionstart(self) -> None:
@@ -71,12 +89,50 @@ class SessionSummary:
         if options.is_typed(self._config):
             self._begin()
 
+    @pytest.hookimpl(wrapper=True)
+    def pytest_runtest_makereport(self, item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+        """Mark the report of a test that only uses up a budget. pytest-xdist sends the mark to its controller."""
+        report = yield
+        if item.stash.get(IS_EXTRA, False):
+            vars(report)["is_extra"] = True
+        return report
+
+    def _keep_run(self, outcome: Outcome, label: str) -> None:
+        """Put a finished run of the suite into the journal, unless the batch has done so, and show its bugs."""
+        self._begin()
+        if self._record is None:
+            return
+        with self._writing():
+            if BATCH not in self._config.stash:
+                if self._journal is None:
+                    file = (self._folder / RUNS).open("a+b")
+                    self._config.add_cleanup(file.close)
+                    self._journal = RunJournal(self._folder, self._cluster.config.seed, file)
+                    self._journal.start_s = self._start_s
+                self._journal.add(outcome, label=label)
+        self._show_bugs([outcome])
+
+    def _show_bugs(self, outcomes: Iterable[Outcome]) -> None:
+        """Write the page again if stored runs have a bug that it lacks. A kill may come at any time."""
+        known = options.known(self._config)
+        sightings = (seen for outcome in outcomes for seen in outcome.sightings(known, with_published=True))
+        bugs = {repr(Bug.of(seen.traits)) for seen in sightings if not seen.known}
+        with self._writing():
+            if not bugs <= self._shown_bugs:
+                self._shown_bugs |= bugs
+                formats.write(self._folder, Overview([read_record(self._folder)]))
+
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         """Save session.json periodically and after each failure, so that a killed session keeps its results."""
+        if getattr(report, "is_extra", False):
+            self._extra_tests.add(report.nodeid)
         if getattr(report, "needs_cluster", False) or report.nodeid in self._tally.runs:
             self._begin()
             if self._record and (report.failed or time.monotonic() > self._saved_s + _SAVE_EVERY_S):
                 self._save_record(self._record)
+            is_users_test = not report.nodeid.startswith(f"{suite.__name__}::")
+            if self._record and report.failed and (is_users_test or hasattr(report, "node")):  # `node` is xdist's
+                self._show_bugs(run.outcome for run in self._tally.cases[report.nodeid].runs)
 
     def pytest_keyboard_interrupt(self, excinfo: pytest.ExceptionInfo[BaseException]) -> None:
         """Note why the session ends early. pytest also calls this hook for `pytest.exit`."""
@@ -86,7 +142,7 @@ class SessionSummary:
     def pytest_sessionfinish(self, session: pytest.Session) -> None:
         """Write the final results page and, in GitHub Actions, the annotations and the job summary."""
         if self._record:
-            record = replace(self._record, stopped=self._why_stopped, is_whole=self._is_whole())
+            record = replace(self._record, stopped=self._why_stopped, is_whole=self._is_whole(), cut=self._cut_count())
             # Skipped tests alone would let a session pass that has left a promise of the system untested.
             # A promise is "evaded" if the whole suite ran, and the server never let the situation arise that tests it.
             if session.exitstatus == pytest.ExitCode.OK and Overview([self._save_record(record)]).evaded():
@@ -171,12 +227,20 @@ class SessionSummary:
         if has_named_tests or self._why_stopped or not self._cluster.has_usual_load:
             return False
 
-        cases = [case for case in self._tally.cases.values() if case.id.startswith(f"{suite.__name__}::")]
+        cases = self._short_suite()
         for case in cases:
             is_dropped = case.state == "not run" and not case.why.startswith((LEFT, UNFIT))
             if is_dropped or OVER_BUDGET in case.why or STOPPED in case.why:
                 return False
         return bool(cases)
+
+    def _short_suite(self) -> list[RecordedTest]:
+        """Return the tests of the suite, without those that only use up a budget."""
+        of_suite = (case for case in self._tally.cases.values() if case.id.startswith(f"{suite.__name__}::"))
+        return [case for case in of_suite if case.id not in self._extra_tests]
+
+    def _cut_count(self) -> int:
+        return sum(case.why == OVER_BUDGET for case in self._short_suite())
 
     def _save_record(self, record: SessionRecord) -> SessionRecord:
         """Add the tests' outcomes so far to the record, write it to session.json, and return it."""
@@ -190,7 +254,11 @@ class SessionSummary:
 
     def _write_page(self, record: SessionRecord) -> Overview:
         """Save the record, write the results page, and keep the page's path for the terminal."""
-        overview = Overview([self._save_record(record)])
+        record = self._save_record(record)
+        if record.exit_code is None or record.stopped:
+            with self._writing():
+                record = read_record(self._folder)  # it adds the runs that only the journal has
+        overview = Overview([record])
         with self._writing():
             self._last_line = f"results: {near(formats.write(self._folder, overview))}"
         return overview
@@ -199,7 +267,8 @@ class SessionSummary:
     def _writing(self) -> Iterator[None]:
         """Catch write errors, because a full disk must not hide pytest's own report."""
         try:
-            yield
+            with self._lock:
+                yield
         except (OSError, HarnessError) as error:
             self._last_line = f"the results were not stored: {getattr(error, 'message', error)}"
 

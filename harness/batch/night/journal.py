@@ -35,11 +35,20 @@ class _Start(msgspec.Struct):
     build: str | None = None  # before 0.4.0, a journal did not say which build it tests
 
 
-class _Line(msgspec.Struct, omit_defaults=True):
+class JournalLine(msgspec.Struct, omit_defaults=True):
+    """A finished run. `case` is the key of its regression case, and `label` names its test of the suite."""
+
     elapsed_s: float
     outcome: Outcome
     case: str = ""
     label: str = ""
+
+
+def lines_in(data: bytes, folder: Path) -> list[JournalLine]:
+    """Return the runs in the content of a folder's journal. A kill may have cut the last line off."""
+    *complete_lines, _ = data.split(b"\n")
+    lines = [decoded(line, JournalLine, folder / RUNS) for line in complete_lines if line.strip()]
+    return [replace(line, outcome=in_store(line.outcome, folder.parent)) for line in lines]
 
 
 class RunJournal:
@@ -64,17 +73,16 @@ class RunJournal:
 
         file.seek(0)
         data = file.read()
-        complete_lines = data[: data.rfind(b"\n") + 1]  # a kill may have cut the last line off
         try:
-            lines = [decoded(line, _Line, folder / RUNS) for line in complete_lines.splitlines() if line.strip()]
-            for line in lines:
-                self._keep(replace(line, outcome=in_store(line.outcome, folder.parent)))
+            lines = lines_in(data, folder)
         except (msgspec.DecodeError, stored_paths.UnsafePath) as error:
             raise HistoryError(
                 f"the batch of runs cannot be resumed, because {folder / RUNS} is damaged: {error}",
                 f"remove {folder / UNFINISHED} to start over",
             ) from None
-        file.truncate(len(complete_lines))
+        for line in lines:
+            self._keep(line)
+        file.truncate(data.rfind(b"\n") + 1)
         self.elapsed_s = lines[-1].elapsed_s if lines else 0.0
         self.start_s = time.monotonic() - self.elapsed_s
 
@@ -89,7 +97,7 @@ class RunJournal:
         """Return the campaign's running time in seconds, excluding interruptions."""
         return time.monotonic() - self.start_s
 
-    def _keep(self, line: _Line) -> None:
+    def _keep(self, line: JournalLine) -> None:
         """Add a line of the journal to the outcomes and labels in memory."""
         if line.case:
             self.of_cases.setdefault(line.case, []).append(line.outcome)
@@ -101,7 +109,7 @@ class RunJournal:
     def add(self, outcome: Outcome, *, case: str = "", label: str = "") -> None:
         """Add a run, and flush it to the disk."""
         self.elapsed_s = self.now_s()
-        line = _Line(self.elapsed_s, outcome, case, label)
+        line = JournalLine(self.elapsed_s, outcome, case, label)
         self._keep(line)
         self._file.write(stamped(line) + b"\n")
         self._file.flush()

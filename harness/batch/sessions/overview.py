@@ -136,7 +136,10 @@ class Overview:
         states = Counter(test.state for test in self.cases)
         tests = counted({state: states[state] for state in get_args(PytestOutcome) if states[state]})
         runs = dict(Counter(label_of(*pair) for pair in self.runs).most_common())
-        return f"Tests: {tests}. Runs in {self.results.minutes:g} min: {counted(runs)}."
+        headline = f"Tests: {tests}. Runs in {self.results.minutes:g} min: {counted(runs)}."
+        if cut := sum(record.cut for record in self.records):
+            headline += f" The budget cut the short suite by {amount(cut, 'test')}."
+        return headline
 
     def evidence(self) -> str:
         """Return a line with the totals of workloads, successful operations, verified faults and scenarios."""

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable
+from collections import defaultdict
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final, Literal
 
@@ -13,19 +14,23 @@ from msgspec.structs import replace
 from kingslayer.api.errors import HistoryError, UsageError
 from kingslayer.compat.format_version import decoded
 from kingslayer.harness.batch.hunt.findings import CASES, Tried
-from kingslayer.harness.batch.night.journal import RUNS, in_store
+from kingslayer.harness.batch.night.journal import RUNS, JournalLine, in_store, lines_in
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.repeats import CaseResult, Repetition
 from kingslayer.harness.findings.cases import known_line
 from kingslayer.harness.findings.known import Known
 from kingslayer.harness.run import stored_paths
 from kingslayer.harness.run.store import RunFolder
+from kingslayer.nemesis import scenarios
 from kingslayer.primitives.built_in import Addition
 from kingslayer.text.quoting import command_line
+from kingslayer.workloads import suite
 
 RECORD: Final = "session.json"
 PREFIX: Final = "session-"
 LATEST: Final = "latest-session"
+FURTHER_SEEDS: Final = f"{suite.__name__}::test_further_seeds"
+UNREACHED: Final = "the session ended before the test was done"
 
 PytestOutcome = Literal["failed", "passed", "xfailed", "skipped", "not run"]
 
@@ -106,6 +111,7 @@ class SessionRecord(msgspec.Struct, frozen=True, kw_only=True):
         is_whole: the short suite or more ran to its end, with its usual load.
         known: the open cases, and the entries of known.toml.
         tried: the results of shrinking the new bugs.
+        cut: for how many tests of the short suite the budget left no time.
     """
 
     system: str
@@ -120,6 +126,7 @@ class SessionRecord(msgspec.Struct, frozen=True, kw_only=True):
     is_whole: bool = False
     known: tuple[Known, ...] = ()
     tried: tuple[Tried, ...] = ()
+    cut: int = 0
 
 
 def sessions_in(path: Path) -> list[Path]:
@@ -148,6 +155,8 @@ def newest_session(path: Path, warn: Callable[[str], None]) -> Path:
 def read_record(folder: Path) -> SessionRecord:
     """Load session.json from a folder, and resolve its run paths against the store's current location.
 
+    A session that has not ended in order also gets the runs that only its journal has.
+
     Raises:
         HistoryError: it is damaged, or newer than this release.
     """
@@ -163,7 +172,53 @@ def read_record(folder: Path) -> SessionRecord:
     try:
         with RunFolder(folder).open(RECORD) as file:
             record = decoded(file.read(), SessionRecord, folder / RECORD)
-        return replace(record, cases=tuple(map(moved, record.cases)), tried=tuple(map(moved_case, record.tried)))
+        record = replace(record, cases=tuple(map(moved, record.cases)), tried=tuple(map(moved_case, record.tried)))
+        is_complete = record.exit_code is not None and not record.stopped
+        if is_complete or not (folder / RUNS).exists():
+            return record
+        with RunFolder(folder).open(RUNS) as file:
+            return _with_journal(record, lines_in(file.read(), folder))
     except (OSError, ValueError, RecursionError, msgspec.DecodeError) as error:
         hint = "download the artifact again, or repeat the session"
         raise HistoryError(f"cannot read {folder / RECORD}: {error}", hint) from None
+
+
+def _with_journal(record: SessionRecord, lines: Sequence[JournalLine]) -> SessionRecord:
+    """Return the record with the finished runs that no test has reported."""
+    tests = {test.id: test for test in record.cases}
+    # A valid further run has lost its folder, so a run is known by its seed, too.
+    reported = {(run.outcome.config.seed, run.outcome.summary.store) for test in record.cases for run in test.runs}
+    unreported = defaultdict(list)
+    for line in lines:
+        outcome = line.outcome
+        if outcome.summary.store and not os.path.exists(outcome.summary.store):
+            outcome = replace(outcome, summary=replace(outcome.summary, store=None))
+
+        test = tests.get(_test_of(line))
+        is_unfit = test is not None and test.state == "skipped" and outcome.summary.verdict == "error"
+        seed = outcome.config.seed
+        if not is_unfit and reported.isdisjoint([(seed, outcome.summary.store), (seed, line.outcome.summary.store)]):
+            unreported[_test_of(line)].append(_unreported_run(outcome, record, is_of_suite=not line.case))
+
+    for name, runs in unreported.items():
+        test = tests.get(name, RecordedTest(name, "not run", UNREACHED))
+        tests[name] = replace(test, runs=(*test.runs, *runs))
+    seconds = max([record.seconds, *(line.elapsed_s for line in lines)])
+    return replace(record, cases=tuple(tests.values()), seconds=seconds)
+
+
+def _test_of(line: JournalLine) -> str:
+    """Return the id of the test that would have reported a run."""
+    if line.case:
+        return "regression cases"
+    seed_offset, _, test = line.label.partition(" ")
+    return test if seed_offset == "0" else FURTHER_SEEDS
+
+
+def _unreported_run(outcome: Outcome, record: SessionRecord, *, is_of_suite: bool) -> RecordedRun:
+    sightings = outcome.sightings(record.known, with_published=True)
+    is_known = bool(sightings) and all(sighting.known for sighting in sightings) and not outcome.summary.has_crashed
+    is_scenario = any(name in scenarios.FILES for name in outcome.config.nemesis)
+    if is_of_suite and record.system != outcome.config.system_and_version():
+        outcome = replace(outcome, name=record.system)
+    return RecordedRun(outcome, is_scenario, is_known)

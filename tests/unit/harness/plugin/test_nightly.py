@@ -8,6 +8,7 @@ import socket
 import sys
 from contextlib import ExitStack
 from pathlib import Path
+from random import Random
 
 import distributed  # noqa: F401 (it replaces a finder in sys.meta_path, which an inner session would half undo)
 import pytest
@@ -19,7 +20,7 @@ from kingslayer.harness.batch.night.run import run_night
 from kingslayer.harness.batch.sessions.overview import Overview
 from kingslayer.harness.batch.sessions.record import PREFIX, newest_session, read_record
 from kingslayer.harness.findings.bug import Bug
-from kingslayer.harness.findings.cases import read_case
+from kingslayer.harness.findings.cases import Found, read_case
 from kingslayer.harness.plugin.runs import RunWorkload
 from kingslayer.harness.run.observer import Result
 from kingslayer.harness.run.store import VERDICT, RunFolder
@@ -52,6 +53,23 @@ def add(journal, *args, add=RunJournal.add, **keywords):
 
 RunJournal.add = add
 """
+KILLER_AT_A_WRITE = """
+import itertools, os, sys
+from kingslayer.harness.batch.night.journal import RunJournal
+
+writes = itertools.count(1)
+
+def count_write(event, arguments):
+    if event == "os.rename" and next(writes) == int(os.environ["WRITES"]):
+        os.kill(os.getpid(), 9)
+
+def add(journal, *args, add=RunJournal.add, **keywords):
+    add(journal, *args, **keywords)
+    RunJournal.add = add
+    sys.addaudithook(count_write)
+
+RunJournal.add = add
+"""
 
 
 @pytest.fixture(autouse=True)
@@ -74,6 +92,8 @@ def killed(pytester, *words):
     """Run a session that gets SIGKILL after two runs of the suite, and return its journal."""
     result = pytester.run(sys.executable, "-c", "import killer, pytest; pytest.console_main()", *words)
     assert result.ret == -signal.SIGKILL
+    for name in ("stdout", "stderr"):  # to a session that prints elsewhere, they are new files of the project
+        Path(name).unlink()
     return journal()
 
 
@@ -102,6 +122,50 @@ def test_a_killed_session_resumes_only_if_nothing_has_changed(pytester):
 
     pytester.inline_run(*JOB)
     assert LATEST.resolve() != folder
+
+
+@pytest.mark.parametrize(("file", "resumes"), [("release.sql", False), (".env", False), ("server.log", True)])
+def test_any_file_that_a_server_may_read_is_part_of_the_build(pytester, file, resumes):
+    killed(pytester, *JOB)
+    folder = LATEST.resolve()
+    Path(file).write_text("changed")
+    Path("junit.xml").write_text("<testsuites />")
+    pytester.inline_run(*JOB)
+    assert (LATEST.resolve() == folder) == resumes
+
+
+def test_a_night_that_is_killed_at_ten_moments_loses_no_run(pytester, monkeypatch):
+    """The moments are drawn among the writes to the store, so most lie in the middle of a run or of a page."""
+    pytester.makepyfile(killer=KILLER_AT_A_WRITE)
+    random = Random(1)
+    lines = []
+    for _ in range(10):
+        monkeypatch.setenv("WRITES", str(random.randint(1, 12)))
+        now = killed(pytester, *JOB, *BUG, "--cluster-budget=1h")
+        assert now[: len(lines)] == lines
+        assert len(now) > len(lines)
+        lines = now
+
+        invalid = [line for line in lines if json.loads(line)["outcome"]["summary"]["verdict"] == "invalid"]
+        assert len(overview().outcomes) == len(lines)
+        assert [finding.hits for finding in triage.new_findings(LATEST)] == [len(invalid)]
+    assert "stale read" in (LATEST / "summary.md").read_text()
+
+
+def test_a_killed_session_without_a_budget_keeps_its_runs(pytester):
+    killed(pytester, *SESSION, "--cluster-nemesis=none")
+    assert len(overview().outcomes) == 2
+
+
+def test_cases_come_after_the_short_suite_and_get_only_a_share(pytester, monkeypatch):
+    def now_s(journal):
+        return 10.0 * (len(journal.outcomes) + sum(map(len, journal.of_cases.values())))
+
+    monkeypatch.setattr(RunJournal, "now_s", now_s)
+    written(RUN, bug=STALE, found=Found(hits=1, tries=100))
+    pytester.inline_run(*SESSION, "--cluster-full", "--cluster-budget=40s")
+    assert ["case" in json.loads(line) for line in journal()] == [False, False, False, True]
+    assert "short suite" in overview().headline()
 
 
 def test_earlier_failures_fail_even_if_no_time_is_left(pytester, monkeypatch):
