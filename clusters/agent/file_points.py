@@ -7,24 +7,19 @@ import errno
 import functools
 import os
 import re
-import struct
 import time
 from typing import TYPE_CHECKING, Any
 
 from kingslayer.clusters.agent import torn_writes
+from kingslayer.clusters.agent.aio import ADDRESS_BITS, AIO, requests_in
 from kingslayer.clusters.agent.image_root import CHANGES
 from kingslayer.clusters.agent.points import AFTER, Points
-from kingslayer.clusters.agent.ptrace import peek
 from kingslayer.clusters.agent.rhythms import Rhythms
 from kingslayer.clusters.agent.seccomp import SystemCall
 
 if TYPE_CHECKING:
     from kingslayer.clusters.agent.machine import Machine
 
-AIO = {1: "aio_write", 2: "aio_fsync", 3: "aio_fdatasync", 8: "aio_writev"}
-"""The requests in an io_submit that change a file, by opcode."""
-AIO_REQUEST = struct.Struct("12xIH2xIQQQ")  # struct iocb: flags, opcode, descriptor, buffer, size, offset
-AIO_REQUESTS_MAX = 1024
 BY_DESCRIPTOR = {
     **dict.fromkeys((*torn_writes.WRITES, "sendfile"), ("write", 0)),
     **dict.fromkeys(("copy_file_range", "splice"), ("write", 2)),
@@ -44,7 +39,6 @@ BY_FOLDER_AND_PATH = {
 CALLS = {**BY_DESCRIPTOR, **BY_PATH, **BY_FOLDER_AND_PATH, "msync": ("msync", 0)}
 CREATING = ("mkdir", "link")
 CURRENT_FOLDER = -100 & 0xFFFFFFFF
-ADDRESS_BITS = (1 << 63) - 1  # an offset in /proc/PID/mem is signed
 PATH_BYTES_MAX = 4096
 SITES_MAX = 1000
 START_CALLS = 100
@@ -174,22 +168,6 @@ class FilePoints(Points):
             self.torn = None
         self.rhythms = Rhythms()
         super().heal()
-
-
-def requests_in(call: SystemCall) -> list[SystemCall]:
-    """Return the requests in an io_submit that change a file, up to the first one that cannot be read."""
-    _, count, address, *_ = call.arguments
-    requests = []
-    with contextlib.suppress(OSError), open(f"/proc/{call.thread}/mem", "rb", buffering=0) as file:
-        pointers = peek(file.fileno(), 8 * min(count, AIO_REQUESTS_MAX), address & ADDRESS_BITS)
-        for (pointer,) in struct.iter_unpack("Q", pointers):
-            flags, opcode, *arguments = AIO_REQUEST.unpack(
-                peek(file.fileno(), AIO_REQUEST.size, pointer & ADDRESS_BITS)
-            )
-            if opcode in AIO:
-                # Give each request the six arguments of pwritev2.
-                requests.append(SystemCall(call.listener, call.id, call.thread, AIO[opcode], (*arguments, 0, flags)))
-    return requests
 
 
 def path_of(call: SystemCall) -> str:

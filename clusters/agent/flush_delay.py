@@ -1,17 +1,21 @@
 """Delays the server's flushes: the system calls that write its data to the disk.
 
 The kernel asks the agent about each of these calls (see seccomp.py). The agent answers at once, or later. So no slow
-file system or device is needed, and static programs are delayed, too. Two kinds of writes are not delayed: writes to
-files that are opened with O_SYNC, and io_uring.
+file system or device is needed, and static programs are delayed, too.
+
+Flushes and synchronous writes of Linux AIO wait in io_submit, as they do if a device's queue is full. Other writes to
+files with O_SYNC or O_DSYNC are not delayed, because the agent would have to see every write. Neither is io_uring.
 """
 
 from __future__ import annotations
 
 import heapq
 import itertools
+import os
 import time
 from typing import TYPE_CHECKING
 
+from kingslayer.clusters.agent.aio import requests_in
 from kingslayer.clusters.agent.machine import Machine, Part
 from kingslayer.clusters.agent.processes import AgentRefusal
 
@@ -20,6 +24,9 @@ if TYPE_CHECKING:
 
 FLUSHES = ("fsync", "fdatasync", "sync_file_range", "msync", "sync", "syncfs")
 DELAY_MS_MAX = 5000
+RWF_DSYNC = 2
+RWF_SYNC = 4
+RWF_NOWAIT = 8
 
 
 class FlushDelay(Part):
@@ -31,7 +38,7 @@ class FlushDelay(Part):
 
     def __init__(self, machine: Machine) -> None:
         super().__init__(machine)
-        machine.seccomp.watch(FLUSHES, self._take)
+        machine.seccomp.watch([*FLUSHES, "io_submit"], self._take)
         self.delay_s = 0.0
         self.delayed = 0
         self.held: list[tuple[float, int, SystemCall]] = []  # a heap: due time, a number, the call
@@ -68,8 +75,28 @@ class FlushDelay(Part):
         """Hold a flush while a delay is set. Return whether the call is held."""
         if not self.delay_s:
             return False
+        if call.name == "io_submit" and not any(map(_may_wait_for_flush, requests_in(call))):
+            return False
+
         if call.thread not in self.due:
             self.due[call.thread] = time.monotonic() + self.delay_s
             self.delayed += 1
         heapq.heappush(self.held, (self.due[call.thread], next(self.numbers), call))
         return True
+
+
+def _may_wait_for_flush(request: SystemCall) -> bool:
+    """Return whether a request of Linux AIO makes data durable, and may block its thread."""
+    descriptor, *_, flags = request.arguments
+    if flags & RWF_NOWAIT:  # no slow disk blocks such a request, and event loops rely on that
+        return False
+    if request.name in ("aio_fsync", "aio_fdatasync") or flags & (RWF_DSYNC | RWF_SYNC):
+        return True
+
+    try:
+        with open(f"/proc/{request.thread}/fdinfo/{descriptor}") as file:
+            words = file.read().split()
+    except OSError:  # the request will fail by itself, or its thread has ended
+        return False
+    open_flags = int(words[words.index("flags:") + 1], 8)
+    return bool(open_flags & os.O_DSYNC)  # O_SYNC includes this bit

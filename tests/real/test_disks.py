@@ -48,6 +48,23 @@ while True:
     print(int((time.monotonic() - start) * 1000), flush=True)
     time.sleep(0.01)
 """
+SUBMITTER = """
+import ctypes, os, platform, struct, sys, time
+setup, submit = {"x86_64": (206, 209), "aarch64": (0, 2)}[platform.machine()]
+opcode, open_flags, flags = map(int, sys.argv[1:])
+call = ctypes.CDLL(None).syscall
+context = ctypes.c_ulong()
+assert call(setup, 1, ctypes.byref(context)) == 0
+file = os.open("data", os.O_CREAT | os.O_WRONLY | open_flags)
+request = ctypes.create_string_buffer(struct.pack("12xIH2xI40x", flags, opcode, file))
+start = time.monotonic()
+call(submit, context, 1, struct.pack("Q", ctypes.addressof(request)))
+print(int((time.monotonic() - start) * 1000), "ms", flush=True)
+time.sleep(600)
+"""
+AIO_READ = 0
+AIO_WRITE = 1
+AIO_FSYNC = 2
 
 
 async def logged(node: RemoteNode, text: bytes) -> None:
@@ -136,6 +153,30 @@ async def held_flushes(_: Backend, nodes: Nodes) -> None:
 def test_flushes_of_the_server_are_held_for_a_while(on_backend: Run) -> None:
     """Each flush of the server and of a test write takes the planned time, until the heal."""
     on_backend(held_flushes, nodes=1, parts=DISKS)
+
+
+async def held_submissions(_: Backend, nodes: Nodes) -> None:
+    node = nodes[0]
+
+    async def is_held(opcode: int, *, open_flags: int = 0, flags: int = 0) -> bool:
+        await node.wipe()
+        await node.flush_delay.set(100)
+        await node.start(["python3", "-ISc", SUBMITTER, str(opcode), str(open_flags), str(flags)])
+        await logged(node, b" ms")
+        took_ms = int((await node.read("server.log")).split()[0])
+        return await node.flush_delay.count() == 1 and took_ms >= 100
+
+    assert await is_held(AIO_FSYNC)
+    assert await is_held(AIO_WRITE, flags=os.RWF_DSYNC)
+    assert await is_held(AIO_WRITE, open_flags=os.O_DSYNC)
+    assert not await is_held(AIO_WRITE)
+    assert not await is_held(AIO_READ, open_flags=os.O_DSYNC)
+    assert not await is_held(AIO_WRITE, open_flags=os.O_DSYNC, flags=os.RWF_NOWAIT)
+
+
+def test_a_slow_disk_holds_the_flushes_of_linux_aio(on_backend: Run) -> None:
+    """Reads, buffered writes and requests that must not block go on at once."""
+    on_backend(held_submissions, nodes=1, parts=DISKS)
 
 
 async def every_plan(_: Backend, nodes: Nodes, kind: str, seeds: int) -> None:
