@@ -6,6 +6,8 @@ from kingslayer import Indefinite
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.subjects.cluster.configure import configure
 from tests.generated.designs import DESIGNS, RUNS, Lock, config, summary_of
+from tests.generated.false_alarms import DESIGNED
+from tests.generated.projects import short_suite
 
 IN_THE_GATE = {
     ("DoublesAfterLongOutages", "restarts"),
@@ -39,6 +41,13 @@ def test_the_tasks_of_the_capacity_probe_are_no_phantoms(tmp_path):
     values = {"workload": usual.workload, "nemesis": ("large-log",), "nodes": 1, "seed": 1, "rate": 50.0}
     growing = configure(usual.system, values | {"options": usual.options | {"conditions": "yes"}})
     assert session.run(growing, tmp_path, has_report=False).summary.verdict == "valid"
+
+
+@pytest.mark.slow
+def test_the_polls_of_the_last_phase_leave_room_under_a_rate_limit(tmp_path):
+    (tmp_path / "system.py").write_text(DESIGNED.format(name="ThrottledQueue"))
+    code, _ = short_suite(tmp_path, nodes=1, seed=2, options=["-k", "test_workload[task-claim]"])
+    assert code == 0
 
 
 class LosesTakeovers(Lock):

@@ -26,6 +26,8 @@ from kingslayer.workloads.workload import MARGIN
 
 POLL_NS: Final = SECOND_NS // 4
 """The pause between two claims of one worker on an empty queue."""
+SLOW_POLL_NS: Final = SECOND_NS
+"""The pause once a task keeps coming back. The polls may use up a rate limit, and leave nothing for completions."""
 EAGER_NS: Final = 3 * SECOND_NS
 """For this long, a worker that waits for a certain task asks five times as often.
 
@@ -143,6 +145,7 @@ class _Drain(Generator, Source):
     _due_ns: dict[int, int] = field(default_factory=dict)
     _disconnected: set[int] = field(default_factory=set)
     _backlog: _Backlog = field(default_factory=_Backlog)
+    _poll_ns: int = POLL_NS
     _idle_s: float = 0.0
     _empty_claims: int = 0
     _empty_ns: int = 0
@@ -167,6 +170,8 @@ class _Drain(Generator, Source):
         if claims := board.held.get(name) or board.held.get(f"w{context.process}"):
             claim = claims.pop()
             self._due_ns[context.worker] = 0
+            if board.claims[claim.task] > AGAIN_MAX // 2:
+                self._poll_ns = SLOW_POLL_NS
             if board.claims[claim.task] > AGAIN_MAX:  # completions have no effect, so the drain would never end
                 self._owed = []
             return report(claim, "complete", 0)
@@ -195,7 +200,7 @@ class _Drain(Generator, Source):
         due_ns = self._due_ns.get(context.worker, 0)
         if context.time_ns < due_ns:
             return Wait(due_ns)
-        self._due_ns[context.worker] = context.time_ns + POLL_NS
+        self._due_ns[context.worker] = context.time_ns + self._poll_ns
         context.on_end.append(self._claim_ended)
         return Call("claim", None, {"worker": worker_name, "capabilities": [*self.skills]})
 
