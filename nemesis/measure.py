@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Set
 from typing import Any, Final
 
+from kingslayer.api.capabilities import HasStatus
 from kingslayer.api.errors import ContractError, FaultError
 from kingslayer.api.nodes import ASSERTIONS, BasicNode, assertions_file, assertions_offset
 from kingslayer.api.protocols import Cluster, NodeGroup
@@ -17,6 +18,8 @@ PAUSE_S: Final = 0.02
 
 STATE_POLLS_MAX: Final = 500
 """The polling limit for process states. A large process on a busy machine may take seconds to stop."""
+
+STATUS_TIMEOUT_S: Final = 1.0
 
 LOGS: Final = "look at these nodes' logs in the run's folder"
 
@@ -138,6 +141,19 @@ async def restart_dead(group: NodeGroup[BasicNode], names: Collection[str]) -> d
         group.nodes, names, {"running", "dead"}, "nodes are still paused after the restart"
     )
     return {"states": current_states, "restarted": dead}
+
+
+async def applied_index(cluster: Cluster, name: str) -> int | None:
+    """Return the applied index that a node reports; None if the system has none.
+
+    Raises:
+        Exception: the node does not answer.
+    """
+    system = cluster.system
+    if not isinstance(system, HasStatus):
+        return None
+    async with asyncio.timeout(STATUS_TIMEOUT_S):
+        return (await system.status(cluster.nodes[name])).revision
 
 
 async def log_sizes(cluster: Cluster, names: Iterable[str]) -> dict[str, Any]:

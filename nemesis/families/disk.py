@@ -11,7 +11,7 @@ from typing import Any, Final, Literal
 
 import msgspec
 
-from kingslayer.api.capabilities import HasStatus, actions_of
+from kingslayer.api.capabilities import actions_of
 from kingslayer.api.errors import FaultError
 from kingslayer.api.parts import WriteTest
 from kingslayer.api.protocols import Cluster
@@ -20,6 +20,7 @@ from kingslayer.history.effects import Effect
 from kingslayer.nemesis.combining import Combining
 from kingslayer.nemesis.family import Family
 from kingslayer.nemesis.measure import (
+    applied_index,
     every,
     log_sizes,
     require_running,
@@ -38,7 +39,7 @@ TROUBLES: Final[tuple[Trouble, ...]] = ("full", "read-only", "slow")
 ERRORS: Final = {"full": "ENOSPC", "read-only": "EROFS", "slow": ""}
 """The errno with which a write must fail under each kind of disk fault."""
 ASK_S: Final = 1.0
-"""The timeout for a status, and for an admin action that is requested while the disk is faulty."""
+"""The timeout for an admin action that is requested while the disk is faulty."""
 HINT: Final = "report this as a bug, and include your Linux kernel version"
 HOLD_MS: Final = (20, 2000)
 WORK_S: Final = 0.5
@@ -95,7 +96,7 @@ class _Progress:
         writes = cluster.traffic.writes.copy()
         new_writes = writes - self._first_writes.setdefault(name, writes)
         try:
-            index = await self._applied_index(name)
+            index = await applied_index(cluster, name)
         except Exception:  # a server that has given up may answer with anything, or not at all
             return False
 
@@ -104,13 +105,6 @@ class _Progress:
         else:  # this is the better sign, because a node may forward writes that it no longer applies
             has_taken_part = index > self._first_indexes.setdefault(name, index) and bool(new_writes)
         return has_taken_part and not await cluster.why_silent(name)
-
-    async def _applied_index(self, name: str) -> int | None:
-        system = self._cluster.system
-        if not isinstance(system, HasStatus):
-            return None
-        async with asyncio.timeout(ASK_S):
-            return (await system.status(self._cluster.nodes[name])).revision
 
 
 class DiskFault(Combining):

@@ -28,7 +28,7 @@ from kingslayer.api.system_info import info_of
 from kingslayer.history.effects import Effect
 from kingslayer.nemesis.combining import Combining
 from kingslayer.nemesis.family import HEALTH, Family
-from kingslayer.nemesis.measure import LOGS, POLLS_MAX, signal_servers, states, until, wait_states
+from kingslayer.nemesis.measure import LOGS, POLLS_MAX, applied_index, signal_servers, states, until, wait_states
 from kingslayer.nemesis.targets import LEADER, TargetParams
 from kingslayer.platforms.signals import SIGKILL
 
@@ -45,6 +45,10 @@ INTERRUPTED_S: Final = 6.0
 WATCH_S: Final = 0.1
 TRIES_MAX: Final = 3
 """How often the heal tries a step that other faults may have disturbed."""
+JOIN_WAITS_MAX: Final = 4
+"""How often the heal waits for a join while the node makes progress. A node may follow for ever and never join."""
+PROGRESS_S: Final = 5.0
+"""A joining node is stuck if its applied index does not grow for this long."""
 
 
 class _Removal(Enum):
@@ -171,12 +175,13 @@ class MembershipFault(Combining):
                 if not self._do_members_agree:
                     await self._persist(self._wait_for_staying)
             for name in reversed(removed):
-                self._removals[name] = _Removal.HALF_DONE  # a second heal must not kill a new member
-                await self._persist(partial(self._system().add, self._cluster.nodes[name]))
+                await self._join(name)
 
+        if self._dismisser:
+            await self._restart_crashed_members()  # `add` would erase a dead one
         # `add` leaves a running member alone, and brings back one whose removal has taken effect after all.
         for name in unconfirmed:
-            await self._persist(partial(self._system().add, self._cluster.nodes[name]))
+            await self._join(name)
 
         nodes = self._cluster.nodes
         evidence["states"] = await wait_states(nodes, self.reserved, {"running"}, "the new member is not running")
@@ -238,6 +243,35 @@ class MembershipFault(Combining):
         else:
             self._removals[name] = _Removal.CONFIRMED
 
+    async def _join(self, name: str) -> None:
+        """Add a node. If that times out while the node is catching up, wait again."""
+        self._removals[name] = _Removal.HALF_DONE  # a second heal must not kill a new member
+        # Another system's `add` may erase the node again, or take the running server for a member.
+        can_resume = isinstance(self._cluster.system, CanDismiss)
+        for waits_left in reversed(range(JOIN_WAITS_MAX if can_resume else 1)):
+            try:
+                await self._persist(partial(self._system().add, self._cluster.nodes[name]))
+                return
+            except ClusterError:
+                if not waits_left or not await self._makes_progress(name):
+                    raise
+
+    async def _makes_progress(self, name: str) -> bool:
+        """Return whether a node's applied index grows within PROGRESS_S."""
+        clock = asyncio.get_running_loop().time
+        deadline_s = clock() + PROGRESS_S
+        last_index = math.inf
+        while clock() < deadline_s:
+            with suppress(Exception):  # a server may not answer while it installs a snapshot
+                index = await applied_index(self._cluster, name)
+                if index is None:
+                    return False
+                if index > last_index:
+                    return True
+                last_index = index
+            await asyncio.sleep(WATCH_S)
+        return False
+
     async def _request_removal(self, name: str) -> None:
         remove = self._dismisser.dismiss_member if self._dismisser else self._system().remove
         await remove(self._cluster.nodes[name])
@@ -297,7 +331,9 @@ class MembershipFault(Combining):
         Raises:
             FaultError: a member has ended again.
         """
-        staying = [name for name in self._free_nodes() if name not in self._removals]
+        # The majority may need a node whose removal was refused. If it ends again, it may have been removed after all.
+        refused = [name for name in self._nodes_with(_Removal.REFUSED) if name not in self._restarted]
+        staying = [name for name in self._free_nodes() if name not in self._removals or name in refused]
         for name, state in (await states(self._cluster.nodes, staying)).items():
             if state != "dead" or name not in self._free_nodes():  # a kill may have begun meanwhile
                 continue

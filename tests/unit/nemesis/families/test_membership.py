@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import signal
 from collections.abc import Awaitable, Callable
 from random import Random
@@ -10,7 +11,9 @@ from typing import Any
 
 import pytest
 
+from kingslayer.api.capabilities import NodeStatus
 from kingslayer.api.errors import ClusterError, Definite, FaultError, UsageError
+from kingslayer.api.member_changes import RemovalRefused
 from kingslayer.api.protocols import Node
 from kingslayer.clusters.systems.memory import Memory, MemoryBackend
 from kingslayer.harness.subjects.cluster.cluster import Cluster
@@ -320,3 +323,57 @@ def test_a_member_that_crashes_during_a_change_is_restarted() -> None:
         assert (await nemesis.invoke(Call("heal", 0, None)))["evidence"]["restarted"] == ["n1"]
 
     on_cluster(story, Dismissing)
+
+
+def test_a_member_that_crashes_after_a_refusal_is_restarted_with_its_data() -> None:
+    """It is still a member, and `add` would erase it if it were dead."""
+
+    class Refusing(Dismissing):
+        async def dismiss_member(self, node: Node) -> None:
+            raise RemovalRefused("no")
+
+        async def add(self, node: Node) -> None:
+            assert await node.state() == "running"
+
+    async def story(cluster, nemesis, system):
+        assert "n2" in (await inject(nemesis, 0, "membership", ["n2"], runs_on=True))["refused"]
+        await cluster.nodes["n2"].signal(signal.SIGKILL)
+        assert (await nemesis.invoke(Call("heal", 0, None)))["evidence"]["crashed"] == ["n2"]
+
+    on_cluster(story, Refusing)
+
+
+@pytest.mark.parametrize(
+    ("make", "growth", "timeouts", "joins"),
+    [
+        (Dismissing, 1, 2, True),
+        (Dismissing, 0, 1, False),
+        (Dismissing, 1, membership.JOIN_WAITS_MAX, False),
+        (Changing, 1, 1, False),
+    ],
+)
+def test_a_join_gets_more_time_while_the_node_catches_up(make, growth, timeouts, joins, monkeypatch) -> None:
+    """The wait has a limit, and needs a system that can resume a join."""
+    monkeypatch.setattr(membership, "WATCH_S", 0.001)
+    if not growth:
+        monkeypatch.setattr(membership, "PROGRESS_S", 0.02)
+
+    async def story(cluster, nemesis, system):
+        indexes = itertools.count(step=growth)
+        tries = itertools.count()
+        add = system.add
+
+        async def add_slowly(node):
+            if next(tries) < timeouts:
+                raise ClusterError("too slow")
+            await add(node)
+
+        async def status(node):
+            return NodeStatus("learner", revision=next(indexes))
+
+        await inject(nemesis, 0, "membership", ["n2"])
+        system.add = add_slowly
+        system.status = status
+        assert (await nemesis.heal_all() == []) == joins
+
+    on_cluster(story, make)
