@@ -146,8 +146,8 @@ def verdict_on_restarts(history: History, lost: Sequence[Finding], outcomes: Seq
         # restart without surviving state leaves the verdict unknown.
         if "found" in states:
             survived += 1
-        elif entry := _entry_allowing_loss(history, fault, outcomes):
-            results[entry] = checks.excused(name, f'`without` has "{entry}"', ())
+        elif _may_lose_state(history, fault, outcomes):
+            continue  # the verdict will name the entry of `without`
         elif "expired" in states or (states == {"unclear"} and was_any_found):
             results[why] = checks.gap(name, why)
         else:
@@ -156,14 +156,13 @@ def verdict_on_restarts(history: History, lost: Sequence[Finding], outcomes: Seq
     return verdict_of(name, lost, checks=[*results.values()], situations=situations)
 
 
-def _entry_allowing_loss(history: History, fault: FaultWindow, outcomes: Sequence[StateSeen]) -> str:
-    """Return the entry of `without` by which no state had to be found after a restart; else an empty string."""
+def _may_lose_state(history: History, fault: FaultWindow, outcomes: Sequence[StateSeen]) -> bool:
+    """Return whether the contract allows that no state is found after a restart."""
     spans = [(stored_ns, read_ns) for stored_ns, read_ns, _ in outcomes if stored_ns <= fault.inject_ns <= read_ns]
     made_ns, seen_ns = max(spans, default=(fault.inject_ns, fault.inject_ns))
     freedoms = freedoms_of(history)
     promise = durability_at(freedoms.timeline.between(made_ns, seen_ns))
-    permission = next(freedoms.permissions(promise.name, premise_for("lost state", made_ns, seen_ns)), None)
-    return str(permission.entry) if permission else ""
+    return freedoms.allows(promise.name, premise_for("lost state", made_ns, seen_ns))
 
 
 def _states_after(history: History, fault: FaultWindow, outcomes: Sequence[StateSeen]) -> set[Seen]:
