@@ -21,8 +21,8 @@ class Store(SyncObj):
         conf = SyncObjConf(
             journalFile="journal", autoTickPeriod=0.01, appendEntriesUseBatch=False, connectionRetryTime=0.2
         )
-        self.values: dict[str, Any] = {}
         super().__init__(f"{ip}:{RAFT_PORT}", [f"{other}:{RAFT_PORT}" for other in others], conf)
+        self.values: dict[str, Any] = {}  # a snapshot has only the attributes that are set after that call
 
     @replicated_sync
     def apply(self, key: str, change: dict[str, Any]) -> tuple[int, Any]:
