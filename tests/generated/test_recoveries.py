@@ -103,4 +103,6 @@ def test_the_short_suite_has_evidence_for_the_core_promises_under_the_core_fault
     summary = session.run(configure("coordinator", values | {"rate": 100.0}), tmp_path, has_report=False).summary
     cells = [(promise, fault) for promise in promises for fault in ("partition", "pause", "kill", "clock")]
     assert summary.verdict == "valid", (summary.anomalies[:2], summary.reasons)
-    assert [cell for cell in cells if not times_tested(summary, *cell)] == []
+    # After a wrong clock, the specification allows any refusal, so no grant is evidence that a key had to be free.
+    undecidable = [(name, "clock") for name in promises if name.endswith((".release", ".expiry"))]
+    assert [cell for cell in cells if not times_tested(summary, *cell)] == undecidable

@@ -124,11 +124,11 @@ def test_an_interrupted_test_keeps_its_runs(pytester):
 
 
 def test_a_killed_session_replaces_an_older_green_one(pytester):
-    """`report` then shows its failure, and nothing of the older session."""
+    """Its page shows its failure, also after `report`, and nothing of the older session."""
     pytester.makepyfile(test_own=GOOD + "def test_bad(run_workload): run_workload(**STALE)\ndef test_x(): os._exit(9)")
     pytester.runpytest(*MEMORY, "-k", "good")
     pytester.runpytest_subprocess(*MEMORY, "-k", "not good")
-    assert status() == ("unknown", "not finished")
+    assert status() == ("invalid", "failed")
     warnings = []
     formats.report([Path("store")], None, warnings.append)
     assert (status(), grid(), len(warnings)) == (("invalid", "failed"), {"pause": ["1 invalid"]}, 1)
