@@ -1,5 +1,6 @@
 """One episode of conditions finds a mistake of a replicated service, and does not accuse its correct twin."""
 
+import gc
 from pathlib import Path
 
 import pytest
@@ -25,6 +26,15 @@ CUT_OFF = "leader+minority+long"
 LEADS_AGAIN = "leader+minority+long+leads"
 KILLED = "leader+killed"
 SKEWED = "leader+alone+ahead"
+
+
+@pytest.fixture(autouse=True)
+def without_collector_callbacks():
+    """Hypothesis leaves one behind that reads the real clock, which a simulated program must not do."""
+    callbacks = gc.callbacks[:]
+    gc.callbacks.clear()
+    yield
+    gc.callbacks[:] = callbacks
 
 
 def is_failover_held(system, summary):
