@@ -31,13 +31,13 @@ from kingslayer.compat import forwarding
 FOLDER = "/var/lib/kingslayer"  # a volume, since databases may not work on the image's own file system
 CAPABILITIES = {
     **dict.fromkeys(("links", "packets", "queries"), "NET_ADMIN"),
-    **dict.fromkeys(("clock", "file_points", "function_points"), "SYS_PTRACE"),
+    **dict.fromkeys(("clock", "file_points", "function_points", "flush_delay"), "SYS_PTRACE"),
     "disk": "SYS_ADMIN",
 }
 """What the agent needs for a part of a node, beyond the usual capabilities of a container. The server gets none."""
 PURPOSES = {
     "NET_ADMIN": "faults of the network",
-    "SYS_PTRACE": "clock skew and failpoints",
+    "SYS_PTRACE": "clock skew, slow disks and failpoints",
     "SYS_ADMIN": "mounts, without AppArmor or SELinux",
 }
 DISK_OPTIONS = [

@@ -277,6 +277,7 @@ def test_containers_have_the_capabilities_of_their_faults_and_no_other(on_docker
         "clock": {SYS_PTRACE},
         "kill": set(),
         "power": {SYS_ADMIN},
+        "disk": {SYS_ADMIN, SYS_PTRACE},
         "packets": {NET_ADMIN},
     }
     for name, bits in choices.items():
