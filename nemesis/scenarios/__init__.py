@@ -38,7 +38,22 @@ Failovers = Annotated[float, msgspec.Meta(gt=0, le=1000)]
 
 
 class ScenarioSpec(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """The [scenario] table of a scenario file: the bug to provoke, and the requirements. See docs/scenarios.md."""
+    """The [scenario] table of a scenario file: the bug to provoke, and the requirements.
+
+    docs/scenarios.md has the keys that users need. These place a built-in scenario in the suite.
+
+    Attributes:
+        runs: how many of the `workloads` the suite runs.
+        also: more traits or workloads that can detect the mistake. The suite runs each, except on a general store.
+        consensus: whether it is about a leader or a replicated log. The suite then skips it for stateless or
+            leaderless replicas over a shared service.
+        suite: False if even the full suite leaves it out.
+        short_suite: the traits or workloads with which each short suite runs it. A system that has none of them gets
+            the best one that it has.
+        suite_s: its time limit in the suite, unless the user sets one.
+        suite_rate: its rate in the suite, unless the user sets one.
+        few_conditions: replaces `conditions` for a general store's workloads other than `register` and `lock`.
+    """
 
     mistake: str
     reaches: str
