@@ -13,7 +13,7 @@ from collections import Counter
 from contextlib import chdir
 from pathlib import Path
 
-from kingslayer.harness.batch.night.journal import RUNS
+from kingslayer.harness.batch.journal import RUNS
 from kingslayer.harness.batch.sessions.overview import Overview
 from kingslayer.harness.batch.sessions.record import read_record
 from kingslayer.harness.findings.cases import mark_known, read_case

@@ -17,7 +17,7 @@ import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 
-from kingslayer.harness.batch.hunt.headroom import look
+from kingslayer.harness.batch.headroom import look
 
 REAL = True
 TINY = {

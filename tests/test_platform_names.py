@@ -26,7 +26,7 @@ NEED_LINUX = (
     "clusters/backends/namespaces.py",
     "clusters/backends/netns.py",
     "clusters/backends/ssh/*",
-    "harness/batch/hunt/headroom.py",  # only behind its can_look()
+    "harness/batch/headroom.py",  # only behind its can_look()
     "harness/exact/*",
     "harness/subjects/cluster/sandboxed/container.py",
     "harness/subjects/cluster/sandboxed/frozen.py",

@@ -15,12 +15,12 @@ import msgspec
 from msgspec.structs import replace
 
 from kingslayer.api.errors import HarnessError
-from kingslayer.harness.batch.hunt.findings import CASES, Tried, groups
-from kingslayer.harness.batch.night.journal import RunJournal
+from kingslayer.harness.batch.journal import RunJournal
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.place import ExecutorConfig
 from kingslayer.harness.batch.repeats import CASE_S, Repetition
 from kingslayer.harness.batch.shrink.run import shrink
+from kingslayer.harness.batch.unshrunk import CASES, Tried, groups
 from kingslayer.harness.findings.known import Known
 from kingslayer.harness.findings.sightings import BugSighting, SightedBug
 from kingslayer.harness.run.store import RunFolder

@@ -17,13 +17,13 @@ from msgspec.structs import replace
 from kingslayer.api.errors import HarnessError
 from kingslayer.harness.batch.batch import SHRINK_SHARE, Batch
 from kingslayer.harness.batch.builds import fingerprint
-from kingslayer.harness.batch.night import formats
-from kingslayer.harness.batch.night.journal import open_journal
-from kingslayer.harness.batch.night.results import Results, results_of
+from kingslayer.harness.batch.journal import open_journal
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.place import ExecutorConfig
 from kingslayer.harness.batch.pool import RunPool
 from kingslayer.harness.batch.repeats import Repetition, repeat
+from kingslayer.harness.batch.results import formats
+from kingslayer.harness.batch.results.results import Results, results_of
 from kingslayer.harness.batch.sessions.record import Replayed
 from kingslayer.harness.findings import cases
 from kingslayer.harness.findings.checkout import on_build

@@ -17,7 +17,7 @@ from kingslayer.api.features import FINAL_EXPIRY
 from kingslayer.checkers.given_scripts import GivenScripts
 from kingslayer.harness.batch.builds import fingerprint
 from kingslayer.harness.batch.driver import drive
-from kingslayer.harness.batch.night.journal import RunJournal
+from kingslayer.harness.batch.journal import RunJournal
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.pool import RunPool
 from kingslayer.harness.findings import chances

@@ -14,14 +14,14 @@ from kingslayer.api.errors import HarnessError, UsageError
 from kingslayer.checkers.life_cycles import is_of_cycle
 from kingslayer.checkers.races import trigger_of
 from kingslayer.compat.format_version import decoded
-from kingslayer.harness.batch.hunt.findings import CASES
-from kingslayer.harness.batch.night.formats import JSON
-from kingslayer.harness.batch.night.results import FoundBug, Results, sort_findings
 from kingslayer.harness.batch.outcome import Outcome
+from kingslayer.harness.batch.results.formats import JSON
+from kingslayer.harness.batch.results.results import FoundBug, Results, sort_findings
 from kingslayer.harness.batch.sessions import record as sessions
 from kingslayer.harness.batch.sessions.overview import Overview
 from kingslayer.harness.batch.shrink.failure import read_record, unshrunk
 from kingslayer.harness.batch.shrink.run import shrink_script
+from kingslayer.harness.batch.unshrunk import CASES
 from kingslayer.harness.findings import cases
 from kingslayer.harness.findings.cases import Found, RegressionCase
 from kingslayer.harness.findings.known import Known, read_known

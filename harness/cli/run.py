@@ -186,12 +186,12 @@ def campaign(
 
     from kingslayer.harness.batch import campaign
     from kingslayer.harness.batch.local_executor import usual_jobs
-    from kingslayer.harness.batch.night import formats
     from kingslayer.harness.batch.night.from_flags import batch_of
-    from kingslayer.harness.batch.night.results import Results
     from kingslayer.harness.batch.outcome import Outcome, combination
     from kingslayer.harness.batch.place import ExecutorConfig
     from kingslayer.harness.batch.plan import run_batch
+    from kingslayer.harness.batch.results import formats
+    from kingslayer.harness.batch.results.results import Results
 
     if any(map(_is_night, systems)):
         return _night(systems, store, as_json, flags)
@@ -245,8 +245,9 @@ def _night(words: tuple[str, ...], store: Path, as_json: bool, flags: dict[str, 
     """Do the campaign that a file describes, and return the exit code."""
     import msgspec
 
-    from kingslayer.harness.batch import campaign
-    from kingslayer.harness.batch.night import formats, journal, run
+    from kingslayer.harness.batch import campaign, journal
+    from kingslayer.harness.batch.night import run
+    from kingslayer.harness.batch.results import formats
 
     if len(words) > 1 or not words[0].endswith(".toml"):
         raise UsageError(

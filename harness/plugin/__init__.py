@@ -139,7 +139,7 @@ def pytest_collect_file(file_path: Path, parent: pytest.Collector) -> pytest.Col
     """Collect the files of regression cases."""
     if not file_path.name.endswith(".case.toml") or file_path.name.startswith("."):
         return None
-    from kingslayer.harness.batch.night.journal import RUNS
+    from kingslayer.harness.batch.journal import RUNS
     from kingslayer.harness.plugin.regressions import CaseFile
 
     # A case that a batch has left in the store is no test of the project, unless the command names it.

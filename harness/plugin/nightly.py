@@ -19,8 +19,8 @@ from kingslayer.api.errors import HarnessError
 from kingslayer.clusters.packages.binaries import sha256
 from kingslayer.harness.batch.batch import Batch
 from kingslayer.harness.batch.builds import fingerprint
-from kingslayer.harness.batch.hunt.headroom import cpus
-from kingslayer.harness.batch.night.journal import open_journal
+from kingslayer.harness.batch.headroom import cpus
+from kingslayer.harness.batch.journal import open_journal
 from kingslayer.harness.batch.remote.fingerprints import of_kingslayer
 from kingslayer.harness.batch.sessions.record import PREFIX, RECORD
 from kingslayer.harness.plugin import options, scheduler

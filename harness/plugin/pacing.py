@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 import pytest
 
 from kingslayer.harness.batch.batch import Batch
-from kingslayer.harness.batch.hunt.headroom import can_look
+from kingslayer.harness.batch.headroom import can_look
 from kingslayer.harness.batch.least_evidence import FurtherRun
 from kingslayer.harness.plugin import options, scheduler
 from kingslayer.harness.plugin.collection import is_overridden, reports_results, shares_cluster, start_cluster

@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from kingslayer.api.errors import AnomalyFound, HarnessError, Inconclusive
 from kingslayer.clusters.backends.choice import SIMULATED, backend_name
 from kingslayer.harness.batch.batch import Batch
-from kingslayer.harness.batch.hunt.headroom import Headroom, can_look, cpus
+from kingslayer.harness.batch.headroom import Headroom, can_look, cpus
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.pool import RunPool
 from kingslayer.harness.batch.repeats import Repetition, repeat

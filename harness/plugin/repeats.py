@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from kingslayer.harness.batch.night.results import FoundBug
+from kingslayer.harness.batch.results.results import FoundBug
 from kingslayer.harness.plugin.text import near, runs_of
 from kingslayer.harness.run.store import REPORT
 from kingslayer.text.printable import one_line

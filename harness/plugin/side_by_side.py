@@ -20,7 +20,7 @@ from typing import Final, NamedTuple, Self
 
 from kingslayer.api.errors import ClusterError, HarnessError, UsageError, problem_of
 from kingslayer.harness.batch.driver import drive
-from kingslayer.harness.batch.hunt.headroom import Headroom, cpus
+from kingslayer.harness.batch.headroom import Headroom, cpus
 from kingslayer.harness.batch.local_executor import LocalExecutor
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.place import ExecutorConfig

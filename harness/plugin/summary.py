@@ -16,7 +16,7 @@ import pytest
 from msgspec.structs import replace
 
 from kingslayer.api.errors import HarnessError
-from kingslayer.harness.batch.night.journal import RUNS, RunJournal
+from kingslayer.harness.batch.journal import RUNS, RunJournal
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.sessions import formats
 from kingslayer.harness.batch.sessions.overview import Overview

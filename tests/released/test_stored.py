@@ -24,7 +24,7 @@ from kingslayer import check
 from kingslayer.clusters.systems.described.description import read_description
 from kingslayer.clusters.systems.shared.members import MemberSystem
 from kingslayer.compat.format_version import decoded
-from kingslayer.harness.batch.night.journal import open_journal
+from kingslayer.harness.batch.journal import open_journal
 from kingslayer.harness.batch.sessions.record import SessionRecord
 from kingslayer.harness.findings.cases import open_cases, read_case
 from kingslayer.harness.findings.sightings import sightings_of

@@ -13,15 +13,15 @@ from msgspec.structs import replace
 
 from kingslayer.api.errors import UsageError
 from kingslayer.harness.batch.batch import Batch
+from kingslayer.harness.batch.headroom import Headroom, can_look, cpus
 from kingslayer.harness.batch.hunt.chooser import Chooser, Hunt
-from kingslayer.harness.batch.hunt.findings import groups
-from kingslayer.harness.batch.hunt.headroom import Headroom, can_look, cpus
 from kingslayer.harness.batch.hunt.search import search
-from kingslayer.harness.batch.night.results import Results
 from kingslayer.harness.batch.outcome import Outcome, is_judged
 from kingslayer.harness.batch.place import ExecutorConfig
 from kingslayer.harness.batch.plan import Plan, run_batch
 from kingslayer.harness.batch.pool import RunPool
+from kingslayer.harness.batch.results.results import Results
+from kingslayer.harness.batch.unshrunk import groups
 from kingslayer.harness.findings.sightings import BugSighting
 from kingslayer.harness.subjects.kinds import is_simulated
 from kingslayer.options.config import RunConfig

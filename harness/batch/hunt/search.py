@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from kingslayer.harness.batch.driver import drive
 from kingslayer.harness.batch.hunt.chooser import Chooser
-from kingslayer.harness.batch.night.journal import RunJournal
+from kingslayer.harness.batch.journal import RunJournal
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.pool import RunPool
 from kingslayer.history.causes import Cause

@@ -13,11 +13,11 @@ from kingslayer.harness.batch import campaign
 from kingslayer.harness.batch.batch import Batch
 from kingslayer.harness.batch.driver import drive
 from kingslayer.harness.batch.night.plan import Night, SeedSeries, in_order, read_toml, series_of, with_seed
-from kingslayer.harness.batch.night.results import Results
 from kingslayer.harness.batch.outcome import Outcome, combination, is_judged
 from kingslayer.harness.batch.place import ExecutorConfig
 from kingslayer.harness.batch.plan import Plan, run_batch
 from kingslayer.harness.batch.pool import RunPool
+from kingslayer.harness.batch.results.results import Results
 from kingslayer.options.config import RunConfig
 
 

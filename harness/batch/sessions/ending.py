@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from kingslayer.harness.batch.night import promises
+from kingslayer.harness.batch.results import promises
 from kingslayer.harness.subjects.cluster.judging.promised import NOT_WITH_BUILT_IN
 from kingslayer.history.evidence import NO_FAULT
 from kingslayer.promises.standing import PromiseState, Standing

@@ -11,10 +11,10 @@ from msgspec.structs import astuple
 
 from kingslayer.clusters.backends.choice import SIMULATED, backend_name
 from kingslayer.harness.batch.campaign import report_link
-from kingslayer.harness.batch.night import formats as night
-from kingslayer.harness.batch.night import promises
 from kingslayer.harness.batch.outcome import Outcome, is_judged
-from kingslayer.harness.batch.page import link_to, results_page
+from kingslayer.harness.batch.results import formats as night
+from kingslayer.harness.batch.results import promises
+from kingslayer.harness.batch.results.page import link_to, results_page
 from kingslayer.harness.batch.sessions.ending import short_lines
 from kingslayer.harness.batch.sessions.overview import Overview, label_of, short_id, state_of, verified
 from kingslayer.harness.batch.sessions.record import RecordedTest, newest_session, read_record

@@ -11,10 +11,10 @@ from msgspec.structs import replace
 
 from kingslayer.checkers.every_run.statements import HIT, HIT_BY, SEEN
 from kingslayer.contract.blame import advice
-from kingslayer.harness.batch.night.omissions import Missing, gaps_of, missing_checks
-from kingslayer.harness.batch.night.promises import standings_of
-from kingslayer.harness.batch.night.results import BatchStatus, FoundBug, counted, results_of
 from kingslayer.harness.batch.outcome import Outcome, is_judged
+from kingslayer.harness.batch.results.omissions import Missing, gaps_of, missing_checks
+from kingslayer.harness.batch.results.promises import standings_of
+from kingslayer.harness.batch.results.results import BatchStatus, FoundBug, counted, results_of
 from kingslayer.harness.batch.sessions.record import PytestOutcome, RecordedRun, RecordedTest, SessionRecord
 from kingslayer.harness.findings.known import Known
 from kingslayer.harness.findings.sightings import BugSighting

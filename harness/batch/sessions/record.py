@@ -13,10 +13,10 @@ from msgspec.structs import replace
 
 from kingslayer.api.errors import HistoryError, UsageError
 from kingslayer.compat.format_version import decoded
-from kingslayer.harness.batch.hunt.findings import CASES, Tried
-from kingslayer.harness.batch.night.journal import RUNS, JournalLine, in_store, lines_in
+from kingslayer.harness.batch.journal import RUNS, JournalLine, in_store, lines_in
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.repeats import CaseResult, Repetition
+from kingslayer.harness.batch.unshrunk import CASES, Tried
 from kingslayer.harness.findings.cases import known_line
 from kingslayer.harness.findings.known import Known
 from kingslayer.harness.run import stored_paths

@@ -334,6 +334,15 @@ MODULES = {
     # 0.6.0
     "kingslayer.harness.subjects.cluster.evidence.panics": "kingslayer.harness.subjects.cluster.evidence.certainty",
     # 0.7.0
+    "kingslayer.harness.batch.night.journal": "kingslayer.harness.batch.journal",
+    "kingslayer.harness.batch.hunt.headroom": "kingslayer.harness.batch.headroom",
+    "kingslayer.harness.batch.hunt.findings": "kingslayer.harness.batch.unshrunk",
+    "kingslayer.harness.batch.page": "kingslayer.harness.batch.results.page",
+    "kingslayer.harness.batch.night.results": "kingslayer.harness.batch.results.results",
+    "kingslayer.harness.batch.night.formats": "kingslayer.harness.batch.results.formats",
+    "kingslayer.harness.batch.night.omissions": "kingslayer.harness.batch.results.omissions",
+    "kingslayer.harness.batch.night.promises": "kingslayer.harness.batch.results.promises",
+    "kingslayer.harness.batch.night.promise_grid": "kingslayer.harness.batch.results.promise_grid",
     "kingslayer.harness.subjects.cluster.evidence.early_check": "kingslayer.harness.findings.early_check",
     # workloads/ got a folder for each kind of primitive
     "kingslayer.workloads.append": "kingslayer.workloads.data.append",

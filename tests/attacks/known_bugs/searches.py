@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from kingslayer.harness.batch.driver import drive
 from kingslayer.harness.batch.hunt.chooser import Chooser, Hunt
 from kingslayer.harness.batch.hunt.search import search
-from kingslayer.harness.batch.night.journal import open_journal
+from kingslayer.harness.batch.journal import open_journal
 from kingslayer.harness.batch.place import ExecutorConfig
 from kingslayer.harness.run.store import SCHEDULE
 from kingslayer.harness.subjects.cluster.registry import system_of

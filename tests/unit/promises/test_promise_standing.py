@@ -5,7 +5,7 @@ from itertools import groupby
 import pytest
 from msgspec.structs import replace
 
-from kingslayer.harness.batch.night.promises import by_change
+from kingslayer.harness.batch.results.promises import by_change
 from kingslayer.history import checks
 from kingslayer.history.evidence import ALL, NO_FAULT, Evidence
 from kingslayer.history.kinds import kinds

@@ -17,8 +17,8 @@ from kingslayer.harness.batch import campaign
 from kingslayer.harness.batch.campaign import Row
 from kingslayer.harness.batch.night.from_flags import batch_of
 from kingslayer.harness.batch.night.plan import in_order
-from kingslayer.harness.batch.night.results import results_of
 from kingslayer.harness.batch.outcome import Outcome
+from kingslayer.harness.batch.results.results import results_of
 from kingslayer.history.verdict import Anomaly, OpCounts, Summary
 from kingslayer.options.config import RunConfig
 from tests.wording import gives

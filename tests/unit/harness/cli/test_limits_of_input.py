@@ -16,9 +16,9 @@ from kingslayer.api.errors import HistoryError, UsageError
 from kingslayer.clusters.backends.ssh.hosts import read_hosts
 from kingslayer.coordinator.machine.tasks import TaskTable
 from kingslayer.coordinator.node import http, requests, transaction_api
-from kingslayer.harness.batch.night import formats
 from kingslayer.harness.batch.night.plan import Night, read_toml
-from kingslayer.harness.batch.night.results import Results
+from kingslayer.harness.batch.results import formats
+from kingslayer.harness.batch.results.results import Results
 from kingslayer.harness.check import check, export
 from kingslayer.harness.findings.cases import read_case
 from kingslayer.harness.findings.known import Known, add_known, read_known

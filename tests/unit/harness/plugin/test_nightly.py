@@ -15,7 +15,7 @@ import pytest
 from msgspec.structs import replace
 
 from kingslayer.harness.batch import batch, triage
-from kingslayer.harness.batch.night.journal import RunJournal, open_journal
+from kingslayer.harness.batch.journal import RunJournal, open_journal
 from kingslayer.harness.batch.night.run import run_night
 from kingslayer.harness.batch.sessions.overview import Overview
 from kingslayer.harness.batch.sessions.record import PREFIX, newest_session, read_record
@@ -44,7 +44,7 @@ ALL_KNOWN = f'[[finding]]\nsystem = "{SYSTEM}"\nversion = "*"\nbug = {{ promises
 NOW_S = RunJournal.now_s
 KILLER = """
 import os
-from kingslayer.harness.batch.night.journal import RunJournal
+from kingslayer.harness.batch.journal import RunJournal
 
 def add(journal, *args, add=RunJournal.add, **keywords):
     add(journal, *args, **keywords)
@@ -55,7 +55,7 @@ RunJournal.add = add
 """
 KILLER_AT_A_WRITE = """
 import itertools, os, sys
-from kingslayer.harness.batch.night.journal import RunJournal
+from kingslayer.harness.batch.journal import RunJournal
 
 writes = itertools.count(1)
 

@@ -8,8 +8,8 @@ from urllib.parse import unquote
 import pytest
 
 from kingslayer.api.errors import HistoryError, UsageError
-from kingslayer.harness.batch.night.formats import page_of
-from kingslayer.harness.batch.night.results import FoundBug, Results
+from kingslayer.harness.batch.results.formats import page_of
+from kingslayer.harness.batch.results.results import FoundBug, Results
 from kingslayer.harness.batch.sessions import formats
 from kingslayer.harness.batch.sessions.overview import Overview
 from kingslayer.harness.batch.sessions.record import read_record

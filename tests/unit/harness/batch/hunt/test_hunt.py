@@ -14,16 +14,16 @@ from msgspec.structs import replace
 from kingslayer import workloads
 from kingslayer.api.errors import ClusterError, ContractError, UsageError
 from kingslayer.harness.batch import batch
+from kingslayer.harness.batch.headroom import Headroom, MachineLoad, look
 from kingslayer.harness.batch.hunt import run
 from kingslayer.harness.batch.hunt.chooser import Chooser, Hunt
-from kingslayer.harness.batch.hunt.findings import Tried, groups
-from kingslayer.harness.batch.hunt.headroom import Headroom, MachineLoad, look
 from kingslayer.harness.batch.hunt.swarm import draw_faults, swarm
+from kingslayer.harness.batch.journal import RunJournal
 from kingslayer.harness.batch.local_executor import LocalExecutor
-from kingslayer.harness.batch.night.journal import RunJournal
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.place import ExecutorConfig
 from kingslayer.harness.batch.shrink.run import Shrunk
+from kingslayer.harness.batch.unshrunk import Tried, groups
 from kingslayer.harness.cli.main import cli
 from kingslayer.harness.subjects.cluster.registry import find_system
 from kingslayer.history.causes import Cause, Problem

@@ -15,11 +15,11 @@ from msgspec.structs import replace
 from kingslayer.api.errors import HarnessError, UsageError
 from kingslayer.harness.batch.local_executor import LocalExecutor
 from kingslayer.harness.batch.night import run
-from kingslayer.harness.batch.night.formats import _literal, page_of
-from kingslayer.harness.batch.night.omissions import missing_checks
 from kingslayer.harness.batch.night.plan import Night, SeedSeries, in_order, read_toml, series_of
-from kingslayer.harness.batch.night.results import Results
 from kingslayer.harness.batch.outcome import Outcome
+from kingslayer.harness.batch.results.formats import _literal, page_of
+from kingslayer.harness.batch.results.omissions import missing_checks
+from kingslayer.harness.batch.results.results import Results
 from kingslayer.harness.cli.main import cli
 from kingslayer.harness.findings.known import read_known
 from kingslayer.history import checks

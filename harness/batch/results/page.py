@@ -9,11 +9,11 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from kingslayer.harness.batch import campaign
-from kingslayer.harness.batch.night import promises
-from kingslayer.harness.batch.night.omissions import excuses_of
-from kingslayer.harness.batch.night.promise_grid import promise_grids
-from kingslayer.harness.batch.night.results import FoundBug, Results
 from kingslayer.harness.batch.outcome import Outcome
+from kingslayer.harness.batch.results import promises
+from kingslayer.harness.batch.results.omissions import excuses_of
+from kingslayer.harness.batch.results.promise_grid import promise_grids
+from kingslayer.harness.batch.results.results import FoundBug, Results
 from kingslayer.promises.standing import Standing
 from kingslayer.reports.results import FindingRow, Gap, ReportLink, ResultsPage
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from kingslayer.harness.batch.campaign import report_link
-from kingslayer.harness.batch.night.promises import (
+from kingslayer.harness.batch.results.promises import (
     Standings,
     by_change,
     by_primitive,

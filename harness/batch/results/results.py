@@ -13,10 +13,10 @@ import msgspec
 from msgspec.structs import asdict, replace
 
 from kingslayer.harness.batch import campaign
-from kingslayer.harness.batch.hunt.findings import Tried
-from kingslayer.harness.batch.night.omissions import excused
 from kingslayer.harness.batch.outcome import Outcome, is_judged
+from kingslayer.harness.batch.results.omissions import excused
 from kingslayer.harness.batch.sessions.record import Replayed
+from kingslayer.harness.batch.unshrunk import Tried
 from kingslayer.harness.findings.chances import could_show
 from kingslayer.harness.findings.known import Known
 from kingslayer.harness.findings.published import resemblance

@@ -10,11 +10,11 @@ from typing import Final
 from xml.etree.ElementTree import Element, SubElement, indent, tostring
 
 from kingslayer.harness.batch import campaign
-from kingslayer.harness.batch.night import promises
-from kingslayer.harness.batch.night.omissions import gaps_of, missing_checks
-from kingslayer.harness.batch.night.results import BatchStatus, Results, counted
 from kingslayer.harness.batch.outcome import Outcome, is_judged
-from kingslayer.harness.batch.page import results_page
+from kingslayer.harness.batch.results import promises
+from kingslayer.harness.batch.results.omissions import gaps_of, missing_checks
+from kingslayer.harness.batch.results.page import results_page
+from kingslayer.harness.batch.results.results import BatchStatus, Results, counted
 from kingslayer.harness.findings.known import Known
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.options.limits import cut

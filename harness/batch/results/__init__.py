@@ -1,0 +1,1 @@
+"""The results of any batch, as data, as a page and as text."""
