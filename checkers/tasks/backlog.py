@@ -6,8 +6,8 @@ task that waits in such a line is not withheld.
 
 from __future__ import annotations
 
-from bisect import bisect_left
-from collections.abc import Iterator, Sequence
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterable, Iterator, Sequence
 from operator import attrgetter
 from typing import Final, NamedTuple
 
@@ -15,6 +15,7 @@ from kingslayer.api.facet_values import Task
 from kingslayer.checkers.races import is_of_crowd
 from kingslayer.checkers.specifications import GRACE_NS, NO, AnsweredRequest
 from kingslayer.checkers.tasks.operations import TaskHistory, TaskLog, TaskOp
+from kingslayer.contract.expiry import earliest_expiry_ns
 from kingslayer.history.history import NEVER_COMPLETES
 from kingslayer.units import SECOND_NS
 
@@ -31,6 +32,21 @@ class _LongClaim(NamedTuple):
     end_ns: int
 
 
+class _Periods:
+    """Counts how many of some periods include a moment."""
+
+    def __init__(self, periods_ns: Iterable[tuple[int, int]]) -> None:
+        lasting = [(begin_ns, end_ns) for begin_ns, end_ns in periods_ns if begin_ns < end_ns]
+        self.begins_ns = sorted(begin_ns for begin_ns, _ in lasting)
+        self.ends_ns = sorted(end_ns for _, end_ns in lasting)
+
+    def count_during(self, begin_ns: int, end_ns: int) -> int:
+        return bisect_right(self.begins_ns, end_ns) - bisect_left(self.ends_ns, begin_ns)
+
+    def count_at(self, time_ns: int) -> int:
+        return self.count_during(time_ns, time_ns)
+
+
 class Backlog:
     """The waiting tasks and the long claims of a history. `usual_s` is the run's timeout."""
 
@@ -40,13 +56,16 @@ class Backlog:
 
         unconstrained = [log for log in logs if log.task and log.grants and suits_everybody(log.task)]
         # A new task counts as waiting from GRACE_NS after its submit until its first grant.
-        slow = [log for log in unconstrained if log.submits[0].end + GRACE_NS < log.grants[0].end]
-        self._waits_begin_ns = sorted(log.submits[0].end + GRACE_NS for log in slow)
-        self._waits_end_ns = sorted(log.grants[0].end for log in slow)
+        self._long_waits = _Periods((log.submits[0].end + GRACE_NS, log.grants[0].end) for log in unconstrained)
         # The line advances whenever a task is handed out after a long wait.
         self._advances_ns = sorted(
-            [*self._waits_end_ns, *(time_ns for log in unconstrained for time_ns in _slow_retries(log))]
+            [*self._long_waits.ends_ns, *(time_ns for log in unconstrained for time_ns in _slow_retries(log))]
         )
+
+        self._waits = _Periods((log.submits[0].end, log.grants[0].begin) for log in unconstrained)
+        self._possible_claims = _Periods((grant.begin, _ended_ns(log, grant)) for log in logs for grant in log.grants)
+        certain = _Periods(period for log in logs for period in _certain_claims(log, usual_s))
+        self._proven_slots = max(map(certain.count_at, certain.begins_ns), default=1)
 
         # A reaper may work through a crowd in batches, and other tasks wait behind it.
         crowd_submits_ns = (log.submits[0].begin for log in logs if is_of_crowd(log.id) and log.submits)
@@ -64,7 +83,7 @@ class Backlog:
         for empty in self._empty[first:last]:
             assert empty.request is not None
             long_claims = [claim for claim in self._open_during(empty) if claim.task != log.id]
-            if self._has_backlog(empty) or _may_wait_behind(log, empty, long_claims):
+            if self._has_backlog(empty) or self._is_saturated(log, empty) or _may_wait_behind(log, empty, long_claims):
                 last_in_line_ns = empty.end
             elif all(claim.worker != empty.request.worker for claim in long_claims):
                 # This worker has no other long claim, so a limit of one task for each worker is no excuse.
@@ -74,8 +93,17 @@ class Backlog:
 
     def _has_backlog(self, empty: TaskOp) -> bool:
         """Return whether several new tasks had long been waiting. A single waiting task may be a withheld task."""
-        waiting = bisect_left(self._waits_begin_ns, empty.begin) - bisect_left(self._waits_end_ns, empty.begin)
-        return waiting >= 2
+        return self._long_waits.count_at(empty.begin) >= 2
+
+    def _is_saturated(self, log: TaskLog, empty: TaskOp) -> bool:
+        """Return whether as many tasks ran as ever, and the queue also kept back a new task that it handed out later.
+
+        Such a queue may prefer new tasks. Then a retry waits for long, although no other task does.
+        """
+        waiting = self._waits.count_at(empty.begin)
+        if empty.begin <= log.grants[0].begin:
+            waiting -= 1  # this task
+        return waiting > 0 and self._possible_claims.count_during(empty.begin, empty.end) >= self._proven_slots
 
     def _open_during(self, empty: TaskOp) -> Iterator[_LongClaim]:
         return (claim for claim in self._long_claims if claim.begin_ns <= empty.end and empty.begin <= claim.end_ns)
@@ -96,9 +124,21 @@ def _long_claims(log: TaskLog, usual_s: float) -> Iterator[_LongClaim]:
     """Yield the claims of a task whose timeout is longer than the run's."""
     for grant in log.grants:
         if log.task and longest_timeout_s(grant, log.task, usual_s) > usual_s:
-            later = (op for op in (*log.ends, *log.grants) if op.succeeded and op.operation.row > grant.operation.row)
-            end_ns = min((op.end for op in later), default=NEVER_COMPLETES)
-            yield _LongClaim(log.id, grant.new_holder, grant.begin, end_ns)
+            yield _LongClaim(log.id, grant.new_holder, grant.begin, _ended_ns(log, grant))
+
+
+def _ended_ns(log: TaskLog, grant: TaskOp) -> int:
+    """Return when a claim was over for certain."""
+    later = (op for op in (*log.ends, *log.grants) if op.succeeded and op.operation.row > grant.operation.row)
+    return min((op.end for op in later), default=NEVER_COMPLETES)
+
+
+def _certain_claims(log: TaskLog, usual_s: float) -> Iterator[tuple[int, int]]:
+    """Yield from when to when each claim of a task was open for certain."""
+    timeout_s = min(usual_s, log.task.timeout_s) if log.task else 0
+    for grant in log.grants:
+        ends_ns = [op.begin for op in log.ends if op.possible and op.end > grant.begin]
+        yield grant.end, min([earliest_expiry_ns(grant.begin, int(timeout_s * SECOND_NS)), *ends_ns])
 
 
 def _slow_retries(log: TaskLog) -> Iterator[int]:

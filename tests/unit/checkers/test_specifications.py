@@ -171,6 +171,8 @@ def test_an_operation_that_never_worked_is_no_pass():
 
 QUEUE = {"has": ["fail", "heartbeat", "timeouts", "owner_check"], "redelivery_s": 1}
 BACKLOG = ["submit u @ 0-1", "submit v @ 0-1", "next u w5 0 @ 50-51", "next v w6 0 @ 50-51"]
+WAITING = ["submit u @ 28-29", "next u w5 0 @ 39-40", "complete u w5 0 @ 41-42"]
+RUNNING = ["submit v @ 26-27", "next v w6 0 @ 28-29", "complete v w6 0 @ 38-39"]
 EMPTY = [f"next t w3 0!! @ {at}-{at + 1}" for at in (30, 33, 36)]
 
 
@@ -183,6 +185,9 @@ EMPTY = [f"next t w3 0!! @ {at}-{at + 1}" for at in (30, 33, 36)]
         ({}, ["fail t w1 0 @ 4-5", "next t w4 0 @ 6-7?", *EMPTY], []),
         ({}, EMPTY, []),
         ({}, ["fail t w1 0 @ 4-5", *EMPTY, *BACKLOG], []),
+        ({}, ["fail t w1 0 @ 4-5", *EMPTY, *WAITING, *RUNNING], []),
+        ({}, ["fail t w1 0 @ 4-5", *EMPTY, *WAITING], ["task withheld"]),
+        ({}, ["fail t w1 0 @ 4-5", *EMPTY, *RUNNING], ["task withheld"]),
         ({"redelivery_s": 3}, ["fail t w1 0 @ 4-5", *EMPTY], []),
         ({"redelivery_s": None}, ["fail t w1 0 @ 4-5", *EMPTY], []),
     ],
