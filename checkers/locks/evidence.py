@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
@@ -158,6 +158,9 @@ def _never_worked_after_restart(history: History, holds: Sequence[Hold]) -> Iter
 
     for f, calls in tries.items():
         errors = [call for call in calls if failure_of(call.events[-1]) is Failure.ERROR]
+        if errors:
+            usual = _errors_before_faults(history)
+            errors = [call for call in errors if call.events[-1].error not in usual]
         if len(errors) < TRIES_MIN or any(call.answer for call in calls):
             continue
 
@@ -172,6 +175,17 @@ def _never_worked_after_restart(history: History, holds: Sequence[Hold]) -> Iter
                 f"`{f}` never worked for a hold from before a restart, in {len(calls):,} tries; "
                 f"the last error: {errors[-1].events[-1].error}"
             )
+
+
+def _errors_before_faults(history: History) -> set[str | None]:
+    """Return the errors that requests for a grant got again and again before any fault, as under a rate limit.
+
+    They depend neither on a restart nor on a hold.
+    """
+    first_fault_ns = min(fault.inject_ns for fault in history.faults)
+    ends = (operation.events[-1] for operation in history.operations() if operation.invocation.f in roles.TAKES)
+    counts = Counter(end.error for end in ends if end.time < first_fault_ns and failure_of(end) is Failure.ERROR)
+    return {error for error, count in counts.items() if count >= TRIES_MIN}
 
 
 def _may_be_lost(history: History, hold: Hold, call: RecordedOperation) -> bool:

@@ -44,9 +44,17 @@ def test_the_tasks_of_the_capacity_probe_are_no_phantoms(tmp_path):
 
 
 @pytest.mark.slow
-def test_the_polls_of_the_last_phase_leave_room_under_a_rate_limit(tmp_path):
-    (tmp_path / "system.py").write_text(DESIGNED.format(name="ThrottledQueue"))
-    code, _ = short_suite(tmp_path, nodes=1, seed=2, options=["-k", "test_workload[task-claim]"])
+@pytest.mark.parametrize(
+    ("name", "nodes", "seed", "test"),
+    [
+        pytest.param("ThrottledQueue", 1, 2, "test_workload[task-claim]", id="the last phase leaves room"),
+        pytest.param("LimitsOpenClaims", 1, 60, "leader-under-fire-task-claim", id="new tasks go before a retry"),
+        pytest.param("LockWithUnlisted429", 3, 46, "quorum-walk-lock", id="each restored hold is throttled"),
+    ],
+)
+def test_a_server_at_its_limit_passes(name, nodes, seed, test, tmp_path):
+    (tmp_path / "system.py").write_text(DESIGNED.format(name=name))
+    code, _ = short_suite(tmp_path, nodes=nodes, seed=seed, options=["-k", test])
     assert code == 0
 
 
