@@ -45,3 +45,4 @@ def test_a_fault_is_blamed_unless_the_hold_had_reached_a_measured_limit(rival_s,
     line = advice(Charge("lock.exclusion", anomaly, Contract()) for anomaly in summary.anomalies)
     assert summary.verdict == "invalid"
     assert ("ttl_max_s = 10" in line, "under pause" in line) == (is_limit, not is_limit)
+    assert ("shortens" in line) == is_limit

@@ -2,9 +2,13 @@
 
 import pytest
 
-from kingslayer import RunConfig
+from kingslayer import Anomaly, RunConfig
+from kingslayer.contract.blame import Charge, advice
+from kingslayer.contract.terms import Contract
 from kingslayer.harness.findings.bug import Bug
 from kingslayer.harness.findings.sightings import grouped, sightings_of
+from kingslayer.history.verdict import Circumstances
+from tests.generated.weaker import entries_in
 from tests.unit.contract.behaviours import FAULTS, advised, early_ends, end, judged, played, struck, take
 from tests.unit.contract.test_freedoms import stuck_after
 
@@ -72,6 +76,10 @@ def test_the_advice_does_not_depend_on_who_noticed(seen):
             [*seen_by_rival(struck("kill", 2)), *token_reset("power")],
             ["durability.power", *early_ends("lock", "restart")],
         ),
+        (
+            [*seen_by_rival(struck("power", 2)), *token_reset("kill")],
+            ["durability.power", "lock.tokens under restart"],
+        ),
         ([*seen_by_rival(struck("partition", 2)), *token_reset("partition")], ["durability.crash under partition"]),
         (
             [*seen_by_rival(struck("partition", 2)), *token_reset("kill", target="leader")],
@@ -82,6 +90,15 @@ def test_the_advice_does_not_depend_on_who_noticed(seen):
 def test_a_loss_of_state_is_blamed_only_if_nothing_smaller_explains_all(done, without):
     assert advised("lock", done) == without
     assert advised("lock", done, without) == []
+
+
+def test_lost_data_after_a_crash_needs_both_promises_of_durability():
+    """A power cut loses whatever a kill loses."""
+    lost = Anomaly(checker="", kind="lost state", summary="", circumstances=Circumstances(occasions=("kill", "crash")))
+    assert entries_in(advice([Charge("durability.crash", lost, Contract())])) == [
+        "durability.crash",
+        "durability.power",
+    ]
 
 
 def sightings(done):

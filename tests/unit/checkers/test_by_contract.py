@@ -1,0 +1,26 @@
+"""The contract decides about the anomalies of a checker that knows no contract."""
+
+import pytest
+
+from kingslayer import Anomaly, Verdict, checker_for
+from tests.unit.checkers.histories import Did
+from tests.unit.contract.test_freedoms import ODD, verdict_under
+
+
+@pytest.mark.parametrize(("entry", "status"), [("register.linearizable", "valid"), ("other.odd", "invalid")])
+def test_only_the_promise_that_an_anomaly_names_excuses_it(entry, status):
+    anomaly = Anomaly(checker="checker", kind="odd", summary="", promise="register.linearizable")
+    assert verdict_under([entry], lambda _: Verdict(status="invalid", anomalies=(anomaly,)), []).status == status
+
+
+@pytest.mark.parametrize(("occasion", "status"), [("", "valid"), (" under kill", "invalid")])
+def test_only_a_whole_withdrawal_excuses_a_loss_without_a_fault(occasion, status):
+    done = [Did("write", "k", 1, "ok", 1, 1, 2), Did("read", "k", None, "ok", None, 3, 4)]
+    check = checker_for("cas-register").check
+    assert verdict_under([f"register.linearizable{occasion}"], check, done).status == status
+
+
+@pytest.mark.parametrize(("count", "times"), [(1, "1 time"), (2, "2 times")])
+def test_an_excuse_says_how_often_it_was_needed(count, times):
+    (excuse,) = verdict_under(["other.odd"], lambda _: Verdict(status="invalid", anomalies=(ODD,) * count), []).checks
+    assert excuse.why.endswith(times)
