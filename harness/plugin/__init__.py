@@ -167,13 +167,11 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     if session is None:
         skipped = pytest.param("", "", marks=pytest.mark.skip(reason=NEEDED), id="needs-cluster")
         metafunc.parametrize(names, [skipped])
-    elif names is SCENARIO:
-        # A scenario that the suite leaves out still gets a test if the command line names it.
-        selection = " ".join([*metafunc.config.args, metafunc.config.option.keyword])
-        metafunc.parametrize(names, session.scenario_cases(selection))
-    else:
-        cases = session.cases(metafunc.definition.nodeid)
-        metafunc.parametrize(EACH, list(cases.values()), ids=list(cases))
+        return
+    from kingslayer.harness.plugin.items import as_parameters
+
+    tests = session.tests_of(metafunc.definition, of_scenarios=names is SCENARIO)
+    metafunc.parametrize(names, [*map(as_parameters, tests)])
 
 
 @pytest.hookimpl(wrapper=True)
@@ -250,7 +248,7 @@ def run_workload(request: pytest.FixtureRequest) -> Callable[..., Any]:
     if session is None:
         return functools.partial(_without_cluster, request)
     from kingslayer.harness.plugin.collection import start_cluster, uses_fixture
-    from kingslayer.harness.plugin.shipped import is_shipped
+    from kingslayer.harness.plugin.items import is_shipped
 
     # The built-in suite starts its runs ahead, on clusters of their own. A user's test gets the shared cluster.
     if is_shipped(request.node):

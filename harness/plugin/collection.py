@@ -12,12 +12,13 @@ from typing import Any, Final
 
 import pytest
 
+from kingslayer.harness.batch.suite.entry import LEFT
 from kingslayer.harness.findings.cases import case_files
-from kingslayer.harness.plugin import options, selection
+from kingslayer.harness.plugin import options
+from kingslayer.harness.plugin.items import IS_EXTRA, PLANNED, WHY, attach, is_case, is_shipped, is_suite
 from kingslayer.harness.plugin.old_regressions import is_old_regression
 from kingslayer.harness.plugin.regressions import CaseFile, CaseTest
 from kingslayer.harness.plugin.session import ClusterSession
-from kingslayer.harness.plugin.shipped import LIFE_CYCLES, RACING, SCRIPTED, is_shipped, is_suite
 from kingslayer.harness.plugin.text import runs_of
 from kingslayer.text.quoting import command_line
 from kingslayer.workloads import suite
@@ -147,6 +148,8 @@ class Collection:
             if not any(map(needs_cluster, items)):
                 self._notice = f"no tests here use the cluster: running {suite.__name__}"
             items += session.genitems(_suite_module(session, Path(suite.__file__)))
+        for item in filter(is_shipped, items):
+            attach(item, self._cluster.plan.tests)
         self._drop_empty(session.config, items)
         if prefixes := session.config.option.deselect:
             # Earlier releases began the suite's ids with a path, or with "::". Let `--deselect` accept those ids, too.
@@ -156,17 +159,16 @@ class Collection:
 
     def _drop_empty(self, config: pytest.Config, items: list[pytest.Item]) -> None:
         """Deselect the placeholders that pytest makes for tests with no parameter sets. They do not count as gaps."""
-        has_cycles = bool(self._cluster.cases(LIFE_CYCLES))
-        has_scenarios = self._cluster.has_scenarios
+        has_scenarios = self._cluster.catalog.has_scenarios
         empty = [
             item
             for item in items
-            if (not has_cycles and item.nodeid.startswith(tuple(SCRIPTED)))
+            if (is_shipped(item) and not is_case(item))
             or (not has_scenarios and "each_scenario" in _fixture_names(item))
         ]
         for item in empty:
             # With an empty reason, the results do not list the test as "not run".
-            item.stash[selection.WHY] = ""
+            item.stash[WHY] = ""
         config.hook.pytest_deselected(items=empty)
         items[:] = [item for item in items if item not in empty]
 
@@ -174,36 +176,37 @@ class Collection:
         """Deselect the tests that do not fit or that only the full suite runs, unless the user selects the tests."""
         user_selects_tests = config.option.keyword or any("::" in word for word in config.args)
         # A session has no scenarios if the user chooses the faults, which also counts as selecting.
-        if user_selects_tests or not self._cluster.has_scenarios:
+        if user_selects_tests or not self._cluster.catalog.has_scenarios:
             return
 
-        why_left_out = selection.unfit([*filter(selection.is_case, items)])
-        applicable = [item for item in items if selection.is_case(item) and item not in why_left_out]
+        cases = [*filter(is_case, items)]
+        if not cases:
+            return
+
+        why_left_out = {item: why for item in cases if (why := item.stash[PLANNED].why_unfit)}
+        applicable = [item for item in cases if item not in why_left_out]
         if options.value(config, "--cluster-budget"):
             chosen = applicable  # the time decides how many of them run
             for item in set(applicable).difference(self._short_suite(applicable)):
-                item.stash[selection.IS_EXTRA] = True
+                item.stash[IS_EXTRA] = True
         elif options.is_on(config, "--cluster-full"):
             chosen = applicable
         else:
             chosen = self._short_suite(applicable)
-            why_left_out |= {item: selection.LEFT for item in applicable if item not in chosen}
+            why_left_out |= {item: LEFT for item in applicable if item not in chosen}
 
         for item, reason in why_left_out.items():
-            item.stash[selection.WHY] = reason
+            item.stash[WHY] = reason
         config.hook.pytest_deselected(items=[*why_left_out])
-        items[:] = [*(item for item in items if not selection.is_case(item)), *chosen]
+        items[:] = [*(item for item in items if not is_case(item)), *chosen]
 
     def _short_suite(self, cases: Sequence[pytest.Item]) -> list[pytest.Item]:
-        """Return the tests of the short suite. If it has the races, all scripted tests come first."""
-        races = [item for item in cases if item.nodeid.startswith(RACING)]
-        others = [item for item in cases if item not in races]
-        chosen = selection.short_suite(others, self._cluster.config.seed, is_store=not self._cluster.may_race)
-        if self._cluster.may_race:
-            chosen = sorted(chosen + races, key=lambda item: not item.nodeid.startswith(tuple(SCRIPTED)))
-
+        """Return the tests of the short suite, in the order of the plan."""
+        chosen = [item for test in self._cluster.plan.short for item in cases if item.stash[PLANNED] == test]
         # `--lf` must find a failed test, even if this session's seed would not choose it.
-        return chosen + [item for item in cases if item not in chosen and self._cluster.is_repeated(item.nodeid)]
+        return chosen + [
+            item for item in cases if item not in chosen and item.nodeid in self._cluster.last_failed.repeated
+        ]
 
     def _should_add_suite(self, session: pytest.Session, items: list[pytest.Item]) -> bool:
         """Return whether to add the suite, so that a plain `pytest --cluster=N` tests the system in any folder."""

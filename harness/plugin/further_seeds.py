@@ -6,7 +6,8 @@ A *further* run repeats a test of the suite with a higher seed: the session's se
 from __future__ import annotations
 
 import itertools
-from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
+import math
+from collections.abc import Generator, Iterable, Iterator, Sequence
 from typing import Final
 
 import pytest
@@ -14,18 +15,19 @@ import pytest
 from kingslayer.api.errors import AnomalyFound, HarnessError, Inconclusive
 from kingslayer.harness.batch.least_evidence import FurtherRun, LeastEvidence
 from kingslayer.harness.batch.outcome import Outcome
+from kingslayer.harness.batch.suite.planned_run import PlannedRun
+from kingslayer.harness.batch.suite.selection import priority
 from kingslayer.harness.plugin.collection import shares_cluster
+from kingslayer.harness.plugin.items import IS_EXTRA, PLANNED, entry_of, is_case
 from kingslayer.harness.plugin.pacing import Pacing
 from kingslayer.harness.plugin.regressions import CaseTest
-from kingslayer.harness.plugin.selection import IS_EXTRA, is_case, priority
 from kingslayer.harness.plugin.session import ClusterSession
-from kingslayer.harness.plugin.shipped import AlreadyValid, RunShipped
-from kingslayer.harness.plugin.suite_journal import BATCH, key_of
+from kingslayer.harness.plugin.shipped import AlreadyValid
+from kingslayer.harness.plugin.suite_journal import BATCH
 from kingslayer.harness.plugin.tally import add_without_files, stored_outcome
 from kingslayer.harness.plugin.text import RunProperties, runs_of
 from kingslayer.history.verdict import Summary
 from kingslayer.nemesis import scenarios
-from kingslayer.options.config import RunConfig
 
 DRAWN: Final = tuple(name for name in scenarios.FILES if scenarios.shipped(name).facts.conditions)
 """The scenarios whose further runs go on to pairs of conditions that have not met."""
@@ -36,9 +38,13 @@ def _summaries(properties: Iterable[tuple[str, object]]) -> list[Summary]:
     return [outcome.summary for outcome in map(stored_outcome, runs_of(properties)) if outcome]
 
 
-def _turn(item: pytest.Item) -> tuple[bool, bool, int]:
+def _priority(item: pytest.Item) -> float:
+    return priority(item.stash[PLANNED]) if is_case(item) else -math.inf
+
+
+def _turn(item: pytest.Item) -> tuple[bool, bool, float]:
     """Return a sort key: the user's own tests, the short suite, the regression cases, and the rest of the suite."""
-    return item.stash.get(IS_EXTRA, False), isinstance(item, CaseTest), priority(item)
+    return item.stash.get(IS_EXTRA, False), isinstance(item, CaseTest), _priority(item)
 
 
 class FurtherSeeds:
@@ -47,7 +53,7 @@ class FurtherSeeds:
     def __init__(self, cluster: ClusterSession, pacing: Pacing) -> None:
         self._cluster = cluster
         self._pacing = pacing
-        self._failed_seeds: dict[str, int] = {}
+        self._failed_draws: dict[str, list[int]] = {}
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_collection_finish(self, session: pytest.Session) -> None:
@@ -58,8 +64,8 @@ class FurtherSeeds:
             if batch := session.config.stash.get(BATCH, None):
                 batch.reserve_for_cases(sum(isinstance(item, CaseTest) for item in session.items))
 
-            def test_further_seeds(request: pytest.FixtureRequest, run_workload: RunShipped) -> None:
-                self._try_further_seeds(request, sorted(cases, key=priority))
+            def test_further_seeds(request: pytest.FixtureRequest, run_workload: object) -> None:
+                self._try_further_seeds(request, sorted(cases, key=_priority))
 
             name = test_further_seeds.__name__
             parent = cases[0].parent
@@ -71,9 +77,9 @@ class FurtherSeeds:
     def pytest_runtest_makereport(self) -> Generator[None, pytest.TestReport, pytest.TestReport]:
         """Add to the report which suite tests failed when repeated with more seeds, so that `--lf` can rerun them."""
         report = yield
-        if self._failed_seeds:
-            vars(report)["failed_seeds"] = self._failed_seeds
-            self._failed_seeds = {}
+        if self._failed_draws:
+            vars(report)["failed_draws"] = self._failed_draws
+            self._failed_draws = {}
         return report
 
     def _try_further_seeds(self, request: pytest.FixtureRequest, cases: Sequence[pytest.Item]) -> None:
@@ -100,30 +106,34 @@ class FurtherSeeds:
     ) -> Iterator[BaseException]:
         """Do further runs, and yield the failures. Begin no more once the latest run of each case is an error."""
         item = request.node
-        cases_by_id = {case.nodeid: case for case in cases}
+        cases_by_id = {entry_of(case).id: case for case in cases}
         resumed_runs = [run for run in self._pacing.journal.earlier if run.seed_offset and run.test in cases_by_id]
-        drawn_tests = [case.nodeid for case in cases if self._pacing.arguments(case, 0).nemesis in DRAWN]
+        drawn_tests = [test.id for test in map(entry_of, cases) if test.scenario in DRAWN]
 
         # The chooser starts with the evidence of each case's first run, which has the seed offset 0.
         chooser = LeastEvidence([*cases_by_id], drawn_tests, resumed_runs)
         for case in cases:
-            chooser.add(FurtherRun(case.nodeid, 0), _summaries(case.user_properties))
+            chooser.add(FurtherRun(entry_of(case).id, 0), _summaries(case.user_properties))
         tests_without_error = set(cases_by_id)
 
         def chosen() -> Iterator[FurtherRun]:
             while tests_without_error and not (self._pacing.is_late() or request.session.shouldstop):
                 yield chooser.choose()
 
-        ready_runs = self._when_ready(request, cases_by_id, resumed_runs, chosen()) if cases else ()
-        for run in ready_runs:
+        def plan(run: FurtherRun) -> PlannedRun:
+            return self._cluster.plan.run_of(entry_of(cases_by_id[run.test]), run.seed_offset)
+
+        ready_runs = self._when_ready(request, cases, [*map(plan, resumed_runs)], map(plan, chosen())) if cases else ()
+        for planned in ready_runs:
+            run = planned.id
             properties_before = len(item.user_properties)
             valid_summaries = []
             try:
-                valid_summaries = [self._repeat(item, cases_by_id[run.test], run.seed_offset)]
+                valid_summaries = [self._repeat(item, cases_by_id[run.test], planned)]
             except (pytest.skip.Exception, pytest.xfail.Exception):
                 pass
             except (AnomalyFound, Inconclusive, HarnessError, pytest.fail.Exception) as failure:
-                self._note_for_last_failed(run)
+                self._failed_draws.setdefault(run.test, [*self._cluster.plan.options.draw_of(*run)])
                 yield failure.with_traceback(None)
 
             # The folder of a valid run is deleted by now, so `_summaries` finds only the other attempts.
@@ -137,12 +147,12 @@ class FurtherSeeds:
     def _when_ready(
         self,
         request: pytest.FixtureRequest,
-        cases: Mapping[str, pytest.Item],
-        resumed_runs: Sequence[FurtherRun],
-        new_runs: Iterator[FurtherRun],
-    ) -> Iterator[FurtherRun]:
+        cases: Sequence[pytest.Item],
+        resumed_runs: Sequence[PlannedRun],
+        new_runs: Iterator[PlannedRun],
+    ) -> Iterator[PlannedRun]:
         """Yield the further runs as they end in the background. If they cannot start ahead, yield them unstarted."""
-        first_case = next(iter(cases.values()))
+        first_case = cases[0]
         must_run_one_by_one = not self._pacing.can_start_ahead(first_case) or (
             len(cases) == 1 and shares_cluster(first_case)
         )
@@ -152,29 +162,20 @@ class FurtherSeeds:
             yield from new_runs
             return
 
-        runs_by_key: dict[bytes, FurtherRun] = {}
-
-        def plan(run: FurtherRun) -> RunConfig:
-            config = self._pacing.planned(cases[run.test], run.seed_offset)
-            runs_by_key[key_of(config)] = run
-            return config
-
         # Skip runs that are done already. Two offsets can give the same seed, which has only six digits.
-        new_configs = itertools.filterfalse(self._pacing.journal.finished, map(plan, new_runs))
-        background = self._pacing.run_side_by_side(first_case, [*map(plan, resumed_runs)], new_configs)
-        for outcome in background.as_completed():
-            if run := runs_by_key.pop(key_of(outcome.config), None):  # a second attempt is reported with the first
+        unfinished = (run for run in new_runs if not self._pacing.journal.finished(run.config))
+        for run in self._pacing.run_side_by_side(request.config, resumed_runs, unfinished).as_completed():
+            if not run.is_retry:  # a second attempt is reported with the first
                 yield run
 
-    def _repeat(self, item: pytest.Item, case: pytest.Item, seed_offset: int) -> Summary:
+    def _repeat(self, item: pytest.Item, case: pytest.Item, run: PlannedRun) -> Summary:
         """Report a further run under `item`. Raise as its case would, unless it is valid.
 
         The files of a valid run are deleted, so that a long session does not fill the disk.
         """
         __tracebackhide__ = True
-        workload, nemesis = self._pacing.arguments(case, seed_offset)
         try:
-            result = self._pacing.runner_of(item, case, seed_offset)(workload, nemesis=nemesis)
+            result = self._pacing.runner_of(item, case, run)(run.test.workload, nemesis=run.test.faults)
         except AlreadyValid as valid:
             outcome: Outcome = valid.args[0]
         else:
@@ -185,11 +186,3 @@ class FurtherSeeds:
             outcome = Outcome(result.record.config, result.summary, float(reported_run.seconds))
         add_without_files(item, case.nodeid, outcome)
         return outcome.summary
-
-    def _note_for_last_failed(self, run: FurtherRun) -> None:
-        """Keep the seed and the script length of a test's first failed further run."""
-        if run.test in self._failed_seeds:
-            return
-        seed = self._cluster.seed_of(run.test) + run.seed_offset
-        self._failed_seeds[run.test] = seed
-        self._pacing.script_lengths.remember(run, seed)

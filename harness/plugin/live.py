@@ -20,7 +20,7 @@ from kingslayer.api.errors import HarnessError
 from kingslayer.api.protocols import System
 from kingslayer.api.system_info import info_of
 from kingslayer.harness.plugin.github import inert
-from kingslayer.harness.plugin.shipped import is_shipped
+from kingslayer.harness.plugin.items import is_shipped
 from kingslayer.harness.plugin.side_by_side import SideBySide
 from kingslayer.harness.plugin.text import near, runs_of
 from kingslayer.harness.run.store import REPORT, RunFolder

@@ -25,9 +25,9 @@ from kingslayer.harness.batch.remote.fingerprints import of_kingslayer
 from kingslayer.harness.batch.sessions.record import PREFIX, RECORD
 from kingslayer.harness.plugin import options, scheduler
 from kingslayer.harness.plugin.collection import needs_cluster
+from kingslayer.harness.plugin.items import is_shipped
 from kingslayer.harness.plugin.regressions import CaseTest
 from kingslayer.harness.plugin.session import ClusterSession
-from kingslayer.harness.plugin.shipped import is_shipped
 from kingslayer.harness.plugin.side_by_side import JOBS_MAX
 from kingslayer.harness.plugin.suite_journal import BATCH, key_of
 from kingslayer.harness.plugin.tally import stored_outcome
@@ -114,7 +114,7 @@ class Nightly:
             os.environ.get("PYTEST_ADDOPTS"),
             [file.read_bytes() for file in files if file and file.is_file()],
             key_of(replace(self._cluster.config, seed=0)),
-            self._cluster.rerun_seeds,
+            self._cluster.last_failed.reruns,
         )
         return _Identity(hashlib.sha256(ascii(settings).encode()).hexdigest())
 

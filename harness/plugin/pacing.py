@@ -4,40 +4,35 @@ from __future__ import annotations
 
 import itertools
 import math
-import statistics
 import time
-from collections.abc import Iterable, Sequence
-from typing import Final, NamedTuple
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from typing import Final
 
 import pytest
+from msgspec.structs import replace
 
 from kingslayer.harness.batch.batch import Batch
 from kingslayer.harness.batch.headroom import can_look
 from kingslayer.harness.batch.least_evidence import FurtherRun
+from kingslayer.harness.batch.suite.plan import long_runs_early
+from kingslayer.harness.batch.suite.planned_run import PlannedRun
 from kingslayer.harness.plugin import options, scheduler
 from kingslayer.harness.plugin.collection import is_overridden, reports_results, shares_cluster, start_cluster
+from kingslayer.harness.plugin.items import entry_of, is_case
 from kingslayer.harness.plugin.nightly import Nightly
-from kingslayer.harness.plugin.script_lengths import ScriptLengths
-from kingslayer.harness.plugin.selection import is_case
+from kingslayer.harness.plugin.runs import RunWorkload
 from kingslayer.harness.plugin.session import ClusterSession
-from kingslayer.harness.plugin.shipped import OVER_BUDGET, RunShipped, facets_to_try
+from kingslayer.harness.plugin.shipped import OVER_BUDGET, RunShipped
 from kingslayer.harness.plugin.side_by_side import ADAPTIVE_JOBS, SideBySide
 from kingslayer.harness.plugin.suite_journal import BATCH, LISTENER, SuiteJournal
 from kingslayer.harness.subjects.cluster.evidence.recovery import is_virtual
-from kingslayer.options.config import RunConfig
 from kingslayer.options.option import duration_s
 
 RUN_S: Final = 20.0
 """The typical duration of a run on real servers. No run starts with less than this left of `--cluster-budget`."""
 FIRST_START_S: Final = 1.0
 """The time that background runs get to start even if the budget is spent, so that a tiny budget tests something."""
-
-
-class _Arguments(NamedTuple):
-    """What a case passes to `run_workload`."""
-
-    workload: str
-    nemesis: str
 
 
 def _budget_s(option: str | None) -> float:
@@ -67,16 +62,6 @@ def _job_count(cluster: ClusterSession, config: pytest.Config) -> int:
     return ADAPTIVE_JOBS
 
 
-def long_runs_early(configs: Sequence[RunConfig]) -> list[RunConfig]:
-    """Move the runs that are more than twice as long as usual to the front, so that none ends the session alone.
-
-    The first run keeps its place, because it checks the description for all others.
-    """
-    first, *others = configs
-    median_s = statistics.median(config.time_limit_s for config in configs)
-    return [first, *sorted(others, key=lambda config: config.time_limit_s <= 2 * median_s)]
-
-
 class Pacing:
     """The pytest plugin that schedules the built-in suite according to `--cluster-jobs` and `--cluster-budget`.
 
@@ -103,24 +88,23 @@ class Pacing:
         self._address = scheduler.address_of(config)
         self._batch: Batch | None = None
         self.journal = SuiteJournal()
-        self.script_lengths = ScriptLengths(cluster)
         self._has_begun = False
-        self._tried_workloads: set[str] = set()
-        self._trial_facets: dict[tuple[str, int], tuple[str, ...]] = {}
+        self.tried: set[str] = set()
+        self._planned: dict[pytest.Item, PlannedRun] = {}
+        self._cases: dict[str, pytest.Item] = {}
         self._background: SideBySide | None = None
         self._tests_started_ahead: list[pytest.Item] = []
 
     @pytest.hookimpl(trylast=True)
     def pytest_sessionstart(self, session: pytest.Session) -> None:
-        """Take over the runs and the used time of an interrupted session, and the script lengths for `--lf`."""
-        self.script_lengths = ScriptLengths(self._cluster, getattr(session.config, "cache", None))
+        """Take over the runs and the used time of an interrupted session."""
         self._batch = session.config.stash.get(BATCH, None)
         self.journal = SuiteJournal(self._batch, session.config.stash.get(LISTENER, None))
         if self._batch:
             self._cluster.live.until_s = time.monotonic() + self._batch.left_s()
             self._until_s = self._cluster.live.until_s - self._last_run_s
 
-    def runner(self, request: pytest.FixtureRequest) -> RunShipped:
+    def runner(self, request: pytest.FixtureRequest) -> RunWorkload:
         """Return the `run_workload` function for a suite test, or skip the test if the time budget is used up.
 
         The first test is never skipped.
@@ -133,9 +117,9 @@ class Pacing:
                 pytest.skip(OVER_BUDGET)
             upcoming = itertools.takewhile(is_case, items[items.index(item) :])
             self._start_runs(request, [*upcoming])
-        self.script_lengths.forget(item.nodeid)
-        seed_offset = 0
-        return self.runner_of(item, item, seed_offset)
+        if not is_case(item):  # `test_further_seeds` asks for the fixture, so that it counts as a test of the cluster
+            return self._cluster.runner(item)
+        return self.runner_of(item, item, self._run_of(item))
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtest_teardown(self, item: pytest.Item) -> None:
@@ -159,7 +143,7 @@ class Pacing:
     def _has_earlier_run(self, item: pytest.Item) -> bool:
         """Return whether a test must report a run from before the session resumed."""
         if is_case(item):
-            return FurtherRun(item.nodeid, seed_offset=0) in self.journal.earlier
+            return FurtherRun(entry_of(item).id, seed_offset=0) in self.journal.earlier
         # The only other test of the suite reports all further runs.
         return any(run.seed_offset for run in self.journal.earlier)
 
@@ -171,17 +155,13 @@ class Pacing:
         self.stop_background(request.session)
         cases = [case for case in cases if not case.get_closest_marker("skip")]
         if cases and not self._has_begun:
-            # The first run also tries the other workloads' operations, so that a wrong description shows at once.
-            workloads = {self.arguments(case, 0).workload for case in cases}
-            self._trial_facets[cases[0].nodeid, 0] = facets_to_try(
-                self._cluster.system, self._cluster.config, workloads
-            )
+            self._planned[cases[0]] = self._cluster.plan.as_first(self._run_of(cases[0]), [*map(entry_of, cases)])
         self._has_begun = True
         if not cases:
             return
 
         if len(cases) > 1 and self.can_start_ahead(cases[0]):
-            self.run_side_by_side(cases[0], self._first_runs(request.config, cases))
+            self.run_side_by_side(request.config, self._first_runs(request.config, cases))
             self._tests_started_ahead = cases
         else:
             self.start_shared_cluster(request, cases[0])
@@ -198,13 +178,14 @@ class Pacing:
         if self._cluster.has_machines and not self._runs_in_child(case):
             start_cluster(request)
 
-    def planned(self, case: pytest.Item, seed_offset: int) -> RunConfig:
-        """Plan a run just as its test will."""
-        return self.runner_of(case, case, seed_offset).planned(*self.arguments(case, seed_offset))
+    def _run_of(self, case: pytest.Item) -> PlannedRun:
+        if case not in self._planned:
+            self._planned[case] = self._cluster.plan.run_of(entry_of(case))
+        return self._planned[case]
 
-    def _first_runs(self, config: pytest.Config, cases: Sequence[pytest.Item]) -> list[RunConfig]:
+    def _first_runs(self, config: pytest.Config, cases: Sequence[pytest.Item]) -> list[PlannedRun]:
         """Return the runs of these tests, in the order in which they start."""
-        planned = [self.planned(case, 0) for case in cases]
+        planned = [*map(self._run_of, cases)]
 
         # A session that may end early keeps its order, in which the best tests come first.
         may_end_early = self.has_budget or config.option.maxfail
@@ -213,9 +194,9 @@ class Pacing:
         return planned if may_end_early or has_timeout else long_runs_early(planned)
 
     def run_side_by_side(
-        self, case: pytest.Item, planned: Sequence[RunConfig], further: Iterable[RunConfig] = ()
+        self, config: pytest.Config, planned: Sequence[PlannedRun], further: Iterable[PlannedRun] = ()
     ) -> SideBySide:
-        """Start runs in the background. `case` may be any of their tests: all share the rule for second attempts."""
+        """Start runs in the background."""
         # A fresh session may start runs for a moment even if its budget is spent, so that it tests something.
         grace_s = 0.0 if self.journal.earlier else FIRST_START_S
         grace_end_s = time.monotonic() + grace_s
@@ -223,12 +204,11 @@ class Pacing:
         self._background = SideBySide(
             planned,
             self._store,
-            self._cluster.parts,
+            self._cluster.catalog.parts,
             self._jobs,
             until_s,
-            self.runner_of(case, case, 0).second_attempt,
             self._cluster.live.watch,
-            fleet=scheduler.fleet_of(case.config),
+            fleet=scheduler.fleet_of(config),
             journal=self.journal,
             further=further,
             is_late=lambda: time.monotonic() >= grace_end_s and self.is_late(),
@@ -251,29 +231,34 @@ class Pacing:
             if background.executor.has_signal:
                 session.shouldstop = "stopped by a signal"
 
-    def runner_of(self, item: pytest.Item, case: pytest.Item, seed_offset: int) -> RunShipped:
-        """Return the `run_workload` function of `case`. Its runs are reported under the test `item`."""
-        runner = self._cluster.suite_runner(item, case.nodeid, seed_offset, in_child=self._runs_in_child(case))
-        runner.ahead = self._background
-        runner.journal = self.journal
-        runner.seed_offset = seed_offset
-        runner.script_length = self.script_lengths.of(FurtherRun(case.nodeid, seed_offset))
-        runner.tried = self._tried_workloads
-        runner.trial_facets = self._trial_facets.get((case.nodeid, seed_offset), ())
-        return runner
+    def runner_of(self, item: pytest.Item, case: pytest.Item, run: PlannedRun) -> RunShipped:
+        """Return the `run_workload` function for a run of `case`. It is reported under the test `item`."""
+        self._cases[run.test.id] = case
+        return self._cluster.suite_runner(item, run, self)
 
-    def arguments(self, case: pytest.Item, seed_offset: int) -> _Arguments:
-        """Return (workload, faults) for a parametrized suite test whose seed is increased by `seed_offset`."""
-        assert isinstance(case, pytest.Function)
-        params = case.callspec.params
-        workload = str(params["each_workload"])
-        if "each_scenario" in params:
-            return _Arguments(workload, str(params["each_scenario"]))
+    @property
+    def is_stopped(self) -> bool:
+        """Whether runs have started ahead of their tests, and were stopped."""
+        return self._background is not None and self._background.executor.is_stopped
 
-        # The mix of faults depends on the seed, so it is drawn again.
-        test_function = case.nodeid.partition("[")[0]
-        redrawn = self._cluster.cases(test_function, seed_offset)
-        if case.callspec.id in redrawn:
-            return _Arguments(*redrawn[case.callspec.id])
-        # A case that the new draw lacks keeps the faults with which it was collected.
-        return _Arguments(workload, str(params["each_nemesis"]))
+    @contextmanager
+    def executing(self, run: PlannedRun, item: pytest.Item) -> Iterator[SideBySide | None]:
+        """Give the batch that executes a run; None if pytest's own process must do that."""
+        if not self._runs_in_child(self._cases[run.test.id]):
+            yield self._background
+            return
+
+        self._background = SideBySide(
+            [replace(run, may_miss=False)],  # a second attempt comes here again, and gets a child of its own
+            self._store,
+            self._cluster.catalog.parts,
+            jobs=1,
+            until_s=math.inf,
+            watch=self._cluster.live.watch,
+            fleet=scheduler.fleet_of(item.config),
+            journal=self.journal,
+        )
+        try:
+            yield self._background
+        finally:
+            self.stop_background(item.session)

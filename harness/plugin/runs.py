@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 import inspect
 import sys
 import time
@@ -19,6 +18,7 @@ from kingslayer.clusters.backends.choice import SIMULATED, backend_name
 from kingslayer.clusters.packages.shipment import UnlistedFiles
 from kingslayer.compat import forwarding
 from kingslayer.harness.batch import search
+from kingslayer.harness.batch.suite.defaults import RunDefaults
 from kingslayer.harness.findings import cases
 from kingslayer.harness.findings.sightings import BugSighting, sightings_of
 from kingslayer.harness.plugin import options
@@ -29,7 +29,7 @@ from kingslayer.harness.run.observer import Result
 from kingslayer.harness.signals.interrupt import Interrupted, require_plain_caller
 from kingslayer.harness.signals.watchdog import Watchdog
 from kingslayer.harness.subjects.cluster import session
-from kingslayer.harness.subjects.cluster.configure import in_turn_s, read_options, resized
+from kingslayer.harness.subjects.cluster.configure import read_options
 from kingslayer.harness.subjects.cluster.driving.scenario import suited
 from kingslayer.harness.subjects.cluster.evidence.recovery import is_virtual
 from kingslayer.harness.subjects.cluster.registry import node_count, split_system
@@ -124,31 +124,12 @@ class RunWorkload:
 
     def _configure(self, values: Mapping[str, Any]) -> RunConfig:
         """Return the session's run configuration, overridden by the keyword arguments of a `run_workload` call."""
-        defaults = self._config
-        # A call adds to the session's tables, such as `options`, and replaces all other values.
-        merged_tables = {
-            key: getattr(defaults, option.field) | values.get(key, {})
-            for key, option in OPTIONS.items()
-            if option.kind is dict
-        }
-        changes = {"seed": self._derived_seed(), **values, **merged_tables}
-        config = msgspec.structs.replace(defaults, **{OPTIONS[key].field: value for key, value in changes.items()})
-        if "nodes" not in values:
-            config = self._with_needed_nodes(config)
+        defaults = RunDefaults(self._config, self._interval_s)
+        config = defaults.overridden({"seed": defaults.seed_of(self._test(), self._runs), **values})
 
-        # `in_turn_s` is short enough to give each kind of fault a turn within this run's time limit.
-        default_interval_s = self._interval_s or in_turn_s(config)
-        # A run fits the options in `adapts` to the cluster's speed. It must not change those that this call sets.
-        adapts = tuple(key for key in defaults.adapts if key not in values)
-        return msgspec.structs.replace(config, interval_s=values.get("interval", default_interval_s), adapts=adapts)
-
-    def _with_needed_nodes(self, config: RunConfig) -> RunConfig:
-        """Resize the cluster for a scenario, or for a regression test that an old release of `shrink` wrote."""
-        if scenario := scenario_in(config.nemesis):
-            return resized(config, scenario)
-
+        # A regression test that an old release of `shrink` wrote names its number of nodes elsewhere.
         nodes = nodes_of(self._item)
-        if not nodes:
+        if not nodes or "nodes" in values or scenario_in(config.nemesis):
             return config
         # A list of hosts or a compose file dictates the number of nodes.
         has_fixed_size = config.hosts or node_count(config.system)
@@ -255,14 +236,6 @@ class RunWorkload:
             known = [entry for entry in known if not entry.source.endswith(cases.SUFFIX)]
 
         return sightings_of(config, summary, known, with_published=self._knows_published)
-
-    def _derived_seed(self) -> int:
-        """Return a seed that differs for each test and each call, whichever other tests run.
-
-        It has at most six digits, so that it is easy to type.
-        """
-        source = f"{self._config.seed} {self._test()} {self._runs}"
-        return int.from_bytes(hashlib.sha256(source.encode()).digest()[:4]) % 10**6
 
     def _test(self) -> str:
         """Return the test's id as pytest accepts it: after `--pyargs` it begins with the module's name."""

@@ -17,54 +17,48 @@ from typing import Any, Final
 import pytest
 from msgspec.structs import replace
 
-from kingslayer import nemesis, workloads
+from kingslayer import workloads
 from kingslayer.api.errors import ClusterError, HarnessError
 from kingslayer.api.protocols import System
 from kingslayer.api.system_info import info_of
+from kingslayer.harness.batch.suite.catalog import Catalog
+from kingslayer.harness.batch.suite.defaults import RunDefaults
+from kingslayer.harness.batch.suite.entry import Function, SuiteTest
+from kingslayer.harness.batch.suite.plan import Draw, SuiteOptions, SuitePlan, plan_suite
+from kingslayer.harness.batch.suite.planned_run import PlannedRun
 from kingslayer.harness.findings.known import shared_with_runs
-from kingslayer.harness.plugin import cases, options
+from kingslayer.harness.plugin import options
 from kingslayer.harness.plugin.downloads import Downloads
+from kingslayer.harness.plugin.items import is_shipped
+from kingslayer.harness.plugin.last_failed import LastFailed
 from kingslayer.harness.plugin.live import LiveProgress
 from kingslayer.harness.plugin.log import PytestLog, StartLog
-from kingslayer.harness.plugin.one_by_one import RunInChild
 from kingslayer.harness.plugin.own_tests import may_use_cluster
 from kingslayer.harness.plugin.runs import RunWorkload
-from kingslayer.harness.plugin.shipped import SCRIPTED, UNFIT, RunShipped
-from kingslayer.harness.plugin.text import runs_of
+from kingslayer.harness.plugin.shipped import RunShipped, SuiteRuns
 from kingslayer.harness.run.commits import commit_of, short
 from kingslayer.harness.signals.hooks import is_users
 from kingslayer.harness.subjects.cluster.boot_in_child import try_boot
-from kingslayer.harness.subjects.cluster.configure import configure, left_open, resized
+from kingslayer.harness.subjects.cluster.configure import configure, left_open
 from kingslayer.harness.subjects.cluster.driving.scenario import (
-    DISK_FAULTS,
-    concerns,
     has_plain_replicas,
     is_stateless,
-    is_store,
-    unmixed,
-    why_unfit,
-    workloads_of,
 )
 from kingslayer.harness.subjects.cluster.evidence.recovery import is_virtual
 from kingslayer.harness.subjects.cluster.judging.promised import promises_of
-from kingslayer.harness.subjects.cluster.session import Session, workloads_for_bug
+from kingslayer.harness.subjects.cluster.session import Session
 from kingslayer.harness.subjects.cluster.standing import StandingCluster
-from kingslayer.history.effects import OF_LOAD, Effect
-from kingslayer.nemesis import scenarios
 from kingslayer.nemesis.schedule.run_plan import plan_run
 from kingslayer.options.config import RunConfig, pytest_words
 from kingslayer.reports.words import amount
 from kingslayer.text.printable import visible
-from kingslayer.workloads import suite
-from kingslayer.workloads.scripts.options import CYCLES
+from kingslayer.workloads.scripts.options import SCRIPT_LENGTH
 
-_SEEDS: Final = "kingslayer/seeds"
-"""The key in pytest's cache that has the seed of each failed test."""
 _OWN_STATE: Final = "has_own_state"
 
 
 class ClusterSession:
-    """The pytest plugin that owns the shared cluster, and chooses the test cases and seeds of a `--cluster` session.
+    """The pytest plugin that owns the shared cluster, and the plan of a `--cluster` session.
 
     Args:
         session: the testbed: the system and the backend.
@@ -92,35 +86,23 @@ class ClusterSession:
         self._interval_s = values.get("interval")
         self._store = store
         self._testbed = session
-        self._user_chose_faults = "nemesis" in values
-        self._matrix = matrix
-        self.has_scenarios = not (self._user_chose_faults or matrix)
         self.is_up = False
+        self.catalog = Catalog(session, self.config, user_chose_faults="nemesis" in values, matrix=matrix)
+        self.last_failed = LastFailed()
+        self._selection = ""
 
-        self._repeated: set[str] = set()
-        self.rerun_seeds: dict[str, int] = {}
-        self._failed_seeds: dict[str, int] = {}
-        self._last_failed: dict[str, bool] = {}
-
-        possible = session.possible(self.config)
-        # Nodes that keep their state in a shared database have nothing to lose on their own disks.
-        if is_stateless(session.system) and not self._user_chose_faults:
-            possible = [name for name in possible if name not in DISK_FAULTS]
-        # A system that lists no families under `survives` claims to survive all.
-        survived = [name for name in possible if name in (info_of(session.system).survives or possible)]
-        self._families = self.config.nemesis if self._user_chose_faults else survived
-        self.impossible = session.impossible(self.config)
-        self._workloads = _suite_workloads(session.system, config)
-
-        # The nodes get the instrumentation ("parts") for all faults that may come. A schedule file may hold any.
-        names_only_families = self._user_chose_faults and nemesis.FAMILIES.keys() >= set(self._families)
-        self.parts = session.usual_parts(self._families if names_only_families else possible)
+    @functools.cached_property
+    def plan(self) -> SuitePlan:
+        """The plan of the suite. It is made when the suite is collected, because the seed may change until then."""
+        has_own_state = not self.catalog.has_scenarios or self.has_own_state
+        defaults = RunDefaults(self.config, self._interval_s)
+        return plan_suite(self.catalog, SuiteOptions(defaults, self._selection, self.last_failed.reruns, has_own_state))
 
     @functools.cached_property
     def _cluster(self) -> StandingCluster:
         """The shared cluster. It is created at its first use, because `--lf` may still change the seed."""
         return StandingCluster(
-            self._testbed, self._requested_config, self._store, PytestLog(self.live.show), self.parts
+            self._testbed, self._requested_config, self._store, PytestLog(self.live.show), self.catalog.parts
         )
 
     @functools.cached_property
@@ -140,22 +122,18 @@ class ClusterSession:
 
     def promises(self) -> dict[str, str]:
         """Map each promise of the system to what the user must change to have it tested; "" if no change is needed."""
-        return promises_of(self.system, self.config, self._workloads, self.impossible)
+        return promises_of(self.system, self.config, self.catalog.workloads, self.catalog.impossible)
 
     @property
     def has_usual_load(self) -> bool:
         """Whether the user has left the faults, the load and the workloads' options to the suite."""
-        workload_options = {key for name in self._workloads for key in workloads.find(name)({}).options}
+        workload_options = {key for name in self.catalog.workloads for key in workloads.find(name)({}).options}
         is_load_adaptive = {"time_limit", "rate", "concurrency"} <= {*self._requested_config.adapts}
-        return self.has_scenarios and is_load_adaptive and workload_options.isdisjoint(self._requested_config.options)
-
-    @property
-    def may_race(self) -> bool:
-        """Whether the default selection of tests has the races, which send competing requests for one lock or task.
-
-        A general key-value store, such as etcd, puts all requests into one order anyway.
-        """
-        return not is_store(self.system, self._workloads)
+        return (
+            self.catalog.has_scenarios
+            and is_load_adaptive
+            and workload_options.isdisjoint(self._requested_config.options)
+        )
 
     @property
     def name(self) -> str:
@@ -194,7 +172,7 @@ class ClusterSession:
         chosen: dict[str, Any] = {"seed": self.config.seed}
         if self._testbed.why_backend:  # kingslayer made the choice, which may have cost a trial boot
             chosen["backend"] = self.config.backend
-        if self.has_scenarios:
+        if self.catalog.has_scenarios:
             chosen[_OWN_STATE] = self.has_own_state
         return chosen
 
@@ -244,7 +222,7 @@ class ClusterSession:
         self._cluster.close()
         self._testbed = testbed
         self.config = testbed.fill(self._requested_config)
-        parts = self.parts.difference(testbed.backend.lacks)
+        parts = self.catalog.parts.difference(testbed.backend.lacks)
         self._cluster = StandingCluster(testbed, self._requested_config, self._store, PytestLog(self.live.show), parts)
 
     def close(self) -> None:
@@ -253,111 +231,26 @@ class ClusterSession:
 
     def seed_of(self, test: str) -> int:
         """Return a test's base seed: the session's seed, or the one with which the test last failed if it is rerun."""
-        return self.rerun_seeds.get(test, self.config.seed)
+        return self.last_failed.reruns.get(test, Draw(self.config.seed)).seed
 
-    def is_repeated(self, test: str) -> bool:
-        """Return whether a test has failed before, and `--lf`, `--ff` or `--stepwise` asks for it."""
-        return test in self._repeated
-
-    def cases(self, test: str = "", further: int = 0) -> cases.Cases:
-        """Return the parameters of a test that takes `each_nemesis`, as {case id: (workload, fault families)}.
-
-        `test` is the test function's node id. `further` is added to the seed, to draw different fault combinations.
-        """
-        # These tests play fixed scripts without faults. Only workloads with the option CYCLES have scripts.
-        if test in SCRIPTED:
-            scripted = [name for name in self._workloads if CYCLES in workloads.find(name)({}).options]
-            return {name: (name, "none") for name in scripted if self.has_scenarios}
-        if self._matrix and self._user_chose_faults:
-            return cases.matrix(self._workloads, self._families or ["none"])
-        if self._matrix:
-            return cases.matrix(self._workloads, ["none", *self._families])
-
-        # Under `--lf` each case has the seed with which it failed, so each is taken from a draw of its own.
-        mixes = {}
-        for name in self._workloads:
-            seed = self.seed_of(f"{test}[{name}]") + further
-            mixes[name] = cases.mixes(self._workloads, self._families, seed)[name]
-
-        covers_all_families = self.has_scenarios and test.startswith(f"{suite.__name__}::")
-        if self._workloads and covers_all_families:
-            mixes |= cases.on_request(self._workloads[0], self._remaining_families())
-        return mixes
-
-    def _remaining_families(self) -> list[str]:
-        """Return the applicable fault families that no workload test and no scenario test injects."""
-        # `unmixed` has the families that are impossible here, or that the system does not claim to survive.
-        excluded = {*self._families, *OF_LOAD, *unmixed(self.system, self.impossible)}
-        for case in self.scenario_cases():
-            if not case.marks:  # the only mark is `skip`
-                _, scenario = case.values
-                excluded.update(scenarios.shipped(scenario).families())
-
-        remaining = []
-        for name, family in nemesis.FAMILIES.items():
-            needs_opt_in = family.needs_next_version or Effect.DAMAGES_DATA in family.effects
-            if name in excluded or needs_opt_in:
-                continue
-            # Stateless nodes get only connection faults. The others are about a node's own state.
-            if family.needs_relays or self.has_own_state:
-                remaining.append(name)
-        return remaining
-
-    def scenario_cases(self, selection: str = "") -> list[Any]:
-        """Return a `pytest.param(workload, scenario)` for each scenario test. Those that do not fit are skipped.
-
-        Args:
-            selection: the test ids and keywords on the command line. A case that the suite leaves out exists if they
-                name it, so the ids of earlier releases keep working.
-        """
-        if not self.has_scenarios:
-            return []
-
-        params = []
-        for name in scenarios.FILES:
-            scenario = scenarios.shipped(name)
-            # A scenario about a shared database does not concern a system without one.
-            is_in_suite = scenario.facts.suite and concerns(scenario, self.system)
-            if is_in_suite or name in selection:
-                params += self._cases_of_scenario(name, scenario, _selected_cases(name, selection))
-        return params
-
-    def _cases_of_scenario(self, name: str, scenario: scenarios.Scenario, selected: Mapping[str, str]) -> list[Any]:
-        """Return a scenario's default cases, and those that the user has selected. If it does not fit, all skip."""
-        nodes = resized(self.config, scenario).nodes
-        if why := why_unfit(
-            scenario, self.system, nodes, self._workloads, self.impossible, has_own_state=self.has_own_state
-        ):
-            skip = pytest.mark.skip(f"{UNFIT}: {why}")
-            return [pytest.param("", name, id=case, marks=skip) for case in dict.fromkeys((name, *selected))]
-
-        defaults = workloads_of(scenario, self.system, self._workloads)
-        workload_by_case = {f"{name}-{workload}": workload for workload in defaults}
-        for case, workload in selected.items():
-            if not workload:  # the command line names only the scenario
-                workload_by_case[case] = defaults[0]
-            elif workload in self._workloads:
-                workload_by_case[case] = workload
-        return [pytest.param(workload, name, id=case) for case, workload in workload_by_case.items()]
+    def tests_of(self, definition: pytest.Item, *, of_scenarios: bool) -> list[SuiteTest]:
+        """Return the tests of a function that takes the fixtures `each_…`. It may be a user's."""
+        if of_scenarios:
+            function = Function.SCENARIO
+        elif is_shipped(definition):
+            function = Function(definition.name)
+        else:
+            return self.catalog.mixed(lambda name: self.seed_of(f"{definition.nodeid}[{name}]"))
+        return [test for test in self.plan.tests if test.function is function]
 
     def runner(self, item: pytest.Item) -> RunWorkload:
         """Return the function with which a test runs workloads."""
         config = replace(self.config, seed=self.seed_of(item.nodeid))
         return RunWorkload(config, item, self._store, self._cluster, self._given, self._interval_s)
 
-    def suite_runner(self, item: pytest.Item, test: str, further: int = 0, *, in_child: bool = False) -> RunShipped:
-        """Return the `run_workload` function for the suite test with the id `test`.
-
-        Its runs are reported under `item`, and `further` is added to its seed.
-        """
-        config = replace(self.config, seed=self.seed_of(test) + further)
-        kind = RunInChild if in_child else RunShipped
-        runner = kind(config, item, self._store, self._cluster, self._given, self._interval_s)
-        if isinstance(runner, RunInChild):
-            runner.parts = self.parts
-            runner.live = self.live
-        runner.test = test
-        return runner
+    def suite_runner(self, item: pytest.Item, run: PlannedRun, suite_runs: SuiteRuns) -> RunShipped:
+        """Return the `run_workload` function that reports a planned run under `item`."""
+        return RunShipped(self.plan, run, suite_runs, item, self._store, self._cluster, self._given)
 
     def pytest_report_header(self) -> str:
         """Show the system, the backend and the seed."""
@@ -380,20 +273,11 @@ class ClusterSession:
     def pytest_sessionstart(self, session: pytest.Session) -> None:
         """With `--lf`, `--ff` or `--stepwise`, give each failed test the seed with which it failed."""
         config = session.config
-        cache = getattr(config, "cache", None)
-        if cache is None:
-            return
-        self._failed_seeds = cache.get(_SEEDS, {})
-        # This is pytest's own dict. A test that is added to it counts as failed in the next `--lf`.
-        self._last_failed = getattr(config.pluginmanager.get_plugin("lfplugin"), "lastfailed", {})
-        reruns_failures = any(getattr(config.option, name, False) for name in ("lf", "failedfirst", "stepwise"))
-        self._repeated = {*self._failed_seeds, *cache.get("cache/lastfailed", {})} if reruns_failures else set()
-        if reruns_failures and self._failed_seeds and options.value(config, "--cluster-seed") is None:
-            self.rerun_seeds = dict(self._failed_seeds)
-            # A test is added at the end when it fails, so this is the seed of the most recent such failure.
-            latest_seed = [*self._failed_seeds.values()][-1]
-            if config.option.lf:  # with --ff, the other tests still get new faults
-                self.use_seed(latest_seed)
+        self._selection = " ".join([*config.args, config.option.keyword])
+        self.last_failed.load(config)
+        if self.last_failed.reruns and config.option.lf:  # with --ff, the other tests still get new faults
+            *_, latest = self.last_failed.reruns.values()
+            self.use_seed(latest.seed)
 
     def use_seed(self, seed: int) -> None:
         """Replace the session's seed, before any test is collected."""
@@ -401,26 +285,13 @@ class ClusterSession:
         self._requested_config = replace(self._requested_config, seed=seed)
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
-        """Remember the seed of a failed test for `--lf`, and forget it once the test passes.
-
-        With `--cluster-budget`, one last test repeats the others with more seeds. Its report has `failed_seeds`: by the
-        id of a repeated test, the first of those seeds with which it failed.
-        """
-        if seeds := getattr(report, "failed_seeds", None):
-            # Only one seed is kept per test. If the test has failed by itself, `--lf` must repeat that failure, so its
-            # seed wins over that of a repetition.
-            self._failed_seeds = seeds | self._failed_seeds
-            self._last_failed.update(dict.fromkeys(seeds, True))
-        elif report.when == "call" and not report.skipped:
-            self._failed_seeds.pop(report.nodeid, None)
-            if report.failed and runs_of(report.user_properties):
-                self._failed_seeds[report.nodeid] = self.seed_of(report.nodeid)
+        """Remember the draw of a failed test."""
+        script_length = str(self.config.options.get(SCRIPT_LENGTH, ""))  # the replay of a further run has it
+        self.last_failed.note(report, Draw(self.config.seed, int(script_length) if script_length.isdecimal() else 1))
 
     def pytest_sessionfinish(self, session: pytest.Session) -> None:
-        """Store the seeds of the failed tests in pytest's cache."""
-        cache = getattr(session.config, "cache", None)
-        if cache and not options.is_xdist_worker(session.config):
-            cache.set(_SEEDS, self._failed_seeds)
+        """Store the draws of the failed tests in pytest's cache."""
+        self.last_failed.save(session.config)
 
 
 def _replay_options(config: RunConfig, values: Mapping[str, Any], *, matrix: bool) -> list[str]:
@@ -431,29 +302,6 @@ def _replay_options(config: RunConfig, values: Mapping[str, Any], *, matrix: boo
     if matrix:
         words.append("--cluster-matrix")
     return words
-
-
-def _suite_workloads(system: System, config: RunConfig) -> list[str]:
-    """Return the system's default workloads, or those that can detect the bug that the option `bug` plants.
-
-    The workload "queue" is added for a server with real queues. A general key-value store keeps a queue in ordinary
-    keys, which the other workloads test.
-    """
-    names = workloads_for_bug(system, config.options.get("bug"))
-    if "queue" in system.facets and not is_store(system, names):
-        return [*dict.fromkeys((*names, "queue"))]
-    return names
-
-
-def _selected_cases(scenario: str, selection: str) -> dict[str, str]:
-    """Return {case id: workload} for the cases of a scenario that the command line names. The bare name has ""."""
-    selected = {}
-    if f"[{scenario}]" in selection:  # without the brackets, each longer id would match, too
-        selected[scenario] = ""
-    for workload in workloads.every():
-        if f"{scenario}-{workload}" in selection:
-            selected[f"{scenario}-{workload}"] = workload
-    return selected
 
 
 def open_session(pytest_config: pytest.Config, chosen: Mapping[str, Any]) -> ClusterSession:

@@ -2,7 +2,7 @@
 
 pytest runs one test after the other, but a run mostly waits for timeouts and faults. So the runs start ahead of their
 tests. A background thread hands them to a pool, which executes each in a child process or on a dask worker, and
-publishes their outcomes. In pytest's thread, a test finds its outcome by the run's configuration.
+publishes their outcomes. In pytest's thread, a test waits for the outcome of its planned run.
 
 The threads share only collections and flags. Each change is a single operation, so there is no lock.
 """
@@ -26,6 +26,7 @@ from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.place import ExecutorConfig
 from kingslayer.harness.batch.pool import Executor, RunPool
 from kingslayer.harness.batch.remote.fleet import DaskFleet
+from kingslayer.harness.batch.suite.planned_run import PlannedRun
 from kingslayer.harness.plugin import scheduler
 from kingslayer.harness.plugin.suite_journal import SuiteJournal, key_of
 from kingslayer.history.causes import Cause
@@ -56,9 +57,9 @@ class _Queue:
     attempt.
     """
 
-    def __init__(self, further: Iterable[RunConfig], is_late: Callable[[], bool]) -> None:
-        self.waiting: deque[RunConfig] = deque()
-        self.planned: set[bytes] = set()
+    def __init__(self, further: Iterable[PlannedRun], is_late: Callable[[], bool]) -> None:
+        self.waiting: deque[PlannedRun] = deque()
+        self.planned: dict[bytes, PlannedRun] = {}  # the pool knows only configurations
         self._further = iter(further)
         self._is_late = is_late
 
@@ -68,9 +69,9 @@ class _Queue:
     def __next__(self) -> RunConfig:
         if self._is_late():
             raise StopIteration
-        config = self.waiting.popleft() if self.waiting else next(self._further)
-        self.planned.add(key_of(config))
-        return config
+        run = self.waiting.popleft() if self.waiting else next(self._further)
+        self.planned[key_of(run.config)] = run
+        return run.config
 
 
 class _Executor:
@@ -142,12 +143,10 @@ class SideBySide:
     """Executes runs in parallel in the background until `close`. Ctrl-C stops them without raising an exception.
 
     Args:
-        configs: the runs, in the order in which they start.
+        runs: in the order in which they start.
         parts: the instrumentation that the nodes need for the faults. Runs that need no more can reuse the nodes.
         jobs: the number of clusters, or ADAPTIVE_JOBS.
         until_s: no run begins after this value of `time.monotonic`.
-        second_attempt: returns the configuration with which to retry a run whose faults did not have their intended
-            effect, or None for no retry.
         watch: is called often while a test waits, to show the progress.
         fleet: the dask workers that do the runs.
         journal: records the runs. Those that it has already are not done again.
@@ -157,29 +156,27 @@ class SideBySide:
 
     def __init__(
         self,
-        configs: Iterable[RunConfig],
+        runs: Iterable[PlannedRun],
         store: Path,
         parts: frozenset[str],
         jobs: int,
         until_s: float,
-        second_attempt: Callable[[RunConfig], RunConfig | None],
         watch: Callable[[SideBySide], None] = lambda runs: None,
         *,
         fleet: DaskFleet | None = None,
         journal: SuiteJournal | None = None,
-        further: Iterable[RunConfig] = (),
+        further: Iterable[PlannedRun] = (),
         is_late: Callable[[], bool] = lambda: False,
     ) -> None:
         self.outcomes: list[Outcome] = []
         self._by_key: dict[bytes, Outcome] = {}
         self._address = fleet.address if fleet else ""
         self._journal = journal or SuiteJournal()
-        self._second_attempt = second_attempt
         self._watch = watch
 
         self._queue = _Queue(further, is_late)
-        for config in configs:
-            self._plan(config, self._queue.waiting.append)
+        for run in runs:
+            self._plan(run, self._queue.waiting.append)
 
         self._headroom = Headroom(cpus()) if jobs == ADAPTIVE_JOBS and not fleet else None
         slots = self._sustainable_jobs if self._headroom else None
@@ -200,7 +197,7 @@ class SideBySide:
 
     def _run_all(self, pool: RunPool, until_s: float) -> None:
         """Execute the queue, and publish each outcome. This is the background thread."""
-        for outcome in drive(pool, self._queue, self._journal.add, until_s=until_s, yields_unrecorded=True):
+        for outcome in drive(pool, self._queue, self._record, until_s=until_s, yields_unrecorded=True):
             if self._headroom and outcome.had_stall():
                 self._headroom.stalled()  # a run got no CPU time, so there are too many clusters
             self._publish(outcome)
@@ -211,18 +208,23 @@ class SideBySide:
         if self._address and has_done_nothing and not (pool.is_stopped or self.executor.cancelled):
             raise ClusterError("no dask worker took a run before the budget was over", "start the workers first")
 
-    def _plan(self, config: RunConfig, enqueue: Callable[[RunConfig], None]) -> None:
+    def _run_of(self, outcome: Outcome) -> PlannedRun:
+        return self._queue.planned[key_of(outcome.config)]
+
+    def _record(self, outcome: Outcome) -> None:
+        self._journal.add(self._run_of(outcome), outcome)
+
+    def _plan(self, run: PlannedRun, enqueue: Callable[[PlannedRun], None]) -> None:
         """Queue a run, or publish its outcome if the journal has it."""
-        self._queue.planned.add(key_of(config))
-        if earlier := self._journal.finished(config):
+        self._queue.planned[key_of(run.config)] = run
+        if earlier := self._journal.finished(run.config):
             self._publish(earlier)
         else:
-            enqueue(config)
+            enqueue(run)
 
     def _publish(self, outcome: Outcome) -> None:
         """Hand an outcome to its test, and plan the second attempt if it gets one."""
-        if outcome.summary.cause is Cause.FAULT_MISSED and (retry := self._second_attempt(outcome.config)):
-            self._journal.expect_again(outcome.config, retry)
+        if outcome.summary.cause is Cause.FAULT_MISSED and (retry := self._run_of(outcome).second_attempt()):
             # The retry goes first, because its test holds up all later tests.
             self._plan(retry, self._queue.waiting.appendleft)
 
@@ -235,17 +237,18 @@ class SideBySide:
         with scheduler.exit_if_lost(self._address):
             self._background.result()
 
-    def as_completed(self) -> Iterator[Outcome]:
-        """Yield the outcomes as the runs end, and remove each from `outcomes`."""
+    def as_completed(self) -> Iterator[PlannedRun]:
+        """Yield the runs as they end, and remove each from `outcomes`."""
         while not self._background.done() or self.outcomes:
             self._watch(self)
             for _ in range(len(self.outcomes)):
-                yield self.outcomes.pop(0)
+                yield self._run_of(self.outcomes.pop(0))
             wait([self._background], POLL_S)
         self._raise_failure()
 
-    def outcome(self, config: RunConfig) -> Outcome | None:
+    def outcome_of(self, run: PlannedRun) -> Outcome | None:
         """Wait for a run. Return None if a signal, `cancel` or the time budget has kept it from starting."""
+        config = run.config
         if key_of(config) not in self._queue.planned:
             raise UsageError("a fixture or plugin has changed this run after it was planned", "give --cluster-jobs=1")
 
@@ -265,10 +268,10 @@ class SideBySide:
                 return None
             wait([self._background], POLL_S)
 
-    def cancel(self, config: RunConfig) -> None:
+    def cancel(self, run: PlannedRun) -> None:
         """End a run early, or keep it from starting."""
-        self.executor.cancelled.append(config)
-        self.executor.interrupt(config)
+        self.executor.cancelled.append(run.config)
+        self.executor.interrupt(run.config)
 
     def close(self) -> None:
         """End the remaining runs, and remove the clusters."""

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from kingslayer.harness.batch.batch import Batch
 from kingslayer.harness.batch.least_evidence import FurtherRun
 from kingslayer.harness.batch.outcome import Outcome
+from kingslayer.harness.batch.suite.planned_run import PlannedRun
 from kingslayer.options.config import RunConfig
 
 BATCH: Final[pytest.StashKey[Batch]] = pytest.StashKey()
@@ -36,7 +37,6 @@ class SuiteJournal:
     def __init__(self, batch: Batch | None = None, listener: RunListener | None = None) -> None:
         self._listener = listener
         self._batch = batch
-        self._labels: dict[bytes, str] = {}
         self._outcomes: dict[bytes, Outcome] = {}
         self.earlier: list[FurtherRun] = []
         if batch:
@@ -50,18 +50,10 @@ class SuiteJournal:
         """Whether no run of the suite was recorded."""
         return not self._outcomes
 
-    def expect(self, config: RunConfig, run: FurtherRun) -> None:
-        """Note for which test and seed a run will be done."""
-        self._labels[key_of(config)] = f"{run.seed_offset} {run.test}"
-
-    def expect_again(self, config: RunConfig, retry: RunConfig) -> None:
-        """Note that a second attempt belongs to the test of the first."""
-        self._labels[key_of(retry)] = self._labels.get(key_of(config), "")
-
-    def add(self, outcome: Outcome) -> None:
+    def add(self, run: PlannedRun, outcome: Outcome) -> None:
         """Record a run, unless it was stopped before it found a new bug."""
         key = key_of(outcome.config)
-        label = self._labels.get(key, "")
+        label = f"{run.seed_offset} {run.test.id}"
         if self._batch is None:
             if self._listener and not outcome.summary.interrupted:
                 self._listener(outcome, label)

@@ -29,14 +29,15 @@ from kingslayer.harness.batch.sessions.record import (
     SessionRecord,
     read_record,
 )
+from kingslayer.harness.batch.suite.entry import LEFT, UNFIT
+from kingslayer.harness.batch.suite.scope import scope_of
 from kingslayer.harness.findings.bug import Bug
 from kingslayer.harness.plugin import github, options
 from kingslayer.harness.plugin.collection import reports_results
+from kingslayer.harness.plugin.items import IS_EXTRA
 from kingslayer.harness.plugin.repeats import shorten_repeats
-from kingslayer.harness.plugin.scope import scope_of
-from kingslayer.harness.plugin.selection import IS_EXTRA, LEFT
 from kingslayer.harness.plugin.session import ClusterSession
-from kingslayer.harness.plugin.shipped import OVER_BUDGET, STOPPED, UNFIT
+from kingslayer.harness.plugin.shipped import OVER_BUDGET, STOPPED
 from kingslayer.harness.plugin.suite_journal import BATCH, LISTENER
 from kingslayer.harness.plugin.tally import Tally
 from kingslayer.harness.plugin.text import near
@@ -208,7 +209,7 @@ class SessionSummary:
         self._record = SessionRecord(
             system=cluster.name or cluster.config.system_and_version(),
             header=visible(cluster.pytest_report_header().removeprefix("cluster: ")),
-            scope=scope_of(cluster.system, cluster.impossible, cluster.config.nodes),
+            scope=scope_of(cluster.system, cluster.catalog.impossible, cluster.config.nodes),
             promises=cluster.promises(),
             own_promises=own_sentences(cluster.promises()),
             known=tuple(options.known(self._config)),

@@ -17,7 +17,7 @@ from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.sessions.record import UNREACHED, PytestOutcome, RecordedRun, RecordedTest, Replayed
 from kingslayer.harness.plugin import github
 from kingslayer.harness.plugin.collection import needs_cluster
-from kingslayer.harness.plugin.selection import WHY
+from kingslayer.harness.plugin.items import WHY
 from kingslayer.harness.plugin.text import RunProperties, describe, runs_of, with_verdict
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.cluster.judging.reached import SITUATION

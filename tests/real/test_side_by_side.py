@@ -11,6 +11,8 @@ from xml.etree import ElementTree
 import pytest
 
 from kingslayer.api.errors import UsageError
+from kingslayer.harness.batch.suite.entry import Function, SuiteTest
+from kingslayer.harness.batch.suite.planned_run import PlannedRun
 from kingslayer.harness.plugin.side_by_side import SideBySide
 from kingslayer.options.config import RunConfig
 from kingslayer.platforms.processes import family
@@ -107,26 +109,30 @@ def test_a_wrapper_of_run_workload_decides_what_runs(tmp_path):
     assert [*results(tmp_path).values()] == [[]] * 2
 
 
+def planned(**fields):
+    return PlannedRun(SuiteTest(Function.WORKLOAD, "register", "register", "none"), RunConfig(**fields))
+
+
 def test_a_run_that_cannot_be_planned_fails_alone(tmp_path):
     """Each run gets its own error. Asking for a run that was never planned is an error, and not a skip."""
-    configs = [RunConfig(system="etcd", backend="netns", nemesis=(name,), seed=1) for name in ("first", "second")]
-    with closing(SideBySide(configs, tmp_path, frozenset(), 1, math.inf, lambda _: None)) as runs:
-        assert all(config.nemesis[0] in runs.outcome(config).why() for config in configs)
+    wrong = [planned(system="etcd", backend="netns", nemesis=(name,), seed=1) for name in ("first", "second")]
+    with closing(SideBySide(wrong, tmp_path, frozenset(), 1, math.inf)) as runs:
+        assert all(run.config.nemesis[0] in runs.outcome_of(run).why() for run in wrong)
         with pytest.raises(UsageError, match="--cluster-jobs=1"):
-            runs.outcome(RunConfig(system="etcd"))
+            runs.outcome_of(planned(system="etcd"))
     assert not runs.executor.has_signal
 
 
 def test_ctrl_c_while_the_clusters_are_removed_is_remembered(tmp_path, monkeypatch):
     """Otherwise the session would go on with further seeds."""
-    with closing(SideBySide([], tmp_path, frozenset(), 1, math.inf, lambda _: None)) as runs:
+    with closing(SideBySide([], tmp_path, frozenset(), 1, math.inf)) as runs:
         monkeypatch.setattr(runs.executor, "close", lambda: signal.raise_signal(signal.SIGINT))
     assert runs.executor.has_signal
 
 
 def test_a_timeout_cancels_a_run_that_waits_for_a_cluster(tmp_path):
     """The first run would last for hours."""
-    first, second = (RunConfig(system="memory", backend="memory", time_limit_s=99999, seed=seed) for seed in (1, 2))
-    with closing(SideBySide([first, second], tmp_path, frozenset(), 1, math.inf, lambda _: None)) as runs:
+    first, second = (planned(system="memory", backend="memory", time_limit_s=99999, seed=seed) for seed in (1, 2))
+    with closing(SideBySide([first, second], tmp_path, frozenset(), 1, math.inf)) as runs:
         runs.cancel(second)
-        assert runs.outcome(second) is None
+        assert runs.outcome_of(second) is None

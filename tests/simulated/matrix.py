@@ -27,7 +27,7 @@ from kingslayer.api.errors import ContractError
 from kingslayer.api.nodes import ServerEnd
 from kingslayer.clusters.systems.memory.machine import MemoryMachine
 from kingslayer.clusters.systems.memory.system import Memory
-from kingslayer.harness.plugin.shipped import RATE
+from kingslayer.harness.batch.suite.planned_run import RATE
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.history.causes import Cause
 from kingslayer.options.config import ADAPTABLE, RunConfig

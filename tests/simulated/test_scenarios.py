@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from kingslayer.api.errors import UsageError
 from kingslayer.harness.batch.children import COMMAND
-from kingslayer.harness.plugin.shipped import RATE
+from kingslayer.harness.batch.suite.planned_run import RATE
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.subjects.cluster.configure import configure
 from kingslayer.history.causes import Cause

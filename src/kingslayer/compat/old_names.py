@@ -334,6 +334,11 @@ MODULES = {
     # 0.6.0
     "kingslayer.harness.subjects.cluster.evidence.panics": "kingslayer.harness.subjects.cluster.evidence.certainty",
     # 0.7.0
+    "kingslayer.harness.plugin.cases": "kingslayer.harness.batch.suite.mixes",
+    "kingslayer.harness.plugin.scope": "kingslayer.harness.batch.suite.scope",
+    "kingslayer.harness.plugin.selection": "kingslayer.harness.batch.suite.selection",
+    "kingslayer.harness.plugin.one_by_one": "kingslayer.harness.plugin.pacing",
+    "kingslayer.harness.plugin.script_lengths": "kingslayer.harness.plugin.last_failed",
     "kingslayer.harness.batch.night.journal": "kingslayer.harness.batch.journal",
     "kingslayer.harness.batch.hunt.headroom": "kingslayer.harness.batch.headroom",
     "kingslayer.harness.batch.hunt.findings": "kingslayer.harness.batch.unshrunk",

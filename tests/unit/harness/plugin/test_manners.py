@@ -8,9 +8,9 @@ from xml.etree import ElementTree
 
 import pytest
 
-from kingslayer import RunConfig
-from kingslayer.harness.plugin.cases import BEST_FIRST, CORE_FAMILIES
-from kingslayer.harness.plugin.pacing import Pacing, long_runs_early
+from kingslayer.harness.batch.suite.mixes import CORE_FAMILIES
+from kingslayer.harness.batch.suite.selection import BEST_FIRST
+from kingslayer.harness.plugin.pacing import Pacing
 from kingslayer.harness.plugin.text import runs_of
 from kingslayer.nemesis import scenarios
 from kingslayer.workloads import WORKLOADS
@@ -130,9 +130,9 @@ def late_after(monkeypatch, count):
     def is_late(_):
         return len(seen) >= count
 
-    def counted(self, item, case, further, runner=Pacing.runner_of):
-        seen.add((case.nodeid, further))
-        return runner(self, item, case, further)
+    def counted(self, item, case, run, runner=Pacing.runner_of):
+        seen.add(run.id)
+        return runner(self, item, case, run)
 
     monkeypatch.setattr(Pacing, "is_late", is_late)
     monkeypatch.setattr(Pacing, "runner_of", counted)
@@ -153,7 +153,7 @@ def test_a_short_budget_takes_the_best_tests(pytester, monkeypatch):
 @pytest.mark.parametrize(("bug", "outcome", "kept"), [((), "passed", 1), ((BUG,), "failed", 3)])
 def test_a_long_budget_goes_to_further_seeds(pytester, monkeypatch, bug, outcome, kept):
     """They are those of the next sessions. Only their failures stay on disk."""
-    late_after(monkeypatch, 4)
+    late_after(monkeypatch, 3)
     result = pytester.runpytest(*MEMORY, *bug, "--cluster-budget=1h", "--pyargs", REGISTER)
     result.assert_outcomes(**{outcome: 2})
     assert len([*pytester.path.glob("store/*/2*/run.json")]) == kept
@@ -320,12 +320,6 @@ def test_ctrl_c_loses_no_failure_of_a_maelstrom_program(pytester, monkeypatch):
             process.kill()
     (case,) = ElementTree.parse(pytester.path / "junit.xml").iter("testcase")
     assert "INVALID" in case.find("failure").text
-
-
-def test_a_long_run_starts_early():
-    """Only the first run stays ahead of it, and the others keep their order."""
-    configs = [RunConfig(system="memory", time_limit_s=seconds) for seconds in (8, 16, 10, 30, 12)]
-    assert [config.time_limit_s for config in long_runs_early(configs)] == [8, 30, 16, 10, 12]
 
 
 @pytest.mark.parametrize("options", [["--cluster=1"], []])

@@ -13,8 +13,9 @@ from kingslayer.harness.batch.results.results import FoundBug, Results
 from kingslayer.harness.batch.sessions import formats
 from kingslayer.harness.batch.sessions.overview import Overview
 from kingslayer.harness.batch.sessions.record import read_record
+from kingslayer.harness.batch.suite import scope
 from kingslayer.harness.findings import published
-from kingslayer.harness.plugin import scope, summary
+from kingslayer.harness.plugin import summary
 from kingslayer.harness.plugin.pacing import Pacing
 from kingslayer.harness.plugin.tally import DESELECTED, UNREACHED
 from kingslayer.harness.subjects.cluster.registry import find_system

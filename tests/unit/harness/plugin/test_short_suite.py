@@ -6,8 +6,8 @@ from pathlib import Path
 from kingslayer.harness.batch.sessions.overview import Overview
 from kingslayer.harness.batch.sessions.record import read_record
 from kingslayer.harness.batch.sessions.situations import situation_rows
-from kingslayer.harness.plugin.selection import FREE_PLACES_MIN, LEFT
-from kingslayer.harness.plugin.shipped import UNFIT
+from kingslayer.harness.batch.suite.entry import LEFT, UNFIT
+from kingslayer.harness.batch.suite.selection import FREE_PLACES_MIN
 from kingslayer.promises.situations import CLOCKS_DIFFER
 from tests.core_workloads import CORE_WORKLOADS
 

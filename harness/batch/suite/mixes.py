@@ -13,7 +13,6 @@ from random import Random
 from typing import Final
 
 from kingslayer.nemesis import FAMILIES
-from kingslayer.nemesis.scenarios.traits import ranked
 from kingslayer.nemesis.schedule.run_plan import CONNECTIONS
 from kingslayer.primitives.primitive import Trait
 from kingslayer.primitives.registry import workloads_with
@@ -21,18 +20,6 @@ from kingslayer.primitives.registry import workloads_with
 MIX_SIZE: Final = 3
 """The minimum number of fault families in a run, unless the system has fewer."""
 CORE_FAMILIES: Final = ("partition", "pause", "kill", "clock")
-BEST_FIRST: Final = (
-    *("restarts", "quorum-walk", "leader-under-fire", "statement-fails", "statement-hangs", "commit-answer-lost"),
-    *("pause-between-queries", "replica-clock-is-wrong", "leader-stays-dead"),
-    *("large-log", "large-snapshot", "disk-recovers", "members-change", "crash-in-rare-write"),
-    *("watch", "follower-needs-snapshot", "leader-wakes-alone", "late-messages", "successor-writes-once"),
-    *("damaged-log", *ranked([Trait.CORE]), "wrong-clocks", "split-votes", "slow-takeover"),
-    *("blackout", "leases-under-pauses", "leases-change-hands", "old-leader-returns", "leader-in-minority", "dense"),
-)
-"""The order of tests after the life cycles, in the short suite and under `--cluster-budget`.
-
-Those that detect the most deliberately planted bugs come first (see docs/bugs.md).
-"""
 
 Cases = dict[str, tuple[str, str]]
 """By the name of a case, the arguments of its test: the workload, and the comma-separated fault families."""

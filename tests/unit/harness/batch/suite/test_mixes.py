@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kingslayer.harness.plugin.cases import CORE_FAMILIES, MIX_SIZE, mixes
+from kingslayer.harness.batch.suite.mixes import CORE_FAMILIES, MIX_SIZE, mixes
 from kingslayer.harness.subjects.cluster.configure import in_turn_s
 from kingslayer.options.config import RunConfig
 from tests.core_workloads import CORE_WORKLOADS

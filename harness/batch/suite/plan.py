@@ -1,0 +1,114 @@
+"""Turns a system, the options and a seed into the runs of the suite."""
+
+from __future__ import annotations
+
+import statistics
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Final, NamedTuple
+
+from msgspec.structs import replace
+
+from kingslayer import workloads
+from kingslayer.api.capabilities import ProbesFacets
+from kingslayer.harness.batch.suite.catalog import Catalog
+from kingslayer.harness.batch.suite.defaults import RunDefaults
+from kingslayer.harness.batch.suite.entry import Function, SuiteTest
+from kingslayer.harness.batch.suite.planned_run import PlannedRun, plan_call
+from kingslayer.harness.batch.suite.selection import short_suite
+from kingslayer.harness.subjects.cluster.configure import read_options
+from kingslayer.harness.subjects.cluster.evidence.recovery import is_virtual
+
+SCRIPT_LENGTHS: Final = (2, 4, 8)
+"""The further runs of a test take these factors on the length of drawn scripts in turn."""
+
+
+class Draw(NamedTuple):
+    """What a run of a test is drawn from: the seed of a session, and the factor on the length of its scripts."""
+
+    seed: int
+    script_length: int = 1
+
+
+@dataclass(frozen=True)
+class SuiteOptions:
+    """What a session asks of the suite.
+
+    Attributes:
+        selection: the test ids and keywords on the command line.
+        reruns: by its id, the draw with which a test has failed before, and now runs again.
+        has_own_state: whether the nodes may keep data.
+    """
+
+    defaults: RunDefaults
+    selection: str = ""
+    reruns: Mapping[str, Draw] = field(default_factory=dict)
+    has_own_state: bool = True
+
+    def draw_of(self, test_id: str, seed_offset: int = 0) -> Draw:
+        """Return the draw of a test's own run, or of a further one."""
+        own = self.reruns.get(test_id, Draw(self.defaults.config.seed))
+        if not seed_offset:
+            return own
+        return Draw(own.seed + seed_offset, SCRIPT_LENGTHS[(seed_offset - 1) % len(SCRIPT_LENGTHS)])
+
+
+@dataclass(frozen=True)
+class SuitePlan:
+    """All tests of the suite, and those of the short suite in their order. A budget can ask for any number of runs."""
+
+    catalog: Catalog
+    options: SuiteOptions
+    tests: Sequence[SuiteTest]
+    short: Sequence[SuiteTest]
+
+    def run_of(self, test: SuiteTest, seed_offset: int = 0) -> PlannedRun:
+        """Return a test's own run, or a further one."""
+        if seed_offset and test.function is Function.WORKLOAD:  # the mix of faults depends on the seed
+            seed = self.options.draw_of(test.id, seed_offset).seed
+            test = next((redrawn for redrawn in self.catalog.mixed(lambda _: seed) if redrawn.id == test.id), test)
+        return self.call_of(test, arguments_of(test), seed_offset)
+
+    def call_of(self, test: SuiteTest, values: Mapping[str, Any], seed_offset: int = 0, call: int = 0) -> PlannedRun:
+        """Return the run for a test's call of `run_workload`. A project that wraps that fixture can make any calls."""
+        draw = self.options.draw_of(test.id, seed_offset)
+        of_session = self.options.defaults
+        defaults = of_session._replace(config=replace(of_session.config, seed=draw.seed))
+        run = plan_call(test, defaults, {"seed": defaults.seed_of(test.id, call), **values}, draw.script_length)
+        return replace(run, seed_offset=seed_offset)
+
+    def as_first(self, run: PlannedRun, tests: Sequence[SuiteTest]) -> PlannedRun:
+        """Let a run try the operations of all these tests at its boot, so that a wrong description shows at once."""
+        # In virtual time, its replay would then differ.
+        if not isinstance(self.catalog.system, ProbesFacets) or is_virtual(run.config):
+            return run
+        facets = {facet for test in tests for facet in workloads.find(test.workload)({}).facets}
+        return replace(run, config=replace(run.config, trial_facets=tuple(sorted(facets))))
+
+
+def plan_suite(catalog: Catalog, options: SuiteOptions) -> SuitePlan:
+    """Return the plan of a session. It starts nothing, and the same arguments give the same plan."""
+    tests = [
+        *catalog.scripted(Function.LIFE_CYCLES),
+        *catalog.scripted(Function.RACES),
+        *catalog.mixed(lambda name: options.draw_of(f"{Function.WORKLOAD.id}[{name}]").seed),
+        *catalog.of_remaining_families(has_own_state=options.has_own_state),
+        *catalog.of_scenarios(options.selection, has_own_state=options.has_own_state),
+    ]
+    short = short_suite(tests, options.defaults.config.seed, is_store=catalog.is_store)
+    return SuitePlan(catalog, options, tests, short)
+
+
+def arguments_of(test: SuiteTest) -> dict[str, Any]:
+    """Return what a test passes to `run_workload`."""
+    return read_options({"workload": test.workload, "nemesis": test.faults})
+
+
+def long_runs_early(runs: Sequence[PlannedRun]) -> list[PlannedRun]:
+    """Move the runs that are more than twice as long as usual to the front, so that none ends the session alone.
+
+    The first run keeps its place, because it checks the description for all others.
+    """
+    first, *others = runs
+    median_s = statistics.median(run.config.time_limit_s for run in runs)
+    return [first, *sorted(others, key=lambda run: run.config.time_limit_s <= 2 * median_s)]

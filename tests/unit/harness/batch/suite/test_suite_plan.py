@@ -1,0 +1,65 @@
+"""The plan of the suite, as data."""
+
+import subprocess
+import sys
+
+from msgspec.structs import replace
+
+from kingslayer.harness.batch.suite.catalog import Catalog
+from kingslayer.harness.batch.suite.defaults import RunDefaults
+from kingslayer.harness.batch.suite.entry import Function
+from kingslayer.harness.batch.suite.plan import SuiteOptions, long_runs_early, plan_suite
+from kingslayer.harness.subjects.cluster.configure import configure
+from kingslayer.harness.subjects.cluster.session import Session
+
+
+def plan_of(seed=1, **options):
+    config = configure("coordinator", {"backend": "simulated", "nodes": 5, "seed": seed})
+    testbed = Session.find(config)
+    config = testbed.fill(config)
+    return plan_suite(Catalog(testbed, config), SuiteOptions(RunDefaults(config), **options))
+
+
+def short_runs(plan):
+    return [plan.run_of(test) for test in plan.short]
+
+
+def test_planning_needs_no_pytest():
+    code = (
+        f"import sys, {__name__} as tests; assert tests.short_runs(tests.plan_of()); assert 'pytest' not in sys.modules"
+    )
+    subprocess.run([sys.executable, "-c", code], check=True)
+
+
+def test_the_seed_alone_decides_the_runs():
+    assert short_runs(plan_of(1)) == short_runs(plan_of(1)) != short_runs(plan_of(2))
+
+
+def test_the_short_suite_has_only_tests_that_fit():
+    plan = plan_of()
+    assert any(test.why_unfit for test in plan.tests)
+    assert not any(test.why_unfit for test in plan.short)
+    assert len({test.id for test in plan.tests}) == len(plan.tests)
+
+
+def test_a_rerun_repeats_the_further_run_that_failed():
+    """Its mix of faults, its conditions and its scripts are the same in a session with another seed."""
+    night = plan_of(1)
+    further = {test.id: night.run_of(test, 2).config for test in night.tests if not test.why_unfit}
+    rerun = plan_of(99, reruns={test: night.options.draw_of(test, 2) for test in further})
+    assert {test.id: rerun.run_of(test).config for test in rerun.tests if test.id in further} == further
+
+
+def test_only_a_scenario_gets_a_second_attempt_and_no_third():
+    runs = {run.test.function: run for run in short_runs(plan_of())}
+    retry = runs[Function.SCENARIO].second_attempt()
+    assert retry.config.time_limit_s > runs[Function.SCENARIO].config.time_limit_s
+    assert retry.second_attempt() is None
+    assert runs[Function.LIFE_CYCLES].second_attempt() is None
+
+
+def test_a_long_run_starts_early():
+    """Only the first run stays ahead of it, and the others keep their order."""
+    run = short_runs(plan_of())[0]
+    runs = [replace(run, config=replace(run.config, time_limit_s=seconds)) for seconds in (8, 16, 10, 30, 12)]
+    assert [run.config.time_limit_s for run in long_runs_early(runs)] == [8, 30, 16, 10, 12]
