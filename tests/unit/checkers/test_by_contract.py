@@ -3,6 +3,7 @@
 import pytest
 
 from kingslayer import Anomaly, Verdict, checker_for
+from kingslayer.history.causes import Cause
 from tests.unit.checkers.histories import Did
 from tests.unit.contract.test_freedoms import ODD, verdict_under
 
@@ -24,3 +25,9 @@ def test_only_a_whole_withdrawal_excuses_a_loss_without_a_fault(occasion, status
 def test_an_excuse_says_how_often_it_was_needed(count, times):
     (excuse,) = verdict_under(["other.odd"], lambda _: Verdict(status="invalid", anomalies=(ODD,) * count), []).checks
     assert excuse.why.endswith(times)
+
+
+@pytest.mark.parametrize("cause", Cause)
+def test_a_withdrawn_promise_excuses_only_a_lack_of_evidence(cause):
+    verdict = verdict_under(["checker"], lambda _: Verdict(status="unknown", cause=cause), [])
+    assert (verdict.status == "valid") == (cause is Cause.UNDECIDED)

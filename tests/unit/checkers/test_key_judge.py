@@ -2,11 +2,14 @@
 
 import pytest
 
-from kingslayer.checkers.key_judge import state_made_ns
-from kingslayer.checkers.specifications import NO, NOBODY, YES, AnsweredRequest
+from kingslayer.checkers.findings import Finding
+from kingslayer.checkers.key_judge import SpecifiedKey, state_made_ns
+from kingslayer.checkers.specifications import NO, NOBODY, UNKNOWN, YES, AnsweredRequest
+from kingslayer.contract.freedoms import under_contract
+from kingslayer.history.verdict import Premise
 from kingslayer.units import SECOND_NS
 from tests.unit.checkers.histories import Did, history
-from tests.unit.contract.behaviours import KEY, broken, early_ends, end, judged, struck, submit, take
+from tests.unit.contract.behaviours import KEY, broken, contract_of, early_ends, end, judged, struck, submit, take
 from tests.unit.contract.test_freedoms import refusals
 
 
@@ -29,14 +32,29 @@ def test_the_answers_before_the_first_grant_are_judged(until_s, promises):
     assert broken("tasks", [submit(0), *refusals("tasks", 1, until_s), take("tasks", 1, 21)]) == promises
 
 
-@pytest.mark.parametrize(("until_s", "promises"), [(40, {"tasks.retry"}), (24, set())])
-def test_an_allowed_answer_before_the_first_grant_hides_nothing_after_it(until_s, promises):
-    """The slow claim is the first step of the task."""
-    slow_claim = take("tasks", 1, 1)._replace(end=6)
-    not_found = Did("status", KEY, None, "ok", None, 5, 5.01)
-    done = [submit(0), slow_claim, not_found, end("tasks", 1, 22), *refusals("tasks", 23, until_s)]
-    done.append(take("tasks", 2, 41))
-    assert broken("tasks", done, ["tasks.status"]) == promises
+def only_grants(state, step):
+    """A specification that accepts no answer but the grant of a free key."""
+    is_grant = (state, step.request) == ("free", "take")
+    return [state] if is_grant or step.answer == UNKNOWN else []
+
+
+def named_after_request(_steps, wrong):
+    return Finding(wrong.request, "", wrong.operation.events, premise=Premise(0, wrong.end_ns, ()))
+
+
+@pytest.mark.parametrize(
+    ("requests", "kind"),
+    [("allowed take wrong", "wrong"), ("allowed take", None), ("allowed take allowed take wrong", "wrong")],
+)
+def test_the_search_begins_anew_at_the_grant_after_an_allowed_answer(requests, kind):
+    done = [Did(request, KEY, begin=at_s, end=at_s + 0.1) for at_s, request in enumerate(requests.split(), 1)]
+    events = under_contract(history(done), contract_of("lock", ["other.allowed"]))
+    grants = [AnsweredRequest(op, "take", YES, op.row) for op in events.operations(["take"])]
+    others = [AnsweredRequest(op, op.invocation.f, NO) for op in events.operations(["allowed", "wrong"])]
+
+    key = SpecifiedKey(only_grants, "new", "free", (), named_after_request)
+    finding = key.first_forbidden(events, [*grants, *others], ())
+    assert (finding and finding.kind) == kind
 
 
 def test_an_anomaly_that_a_rule_has_found_is_not_reported_again():

@@ -34,3 +34,12 @@ def test_a_proof_without_a_stated_premise_spans_its_events():
 
     anomaly = Anomaly(checker="checker", kind="odd", summary="", witness=(0, 2))
     assert witness_premise(anomaly, events) == finding.premise
+
+
+@pytest.mark.parametrize(
+    ("kind", "logged", "is_moment"), [("server crashed", "", True), ("odd", "panic", True), ("odd", "", False)]
+)
+def test_a_crash_is_under_only_the_faults_of_its_moment(kind, logged, is_moment):
+    anomaly = Anomaly(checker="checker", kind=kind, summary="", witness=(0, 3), logged=logged)
+    premise = witness_premise(anomaly, history([take("lock", 1, 1), take("lock", 2, 5)]))
+    assert (premise.made_ns == premise.seen_ns) == is_moment

@@ -23,6 +23,6 @@ def test_a_freedom_needs_its_fault_and_the_withdrawal_of_all_that_it_breaks(name
     assert {freedom for freedom in Freedom if contract.granting(freedom, fault)} == freedoms
 
 
-@pytest.mark.parametrize(("entry", "checks_owners"), [("tasks.owner_check", False), ("lock.owner_check", True)])
-def test_an_entry_removes_a_feature_only_from_its_own_primitive(entry, checks_owners):
-    assert contract_of("tasks", [entry]).checks_owners == checks_owners
+@pytest.mark.parametrize(("facet", "checks_owners"), [("tasks", False), ("lock", True)])
+def test_an_entry_removes_a_feature_only_from_its_own_primitive(facet, checks_owners):
+    assert contract_of(facet, ["tasks.owner_check"]).checks_owners == checks_owners
