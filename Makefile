@@ -163,9 +163,10 @@ readers: .venv/.kernels
 	for reader in edn csv json log holds; do \
 	$(BIN)/python -m tests.unit.formats.fuzz_readers $$reader $(or $(SECONDS),600) || exit; done
 
-# Small mistakes in the checkers of leases and liveness, the excuses and the judge, each of which must fail a test (15 minutes).
+# Small mistakes in the contract, the evidence, some checkers and the judge, each of which must fail a test (PART=contract JOBS=1).
 mutants: .venv/.kernels
-	$(BIN)/python -m tests.mutants
+	for part in $(or $(PART),contract checkers); do \
+	$(BIN)/python -m tests.mutants $$part $(if $(JOBS),--jobs $(JOBS)) || exit; done
 
 # 200 runs with odd settings, which must accuse nobody, and 100 kills, which must leave nothing (2 hours, as root).
 attacks: .venv/.kernels
