@@ -136,8 +136,9 @@ class Etcd(MemberChanges, UpgradeSystem):
     port = CLIENT_PORT
     extra = "etcd"
     log_patterns: ClassVar = {
-        "panic": rf'^(?!.*({_SURROUNDINGS}))(panic: (?!{_LOGGED})|fatal error: |.*"level":"(panic|dpanic)")',
-        "fatal error": rf'^(?!.*({_SURROUNDINGS})).*"level":"fatal"',
+        # The rare words come first: to search each line for the surroundings took a tenth of a run's CPU time.
+        "panic": rf'^(?=panic: (?!{_LOGGED})|fatal error: |.*"level":"d?panic")(?!.*({_SURROUNDINGS}))',
+        "fatal error": rf'^(?=.*"level":"fatal")(?!.*({_SURROUNDINGS}))',
         "corruption": r'"alarm":"CORRUPT"|"msg":"found (data inconsistency with peers|hash mismatch)',
     }
     files: ClassVar = {
