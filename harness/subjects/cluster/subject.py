@@ -507,7 +507,9 @@ class ClusterSubject(Subject):
         planned = {step.fault for step in self.schedule.steps}
         user_limit_s = 0 if "time_limit" in self.config.adapts else self.config.time_limit_s
         await self._pace.certainty.watch(
-            user_limit_s + LONG_S, lambda: bool(planned - gates.injected - gates.over), gates.abandon
+            user_limit_s + LONG_S,
+            lambda: len(planned - gates.injected - gates.over) / max(1, len(planned)),
+            gates.abandon,
         )
 
     def _make_canaries(self, recorder: Recorder) -> Canaries | None:

@@ -315,7 +315,7 @@ class Pace:
             # Only a timeout of this wait suggests a stuck cluster. A long total delay means only that it is slow.
             self._may_be_stuck = self._has_given_up
         if self._scripts and not self._has_given_up:
-            await self._unless_certain(self._scripts.ended())
+            await self._unless_certain(self._scripts.ended(), is_usual=True)
 
     async def _await_service(self, since_ns: int, after: str) -> None:
         """Wait for restarted servers, and then for a new write. `after` names the fault, for the message."""
@@ -324,10 +324,10 @@ class Pace:
         if self._scripts:
             await self._await_success(self._scripts.recovered_by, since_ns, after)
 
-    async def _unless_certain(self, wait: Coroutine[Any, Any, None]) -> None:
+    async def _unless_certain(self, wait: Coroutine[Any, Any, None], *, is_usual: bool = False) -> None:
         """Wait, but give up on the cluster if the verdict becomes certain meanwhile."""
         begin_s = self._now_s()
-        await self.certainty.unless_proved(wait)
+        await self.certainty.unless_proved(wait, is_usual=is_usual)
         if self.certainty.has_ended_wait:
             self._give_up("the cluster to recover, until the verdict was certain", self._now_s() - begin_s)
             self._may_be_stuck = True

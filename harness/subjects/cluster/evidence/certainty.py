@@ -69,13 +69,16 @@ class Certainty:
         self._proof: Proof | None = None
         self._checking = asyncio.Lock()
 
-    async def unless_proved(self, wait: Coroutine[Any, Any, T]) -> T | None:
-        """Return the result of a wait; None if an anomaly in the history so far has ended the wait early."""
+    async def unless_proved(self, wait: Coroutine[Any, Any, T], *, is_usual: bool = False) -> T | None:
+        """Return the result of a wait; None if an anomaly in the history so far has ended the wait early.
+
+        A wait that `is_usual` also takes a while on a healthy cluster, so its first check comes only after LONG_S.
+        """
         if self._is_virtual:
             return await wait
 
         task = asyncio.create_task(wait)
-        proving = asyncio.create_task(self._until_verdict_is_certain())
+        proving = asyncio.create_task(self._until_verdict_is_certain(LONG_S if is_usual else GRACE_S))
         try:
             await asyncio.wait([task, proving], return_when=asyncio.FIRST_COMPLETED)
             if task.done():
@@ -87,23 +90,27 @@ class Certainty:
             proving.cancel()
             await asyncio.wait([proving])  # it may have a child process to end
 
-    async def watch(self, after_s: float, has_faults_left: Callable[[], bool], end_faults: Callable[[], None]) -> None:
-        """Call `end_faults` once there is a proof. Look at `after_s`, and whenever the run's length has doubled."""
+    async def watch(self, after_s: float, share_left: Callable[[], float], end_faults: Callable[[], None]) -> None:
+        """Call `end_faults` once there is a proof. Look at `after_s`, and whenever the run's length has doubled.
+
+        A check costs seconds of CPU time, so there is none if the share of the faults that is left will soon be over.
+        """
         await asyncio.sleep(after_s)
-        while has_faults_left() and not self.has_ended_wait:
-            if proof := await self._look():
+        while share_left() and not self.has_ended_wait:
+            run_length_s = self._run.recorder.now_ns() / SECOND_NS
+            may_save_time = run_length_s * share_left() >= LONG_S * (1 - share_left())
+            if may_save_time and (proof := await self._look()):
                 self._run.observer.phase(f"the verdict is certain, so no further fault begins: {proof.sentence}")
                 self._withhold_valid("its remaining faults", 0)
                 end_faults()
                 return
-            run_length_s = self._run.recorder.now_ns() / SECOND_NS
             await asyncio.sleep(run_length_s)
 
-    async def _until_verdict_is_certain(self) -> None:
+    async def _until_verdict_is_certain(self, first_s: float) -> None:
         """Check the history at growing intervals. Return once it proves a crash, or after LONG_S any anomaly."""
         waited_s = 0.0
         while not self.has_ended_wait:
-            pause_s = GRACE_S + waited_s
+            pause_s = first_s + waited_s
             await asyncio.sleep(pause_s)
             waited_s += pause_s
 
