@@ -234,4 +234,4 @@ def _is_valid(claim: Claim) -> bytes:
 
 
 def _ended(claim: Claim) -> Definite:
-    return Definite(f"the claim of task {claim.task} at epoch {claim.epoch} is not valid any more")
+    return Definite(f"the claim of task {claim.task} at epoch {claim.epoch} is not valid any more", observed=None)
