@@ -64,4 +64,9 @@ def on_both_sides(operations: HoldOperations, plan: FaultPlan, *, can_move: bool
         waiters = together(successor, line("any", operations.wait, _OLD))
         afterwards = [*stale_requests, *probes, line("b", operations.renew)]
         scripts.append(script(take("short", _NEW), FAULT_BEGINS, SUCCESSOR_SERVES, waiters, FAULT_ENDS, *afterwards))
+
+    # A takeover must outlast the next failover, too. The first fault saves the wait for the expiry.
+    if plan.awaits_expiry and plan.spans_next and operations.is_contended and operations.renew:
+        takeover = [line("a", operations.take, "ttl=short"), "fault", operations.rival("b", "ttl=long until granted")]
+        scripts.append(script(*takeover, "fault", line("a", operations.renew)))
     return scripts

@@ -91,4 +91,6 @@ def on_both_sides(operations: TaskOperations, plan: FaultPlan, *, can_move: bool
     if plan.awaits_expiry:  # a former worker comes back while its successor has the task
         successor = claim("b", "ttl=long")
         scripts.append(script(claim("a"), "fault", successor, *operations.each_report("a"), OBSERVE, "b: complete"))
+        if plan.spans_next:  # the first fault saves the wait for the expiry
+            scripts.append(script(claim("a"), "fault", successor, "fault", "a: complete", OBSERVE, "b: complete"))
     return scripts
