@@ -8,7 +8,6 @@ import os
 import shlex
 import subprocess
 import sys
-from itertools import chain
 from pathlib import Path
 
 from rich.console import Console
@@ -49,9 +48,12 @@ def print_grid(folder):
         table = Table(
             "how often each promise held", *(Column(fault, justify="right") for fault in grid.columns), box=None
         )
-        for row in chain.from_iterable(grid.groups.values()):
-            if row.cells:
-                table.add_row(row.sentences[0], *(cell.label.text for cell in row.cells))
+        for heading, rows in grid.groups.items():
+            tested = [row for row in rows if row.cells]
+            if tested:
+                table.add_row(heading, style="bold")
+            for row in tested:
+                table.add_row(f"  {row.sentences[0]}", *(cell.label.text for cell in row.cells))
         print()
         Console(width=None if sys.stdout.isatty() else 120, markup=False).print(table)
     print(f"\nOn the page, each cell opens an example: {folder / 'results.html'}")
