@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from itertools import pairwise
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, Final, Generic, NamedTuple, TypeVar
 
 from kingslayer.checkers.findings import Finding
 from kingslayer.checkers.locks.hold import Hold
@@ -25,6 +25,7 @@ from kingslayer.history.history import NEVER_COMPLETES, History
 from kingslayer.history.op import freeze
 
 State = TypeVar("State", bound=Hashable)
+STATUS: Final = "status"
 
 
 class SpecifiedKey(NamedTuple, Generic[State]):
@@ -71,6 +72,10 @@ class SpecifiedKey(NamedTuple, Generic[State]):
             finding = self.explain(judged, wrong)
             if findings := forbidden(history, [finding], self.holds):
                 return findings[0]
+            may_have_changed = any(freedoms_of(history).permissions("", premise_of(finding)))
+            if wrong.request == STATUS and not may_have_changed:  # only this answer was free, so the state is known
+                steps = [step for step in steps if step.operation is not wrong.operation]
+                continue
             first_ns = judged[0].operation.begin_ns if since_ns else 0
             since_ns = max(first_ns, premise_of(finding).made_ns) + 1
 

@@ -69,3 +69,11 @@ def test_a_state_dates_from_the_last_grant_unless_the_request_names_an_older_one
     steps = [AnsweredRequest(grant, "take", YES, grant.row) for grant in grants]
     wrong = AnsweredRequest(release, "end", YES, named_grant)
     assert state_made_ns([*steps, AnsweredRequest(refusal, "take", NO), wrong], wrong) == made_s * SECOND_NS
+
+
+def test_an_allowed_wrong_status_hides_no_later_anomaly_of_its_claim():
+    wrong_status = Did("status", KEY, None, "ok", None, 5, 5.01)
+    failed = [submit(0), take("tasks", 1, 1), wrong_status, end("tasks", 1, 22)]
+    retry = take("tasks", 2, 41)
+    assert broken("tasks", [*failed, retry], ["tasks.status"]) == set()
+    assert broken("tasks", [*failed, *refusals("tasks", 23, 40), retry], ["tasks.status"]) == {"tasks.retry"}
