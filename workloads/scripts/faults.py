@@ -26,8 +26,6 @@ MEDIUM_MARGIN_S: Final = 1.5
 SETUP_S: Final = 8.0
 """The longest wait for scripts to reach a fault. Late ones sit it out."""
 RECOVERY_POLL_S: Final = 0.5
-AFTER_RECOVERY_S: Final = 1.0
-"""For so long, the full load meets the nodes that have just returned."""
 LOAD_LEAD_S: Final = 0.3
 """A usual load that has paused for the scripts gets so long to have requests under way when the fault strikes."""
 
@@ -82,7 +80,6 @@ class SharedFaults:
         source = self._source
         await player.has_begun.wait()
         source.allow_usual_load(UsualLoad.PAUSED)
-        player.rests_from_s = now_s()
         is_first_strike = not self._strikes
         if is_first_strike:
             await player.find_limits(LONG_MAX_S)
@@ -104,7 +101,6 @@ class SharedFaults:
         elif not player.plays:  # otherwise they wait for their next fault
             await self._play_up_to_cue(await player.given_round(), last_f)
 
-        player.rests_from_s = math.inf
         if player.is_quiet:
             await until(lambda: not player.busy, PATIENT_S)
         await self._play_last_steps(last_f)
@@ -144,9 +140,7 @@ class SharedFaults:
         stage.outage.ended.set()
         stage.outage = Outage()
         stage.progress_s = now_s()
-        self._player.rests_from_s = now_s() + AFTER_RECOVERY_S
         await self._player.await_parked()
-        self._player.rests_from_s = math.inf
         self._source.allow_usual_load(UsualLoad.FREE)
 
     def _plan(self, strike: Strike, last_f: str) -> FaultPlan:

@@ -63,7 +63,6 @@ class Player:
         is_played: each script has been played once.
         longest_hold_s: the longest time to live that scripts ask for.
         is_quiet: the usual load sends nothing.
-        rests_from_s: from then on, the run waits only for the scripts, so little of the usual load is needed.
         asks_sides: scripts address the old leader and its successor, so the run must set `sides`.
         busy: the workers of the usual load that have a call open.
     """
@@ -78,7 +77,6 @@ class Player:
         self.is_played = False
         self.longest_hold_s = 0.0
         self.is_quiet = False
-        self.rests_from_s = math.inf
         self.asks_sides = False
         self.sides: Sides | None = None
         self.busy: set[int] = set()

@@ -45,7 +45,7 @@ from kingslayer.workloads.scripts.faults import SharedFaults
 from kingslayer.workloads.scripts.options import ACROSS_FAULTS, AWAITED
 from kingslayer.workloads.scripts.player import Player
 from kingslayer.workloads.scripts.sides import Sides
-from kingslayer.workloads.scripts.times import now_s, until
+from kingslayer.workloads.scripts.times import until
 from kingslayer.workloads.workload import Workload, must_recover, stuck_after_s, traits_of
 
 POLL_S: Final = 0.02
@@ -72,8 +72,6 @@ The extension is limited, and fewer operations suffice if the user has set a low
 """
 OK_SHARE: Final = 0.25
 """At a rate that the user has set, this share of the planned operations suffices. Many fail under faults."""
-RESTING_RATE: Final = 15.0
-"""The rate of the usual load while a run waits for its scripts. On five etcd nodes, the load takes most CPU time."""
 EXPOSED_S: Final = 0.5
 """Clients only add data for this long before a power cut is due, and then stop for as long, since it may be late."""
 FINAL_TIMEOUT_S: Final = 3.0
@@ -144,11 +142,6 @@ class Pace:
     def clients(self) -> Generator:
         """Return the workload's generator, limited to the run's current rate and duration."""
         return _Paced(self, self._workload.generator())
-
-    def usual_rate(self) -> float:
-        """Return the present rate of the usual load. A rate that the user has set is never lowered."""
-        is_resting = self.player is not None and "rate" in self.config.adapts and now_s() >= self.player.rests_from_s
-        return min(self.load.rate, RESTING_RATE) if is_resting else self.load.rate
 
     def begin_last_phase(self, drive: Drive) -> float:
         """Raise the operation timeout for the final phase, so that a slow cluster can answer. Return the timeout."""
@@ -445,7 +438,6 @@ class Pace:
         end_s = begin_s + self.config.time_limit_s + self.gates.delay_s
         await asyncio.sleep(end_s - self._now_s())
         if may_overrun and not self._steps and not self._scripts:
-            player.rests_from_s = now_s()
             await until(lambda: player.is_played or player.why_slow())
             if not player.is_played:
                 self._run.observer.phase(f"the life cycles take longer than the time limit: {player.why_slow()}")
@@ -555,7 +547,7 @@ class _PacedSource(Source):
         if pace.traffic.stops:  # a fault or a check has paused the clients
             return Wait(min(end_ns, now_ns + int(POLL_S * SECOND_NS)))
 
-        rate = pace.usual_rate()
+        rate = pace.load.rate
         self._throttle.rate = rate
         source = self._throttle if self._is_always_throttled or rate < config.rate else self._at_full_rate
         if pace.growth and pace.growth.is_on:
