@@ -37,6 +37,8 @@ Below this cap, a batch reserves SHRINK_SHARE of its time for each group, and at
 FIRST_S_MIN: Final = 5.0
 """The least time in which shrinking the first bug is worth a try."""
 LATER_S_MIN: Final = 1.0
+OVERRUN_S: Final = 60.0
+"""A run on a stuck cluster can take minutes. So long after the time for its bug, it is stopped."""
 TRIED: Final = "tried.json"
 
 
@@ -197,7 +199,13 @@ def _shrink_group(
     """Shrink the smallest run of a group of findings, and write a regression test. Return None if interrupted."""
     try:
         shrunk = shrink(
-            Path(group.example.summary.store or ""), to, log, kind=group.bug, minutes=seconds / 60, **executor._asdict()
+            Path(group.example.summary.store or ""),
+            to,
+            log,
+            kind=group.bug,
+            minutes=seconds / 60,
+            overrun_s=OVERRUN_S,
+            **executor._asdict(),
         )
     except HarnessError as error:  # the finding stands, and the other groups need their tests
         return Tried.of(group, [f"It could not be repeated: {error.message}"])

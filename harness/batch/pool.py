@@ -57,6 +57,7 @@ class RunPool:
         self._executor = executor
         self._threads = ThreadPoolExecutor(_THREADS_MAX)
         self._exit = ExitStack()
+        self.is_overdue = False
 
     def __enter__(self) -> Self:
         if threading.current_thread() is threading.main_thread():
@@ -77,6 +78,18 @@ class RunPool:
     def is_stopped(self) -> bool:
         """Whether a signal has stopped the pool."""
         return self._executor.is_stopped
+
+    def stop_after(self, seconds: float) -> None:
+        """End the runs as Ctrl-C would, if the pool is still open after so long."""
+
+        def stop() -> None:
+            if not self.is_stopped:
+                self.is_overdue = True
+                self._executor.stop()
+
+        timer = threading.Timer(seconds, stop)
+        self._exit.callback(timer.cancel)
+        timer.start()
 
     def as_completed(self, configs: Iterable[RunConfig], until_s: float = math.inf) -> Iterator[Outcome]:
         """Execute runs, and yield each outcome as soon as its run ends.

@@ -76,6 +76,7 @@ def shrink(
     jobs: int,
     scheduler: str = "",
     fleet: DaskFleet | None = None,
+    overrun_s: float | None = None,
 ) -> Shrunk:
     """Shrink an invalid run, and write its regression case.
 
@@ -89,6 +90,7 @@ def shrink(
         jobs: number of runs at a time.
         scheduler: the address of a dask scheduler, whose workers do the runs.
         fleet: the connection to that scheduler of the batch that found the bug.
+        overrun_s: runs that go on for so long after `minutes` are stopped, and the case has the smallest run so far.
 
     Raises:
         UsageError: it is not an invalid run, or cannot be repeated here.
@@ -105,6 +107,8 @@ def shrink(
 
     is_stopped = False
     with scratch_folder(GRACE_S) as scratch, executor.pool(Path(scratch.path, "store"), log) as pool:
+        if overrun_s is not None:
+            pool.stop_after(budget.seconds + overrun_s)
         trials = PoolTrials(pool, executor, Path(scratch.path), failure.goal, budget, log)
         shrinker = Shrinker(trials, log)
         try:
@@ -133,7 +137,7 @@ def shrink(
     new_case = RegressionCase(file, bug, lasting(case, tally).config, measured(case, tally, _commit(failure)))
     new_case = _in_place_of_unshrunk(new_case, failure, earlier)
     test = cases.write_case(new_case, case.schedule(), [f"{failure.record.name}: {bug}.", *lines])
-    return Shrunk(lines, test, is_stopped, [*map(case.name_of, case.steps)], bug)
+    return Shrunk(lines, test, is_stopped and not pool.is_overdue, [*map(case.name_of, case.steps)], bug)
 
 
 def shrink_script(

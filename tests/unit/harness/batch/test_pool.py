@@ -166,3 +166,11 @@ def test_runs_end_when_their_pool_is_killed(table):
             night.kill()
     until_now(lambda: is_gone(int(Path("pid").read_text())), "the run has ended")
     until_now(lambda: not [*Path().glob("kingslayer-*")], "its folder is gone")
+
+
+def test_an_overdue_pool_ends_a_run_that_would_last_for_hours(tmp_path):
+    endless = RunConfig(system="memory", backend="memory", time_limit_s=99999, seed=1)
+    with RunPool(LocalExecutor(tmp_path, 1)) as pool:
+        pool.stop_after(1)
+        assert all(outcome.summary.verdict != "valid" for outcome in pool.as_completed([endless]))
+    assert pool.is_overdue
