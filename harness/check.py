@@ -498,4 +498,8 @@ def checkers_of(source: Imported, model: str, record: RunRecord | None = None, *
     if record is None:
         known = ", ".join(checkers.MODEL_NAMES)
         raise UsageError("no model was given to check the history against", f"name it with --model, one of {known}")
+    if record.config.workload_file():
+        from kingslayer.harness.findings.named_code import load_workload_of  # it imports all of a cluster run
+
+        load_workload_of(record.config)
     return criteria_of(record).checkers()

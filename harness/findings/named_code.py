@@ -58,6 +58,13 @@ def require_named(config: RunConfig, run: Path) -> None:
         raise UsageError(what, f"if you trust that code, repeat the command with {flags}")
 
 
+def load_workload_of(config: RunConfig) -> None:
+    """Load the user's workload of a stored run, if the checkout names it and has it."""
+    if config.workload_file() and _is_workload_allowed(config.workload):
+        with suppress(UsageError):  # the check then says that the code is missing
+            load_class(config.workload)
+
+
 def _is_workload_allowed(name: str) -> bool:
     return name in LOADED or any(name in _names_in(file) for file in _checkout_files())
 

@@ -109,6 +109,14 @@ def test_a_class_is_a_workload_that_only_a_command_loads(run):
     assert not LOADED
 
 
+def test_check_loads_the_workload_that_a_night_names(run, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    result = run("memory", f"{MODULE}:Settings", "partition", bug="stale-reads")
+    LOADED.clear()
+    Path("night.toml").write_text(f'[[runs]]\nworkloads = ["{MODULE}:Settings"]')
+    assert kingslayer.check(result.folder.path)[0].verdict == "invalid"
+
+
 def test_an_exception_in_a_generator_names_its_line(run):
     with pytest.raises(kingslayer.ContractError) as raised:
         run("memory", f"{MODULE}:Crashing")
