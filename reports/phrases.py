@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from msgspec import UNSET
 
+from kingslayer.history.failures import Failure, failure_of
 from kingslayer.history.op import READY, Op
 from kingslayer.primitives.signatures import NUMBER
 from kingslayer.reports import words
@@ -123,7 +124,11 @@ def did(invoke: Op, complete: Op | None, show: Show) -> str:
     if complete.type == "fail":
         if invoke.f == "cas" and complete.observed is not UNSET:
             return f"tried a compare-and-set ({asked}), and was told that the value was {show(complete.observed)}"
-        return "did not serve clients" if invoke.f == READY else f"asked for “{asked}” and was refused"
+        if invoke.f == READY:
+            return "did not serve clients"
+        if failure_of(complete) is Failure.NOT_SENT:
+            return f"tried to ask for “{asked}”, but reached no server"
+        return f"asked for “{asked}” and was refused"
     if special := _special(invoke, complete, show):
         return special
 
