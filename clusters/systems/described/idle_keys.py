@@ -33,8 +33,9 @@ def idle_keys(description: Description) -> Iterator[str]:
     if client.program is None and client.speaks is None and client.facets:
         yield no_effect("client", "facets", "there is neither `program` nor `speaks`")
 
+    has_requests = description.requests or any(table.requests for table in description.own)
     for key in ("not_leader", "redirect", "fail"):
-        if not description.requests and getattr(client, key) is not None:
+        if not has_requests and getattr(client, key) is not None:
             yield no_effect("client", key, "no operation is described as an HTTP request")
     if not client.cas and "cas" in description.requests.get("register", ()):
         yield no_effect("client.register", "cas", "[client] has cas = false")
