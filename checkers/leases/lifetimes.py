@@ -224,7 +224,7 @@ class QuietPeriods:
     def __init__(self, history: History) -> None:
         faults = [(fault.inject_ns, _recovered_ns(history, fault)) for fault in history.faults]
         stalled = [(stall.begin_ns, stall.end_ns) for stall in stalls(history)]
-        elections = [(time_ns, time_ns) for time_ns in _new_terms(history)]
+        elections = [(time_ns, time_ns) for time_ns in new_terms(history)]
         disturbances = sorted([*faults, *stalled, *_slow_changes(history), *elections])
 
         # Disturbances may overlap, so each entry of `_ends` is the latest end so far.
@@ -273,7 +273,7 @@ def _slow_changes(history: History) -> Iterable[tuple[int, int]]:
             yield operation.begin_ns, operation.end_ns
 
 
-def _new_terms(history: History) -> Iterable[int]:
+def new_terms(history: History) -> Iterable[int]:
     """Yield the time at which a node first reported each new term."""
     newest = 0
     for op in history.non_client_events:

@@ -19,6 +19,7 @@ from kingslayer.checkers import of_every_run
 from kingslayer.checkers.elections.exclusive import ExclusiveLeader
 from kingslayer.checkers.elections.succession import Succession
 from kingslayer.checkers.every_run.availability import Availability
+from kingslayer.checkers.every_run.errors import NoErrors
 from kingslayer.checkers.facet_rule import FacetRule
 from kingslayer.checkers.jobs.losses import AtLeastOnce
 from kingslayer.checkers.jobs.periods import EveryPeriod, OncePerPeriod
@@ -45,6 +46,7 @@ CHECKERS = {
     "library": [Renewal(1, checks_owner=True), AtMostHolders(2)],
     "available": [Availability(["n1", "n2", "n3"], failover_s=0.5, is_promised=True)],
     "leadership": [ExclusiveLeader(1), Succession(["n1", "n2", "n3"], failover_s=0.5)],
+    "no errors": [NoErrors()],
     "life cycles": workloads.make("lock", {"cycles": "some"}).checkers(),
     "read-write": [ReadersOrWriter()],
 }

@@ -89,6 +89,7 @@ class ScriptSource(ABC):
         operations: what a given script may send to this service, each with the names of its arguments.
         takes, of_outsiders: those of them that ask for a grant, and those that need none.
         changes: the operations that a server must store. The first one grants a hold, and `renewal` keeps it.
+        limited: the changes that scripts repeat until they are refused.
         holds_many: whether a client can keep several holds apart.
         moves_holders: a holder keeps its grant when it goes on as a new process, perhaps at another node.
         clients_min: how many clients the scripts need.
@@ -103,6 +104,7 @@ class ScriptSource(ABC):
     takes: Sequence[str]
     of_outsiders: Sequence[str]
     changes: Sequence[str]
+    limited: Sequence[str] = ()
     renewal: str
     holds_many: bool
     clients_min: int

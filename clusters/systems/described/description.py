@@ -111,6 +111,7 @@ class _File(msgspec.Struct, kw_only=True):
     without: list[str] = []
     detects_damage: bool = False
     outlives_full_disk: bool = False
+    no_errors: bool = False
     available: bool = False
     stateless: bool = False
     not_in_all: dict[str, str] = {}
@@ -471,6 +472,7 @@ def _info(document: _File, server: ServerTable, client: ClientTable, register: A
         without=tuple(document.without),
         detects_damage=document.detects_damage,
         outlives_full_disk=document.outlives_full_disk,
+        no_errors=document.no_errors,
         available=document.available,
         stateless=document.stateless,
         not_in_all=document.not_in_all,

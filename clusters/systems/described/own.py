@@ -32,6 +32,11 @@ class OwnTable(NamedTuple):
         """The NAME in the primitive's [client.NAME], which is also the facet that a client program is asked to open."""
         return self.primitive.extends or self.primitive.name
 
+    @property
+    def refusable(self) -> tuple[str, ...]:
+        """The operations whose requests describe a refusal."""
+        return tuple(f for f, request in self.requests.items() if isinstance(request, dict) and "no" in request)
+
     def operations(self, defaults: HttpDefaults, known: Collection[str], where: str) -> dict[str, HttpOperation]:
         """Parse its requests. Raise UsageError if one is missing or wrong."""
         methods = own_methods(self.primitive)

@@ -135,7 +135,11 @@ def _change(standing: Standing) -> str:
 
 
 def how_often_held(standing: Standing, faults_max: int | None) -> str:
-    """Return how often a promise held, and under which faults."""
+    """Return how often a promise held, under which faults, and with which reservations."""
+    return "; ".join((_times_and_faults(standing, faults_max), *standing.reservations))
+
+
+def _times_and_faults(standing: Standing, faults_max: int | None) -> str:
     how_often = f"{amount(standing.times, 'time')} in {amount(standing.runs, 'run')}"
     if standing.promise.fault:  # the promise is about one fault
         return how_often

@@ -25,6 +25,9 @@ def short_lines(standings: Sequence[Standing]) -> list[Line]:
     width = max(map(len, tried), default=0)
 
     lines = [(_state_of(group), f"{name:{width}}  {_counts(group)}") for name, group in tried.items()]
+    for standing in promises.in_state(standings, PromiseState.HELD):
+        if reservations := "; ".join(standing.reservations):
+            lines.append((PromiseState.NOT_TESTED, f"tested in part: {standing.promise.sentence}: {reservations}"))
     lines += _changes([standing for group in tried.values() for standing in group])
     if untried := [name.lower() for name in groups if name not in tried]:
         lines.append((PromiseState.NOT_TESTED, f"not run: {', '.join(untried)}"))

@@ -45,7 +45,7 @@ from kingslayer.harness.subjects.cluster.driving.scenario import (
     unmixed,
     with_patience,
 )
-from kingslayer.harness.subjects.cluster.driving.scripts import HistoryJournal, player_of
+from kingslayer.harness.subjects.cluster.driving.scripts import HistoryJournal, described_refusals, player_of
 from kingslayer.harness.subjects.cluster.evidence import (
     aftermath,
     answers,
@@ -354,6 +354,7 @@ class ClusterSubject(Subject):
             left_out=self._left_out(),
             no_successor_s=self._no_successor_s,
             promises=promises,
+            refusable=described_refusals(system, config.workload) or (),
             own_promises=own_sentences(promises),
             without=self._cluster.info.withdrawn() if is_users(system) else None,
         )

@@ -45,6 +45,7 @@ class SystemInfo:
         open_session_s: promises that the database session of a vanished replica blocks others for at most this long.
         silent_session_s: promises that a replica gives up on a database session that is silent for this long.
         outlives_full_disk: promises that a server neither ends nor panics because its disk is full.
+        no_errors: promises that no request gets an error, such as status 500, before the first fault.
         stateless: whether the nodes keep all their state in a shared service. The suite then spares their disks.
         sparse_digests: whether nodes keep digests of few states only. A run may then be valid without comparing any.
         not_in_all: the families that `--nemesis all` leaves out, each with the reason.
@@ -91,6 +92,7 @@ class SystemInfo:
     without: Sequence[str] = ()
     extends: str | Sequence[str | Primitive] = ()
     outlives_full_disk: bool = False
+    no_errors: bool = False
 
     def withdrawn(self) -> tuple[str, ...]:
         """Return the entries of `without`, and those of the facets that give the full name of a promise."""
@@ -163,6 +165,7 @@ _ONLY_IN_INFO: Final = (
     "without",
     "extends",
     "outlives_full_disk",
+    "no_errors",
 )
 """An older class may use these names for something else, so its attributes of these names only get a warning."""
 _FIELDS: Final = tuple(field.name for field in fields(SystemInfo) if field.name not in _ONLY_IN_INFO)

@@ -366,6 +366,7 @@ class Expected(msgspec.Struct, frozen=True, kw_only=True):
         failover_s: as the system states it, or as a scenario has measured it; 0 if it is unknown.
         promises: the system's promises that concern the workload, each with the change that a test needs, if any.
         own_promises: the sentence of each of those that a user has added.
+        refusable: the operations of a user's primitive for which the description has a refusal.
         without: the promises that a user's system withdraws by their full names; None for a built-in system.
         no_successor_s: if the system promises failovers, and no node replaced its paused leader before a scenario:
             how long the run waited.
@@ -389,6 +390,7 @@ class Expected(msgspec.Struct, frozen=True, kw_only=True):
     without: tuple[str, ...] | None = None
     own_promises: dict[str, str] = {}
     kept_holds: bool = False
+    refusable: tuple[str, ...] = ()
 
 
 class RunRecord(msgspec.Struct, frozen=True, kw_only=True):

@@ -11,6 +11,7 @@ MAJORITY: Final = "three nodes"
 FAILS_OVER: Final = "available or failover_s"
 AVAILABLE: Final = "available"
 EXCLUSIVE: Final = "exclusive_s"
+WITHOUT_ERRORS: Final = "no_errors"
 DIGESTS: Final = "digests"
 LASTING_STATE: Final = "state that outlasts a connection"
 SURVIVES_KILL: Final = "kill in survives"
@@ -118,6 +119,15 @@ LIVENESS: Final = Promise(
     count="keys_served_after_the_faults",
     broken_by=("stuck",),
 )
+NO_ERRORS: Final = Promise(
+    name="cluster.no_errors",
+    sentence="No request gets an error without a fault",
+    needs=(WITHOUT_ERRORS,),
+    situation="an answer before the first fault",
+    checks=("errors",),
+    count="undisturbed_answers",
+    broken_by=("error without a fault",),
+)
 NO_CRASH: Final = Promise(
     name="cluster.no_crash",
     sentence="No server crashes or panics",
@@ -148,5 +158,6 @@ ROWS: Final = (
     CATCH_UP,
     RECOVERY,
     LIVENESS,
+    NO_ERRORS,
     NO_CRASH,
 )

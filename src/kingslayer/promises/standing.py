@@ -23,6 +23,10 @@ from kingslayer.promises.row import Promise, row_broken_by
 
 SITUATIONS: Final = "situations"
 """The count of the check that has the name of a promise of a user's whole workload."""
+UNJUDGED_KEYS: Final = "unjudged_keys"
+"""The count of the keys on which a step function judged nothing after a lost answer."""
+REFUSALS: Final = "refusals"
+"""The check that has a gap for each described refusal that never occurred."""
 _CLUSTER_CHECKS: Final = frozenset(name for row in cluster.ROWS for name in row.checks)
 
 
@@ -130,6 +134,20 @@ class Standing:
         if self.is_withdrawn:
             return PromiseState.WITHDRAWN
         return PromiseState.HELD if self.times else PromiseState.NOT_TESTED
+
+    @property
+    def reservations(self) -> list[str]:
+        """What the runs have left untested of a user's promise, however often it held."""
+        of_runs = [run.summary.checks for run in self.tried if run.summary.verdict in ("valid", "invalid")]
+        if not (self.promise.is_own and of_runs):
+            return []
+
+        unseen = [{check.why for check in checks if check.name == REFUSALS and check.why} for checks in of_runs]
+        phrases = sorted(set.intersection(*unseen))
+        own_checks = (check for checks in of_runs for check in checks if check.name == self.promise.name)
+        if unjudged := sum(check.counts.get(UNJUDGED_KEYS, 0) for check in own_checks):
+            phrases.append(f"{unjudged:,} of its keys stayed unjudged after a lost answer")
+        return phrases
 
     @property
     def is_hidden(self) -> bool:

@@ -52,6 +52,9 @@ def player_of(workload: Workload, config: RunConfig, system: System, run: Run) -
     # A user's client may remember only its latest grant. Those of the built-in systems are known to keep each.
     if not is_users(system):
         source.holds_many = True
+    refusable = described_refusals(system, config.workload)
+    if refusable is not None:
+        source.limited = [f for f in source.limited if f in refusable]
     workers = script_workers(source, config.concurrency, config.nodes)
     if not workers:
         return None
@@ -61,6 +64,12 @@ def player_of(workload: Workload, config: RunConfig, system: System, run: Run) -
     wants_moves = (source.has_conditions or player.asks_sides) and source.mode in ACROSS_FAULTS
     source.moves_holders = wants_moves and _can_move_holders(system, config, workload)
     return player
+
+
+def described_refusals(system: System, primitive: str) -> tuple[str, ...] | None:
+    """Return the operations of a user's primitive that can be refused; None if no HTTP requests say that."""
+    tables = cast("DescribedSystem", system).description.own if info_of(system).is_described else ()
+    return next((table.refusable for table in tables if table.primitive.name == primitive and table.requests), None)
 
 
 def _can_move_holders(system: System, config: RunConfig, workload: Workload) -> bool:

@@ -18,12 +18,14 @@ from kingslayer.checkers import of_every_run
 from kingslayer.checkers.elections.exclusive import ExclusiveLeader
 from kingslayer.checkers.elections.succession import Succession
 from kingslayer.checkers.every_run.availability import Availability
+from kingslayer.checkers.every_run.errors import NoErrors
 from kingslayer.checkers.every_run.progress import RunProgressed
 from kingslayer.checkers.every_run.statements import StatementCoverage
 from kingslayer.checkers.every_run.stats import Stats
 from kingslayer.checkers.given_scripts import GivenScripts
 from kingslayer.checkers.omissions import Omissions
 from kingslayer.checkers.own.checker import MissingCode
+from kingslayer.checkers.own.refusals import Refusals
 from kingslayer.contract.terms import Contract
 from kingslayer.harness.run.judge import Criteria
 from kingslayer.harness.subjects.cluster.driving.scenario import old_holds_s
@@ -33,6 +35,7 @@ from kingslayer.history.scripts import given_in
 from kingslayer.nemesis.scenarios import ScenarioSpec, scenario_in
 from kingslayer.options.config import DESCRIPTION, RunRecord
 from kingslayer.primitives.registry import LOADED, OWN, own_sentences
+from kingslayer.promises.cluster import NO_ERRORS
 from kingslayer.workloads.holds import leadership
 from kingslayer.workloads.holds.kept import kept_script_of
 from kingslayer.workloads.workload import traits_of
@@ -66,6 +69,7 @@ def criteria(record: RunRecord, workload: workloads.Workload | None = None) -> C
             progress,
             *_availability(record, chosen),
             *_of_leaders(record, chosen),
+            *_of_answers(record),
             *_of_scenario(record, chosen),
             *([StatementCoverage()] if has_statements else []),
         )
@@ -138,6 +142,17 @@ def _of_leaders(record: RunRecord, workload: workloads.Workload) -> list[Checker
     tests_failover = expected.statuses and (expected.scenario or {}).get("failover")
     if tests_failover or workload.name == leadership.NAME:
         checkers.append(Succession([*record.nodes], expected.failover_s))
+    return checkers
+
+
+def _of_answers(record: RunRecord) -> list[Checker]:
+    """Return the checkers of the errors that a system rules out, and of the refusals that it describes."""
+    expected = record.expected
+    checkers: list[Checker] = []
+    if expected and NO_ERRORS.name in expected.promises:
+        checkers.append(NoErrors())
+    if expected and expected.refusable:
+        checkers.append(Refusals(expected.refusable))
     return checkers
 
 

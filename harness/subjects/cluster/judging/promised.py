@@ -98,6 +98,7 @@ def _facts_of(system: System, nodes: int, *, has_lasting_state: bool) -> frozens
         cluster.MAJORITY: nodes >= scenarios.NODES_FOR_FAILOVER,
         cluster.FAILS_OVER: promises_failover(system),
         cluster.AVAILABLE: info.available,
+        cluster.WITHOUT_ERRORS: info.no_errors,
         cluster.EXCLUSIVE: info.exclusive_s is not None,
         cluster.DIGESTS: isinstance(system, HasDigest) or bool(info.digest_lines),
         cluster.LASTING_STATE: has_lasting_state,
