@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from kingslayer.api.errors import ContractError
 from kingslayer.checkers.evidence.pieces import EvidencePiece
@@ -21,6 +21,7 @@ from kingslayer.primitives.catalog import BUILT_IN
 from kingslayer.primitives.primitive import Primitive
 from kingslayer.primitives.requests import Broken, Kept, Request, Requests
 from kingslayer.primitives.rules import HistoryRule
+from kingslayer.primitives.signatures import OperationSignature, signatures_of
 from kingslayer.primitives.user_code import defined_at, guarded
 from kingslayer.promises.row import Promise
 
@@ -34,8 +35,8 @@ class OwnPromise:
     Detects: each Broken of a function over the history; and on each key, the first answer that a step function or a
     model rejects in every order of the requests.
 
-    Cannot detect: a wrong answer after a lost one whose result the step function reads; a
-    mistake in the user's own rule.
+    Cannot detect: a wrong answer after a lost one, if the step function does more with its result than to compare it
+    and keep it; a mistake in the user's own rule.
 
     Cost: that of the function. The search is exponential in the open requests of a key, which the workload keeps few.
 
@@ -52,8 +53,8 @@ class OwnPromise:
         self._primitive = primitive
         self._promise = promise
         self._rule = primitive.rules[promise.name]
-        inherited = BUILT_IN[primitive.extends].operations if primitive.extends else {}
-        self._roles = {f: operation.role for f, operation in (inherited | primitive.operations).items()}
+        self._inherited = BUILT_IN[primitive.extends].operations if primitive.extends else {}
+        self._roles = {f: operation.role for f, operation in (self._inherited | primitive.operations).items()}
         is_rare = isinstance(self._rule, HistoryRule) and self._rule.is_rare
         self._needs_evidence = needs_evidence and not is_rare
 
@@ -88,7 +89,10 @@ class OwnPromise:
             with guarded(f"the promise {self.name}", len(operations)):
                 return self._by_function(self._rule, operations)
 
-        return KeyJudge(self._promise, self._rule, self._roles, history, operations).results()
+        # A service that lacks the quickest way to get a grant of the extended primitive has another one.
+        signatures = {f: OperationSignature(operation, {}, Any) for f, operation in self._inherited.items()}
+        signatures |= signatures_of(self._primitive)
+        return KeyJudge(self._promise, self._rule, signatures, history, operations).results()
 
     def _by_function(
         self, rule: HistoryRule, operations: Mapping[Request, RecordedOperation]
@@ -99,7 +103,7 @@ class OwnPromise:
         for judgement in rule.function(Requests(operations, self._roles)) or ():
             match judgement:
                 case Kept(earlier=Request() as earlier, answer=Request() as answer):
-                    if "unknown" not in (earlier.outcome, answer.outcome):
+                    if {earlier.outcome, answer.outcome} <= {"ok", "refused"}:
                         results.setdefault(answer, EvidencePiece(promise, operations[earlier], operations[answer]))
                 case Broken(sentence=str()) if all(isinstance(request, Request) for request in judgement.requests):
                     wrong = judgement.requests[-1]

@@ -2,24 +2,30 @@
 
 from __future__ import annotations
 
-import copy
 import math
 from dataclasses import replace
 from typing import Any
 
 from msgspec import UNSET
 
+from kingslayer.checkers.every_run.errors import disturbed_rows
+from kingslayer.history.failures import Failure, failure_of
 from kingslayer.history.history import History, RecordedOperation
 from kingslayer.primitives.primitive import Primitive
-from kingslayer.primitives.requests import Request
+from kingslayer.primitives.requests import Fields, Request
 from kingslayer.primitives.signatures import NUMBER
 from kingslayer.units import SECOND_NS
 
 
 def read_requests(history: History, primitive: Primitive) -> dict[Request, RecordedOperation]:
-    """Return each request with its operation. Those that failed before a server had looked are left out."""
-    looked_at = [op for op in history.operations() if op.outcome != "fail" or op.events[-1].observed is not UNSET]
-    requests = {_request_of(operation): operation for operation in looked_at}
+    """Return each request with its operation. Those that no server was there to look at are left out."""
+    undelivered = (Failure.NOT_SENT, Failure.NOT_LEADER)
+    disturbed = disturbed_rows(history)
+    requests = {
+        _request_of(operation, near_fault=operation.row in disturbed): operation
+        for operation in history.operations()
+        if not (_has_failed(operation) and failure_of(operation.events[-1]) in undelivered)
+    }
     if primitive.extends != "tasks":
         return requests
 
@@ -29,7 +35,12 @@ def read_requests(history: History, primitive: Primitive) -> dict[Request, Recor
     return {_about_its_task(request, by_server_id): operation for request, operation in requests.items()}
 
 
-def _request_of(operation: RecordedOperation) -> Request:
+def _has_failed(operation: RecordedOperation) -> bool:
+    """Return whether a request had no effect, and says nothing about its key."""
+    return operation.outcome == "fail" and operation.events[-1].observed is UNSET
+
+
+def _request_of(operation: RecordedOperation, *, near_fault: bool) -> Request:
     invocation = operation.invocation
     arguments = dict(invocation.value or {})
     grant = arguments.pop(NUMBER, None)
@@ -42,15 +53,25 @@ def _request_of(operation: RecordedOperation) -> Request:
         node=invocation.node or "",
         begin_s=operation.begin_ns / SECOND_NS,
         end_s=math.inf,
+        near_fault=near_fault,
     )
+    error = operation.events[-1].error or "no answer"
     if operation.outcome == "info":
-        return sent
+        return replace(sent, error=error)
 
     end_s = operation.end_ns / SECOND_NS
+    if _has_failed(operation):
+        return replace(sent, outcome="failed", end_s=end_s, error=error, _result=None)
     if operation.answer is None:
         return replace(sent, outcome="refused", end_s=end_s, _result=None)
-    # A promise that sorts a result must not change what the next promise reads.
-    return replace(sent, outcome="ok", end_s=end_s, _result=copy.copy(operation.answer.value))
+    return replace(sent, outcome="ok", end_s=end_s, _result=_copied(operation.answer.value))
+
+
+def _copied(result: Any) -> Any:
+    """Return a copy of a result. A promise that sorts it must not change what the next promise reads."""
+    if isinstance(result, dict):
+        return Fields({name: _copied(value) for name, value in result.items()})
+    return [*map(_copied, result)] if isinstance(result, list) else result
 
 
 def _about_its_task(request: Request, by_server_id: dict[str, Any]) -> Request:

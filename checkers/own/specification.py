@@ -2,33 +2,39 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
-from collections.abc import Hashable, Iterable, Iterator
+import math
+from collections.abc import Hashable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import Any, Final, NamedTuple
 
 import msgspec
 
 from kingslayer.api.errors import ContractError
-from kingslayer.checkers.specifications import NO, UNKNOWN, AnsweredRequest
-from kingslayer.contract.expiry import CLOCKS_AGREE
+from kingslayer.checkers.own.lost_results import Assuming, next_states, possible_results
+from kingslayer.checkers.own.timers import Timers
+from kingslayer.checkers.specifications import UNKNOWN, AnsweredRequest
+from kingslayer.history.history import NEVER_COMPLETES
 from kingslayer.history.op import Op
-from kingslayer.primitives.operation import Role
 from kingslayer.primitives.requests import EXPIRE, Request, UnknownResult
 from kingslayer.primitives.rules import ModelRule, StepRule
-from kingslayer.primitives.signatures import OWNERS
 from kingslayer.primitives.user_code import defined_at
-from kingslayer.units import SECOND_NS
 
 ANYTHING: Final = object()
-"""The state after a request whose lost result the step function needed. It explains every answer."""
+"""The state after a lost result for which no placeholder could stand. It explains every answer."""
 CALLS_MAX: Final = 100_000
 """The limit on the calls of a step function for one key."""
+VISITS_MAX: Final = 3_000_000
+"""The limit on the states that the steps of one key meet. With 1,000 due timers, a step meets half a million."""
+KINDS_MAX: Final = 6
+"""If more kinds of timers are due, a quick search ends only the oldest one next, and does not try each subset."""
+OLD_CHANGES: Final = 16
+"""Evidence asks whether a server could have lost up to so many changes, or all of them."""
 
 
 class TooManyOrders(Exception):
-    """The search has reached CALLS_MAX."""
+    """The search has reached CALLS_MAX or VISITS_MAX."""
 
 
 class OwnState(NamedTuple):
@@ -41,57 +47,85 @@ class OwnState(NamedTuple):
 class OwnSpecification:
     """The specification of one key. Each `request` is a role, and both mappings are by the row of the operation.
 
+    Args:
+        result_types: by the name of the operation.
+
     Attributes:
         met: by row, the user's states in which the request may have taken effect.
         changes: the rows of the requests that may have changed the state.
         reached: each state that a request may have met.
+        complete_until_ns: from then on, a quick search has left orders out. It can still explain answers, but it
+            proves no answer wrong.
     """
 
     def __init__(
-        self, rule: StepRule | ModelRule, steps: dict[int, AnsweredRequest], requests: dict[int, Request]
+        self,
+        rule: StepRule | ModelRule,
+        steps: dict[int, AnsweredRequest],
+        requests: dict[int, Request],
+        result_types: Mapping[str, Any],
+        *,
+        is_quick: bool,
     ) -> None:
         self.met: dict[int, set[Hashable]] = {row: set() for row in steps}
         self.changes: set[int] = set()
         self.reached: set[OwnState] = set()
+        self.complete_until_ns = NEVER_COMPLETES
         self._rule = rule
-        self._steps = steps
         self._requests = requests
+        self._result_types = result_types
+        self._is_quick = is_quick
+        self._timers = Timers(rule, steps, requests) if isinstance(rule, StepRule) else None
         self._calls = 0
+        self._visits = 0
 
-        self._holders = _holders_of(requests)
-        # By holder, the requests that may have started a time to live.
-        self._starts: dict[Hashable, list[AnsweredRequest]] = defaultdict(list)
-        for row, step in steps.items():
-            if step.ttl_ns and step.answer != NO:
-                self._starts[self._holders[row]].append(step)
+        self._guesses: dict[int, list[Request]] = {}
+        self._with_placeholders: dict[Request, list[Request]] = {}
+        self._after_step: dict[tuple[OwnState, int, str], list[OwnState]] = {}
+        self._after_expiry: dict[tuple[OwnState, int], list[OwnState]] = {}
+        self._interned: dict[
+            OwnState, OwnState
+        ] = {}  # equal states then compare at once, however many timers they have
 
     def __call__(self, state: OwnState, step: AnsweredRequest) -> Iterator[OwnState]:
         """Yield the states that may follow a step."""
-        row = step.operation.row
         self.reached.add(state)
-        for value, timers in self._after_expiries(state, step):
-            self.met[row].add(value)
-            for request in self._with_possible_answers(step):
-                following = self._next(value, request)
+        for met in self._after_expiries(state, step):
+            move = (met, step.operation.row, step.answer)
+            if move not in self._after_step:
+                self._after_step[move] = [*self._applied(met, step)]
+            yield from self._after_step[move]
+
+    def _applied(self, state: OwnState, step: AnsweredRequest) -> Iterator[OwnState]:
+        row = step.operation.row
+        self.met[row].add(state.value)
+        for request in self._with_possible_answers(step):
+            timers = self._timers.after(state.timers, step) if self._timers and request.ok else state.timers
+            for following in self._next(state.value, request, row):
                 if following is None:
                     continue
-                if following != value or (request.ok and step.ttl_ns):
+                if following != state.value or (request.ok and step.ttl_ns):
                     self.changes.add(row)
-                yield OwnState(following, self._timers_after(timers, step) if request.ok else timers)
+                yield self._state(following, timers)
+
+    def _state(self, value: Hashable, timers: frozenset[int]) -> OwnState:
+        state = OwnState(value, frozenset() if value is ANYTHING else timers)
+        return self._interned.setdefault(state, state)
 
     def forbids_another_answer(self, step: AnsweredRequest) -> bool:
         """Return whether some other answer to a request would have been wrong in each state that it may have met."""
         return any(self._forbidden_answers(step))
 
-    def depends_on(self, step: AnsweredRequest, changes: Iterable[AnsweredRequest]) -> bool:
+    def depends_on(self, step: AnsweredRequest, changes: Sequence[AnsweredRequest]) -> bool:
         """Return whether a server that had lost some earlier changes could have given a wrong answer to a request."""
         row = step.operation.row
-        old_states = {value for change in changes for value in self.met[change.operation.row]} - self.met[row]
+        lost = (*changes[:1], *changes[-OLD_CHANGES:])
+        old_states = {value for change in lost for value in self.met[change.operation.row]} - self.met[row]
         # In an old state, either the actual answer is impossible, or an answer that is now forbidden is possible.
-        if any(self._rejects(value, self._requests[row]) for value in old_states):
+        if any(self._rejects(value, self._requests[row], row) for value in old_states):
             return True
         return any(
-            not self._rejects(value, wrong_answer)
+            not self._rejects(value, wrong_answer, row)
             for wrong_answer in self._forbidden_answers(step)
             for value in old_states
         )
@@ -100,100 +134,102 @@ class OwnSpecification:
         """Yield the other answers to a request that the rule rejects in every state that the request may have met."""
         row = step.operation.row
         for other in _other_answers(self._requests[row]):
-            if all(self._rejects(value, other) for value in self.met[row]):
+            if all(self._rejects(value, other, row) for value in self.met[row]):
                 yield other
 
-    def _rejects(self, value: Hashable, invented: Request) -> bool:
+    def _rejects(self, value: Hashable, invented: Request, row: int) -> bool:
         """Return whether the rule rejects a hypothetical answer in the user's state `value`."""
         try:
-            return self._next(value, invented) is None
+            return all(following is None for following in self._by_rule(value, invented, row))
         except Exception:  # the user need not expect an answer that no server gave
             return False
 
-    def _with_possible_answers(self, step: AnsweredRequest) -> Iterator[Request]:
-        """Yield a request with each answer that it may have got. A model reads unknown outcomes itself."""
-        request = self._requests[step.operation.row]
+    def _with_possible_answers(self, step: AnsweredRequest) -> list[Request]:
+        """Return a request with each answer that it may have got. A model reads unknown outcomes itself."""
+        row = step.operation.row
+        request = self._requests[row]
         if step.answer != UNKNOWN or not isinstance(self._rule, StepRule):
-            yield request
-            return
-        yield replace(request, outcome="ok")
-        yield replace(request, outcome="refused", _result=None)
+            return [request]
+        if row not in self._guesses:  # a state may keep a request, so each guess is made once
+            self._guesses[row] = [replace(request, outcome="ok"), replace(request, outcome="refused", _result=None)]
+        return self._guesses[row]
 
     def _after_expiries(self, state: OwnState, step: AnsweredRequest) -> list[OwnState]:
         """Return the states that a step may meet, after any of the due timers have run out, in any order."""
+        self._visits += 1
+        if self._visits > VISITS_MAX:
+            raise TooManyOrders
+        if self._timers is None or not (due_count := self._timers.due_count(step)):
+            return [state]
+
         seen = {state}
         stack = [state]
         while stack:
-            value, timers = stack.pop()
-            for row in timers:
-                if not step.may_be_after(self._steps[row].valid_until_ns):
-                    continue
-                expired = self._next(value, replace(self._requests[row], f=EXPIRE, outcome="ok"))
-                following = OwnState(value if expired is None else expired, timers - {row})
+            move = (stack.pop(), due_count)
+            if move not in self._after_expiry:
+                self._after_expiry[move] = [*self._after_one_expiry(*move, step)]
+            for following in self._after_expiry[move]:
                 if following not in seen:
                     seen.add(following)
                     stack.append(following)
-        return [state for state in seen if not any(self._is_overdue(self._steps[row], step) for row in state.timers)]
+        self._visits += len(seen)
+        overdue = self._timers.overdue(step)
+        return [state for state in seen if overdue.isdisjoint(state.timers)]
 
-    def _is_overdue(self, timer: AnsweredRequest, step: AnsweredRequest) -> bool:
-        """Return whether the time to live that `timer` started must have run out before a step."""
-        assert isinstance(self._rule, StepRule)
-        if self._rule.expires_within_s is None:
-            return False
-        # A server that knows a holder by its name may take any of its requests as a renewal, such as a second TAKE.
-        holder = self._holders[timer.operation.row]
-        starts = [start for start in self._starts[holder] if step.may_be_after(start.operation.begin_ns)]
-        # A renewal of this grant replaces the timer itself, and no request excuses its own lateness.
-        others = [start for start in starts if (start.request, start.grant) != (Role.RENEW, timer.grant)]
-        started_ns = max(start.end_ns for start in (timer, *others) if start.operation is not step.operation)
-        # A server need not shorten a grant for a renewal that asks for less time.
-        ttl_ns = max(start.ttl_ns for start in (timer, *starts))
-        return step.calm_ns(started_ns) > ttl_ns * (1 + CLOCKS_AGREE) + self._rule.expires_within_s * SECOND_NS
+    def _after_one_expiry(self, state: OwnState, due_count: int, step: AnsweredRequest) -> Iterator[OwnState]:
+        assert self._timers is not None
+        rows = self._timers.next_to_end(state.timers, due_count)
+        if self._is_quick and len(rows) > KINDS_MAX:
+            self.complete_until_ns = min(self.complete_until_ns, step.latest_ns)
+            rows = rows[:1]
+        for row in rows:
+            for expired in self._next(state.value, replace(self._requests[row], f=EXPIRE, outcome="ok"), row):
+                yield self._state(state.value if expired is None else expired, state.timers - {row})
 
-    def _timers_after(self, timers: frozenset[int], step: AnsweredRequest) -> frozenset[int]:
-        """Return the timers that run after a successful step. A renewal or an end stops the old timers of its grant."""
-        if step.request in (Role.RENEW, Role.END):
-            timers = frozenset(row for row in timers if self._steps[row].grant != step.grant)
-        starts_timer = step.ttl_ns and isinstance(self._rule, StepRule)
-        return timers | {step.operation.row} if starts_timer else timers
-
-    def _next(self, value: Hashable, request: Request) -> Hashable:
-        """Return the user's state after a request; None if its answer is wrong."""
+    def _next(self, value: Hashable, request: Request, row: int) -> list[Hashable]:
         self._calls += 1
         if self._calls > CALLS_MAX:
             raise TooManyOrders
+        return self._by_rule(value, request, row)
+
+    def _by_rule(self, value: Hashable, request: Request, row: int) -> list[Hashable]:
+        """Return the user's states that may follow a request. None stands for a wrong answer."""
+        rule = self._rule
         if value is ANYTHING:
-            return ANYTHING
-        if not isinstance(self._rule, StepRule):
-            return _by_model(self._rule, value, request)
+            return [ANYTHING]
+        if not isinstance(rule, StepRule):
+            return [_by_model(rule, value, request)]
+        if type(value) is not Assuming:
+            with suppress(UnknownResult):
+                return [_checked(rule, _by_function(rule, request, value))]
 
         try:
-            return _checked(self._rule, self._rule.function(value, request))
+            steps = [partial(_by_function, rule, guess) for guess in self._with_results(request, row)]
+            return [_checked(rule, following) for step in steps for following in next_states(step, value)]
         except UnknownResult:
-            return ANYTHING
-        except Exception:
-            # A lost answer is also tried as a refusal. A step function that raises on this guess expects no refusal of
-            # the operation, so the guess is dropped.
-            is_guessed_refusal = request.outcome == "refused" and request.end_s == float("inf")
-            if is_guessed_refusal:
-                return None
-            raise
+            return [ANYTHING]
+
+    def _with_results(self, request: Request, row: int) -> list[Request]:
+        """Return a request with each result that it may have got."""
+        with suppress(UnknownResult):
+            _ = request.result
+            return [request]
+        if request not in self._with_placeholders:
+            results = possible_results(row, self._result_types.get(self._requests[row].f, Any))
+            self._with_placeholders[request] = [replace(request, _result=result) for result in results]
+        return self._with_placeholders[request]
 
 
-def _holders_of(requests: dict[int, Request]) -> dict[int, Hashable]:
-    """Return, by row, whose time to live each request concerns.
-
-    The holder is the owner that the request names, or that another request of the same grant names. Without an owner,
-    the holder is the grant. None stands for the key.
-    """
-    owner_by_row = {
-        row: request.arguments[name] for row, request in requests.items() for name in OWNERS & {*request.arguments}
-    }
-    owner_by_grant = {requests[row].grant: owner for row, owner in owner_by_row.items()}
-    return {
-        row: owner_by_row.get(row) or owner_by_grant.get(request.grant, request.grant)
-        for row, request in requests.items()
-    }
+def _by_function(rule: StepRule, request: Request, state: Hashable) -> Any:
+    try:
+        return rule.function(state, request)
+    except Exception:
+        # A lost answer is also tried as a refusal. A step function that raises on this guess expects no refusal of the
+        # operation, so the guess is dropped.
+        is_guessed_refusal = request.outcome == "refused" and request.end_s == math.inf
+        if is_guessed_refusal:
+            return None
+        raise
 
 
 def _checked(rule: StepRule, state: Hashable) -> Hashable:
@@ -253,5 +289,7 @@ def _other_results(result: Any) -> list[Any]:
         case [*others, last]:
             return [others, [*result, last], *([*others, changed] for changed in _other_results(last))]
         case dict():
-            return [result | {name: changed} for name in result for changed in _other_results(result[name])]
+            return [
+                type(result)(result | {name: changed}) for name in result for changed in _other_results(result[name])
+            ]
     return []

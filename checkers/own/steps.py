@@ -2,9 +2,14 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Iterator, Mapping, Sequence
+from operator import attrgetter
 from typing import Final
 
+from msgspec.structs import replace
+
+from kingslayer.api.errors import ContractError
 from kingslayer.checkers.evidence.pieces import ONLY_NOW, EvidencePiece
 from kingslayer.checkers.findings import Finding, events_of
 from kingslayer.checkers.own.specification import ANYTHING, OwnSpecification, OwnState, TooManyOrders
@@ -30,16 +35,19 @@ from kingslayer.options.limits import cut
 from kingslayer.primitives.operation import Role
 from kingslayer.primitives.requests import Request, Requests
 from kingslayer.primitives.rules import ModelRule, StepRule
-from kingslayer.primitives.user_code import guarded
+from kingslayer.primitives.signatures import OperationSignature
+from kingslayer.primitives.user_code import defined_at, guarded
 from kingslayer.promises.row import Promise
+from kingslayer.promises.standing import UNJUDGED_KEYS
 from kingslayer.units import SECOND_NS
 
 _ANSWERS: Final = {"ok": YES, "refused": NO, "unknown": UNKNOWN}
 STATES_SHOWN: Final = 3
+_RETURN: Final = attrgetter("operation.ret")
 
 
 class KeyJudge:
-    """Searches for an order of each key's requests that a rule accepts. `roles` are by the names of operations.
+    """Searches for an order of each key's requests that a rule accepts.
 
     Attributes:
         unjudged_keys: how many keys had answers after a lost result that the rule needed.
@@ -49,14 +57,16 @@ class KeyJudge:
         self,
         promise: Promise,
         rule: StepRule | ModelRule,
-        roles: Mapping[str, Role],
+        signatures: Mapping[str, OperationSignature],
         history: History,
         operations: Mapping[Request, RecordedOperation],
     ) -> None:
         self.unjudged_keys = 0
         self._promise = promise
         self._rule = rule
+        roles = {f: signature.operation.role for f, signature in signatures.items()}
         self._roles = roles
+        self._result_types = {f: signature.returns for f, signature in signatures.items()}
         self._operations = operations
         self._freedoms = freedoms_of(history)
         grants = [operations[request] for request in operations if request.ok and roles.get(request.f) is Role.TAKE]
@@ -64,7 +74,7 @@ class KeyJudge:
 
     def results(self) -> Iterator[Finding | EvidencePiece | checks.Check]:
         """Yield for each key its first wrong answer, or its evidence, or why it is undecided."""
-        informative = Requests(request for request in self._operations if not self._is_lost_read(request))
+        informative = Requests(request for request in self._operations if not self._says_nothing(request))
         for key, requests in informative.by_key().items():
             with guarded(f"the promise {self._promise.name}"):
                 try:
@@ -76,27 +86,33 @@ class KeyJudge:
         if self.unjudged_keys:
             name = self._promise.name
             share = f"{self.unjudged_keys} of {len(informative.by_key())} keys"
-            yield checks.gap(name, f"on {share}, {name} needed the result of a lost answer, and judged no later one")
+            gap = checks.gap(name, f"on {share}, {name} needed the result of a lost answer, and judged no later one")
+            yield replace(gap, counts={UNJUDGED_KEYS: self.unjudged_keys})
 
-    def _is_lost_read(self, request: Request) -> bool:
-        return request.outcome == "unknown" and self._roles.get(request.f) is Role.READ
+    def _says_nothing(self, request: Request) -> bool:
+        is_lost_read = request.outcome == "unknown" and self._roles.get(request.f) is Role.READ
+        return is_lost_read or request.outcome == "failed"
 
     def _of_key(self, requests: Requests) -> Iterator[Finding | EvidencePiece | checks.Check]:
         """Yield the first wrong answer on one key, or else the key's evidence."""
         steps = self._delays.applied_to([*map(self._step_of, requests)], Role.TAKE)
         by_row = {self._operations[request].row: request for request in requests}
-        specification = OwnSpecification(self._rule, {step.operation.row: step for step in steps}, by_row)
-
-        wrong = first_unexplained(specification, OwnState(self._rule.initial), steps, repeats_unknown=False)
-        changes = [step for step in steps if step.operation.row in specification.changes]
+        steps_by_row = {step.operation.row: step for step in steps}
+        for is_quick in (True, False):
+            specification = OwnSpecification(self._rule, steps_by_row, by_row, self._result_types, is_quick=is_quick)
+            wrong = first_unexplained(specification, OwnState(self._rule.initial), steps, repeats_unknown=False)
+            if wrong is None:
+                break
         if wrong:
+            _refuse_raw_times(self._rule)
             yield from self._forbidden(wrong, steps, by_row, specification)
             return
 
         if any(step.answer != UNKNOWN and ANYTHING in specification.met[step.operation.row] for step in steps):
             self.unjudged_keys += 1
+        changes = sorted((step for step in steps if step.operation.row in specification.changes), key=_RETURN)
         for step in steps:
-            if step.answer != UNKNOWN and specification.forbids_another_answer(step):
+            if step.end_ns < specification.complete_until_ns and specification.forbids_another_answer(step):
                 yield self._piece(step, changes, specification)
 
     def _forbidden(
@@ -148,10 +164,10 @@ class KeyJudge:
         self, answer: AnsweredRequest, changes: Sequence[AnsweredRequest], specification: OwnSpecification
     ) -> EvidencePiece:
         """Return an answer as evidence, tied to the last earlier change if the answer depends on earlier changes."""
-        earlier = [step for step in changes if step.operation.ret < answer.operation.invoke]
+        earlier = changes[: bisect_left(changes, answer.operation.invoke, key=_RETURN)]
         if not specification.depends_on(answer, earlier):
             return EvidencePiece(self._promise, answer.operation, answer.operation, ONLY_NOW)
-        last = max(earlier, key=lambda step: step.operation.ret)
+        last = earlier[-1]
         has_expired = last.ttl_ns and answer.may_be_after(last.valid_until_ns)
         binds_until_ns = ONLY_NOW if has_expired else NEVER_COMPLETES
         return EvidencePiece(self._promise, last.operation, answer.operation, binds_until_ns)
@@ -174,6 +190,19 @@ class KeyJudge:
         )
         events = events_of(*(step.operation for step in changes), wrong)
         return Finding(self._promise.broken_by[0], summary, events, request.key, wrong=wrong, promise=self._promise)
+
+
+def _refuse_raw_times(rule: StepRule | ModelRule) -> None:
+    """Raise ContractError if a step function takes one end of a request for the moment of its effect."""
+    if not isinstance(rule, StepRule):
+        return
+    ends = rule.names() & {"begin_s", "end_s"}
+    if len(ends) == 1:
+        raise ContractError(
+            f"{defined_at(rule.function)} rejects an answer by `{ends.pop()}`, but a request takes effect at any "
+            "moment between begin_s and end_s",
+            "keep earlier requests in the state, and use `least_s, most_s = request.since(earlier)`",
+        )
 
 
 def own_premise(made_ns: int, seen_ns: int) -> Premise:

@@ -2,14 +2,12 @@
 
 import itertools
 import math
-from typing import Any, NamedTuple
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from msgspec import UNSET
 
-from kingslayer import Broken, Cause, History, Kept, Op, Operation, Primitive, Role, judge
+from kingslayer import Broken, Cause, Kept, Operation, Primitive, Role, judge
 from kingslayer.checkers.evidence.pieces import ONLY_NOW
 from kingslayer.checkers.models.custom import model
 from kingslayer.checkers.own.checker import OwnPromise
@@ -19,31 +17,8 @@ from kingslayer.primitives.mistakes import mistakes_in
 from kingslayer.primitives.signatures import NUMBER
 from kingslayer.reports.phrases import did
 from tests.source import ROOT
+from tests.unit.checkers.own.sent import Sent, history_of, status_of
 from tests.wording import gives
-
-
-class Sent(NamedTuple):
-    f: str
-    begin_s: float
-    outcome: Any = "ok"
-    value: Any = None
-    result: Any = None
-    lasts_s: float = 0.1
-
-
-def history_of(requests):
-    events = []
-    for process, sent in enumerate(requests):
-        common = {"process": process, "f": sent.f, "key": "k"}
-        end = {"type": sent.outcome, "value": sent.result, "observed": None if sent.outcome == "fail" else UNSET}
-        events.append(common | {"time": int(sent.begin_s * 1e9), "type": "invoke", "value": sent.value})
-        events.append(common | {"time": int((sent.begin_s + sent.lasts_s) * 1e9)} | end)
-    events.sort(key=lambda event: event["time"])
-    return History([Op(index=index, **event) for index, event in enumerate(events)])
-
-
-def status_of(primitive, *requests):
-    return OwnPromise(primitive, primitive.promises[0]).check(history_of(requests)).status
 
 
 def example(name):
@@ -269,7 +244,7 @@ def test_the_search_agrees_with_brute_force(drawn):
 
 
 def test_keys_that_a_lost_result_leaves_unjudged_are_counted():
-    primitive = stepped(lambda total, request: total + 1 if request.result == total + 1 else None)
+    primitive = stepped(lambda total, request: total + 1 if request.result in {total + 1, -5} else None)
     checker = OwnPromise(primitive, primitive.promises[0])
     requests = [Sent("add", 0, result=1), Sent("add", 1, "info"), Sent("add", 2, result=3)]
 

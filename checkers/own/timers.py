@@ -1,0 +1,109 @@
+"""The times to live on one key of a user's primitive. A timer is the row of the request that has started it."""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections import defaultdict
+from collections.abc import Hashable
+from typing import Final
+
+from kingslayer.checkers.specifications import NO, UNKNOWN, AnsweredRequest
+from kingslayer.contract.expiry import CLOCKS_AGREE
+from kingslayer.primitives.operation import Role
+from kingslayer.primitives.requests import Request
+from kingslayer.primitives.rules import StepRule
+from kingslayer.primitives.signatures import OWNERS
+from kingslayer.units import SECOND_NS
+
+_OF_ONE_REQUEST: Final = frozenset(("node", "begin_s", "end_s", "since", "precedes", "near_fault"))
+"""By these attributes, a step function can tell equal requests apart."""
+
+
+class Timers:
+    """Says which timers may have run out before a step, and which must have. Both mappings are by row."""
+
+    def __init__(self, rule: StepRule, steps: dict[int, AnsweredRequest], requests: dict[int, Request]) -> None:
+        self._within_s = rule.expires_within_s
+        self._steps = steps
+        self._holders = _holders_of(requests)
+        self._overdue: dict[tuple[int, int], frozenset[int]] = {}
+
+        timed = [row for row, step in steps.items() if step.ttl_ns and step.answer != NO]
+        self._by_expiry = sorted(timed, key=self._expiry_ns)
+        # By holder, the requests that may have started a time to live.
+        self._starts: dict[Hashable, list[AnsweredRequest]] = defaultdict(list)
+        for row in timed:
+            self._starts[self._holders[row]].append(steps[row])
+
+        # Timers of one kind look the same to the step function, and have the same deadline.
+        self._kinds: dict[int, Hashable] = {row: row for row in timed}
+        if timed and _OF_ONE_REQUEST.isdisjoint(names := rule.names()):
+            for row in (row for row in timed if steps[row].answer != UNKNOWN):
+                request = requests[row]
+                result = request.result if "result" in names else None
+                self._kinds[row] = repr((request.arguments, request.grant, result))
+
+    def due_count(self, step: AnsweredRequest) -> int:
+        """Return how many timers of the key may have run out before a step."""
+        return bisect_right(self._by_expiry, min(step.end_ns, step.latest_ns), key=self._expiry_ns)
+
+    def next_to_end(self, running: frozenset[int], due_count: int) -> list[int]:
+        """Return the oldest due timer of each kind, the oldest first."""
+        oldest: dict[Hashable, int] = {}
+        for row in self._by_expiry[:due_count]:
+            if row in running:
+                oldest.setdefault(self._kinds[row], row)
+        return [*oldest.values()]
+
+    def overdue(self, step: AnsweredRequest) -> frozenset[int]:
+        """Return the timers that must have run out before a step."""
+        moment = (step.operation.row, step.latest_ns)
+        if moment not in self._overdue:
+            self._overdue[moment] = self._find_overdue(step)
+        return self._overdue[moment]
+
+    def after(self, running: frozenset[int], step: AnsweredRequest) -> frozenset[int]:
+        """Return the timers that run after a successful step. A renewal or an end stops the old timers of its grant."""
+        if step.request in (Role.RENEW, Role.END):
+            running = frozenset(row for row in running if self._steps[row].grant != step.grant)
+        return running | {step.operation.row} if step.ttl_ns else running
+
+    def _find_overdue(self, step: AnsweredRequest) -> frozenset[int]:
+        if self._within_s is None:
+            return frozenset()
+        due_by_grant = defaultdict(list)
+        for row in self._by_expiry[: self.due_count(step)]:
+            due_by_grant[self._holders[row], self._steps[row].grant].append(self._steps[row])
+
+        overdue: set[int] = set()
+        for (holder, grant), timers in due_by_grant.items():
+            # A server that knows a holder by its name may take any of its requests as a renewal, such as a second TAKE.
+            starts = [start for start in self._starts[holder] if step.may_be_after(start.operation.begin_ns)]
+            # A renewal of this grant replaces the timer itself, and no request excuses its own lateness.
+            others = [start for start in starts if (start.request, start.grant) != (Role.RENEW, grant)]
+            restarted_ns = max((start.end_ns for start in others if start.operation is not step.operation), default=0)
+            # A server need not shorten a grant for a renewal that asks for less time.
+            limit_ns = max(start.ttl_ns for start in starts) * (1 + CLOCKS_AGREE) + self._within_s * SECOND_NS
+            overdue.update(
+                timer.operation.row for timer in timers if step.calm_ns(max(timer.end_ns, restarted_ns)) > limit_ns
+            )
+        return frozenset(overdue)
+
+    def _expiry_ns(self, row: int) -> int:
+        return self._steps[row].valid_until_ns
+
+
+def _holders_of(requests: dict[int, Request]) -> dict[int, Hashable]:
+    """Return, by row, whose time to live each request concerns.
+
+    The holder is the owner that the request names, or that another request of the same grant names. Without an owner,
+    the holder is the grant. None stands for the key.
+    """
+    owner_by_row = {
+        row: request.arguments[name] for row, request in requests.items() for name in OWNERS & {*request.arguments}
+    }
+    owner_by_grant = {requests[row].grant: owner for row, owner in owner_by_row.items()}
+    return {
+        row: owner_by_row.get(row) or owner_by_grant.get(request.grant, request.grant)
+        for row, request in requests.items()
+    }
