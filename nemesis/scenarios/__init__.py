@@ -48,6 +48,7 @@ class ScenarioSpec(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_o
         consensus: whether it is about a leader or a replicated log. The suite then skips it for stateless or
             leaderless replicas over a shared service.
         suite: False if even the full suite leaves it out.
+        own_primitives: the suite runs it only for users' primitives, and for those in each short suite.
         short_suite: the traits or workloads with which each short suite runs it. A system that has none of them gets
             the best one that it has.
         suite_s: its time limit in the suite, unless the user sets one.
@@ -70,6 +71,7 @@ class ScenarioSpec(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_o
     optional_line: bool = False
     episodes: Annotated[int, msgspec.Meta(ge=0, le=100)] = 0
     suite: bool = True
+    own_primitives: bool = False
     short_suite: tuple[str, ...] = ()
     options: dict[str, str] = {}
     suite_s: Annotated[float, msgspec.Meta(ge=0)] = 0.0

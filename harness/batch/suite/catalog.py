@@ -12,7 +12,7 @@ from kingslayer.harness.batch.suite.entry import UNFIT, Function, SuiteTest
 from kingslayer.harness.subjects.cluster.configure import resized
 from kingslayer.harness.subjects.cluster.driving.scenario import (
     DISK_FAULTS,
-    concerns,
+    is_in_suite,
     is_stateless,
     is_store,
     unmixed,
@@ -111,10 +111,7 @@ class Catalog:
 
         tests = []
         for name in scenarios.FILES:
-            scenario = scenarios.shipped(name)
-            # A scenario about a shared database does not concern a system without one.
-            is_in_suite = scenario.facts.suite and concerns(scenario, self.system)
-            if is_in_suite or name in selection:
+            if is_in_suite(scenarios.shipped(name), self.system) or name in selection:
                 tests += self._of_scenario(name, _selected_cases(name, selection), has_own_state=has_own_state)
         return tests
 

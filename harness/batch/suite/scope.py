@@ -13,8 +13,8 @@ from kingslayer.harness.batch.sessions.record import Scope
 from kingslayer.harness.subjects.cluster.driving.scenario import (
     DISK_FAULTS,
     STATELESS,
-    concerns,
     has_plain_replicas,
+    is_in_suite,
     is_stateless,
     unmixed,
 )
@@ -75,9 +75,7 @@ def scope_of(system: System, impossible: Mapping[str, str], nodes: int | None = 
     return Scope(
         workloads={name: "" if name in fitting else lacking for name in (*workloads.WORKLOADS, *fitting)},
         families={name: reasons.get(name, "") for name in FAMILIES if name not in OF_LOAD},
-        scenarios={
-            name: "" for name, scenario in shipped.items() if scenario.facts.suite and concerns(scenario, system)
-        },
+        scenarios={name: "" for name, scenario in shipped.items() if is_in_suite(scenario, system)},
         additions=_additions(system, nodes) if info_of(system).is_described else (),
     )
 

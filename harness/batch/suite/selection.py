@@ -100,7 +100,7 @@ def _is_always(test: SuiteTest, tests: Sequence[SuiteTest]) -> bool:
     scenario = scenarios.shipped(test.scenario)
     workloads = ranked(scenario.facts.short_suite)
     if not workloads:
-        return False
+        return scenario.facts.own_primitives
 
     # Nobody knows which bugs an unranked workload can show, so it gets each scenario that plays scripts.
     has_scripts = CYCLES in scenario.facts.options and scenario.has_preset

@@ -112,6 +112,9 @@ def workloads_of(scenario: Scenario, system: System, fitting: Collection[str]) -
         is_about_leaders = facts.failover or (facts.new_leaders and not needs_writes)
         return [LEADERSHIP] if is_about_leaders or facts.services else []
 
+    if facts.own_primitives:
+        return [name for name in unranked() if name in fitting]
+
     # `seeing()` ranks the workloads that can detect the scenario's bug. Unranked workloads get every scenario.
     best = [name for name in facts.seeing() if name in fitting][: facts.runs]
     more = [] if is_store(system, fitting) else ranked(facts.also)
@@ -157,6 +160,12 @@ def with_patience(schedule: Schedule, failover_s: float, workload: Workload) -> 
 def concerns(scenario: Scenario, system: System) -> bool:
     """Return False if a fault scenario needs a shared service, such as a database, that the system does not have."""
     return not scenario.facts.services or bool(services_of(system))
+
+
+def is_in_suite(scenario: Scenario, system: System) -> bool:
+    """Return whether the full suite of a system lists a scenario, even if it then does not fit."""
+    has_primitives = not scenario.facts.own_primitives or bool(info_of(system).extends)
+    return scenario.facts.suite and has_primitives and concerns(scenario, system)
 
 
 def unmixed(system: System, impossible: Mapping[str, str]) -> dict[str, str]:
