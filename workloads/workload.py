@@ -83,6 +83,8 @@ class Traits(NamedTuple):
         only_add: makes clients add new data and touch none of it, until a time in nanoseconds.
         further_delay_s: returns what the final phase must add to `delay_s`, because clients have left long holds open.
         bulk: how the workload stores much data for the fault `grow`.
+        each_operation: returns the step of the final phase that tries each operation.
+        needs_company: the operations that may get no answer while only one client sends them.
     """
 
     stores: Sequence[str] = ()
@@ -94,6 +96,8 @@ class Traits(NamedTuple):
     only_add: Callable[[int], None] | None = None
     further_delay_s: Callable[[], float] | None = None
     bulk: Bulk | None = None
+    each_operation: Callable[[], Generator] | None = None
+    needs_company: Sequence[str] = ()
 
     def is_write(self, call: Call) -> bool:
         """Return whether the success of this call leaves state that a fault can destroy."""
@@ -120,6 +124,8 @@ def final_operations(workload: Workload) -> Iterator[Generator]:
     """
     if change := getattr(workload, "change", None):
         yield change()
+    if each_operation := traits_of(workload).each_operation:
+        yield each_operation()
     yield workload.final()
 
 
@@ -133,7 +139,7 @@ def one_change(workload: Workload) -> Call | None:
         return None
     only_client = Context(worker=0, process=0, workers=1, clients=1)
     first = change().start(Random(0)).next(only_client)  # noqa: S311
-    return first if isinstance(first, Call) else None
+    return first if isinstance(first, Call) and first.f not in traits_of(workload).needs_company else None
 
 
 def until_changed(key: Any, make: Callable[[Random], Call]) -> Generator:

@@ -8,7 +8,7 @@ from __future__ import annotations
 import math
 from bisect import bisect_left
 from collections import defaultdict
-from collections.abc import Collection
+from collections.abc import Collection, Iterator, Mapping
 from itertools import takewhile
 from typing import Annotated, Any, Final, NamedTuple
 
@@ -30,11 +30,14 @@ from kingslayer.history.stalls import stalls
 from kingslayer.history.unexpected import mistakes
 from kingslayer.history.verdict import Premise, Verdict
 from kingslayer.primitives import roles
+from kingslayer.primitives.operation import Operation
 from kingslayer.promises.row import Promise
 from kingslayer.units import SECOND_NS
 
 PATIENCE_NS: Final = 500_000_000
 """A try that timed out sooner does not count: a good answer may have been on its way."""
+PROBE: Final = "probe"
+"""Begins the new keys on which the last phase tries each operation of a user's primitive."""
 
 
 class _Phase(Struct):
@@ -84,6 +87,8 @@ class Liveness:
             is undecided. If it has no key, it may have taken any.
         rare: more operations that must succeed. Unlike for `fs`, a run does not wait for them before its first fault.
         expiry: the promise that is broken if a key is stuck although the same operation works on another key.
+        probed: the operations of a user's primitive. Each must get a yes or a no on some key that begins with PROBE, or
+            be left waiting if it may wait.
     """
 
     name = "liveness"
@@ -96,11 +101,13 @@ class Liveness:
         exclusive: Collection[str] = (),
         rare: Collection[str] = (),
         expiry: Promise | None = None,
+        probed: Mapping[str, Operation] = {},
     ) -> None:
         self.fs = fs
         self._all = {*fs, *rare}
         self._exclusive = exclusive
         self._expiry = expiry
+        self._probed = probed
         self.bound_s = bound_s
 
     def check(self, history: History) -> Verdict:
@@ -128,6 +135,7 @@ class Liveness:
             for key, tried in failed
             if not self._may_stay_taken(history, tried)
         ]
+        symptoms += [self._symptom(history, begin, tried, may_be_held=False) for tried in self._dead(history, begin)]
         served = checks.passed(self.name, keys_served_after_the_faults=len(last_success))
         if end.value:  # the phase was cut off
             served = checks.not_checked(self.name, "the time for the final operations ran out before all were done")
@@ -149,9 +157,25 @@ class Liveness:
                 maybe_held.add(key)
             if operation.answer:
                 answered[key] = operation.invoke
-            if operation.completion is not None and f in self._all:
+            if operation.completion is not None and f in self._all and not self._is_probe(key):
                 tries[f, key].append(operation)
         return _Tries(tries, answered, maybe_held)
+
+    def _is_probe(self, key: Any) -> bool:
+        return bool(self._probed) and str(key).startswith(PROBE)
+
+    def _dead(self, history: History, begin: Op) -> Iterator[list[RecordedOperation]]:
+        """Yield the tries of each probed operation that got nothing but errors in the last phase."""
+        for f, operation in self._probed.items():
+            tried = [op for op in history.operations([f]) if op.begin_ns >= begin.time and op.completion]
+            ends = [op.events[-1] for op in tried]
+            is_answered = any(end.type == "ok" or end.observed is not UNSET for end in ends)
+            has_waited = operation.waits and any(failure_of(end) is Failure.TIMEOUT for end in ends)
+            # An operation that is only a step on the way to another one may fail once, and not be sent again.
+            probes = [op for op in tried if self._is_probe(op.invocation.key)]
+            kept_failing = bool(probes) and 2 * _lasted_ns(probes[0], probes[-1]) >= self.bound_s * SECOND_NS
+            if f not in self._all and kept_failing and not (is_answered or has_waited):
+                yield tried
 
     def _may_stay_taken(self, history: History, tried: list[RecordedOperation]) -> bool:
         """Return whether the contract lets the last hold of a key keep these tries out."""
@@ -310,8 +334,9 @@ def _stuck(begin: Op, tried: list[RecordedOperation]) -> Finding:
     healthy = "all faults were healed and every node served"
     if begin.value.get("late"):
         healthy = "only a change of members was unfinished, and all other nodes served"
+    what = _what_was_tried(end) if first.invocation.key == end.key else end.f
     summary = (
-        f"none of {len(tried)} tries of {_what_was_tried(end)} succeeded between {since} and {until}{where}, "
+        f"none of {len(tried)} tries of {what} succeeded between {since} and {until}{where}, "
         f"although {healthy} at {healed}; the last error: {end.error or 'none'}"
     )
     return Finding("stuck", summary, events_of(first, last), first.invocation.key)

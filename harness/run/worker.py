@@ -16,6 +16,7 @@ from random import Random
 from typing import Any, Final, NamedTuple
 
 import msgspec
+from msgspec import UNSET
 
 from kingslayer.api.errors import (
     ContractError,
@@ -187,6 +188,7 @@ class Worker:
         """
         if self._client is None and not await self._reconnect(call):
             self.context.failure = Failure.NOT_SENT
+            self.context.was_answered = False
             return "fail"
         assert self._client is not None
         process = self.context.process
@@ -216,6 +218,7 @@ class Worker:
             failed = _Failed("info", TIMED_OUT, cause=cause, failure=Failure.TIMEOUT)
         self.context.result = result
         self.context.failure = failed.failure if failed else None
+        self.context.was_answered = failed is None or failed.observed is not UNSET
         if failed:
             await self._complete_failed(call, started_ns, failed)
             return failed.outcome

@@ -9,7 +9,7 @@ from typing import Any
 
 from msgspec import UNSET
 
-from kingslayer.api.errors import Definite
+from kingslayer.api.errors import Definite, OpError
 from kingslayer.api.facet_values import TRIAL_PREFIX
 from kingslayer.api.facets import Facet
 from kingslayer.checkers.own.checker import OwnPromise
@@ -37,6 +37,9 @@ class OwnTrial:
         """Send each operation on a key of its own. Raise AnswerMissing if a call gets no answer."""
         keys = self._keys
         client = OwnClient(await self._calls.open(connect), keys.signatures)
+        if keys.may_need_company and await self._waits_alone(client):
+            self._calls.skipped.append(f"{keys.first_f} waits for other clients, so no other operation was called")
+            return
         for f in dict.fromkeys((keys.first_f, *self._primitive.operations)):
             key = keys.new(f"{TRIAL_PREFIX}{self._primitive.name}-")
             await self._send(client, keys.first_f, key, although="it is the first change of a new key")
@@ -50,6 +53,21 @@ class OwnTrial:
         self._calls.skipped.append("could not check that requests are sent only once: the primitive is your own")
         with computing():
             self._judge()
+
+    async def _waits_alone(self, client: OwnClient) -> bool:
+        """Return whether the first operation of a single client is refused, or is left waiting."""
+        keys = self._keys
+        call = keys.call(keys.first_f, keys.new(f"{TRIAL_PREFIX}{self._primitive.name}-"), "a")
+        self._record("invoke", call, call.value)
+        try:
+            async with asyncio.timeout(CALL_S):
+                self._record("ok", call, await client.invoke(call))
+        except TimeoutError:
+            return True
+        except OpError as error:  # any error but a refusal comes again, and is then reported
+            self._events.clear()
+            return error.observed is not UNSET
+        return False
 
     async def _take(self, client: OwnClient, key: Key) -> None:
         """Ask until the only actor, "a", has a grant of the key. A queue first hands out the tasks of earlier calls."""

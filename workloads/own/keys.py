@@ -20,6 +20,8 @@ from kingslayer.primitives.signatures import GRANTS, KEYS, NUMBER, OWNERS, signa
 
 RETRIES: Final = 3
 """A task can come back so often, if its queue lets clients choose."""
+RECIPE_MAX: Final = 6
+_UNIQUE: Final = ("value", "new", "result")
 
 
 class Granted(NamedTuple):
@@ -39,6 +41,7 @@ class Key:
         grants: those of each actor, the latest last.
         claim_by_other: a claim of this task by a client that was looking for another one.
         is_played: a script is using it.
+        successes: its first RECIPE_MAX successful calls.
     """
 
     name: str
@@ -47,6 +50,7 @@ class Key:
     last_value: int | None = None
     claim_by_other: Granted | None = None
     is_played: bool = False
+    successes: list[Call] = field(default_factory=list)
 
 
 class OwnKeys:
@@ -54,10 +58,13 @@ class OwnKeys:
 
     Attributes:
         first_f: the operation with which each key begins.
+        may_need_company: that operation may wait for other clients even on a new key, as at a barrier.
         repeatable: the operations that may follow. A task is submitted only once.
         is_queue: a claim may get the task of any key.
         is_portable: any client can send a request about a grant.
         used: the keys on which a change may have taken effect, by name.
+        recipes: for each operation that has worked, the fewest calls on a new key that ended with its success.
+        endless: the changes that a script has repeated without meeting a limit.
     """
 
     def __init__(self, primitive: Primitive, features: Features, ttl_s: float, *, has_cas: bool = True) -> None:
@@ -70,12 +77,16 @@ class OwnKeys:
         self.changes = [f for f in self.signatures if f not in self.reads]
         self.of_holders = [f for f, signature in self.signatures.items() if signature.needs_grant]
         self.first_f = next(f for f in self.changes if f not in self.of_holders)
+        self.waiting = [f for f, signature in self.signatures.items() if signature.operation.waits]
+        self.may_need_company = self.first_f in self.waiting and self.first_f not in self.granting_fs
 
         self.is_queue = primitive.extends == "tasks"
         self.repeatable = [f for f in self.signatures if not (self.is_queue and f == self.first_f)]
         self.is_portable = primitive.extends in ("", "register") or PORTABLE_GRANTS in features.promises
         self.ttl_s = features.allowed_ttl_s(ttl_s)
         self.used: dict[str, Key] = {}
+        self.recipes: dict[str, list[Call]] = {}
+        self.endless: set[str] = set()
         self._has_server_ids = "server_ids" in features
         self._by_task: dict[str, Key] = {}
         self._key_numbers = itertools.count(1)
@@ -122,8 +133,35 @@ class OwnKeys:
                 values.setdefault("ttl_s", grant.ttl_s)
         return Call(f, key.name, values or None)
 
+    def after_loss(self, lost: Call, key: Key) -> list[Call]:
+        """Return what a real client sends after a change of unknown outcome: the same request, and then reads."""
+        if lost.f not in self.changes or self.is_queue or lost.f in self.waiting:
+            return []
+        reads = [self.call(f, key, "a") for f in self.reads if f not in (*self.of_holders, *self.waiting)]
+        if not self.is_portable:  # a grant would belong to the client that has gone
+            return reads
+
+        operation = self.signatures[lost.f].operation
+        values = dict(lost.value or {})
+        if operation.role is Role.TAKE:
+            values[NUMBER] = next(self._numbers)
+        if not operation.idempotent:  # a promise may rely on unique values
+            values |= {
+                name: self._usual(name, key, "") for name in _UNIQUE if name in values.keys() - operation.choices
+            }
+        return [Call(lost.f, lost.key, values or None), *reads]
+
     def note_success(self, call: Call, key: Key, actor: str, result: Any, process: int | str) -> Key:
-        """Remember the id or the grant that a call returned, and return the key that it belongs to."""
+        """Remember that a call has worked, and its id or grant. Return the key that it is about."""
+        key = self._note_result(call, key, actor, result, process)
+        if len(key.successes) < RECIPE_MAX:
+            key.successes.append(call)
+            is_shorter = call.f not in self.recipes or len(key.successes) < len(self.recipes[call.f])
+            if is_shorter and key.successes[0].f == self.first_f:
+                self.recipes[call.f] = [*key.successes]
+        return key
+
+    def _note_result(self, call: Call, key: Key, actor: str, result: Any, process: int | str) -> Key:
         if call.f == self.first_f and self._has_server_ids:
             key.server_id = result
             self._by_task[str(result)] = key
@@ -154,7 +192,7 @@ class OwnKeys:
         """Return the default value of an argument, by its name. Each written value is unique."""
         if argument in OWNERS:
             return f"{key.name}-{actor}"
-        if argument in ("value", "new", "result"):
+        if argument in _UNIQUE:
             key.last_value = next(self._numbers)
             return key.last_value
         return {"ttl_s": self.ttl_s, "old": key.last_value, "capabilities": [], "error": "failed on purpose"}[argument]

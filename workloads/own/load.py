@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from functools import partial
 from random import Random
 from typing import Final
 
 from kingslayer.generator.base import Context, Generator, Source, Wait
 from kingslayer.history.op import Call, EventType
+from kingslayer.primitives.signatures import OWNERS
 from kingslayer.units import SECOND_NS
 from kingslayer.workloads.own.keys import Granted, Key, OwnKeys
 from kingslayer.workloads.scripts.source import UsualLoad
@@ -27,9 +28,11 @@ class OwnLoad(Generator, Source):
         self.allowed = UsualLoad.FREE
         self._keys = keys
         self._active: list[Key] = []
+        self._meeting: Key | None = None
         self._calls = Counter[str]()
         self._unsettled = Counter[str]()
-        self._next_calls: dict[int | str, tuple[Call, Key]] = {}
+        self._next_calls: dict[int | str, list[tuple[Call, Key]]] = defaultdict(list)
+        self._lost: dict[str, tuple[Call, Key]] = {}
 
     def start(self, random: Random) -> Source:
         """Return itself: a run has one load, which its scripts may pause."""
@@ -41,8 +44,8 @@ class OwnLoad(Generator, Source):
         if self.allowed is UsualLoad.PAUSED:
             return Wait(context.time_ns + _PAUSE_NS)
 
-        planned = self._next_calls.pop(context.process, None)
-        call, key = planned or self._draw(context.process)
+        planned = self._next_calls[context.process]
+        call, key = planned.pop(0) if planned else self._draw(context.process)
         self._calls[key.name] += 1
         self._unsettled[key.name] += 1
         context.on_end.append(partial(self._note_end, call, key, context.process, context))
@@ -53,6 +56,11 @@ class OwnLoad(Generator, Source):
         keys = self._keys
         random = self._random
         self._active = [key for key in self._active if not self._is_used_up(key)]
+        if self._needs_company:
+            # As at a barrier, the first call on a key may succeed only when other clients have sent theirs.
+            if self._meeting is None or self._meeting.successes or self._calls[self._meeting.name] >= CALLS_MAX:
+                self._meeting = keys.new("k")
+            return self._call(keys.first_f, self._meeting, str(process)), self._meeting
         if len(self._active) < KEYS_AT_ONCE or self.allowed is UsualLoad.ADDS:
             key = keys.new("k")
             return self._call(keys.first_f, key, str(process)), key
@@ -67,6 +75,10 @@ class OwnLoad(Generator, Source):
         holder = random.choice(holders)
         return self._call(f, key, holder, key.grants[holder][-1]), key
 
+    @property
+    def _needs_company(self) -> bool:
+        return self._keys.may_need_company and len(self._active) < KEYS_AT_ONCE
+
     def _call(self, f: str, key: Key, actor: str, grant: Granted | None = None) -> Call:
         return self._keys.call(f, key, actor, grant, self._keys.draw_choices(f, self._random))
 
@@ -80,17 +92,31 @@ class OwnLoad(Generator, Source):
             self._unsettled[key.name] -= 1
         if outcome != "fail":
             keys.used[key.name] = key
+        if outcome == "info" and call.f in keys.changes and self._unsettled[key.name] == 1:
+            self._lost[key.name] = call, key
         if outcome != "ok":
             return
-        has_created_key = self._calls[key.name] == 1 and call.f == keys.first_f
+        has_created_key = not key.successes and call.f == keys.first_f
         if has_created_key:
             self._active.append(key)
 
+        # This client's node serves, so it can follow up on a lost answer. During an outage, that would be lost, too.
+        if self._lost and not self._next_calls[process]:
+            _, (lost, lost_key) = self._lost.popitem()
+            self._next_calls[process] += [(follow_up, lost_key) for follow_up in keys.after_loss(lost, lost_key)]
+
         # A grant that only its own client can use would hardly ever be drawn. Nor would the claim of an old task.
-        actor = str(process)
+        actor = _actor_of(call, key) or str(process)
         granted_key = keys.note_success(call, key, actor, context.result, process)
         needs_follow_up = call.f in keys.granting_fs and (granted_key is not key or not keys.is_portable)
         if needs_follow_up and keys.of_holders and not granted_key.is_played:
             grant = key.grants[actor][-1] if granted_key is key else granted_key.claim_by_other
             follow_up = self._call(self._random.choice(keys.of_holders), granted_key, actor, grant)
-            self._next_calls[process] = follow_up, granted_key
+            self._next_calls[process].insert(0, (follow_up, granted_key))
+
+
+def _actor_of(call: Call, key: Key) -> str:
+    """Return the actor that a call names as its owner, if any. A follow-up is sent for another client."""
+    owners = (str(value) for name, value in (call.value or {}).items() if name in OWNERS)
+    prefix = f"{key.name}-"
+    return next((owner.removeprefix(prefix) for owner in owners if owner.startswith(prefix)), "")

@@ -10,7 +10,7 @@ from typing import Final
 from kingslayer.checkers.races import RACE
 from kingslayer.history.scripts import ANY_FAULT, FAULT_BEGINS, FAULT_ENDS
 from kingslayer.workloads.own.keys import OwnKeys
-from kingslayer.workloads.scripts.script import Script, Ttl, script, together
+from kingslayer.workloads.scripts.script import Manner, Script, Ttl, script, together
 
 ACTORS: Final = "abcdefghijkl"
 DEPTHS: Final = (1, 2, 3, len(ACTORS))
@@ -29,6 +29,8 @@ class ScriptWriter:
         self._holder_counts: Sequence[int] = DEPTHS
         if keys.is_queue:
             self._holder_counts = (0, 1)
+        elif keys.may_need_company:
+            self._holder_counts = (1, 2, 3)
         elif self._may_wait:
             self._holder_counts = (1, 2)
 
@@ -38,6 +40,15 @@ class ScriptWriter:
             yield script(*self._state(holders, ttl), *between, *self._probes(holders))
             for f in self._possible(self._changes, holders):
                 yield script(*self._state(holders, ttl), self._line("a", f, ttl), *between, *self._probes(holders))
+
+    def full_keys(self, fs: Sequence[str], *between: str, ttl: Ttl = Ttl.LONG) -> Iterator[Script]:
+        """Yield, for each of these changes, a script that repeats it up to the limit of a key."""
+        keys = self._keys
+        for f in (f for f in fs if f not in keys.endless):
+            first = [] if f == keys.first_f else [self._line("a", keys.first_f)]
+            fill = [f"{self._line('a', f, ttl)} {Manner.UNTIL_REFUSED}", self._line("w", f, ttl)]
+            holders = 1 if f in keys.granting_fs else 0
+            yield script(*first, *fill, *between, *self._probes(holders))
 
     def late_changes(self) -> Iterator[Script]:
         """Yield each request of a holder halfway through its time to live, and after a rival has come."""
@@ -104,6 +115,8 @@ class ScriptWriter:
         # A short grant comes last, because waits count from the latest grant.
         actors = ACTORS[:holders] if ttl is Ttl.LONG else ACTORS[:holders][::-1]
         lines = [self._line(actor, f, ttl if actor == "a" else Ttl.LONG) for actor in actors]
+        if keys.may_need_company and f == keys.first_f:
+            return [together(*lines)]
         return lines if f == keys.first_f else [self._line("a", keys.first_f), *lines]
 
     def _probes(self, holders: int) -> list[str]:

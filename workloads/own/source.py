@@ -12,6 +12,7 @@ from kingslayer.api.errors import UsageError
 from kingslayer.history.scripts import ANY_FAULT
 from kingslayer.primitives.primitive import Primitive
 from kingslayer.primitives.rules import StepRule
+from kingslayer.primitives.signatures import KEYS
 from kingslayer.workloads.own.keys import OwnKeys
 from kingslayer.workloads.own.load import OwnLoad
 from kingslayer.workloads.own.scripts import ScriptWriter
@@ -49,6 +50,10 @@ class OwnScripts(ScriptSource):
         self.takes = keys.granting_fs
         self.of_outsiders = [f for f in keys.signatures if f not in keys.of_holders]
         self.changes = [*dict.fromkeys((keys.first_f, *keys.changes))]
+        keyed = [f for f, operation in primitive.operations.items() if not KEYS.isdisjoint(operation.arguments)]
+        self.limited = [f for f in keyed if f in keys.changes and f not in (*keys.of_holders, *keys.waiting)]
+        if keys.is_queue:  # other scripts would claim the task meanwhile
+            self.limited = []
         self.holds_many = keys.is_portable
         self.shares_state = keys.is_queue
 
@@ -82,7 +87,10 @@ class OwnScripts(ScriptSource):
         # Scripts that share a queue take each other's tasks before these have reached their state.
         at_once = 1 if self.shares_state else self.at_once()
         yield Round([*writer.each_change(), *(writer.drawn(self.length) for _ in range(DRAWN))], at_once=at_once)
-        yield Round([*writer.each_change("wait until overdue", ttl=Ttl.SHORT), *writer.late_changes()])
+        yield Round([*writer.full_keys(self.limited)])  # alone, because a window must fill before it moves on
+        expiry = "wait until overdue"
+        full_keys = writer.full_keys(self.limited, expiry, ttl=Ttl.SHORT)
+        yield Round([*full_keys, *writer.each_change(expiry, ttl=Ttl.SHORT), *writer.late_changes()])
 
     def races(self, random: Random) -> Iterator[Round]:
         """Yield each race once, and then again for as long as there is time."""
@@ -98,7 +106,7 @@ class OwnScripts(ScriptSource):
         if plan.is_first:
             optional += writer.each_change(ANY_FAULT, "wait until overdue", ttl=Ttl.SHORT)
         random.shuffle(optional)
-        yield Round([*writer.each_change(ANY_FAULT)], optional)
+        yield Round([*writer.full_keys(self.limited, ANY_FAULT), *writer.each_change(ANY_FAULT)], optional)
 
     def on_both_sides(self, plan: FaultPlan) -> list[Script]:
         """Return the scripts of a holder and a rival on different sides."""

@@ -6,17 +6,21 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from kingslayer.history.failures import Failure
 from kingslayer.history.op import Call
 from kingslayer.primitives.signatures import KEYS
 from kingslayer.workloads.own.keys import Granted, OwnKeys
 from kingslayer.workloads.scripts.clients import PATIENT_S, Answer, ScriptClient, least_busy
 from kingslayer.workloads.scripts.play import Outage, Play, Target
-from kingslayer.workloads.scripts.script import Milestone, ScriptRequest, ScriptWait
+from kingslayer.workloads.scripts.script import Manner, Milestone, ScriptRequest, ScriptWait
 from kingslayer.workloads.scripts.times import Timer, now_s
 
 CLAIMS_MAX: Final = 50
 """How many other tasks a script takes from a queue while it looks for its own."""
 HUNG_MAX: Final = 3
+FILL_MAX: Final = 1024
+FILL_S: Final = 30.0
+"""A script fills a key up to this limit, for at most so long."""
 TRIAL: Final = "limit"
 """Begins the key of a script that only shows whether a time to live is accepted."""
 
@@ -34,7 +38,7 @@ class ConnectionProbes:
         self._tested_before: dict[ScriptClient, Outage] = {}
         # A spare call must not change the state of a script, and a new connection must not cost it a grant.
         has_key = not KEYS.isdisjoint(keys.signatures[keys.first_f].arguments)
-        self._is_harmless = has_key and keys.is_portable and not keys.is_queue
+        self._is_harmless = has_key and keys.is_portable and not (keys.is_queue or keys.may_need_company)
 
     async def test(self, client: ScriptClient, next_outage: Outage) -> None:
         """Send one spare call if an outage has ended since the client's last test."""
@@ -57,6 +61,7 @@ class OwnKey(Target):
         self.name = self._key.name
         self._timer: Timer | None = None
         self._hung_changes = 0
+        self._lost: tuple[ScriptRequest, Call] | None = None
         self._last_change: Timer | None = None
 
     @property
@@ -65,7 +70,49 @@ class OwnKey(Target):
         return self._timer
 
     async def send(self, request: ScriptRequest) -> bool:
-        """Send a request once. Return whether there is no point in repeating it: it got a grant, or cannot be sent."""
+        """Send a request. Return whether there is no point in repeating it: it got a grant, or cannot be sent."""
+        await self._follow_up()
+        if request.manner is Manner.UNTIL_REFUSED:
+            await self._fill(request)
+            return True
+        is_done = await self._send_once(request)
+        await self._follow_up()
+        return is_done
+
+    async def _fill(self, request: ScriptRequest) -> None:
+        """Repeat a change for new owners until it is refused, or until the first one may expire and make room."""
+        play = self._play
+        end_s = now_s() + FILL_S
+        failures = 0
+        for number in range(FILL_MAX + 1):
+            play.answer = None
+            await self._send_once(replace(request, actor=f"{request.actor}{number or ''}"))
+            answer: Answer | None = play.answer
+            if answer is None or answer.failure is Failure.REFUSED:
+                return
+            if not answer.is_ok:
+                failures += 1
+            if self._timer:
+                end_s = min(end_s, self._timer.asked_s + self._timer.ttl_s)
+            play.stage.progress_s = now_s()
+            if now_s() >= end_s or failures >= HUNG_MAX or play.stage.outage.is_on:
+                break
+        self._keys.endless.add(request.f)
+
+    async def _follow_up(self) -> None:
+        """Once the service is back, repeat a change whose answer was lost, as a new operation, and read the key."""
+        if self._lost is None or self._play.is_in_fault or self._play.stage.outage.is_on:
+            return
+        request, lost = self._lost
+        self._lost = None
+        client = least_busy(self._play.stage.pool.clients)
+        async with client.turn():
+            for call in self._keys.after_loss(lost, self._key):
+                answer = await self._ask(ScriptRequest(request.actor, call.f), replace(call, lasts_s=PATIENT_S), client)
+                if answer.is_ok:
+                    self._keys.note_success(call, self._key, request.actor, answer.value, answer.process)
+
+    async def _send_once(self, request: ScriptRequest) -> bool:
         keys = self._keys
         grant = None
         if request.f in keys.of_holders:
@@ -88,6 +135,8 @@ class OwnKey(Target):
             answer = await self._ask(request, call, client)
         if answer.is_ok:
             keys.note_success(call, self._key, request.actor, answer.value, answer.process)
+        elif answer.outcome == "info" and request.f in keys.changes:
+            self._lost = request, call
         # Each further change of unknown outcome would multiply the orders that the checker must try.
         has_hung = bool(request.side) and answer.outcome == "info" and request.f in keys.changes
         self._hung_changes += has_hung

@@ -2,20 +2,23 @@
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
 from typing import Any, Final
 
 from kingslayer.api.facets import Facet
 from kingslayer.api.protocols import Checker, Client
 from kingslayer.checkers.every_run.liveness import Liveness
 from kingslayer.checkers.own.checker import OwnPromise
-from kingslayer.generator import Generator, Script, script
+from kingslayer.generator import Generator, Script, calls, script, until_ok
 from kingslayer.history.op import SCRIPT, Call
 from kingslayer.options.conditions import CONDITIONS
 from kingslayer.primitives.primitive import Primitive
 from kingslayer.workloads.own.client import OwnClient
 from kingslayer.workloads.own.keys import OwnKeys
 from kingslayer.workloads.own.load import OwnLoad
+from kingslayer.workloads.own.progress import EachOperation
 from kingslayer.workloads.own.source import OwnScripts
 from kingslayer.workloads.scripts.options import CYCLES, LENGTHS, SCRIPT_LENGTH, SCRIPT_OPTIONS, Mode, mode_in
 from kingslayer.workloads.workload import LAST, STUCK_S, Traits, features_in, seconds_option, until_changed
@@ -49,8 +52,12 @@ class OwnWorkload:
         self._has_given_scripts = SCRIPT in options
         self._load = OwnLoad(self.keys)
         self.scripts = None if mode_in(options) is Mode.NO else OwnScripts(primitive, options, self.keys, self._load)
-        waiting = [f for f, signature in self.keys.signatures.items() if signature.operation.waits]
-        self.traits = Traits(stores=self.keys.changes, untimed=waiting)
+        self.traits = Traits(
+            stores=self.keys.changes,
+            untimed=self.keys.waiting,
+            each_operation=partial(EachOperation, self.keys),
+            needs_company=[self.keys.first_f] if self.keys.may_need_company else [],
+        )
 
     def client(self, *facets: Facet) -> Client:
         """Return a client of the primitive's own facet."""
@@ -63,6 +70,9 @@ class OwnWorkload:
     def change(self) -> Generator:
         """Return the first change of a fresh key."""
         key = self.keys.new(LAST)
+        if self.keys.may_need_company:
+            actors = map(str, itertools.count())
+            return until_ok(calls(lambda _: self.keys.call(self.keys.first_f, key, next(actors))))
         return until_changed(key.name, lambda _: self.keys.call(self.keys.first_f, key, "a"))
 
     def final(self) -> Generator:
@@ -75,7 +85,9 @@ class OwnWorkload:
         primitive = self._primitive
         needs_evidence = not self._has_given_scripts
         of_promises = [OwnPromise(primitive, row, needs_evidence=needs_evidence) for row in primitive.promises]
-        return [*of_promises, Liveness([self.keys.first_f], STUCK_S, exclusive=[self.keys.first_f])]
+        first = [self.keys.first_f]
+        probed = {f: signature.operation for f, signature in self.keys.signatures.items()}
+        return [*of_promises, Liveness(first, STUCK_S, exclusive=first, probed=probed)]
 
     def _final_reads(self) -> Iterator[Call]:
         keys = self.keys

@@ -82,6 +82,9 @@ def _check_request(
 
     if request.manner is Manner.UNTIL_GRANTED and request.f not in source.takes:
         raise UsageError(f"{request.f} is never granted", f"use `until granted` with {' or '.join(source.takes)}")
+    if request.manner is Manner.UNTIL_REFUSED and request.f not in source.limited:
+        hint = "use `until refused` with a change of your own primitive that names a key, and that has `no`"
+        raise UsageError(f"{request.f} cannot fill a key", hint)
     if step.wait is None and all(other.manner is Manner.MEANWHILE for other in step.requests):
         raise UsageError("`meanwhile` needs something to wait for", "add a part such as `| wait until expiring`")
 

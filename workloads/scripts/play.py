@@ -244,7 +244,7 @@ class Play:
     def note_answer(self, request: ScriptRequest, answer: Answer) -> None:
         """Note a gap if the service has not answered a request that is sent only once, outside a fault."""
         self.answer = answer
-        is_repeated = request.manner in (Manner.MEANWHILE, Manner.UNTIL_GRANTED)
+        is_repeated = request.manner in (Manner.MEANWHILE, Manner.UNTIL_GRANTED, Manner.UNTIL_REFUSED)
         is_unanswered = answer.outcome == "info" or answer.is_undelivered
         if is_unanswered and not (is_repeated or self.is_in_fault):
             self.note_gap("the service gave no answer")

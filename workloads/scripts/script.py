@@ -48,6 +48,7 @@ class Manner(StrEnum):
     LATER = "later"  # once the other requests of its step are under way
     MEANWHILE = "meanwhile"  # again and again, for as long as the rest of its step lasts
     UNTIL_GRANTED = "until granted"
+    UNTIL_REFUSED = "until refused"  # each time for another owner
     PATIENTLY = "patiently"  # once, with a timeout that allows for an expiry
 
 

@@ -30,6 +30,7 @@ class Context:
         on_end: functions to call once with the outcome of the returned call. A source that needs the outcome appends
             a function while it answers.
         result, failure: what the worker's last call has returned, or how it went wrong.
+        was_answered: whether the service has said yes or no to that call.
     """
 
     worker: int
@@ -41,6 +42,7 @@ class Context:
     on_end: list[Callable[[EventType], None]] = field(default_factory=list)
     result: Any = None
     failure: Failure | None = None
+    was_answered: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -25,6 +25,7 @@ class Operation:
         choices: further arguments, each with the values to draw from.
         returns: the type of the result, such as `int` or `list[str]`; None if it has none.
         waits: the server may keep the request waiting for another client.
+        idempotent: after a lost answer, the request is repeated with the same `value`, and not with a new one.
     """
 
     def __init__(
@@ -34,9 +35,11 @@ class Operation:
         returns: Any = None,
         role: Role = Role.WRITE,
         waits: bool = False,
+        idempotent: bool = False,
     ) -> None:
         self.choices = dict(choices or {})
         self.arguments = (*arguments, *self.choices)
         self.returns = returns
         self.role = Role(role)
         self.waits = waits
+        self.idempotent = idempotent

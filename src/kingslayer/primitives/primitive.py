@@ -33,7 +33,7 @@ class Primitive:
 
     Args:
         name: also that of its facet, and of its table in a description.
-        operations: by name. The first one that changes something must succeed on a new key.
+        operations: by name. The first one that changes something must succeed on a new key, unless it waits.
         extends: a built-in primitive whose operations it has besides its own, and whose table it shares.
 
     Attributes:
