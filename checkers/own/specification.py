@@ -27,6 +27,8 @@ CALLS_MAX: Final = 100_000
 """The limit on the calls of a step function for one key."""
 VISITS_MAX: Final = 3_000_000
 """The limit on the states that the steps of one key meet. With 1,000 due timers, a step meets half a million."""
+VISITS_PER_ORDER: Final = VISITS_MAX // CALLS_MAX
+"""Each step that the search tries counts so often, so that it tries at most CALLS_MAX of them."""
 KINDS_MAX: Final = 6
 """If more kinds of timers are due, a quick search ends only the oldest one next, and does not try each subset."""
 OLD_CHANGES: Final = 16
@@ -106,7 +108,9 @@ class OwnSpecification:
                     continue
                 if following != state.value or (request.ok and step.ttl_ns):
                     self.changes.add(row)
-                yield self._state(following, timers)
+                # A lost request without an effect is like one that never arrived, which the search tries anyway.
+                if step.answer != UNKNOWN or (following, timers) != state:
+                    yield self._state(following, timers)
 
     def _state(self, value: Hashable, timers: frozenset[int]) -> OwnState:
         state = OwnState(value, frozenset() if value is ANYTHING else timers)
@@ -156,7 +160,7 @@ class OwnSpecification:
 
     def _after_expiries(self, state: OwnState, step: AnsweredRequest) -> list[OwnState]:
         """Return the states that a step may meet, after any of the due timers have run out, in any order."""
-        self._visits += 1
+        self._visits += VISITS_PER_ORDER
         if self._visits > VISITS_MAX:
             raise TooManyOrders
         if self._timers is None or not (due_count := self._timers.due_count(step)):
