@@ -7,8 +7,6 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final, Literal, Self
 
-from kingslayer.contract.expiry import CLOCKS_AGREE
-
 EXPIRE: Final = "expire"
 """The request that a step function gets when a time to live runs out. No client sends it."""
 _TICK_S: Final = 0.001
@@ -63,6 +61,8 @@ class Request:
 
     def since(self, earlier: Request) -> tuple[float, float]:
         """Return the least and the most seconds that a server's clock can count from an earlier request to this one."""
+        from kingslayer.contract.expiry import CLOCKS_AGREE  # it imports numpy, which `--help` must not
+
         least_s = max(0.0, self.begin_s - earlier.end_s - _TICK_S) * (1 - CLOCKS_AGREE)
         most_s = max(0.0, self.end_s - earlier.begin_s + _TICK_S) * (1 + CLOCKS_AGREE)
         return least_s, most_s
