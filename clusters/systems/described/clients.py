@@ -17,7 +17,7 @@ from kingslayer.clusters.systems.described.facet import Channel, DescribedFacet
 from kingslayer.clusters.systems.described.features import SESSION
 from kingslayer.clusters.systems.described.http_client import channel_class
 from kingslayer.clusters.systems.described.operations import HttpOperation, operations_of
-from kingslayer.clusters.systems.described.own import OwnFacet, OwnTable
+from kingslayer.clusters.systems.described.own import ChoicesChannel, OwnFacet, OwnTable
 from kingslayer.clusters.systems.described.ports import Port
 from kingslayer.clusters.systems.described.program import Command, ProgramChannel, Starting
 from kingslayer.clusters.systems.described.receipts import Receipts, RenewingChannel, refusing_methods
@@ -27,6 +27,7 @@ from kingslayer.clusters.systems.described.templates import Values
 from kingslayer.clusters.systems.shared.server import ServerSystem
 from kingslayer.primitives.catalog import BUILT_IN
 from kingslayer.primitives.primitive import Primitive
+from kingslayer.primitives.signatures import widened
 
 NO_SERVERS = ("memory", "noop")
 """The built-in systems without a network protocol. A TOML file cannot reuse their clients with `speaks = "NAME"`."""
@@ -210,14 +211,26 @@ class DescribedClients:
         # {session} is available only if the base facet has a request that opens a session.
         placeholders = [*description.placeholders, *inherited.keys() & {SESSION}]
         operations = {**inherited, **own.operations(description.client, placeholders, where)}
+        operations |= {f: self._widened_operation(own, f) for f in widened(primitive)}
         self.sources[own.facet] = where
         return partial(self._new_own_client, primitive, partial(self._http_channel, own.facet, operations))
+
+    def _widened_operation(self, own: OwnTable, f: str) -> HttpOperation:
+        """Parse an extension's request for a built-in operation, whose placeholders include the added choices."""
+        description = self._description
+        where = description.where(f"client.{own.primitive.name}")
+        if f not in own.requests:
+            raise UsageError(f"{where} lacks {f}", f"copy it from [client.{own.facet}], and add the new arguments")
+        table = {**description.requests[own.facet], f: own.requests[f]}
+        known = [*description.placeholders, *own.primitive.operations[f].choices]
+        features = description.info.features_of(own.facet)
+        return operations_of(own.facet, table, description.client, known, where, features)[f]
 
     def _new_own_client(
         self, primitive: Primitive, connect: Callable[[Node], Channel], node: Node, options: Mapping[str, Any]
     ) -> Facet:
         """Return the client of a user's primitive. An extension shares one channel with its base facet's client."""
-        channel = connect(node)
+        channel = ChoicesChannel(connect(node))
         base = self._new_client(primitive.extends, channel, options) if primitive.extends else None
         return OwnFacet(primitive, channel, base)
 

@@ -12,7 +12,7 @@ from kingslayer.primitives.operation import Operation, Role
 from kingslayer.primitives.primitive import Primitive
 from kingslayer.primitives.requests import EXPIRE
 from kingslayer.primitives.rules import HistoryRule
-from kingslayer.primitives.signatures import EXTENSIBLE, GRANTS, KEYS, OWNERS
+from kingslayer.primitives.signatures import EXTENSIBLE, GRANTS, KEYS, OWNERS, widened
 from kingslayer.promises import cluster
 
 _NAME: Final = re.compile(r"[a-z][a-z0-9_]*")
@@ -47,6 +47,7 @@ def mistakes_in(primitive: Primitive) -> Iterator[str]:
 
     has_step = any(not isinstance(rule, HistoryRule) for rule in primitive.rules.values())
     keyless = [f for f, operation in primitive.operations.items() if (KEYS | GRANTS).isdisjoint(operation.arguments)]
+    keyless = [f for f in keyless if f not in widened(primitive)]
     if primitive.extends == "tasks":
         keyless.append("claim")
     if has_step and keyless:
@@ -58,7 +59,11 @@ def _of_operation(primitive: Primitive, f: str, operation: Operation) -> Iterato
     base = BUILT_IN.get(primitive.extends)
     if not _NAME.fullmatch(f):
         yield "which needs a name of small letters, digits and underscores"
-    if f in (*_RESERVED_OPERATIONS, *(base.operations if base else ())):
+    if base and f in widened(primitive):
+        has_only_choices = operation.choices and vars(operation) == vars(Operation(choices=operation.choices))
+        if not has_only_choices or operation.choices.keys() & base.operations[f].arguments:
+            yield 'whose name is taken; to add an argument to it, write Operation(choices={"group": ["a", "b"]})'
+    elif f in (*_RESERVED_OPERATIONS, *(base.operations if base else ())):
         yield "whose name is taken"
 
     for name in operation.arguments:

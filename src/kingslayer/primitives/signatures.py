@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import typing
 from types import NoneType
 from typing import Any, Final, NamedTuple
@@ -41,9 +42,25 @@ def signatures_of(primitive: Primitive, features: Features = FULL) -> dict[str, 
     grant_types += [primitive.operations[f].returns for f in primitive.with_role(Role.TAKE)]
 
     for f, operation in primitive.operations.items():
+        if f in widened(primitive):
+            signatures[f] = _with_choices(signatures.get(f) or _inherited(primitive.extends, FULL)[f], operation)
+            continue
         arguments = {name: grant_types[0] if name in GRANTS else Any for name in operation.arguments}
         signatures[f] = OperationSignature(operation, arguments, operation.returns or NoneType)
     return signatures
+
+
+def widened(primitive: Primitive) -> list[str]:
+    """Return the inherited operations to which an extension adds choices."""
+    inherited = _inherited(primitive.extends, FULL) if primitive.extends else {}
+    return [f for f in primitive.operations if f in inherited]
+
+
+def _with_choices(inherited: OperationSignature, added: Operation) -> OperationSignature:
+    operation = copy.copy(inherited.operation)
+    operation.choices = operation.choices | added.choices
+    operation.arguments = (*operation.arguments, *added.choices)
+    return OperationSignature(operation, inherited.arguments | dict.fromkeys(added.choices, Any), inherited.returns)
 
 
 def _inherited(base: str, features: Features) -> dict[str, OperationSignature]:

@@ -2,12 +2,15 @@
 
 import asyncio
 import sys
+from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
+from threading import Thread
 from types import SimpleNamespace
 
 import pytest
 
 from kingslayer import ContractError, Definite, UsageError
+from kingslayer.api.facet_values import Task
 from kingslayer.harness.subjects.cluster.registry import make_system
 from tests.source import ROOT
 
@@ -90,3 +93,36 @@ def test_several_nodes_without_peers_get_a_warning(described, count, caplog, mon
     monkeypatch.setattr(system, "_are_peers", lambda: False)
     asyncio.run(system._refuse_unrelated_nodes())
     assert len(caplog.records) == count - 1
+
+
+GROUPS = """
+from kingslayer import Operation, Primitive
+groups = Primitive("groups", {"submit": Operation(choices={"group": ["a", "b"]})}, extends="tasks")
+groups.promise("Anything")(lambda history: ())
+"""
+TASKS = """
+tasks.submit = "POST /plain/{task.id}"
+tasks.claim = { request = "POST /claim", result = { task = "/task" }, no = 409 }
+tasks.complete = "POST /complete/{claim.task}"
+"""
+
+
+def test_an_inherited_operation_gains_choices_only_in_the_extension(described):
+    paths = []
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_POST(self):
+            paths.append(self.path)
+            self.wfile.write(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
+
+    with HTTPServer(("127.0.0.1", 0), Handler) as server:
+        system = described(GROUPS, f'port = {server.server_port}{TASKS}groups.submit = "POST /{{group}}/{{task.id}}"')
+        for facet, *arguments in [("groups", Task("t1"), "b"), ("tasks", Task("t2"))]:
+            Thread(target=server.handle_request, daemon=True).start()
+            call(system, facet, "submit", *arguments)
+    assert paths == ["/b/t1", "/plain/t2"]
+
+
+def test_added_choices_need_a_request_of_their_own(described):
+    with pytest.raises(UsageError, match=r"client\.groups"):
+        described(GROUPS, f"port = 1{TASKS}")
