@@ -64,14 +64,19 @@ class NoErrors:
         return verdict_of(self.name, (), checks=[checks.passed(self.name, undisturbed_answers=answers)])
 
 
-def disturbed_rows(history: History) -> set[int]:
-    """Return the operations that a fault, a stall or an election may have disturbed."""
+def disturbed_periods(history: History) -> list[tuple[int, int]]:
+    """Return when each fault, stall or election began, and when its effects were over."""
     periods = [(fault.inject_ns, (fault.end_ns or NEVER_COMPLETES) + AFTER_FAULT_NS) for fault in history.faults]
     periods += [(stall.begin_ns, stall.end_ns + RECOVERY_NS) for stall in stalls(history)]
     periods += [(time_ns - RECOVERY_NS, time_ns + RECOVERY_NS) for time_ns in new_terms(history)]
     if history.faults:  # a scenario pauses the leader just before the history begins
         periods.append((0, RECOVERY_NS))
+    return periods
 
+
+def disturbed_rows(history: History) -> set[int]:
+    """Return the operations that a fault, a stall or an election may have disturbed."""
+    periods = disturbed_periods(history)
     rows = set()
     last_sent_ns: dict[str, int] = {}
     for operation in history.operations() if periods else ():

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from kingslayer.api.errors import ContractError
 from kingslayer.checkers.evidence.pieces import ONLY_NOW, EvidencePiece
 from kingslayer.checkers.findings import Finding, events_of
+from kingslayer.checkers.own.sessions import Sessions
 from kingslayer.checkers.own.specification import ANYTHING, OwnSpecification, OwnState, TooManyOrders
 from kingslayer.checkers.specifications import (
     NO,
@@ -71,6 +72,16 @@ class KeyJudge:
         self._freedoms = freedoms_of(history)
         grants = [operations[request] for request in operations if request.ok and roles.get(request.f) is Role.TAKE]
         self._delays = AllowedDelays(history, grants)
+        ephemeral = {f for f, signature in signatures.items() if signature.operation.ephemeral}
+        self._session_ends_ns = self._session_ends(Sessions(history), ephemeral) if ephemeral else {}
+
+    def _session_ends(self, sessions: Sessions, fs: set[str]) -> dict[Request, int]:
+        """Return when the effect of each ephemeral request may end. A renewal does not free a grant of its session."""
+        requests = self._operations
+        ends_ns = {request: sessions.earliest_end_ns(requests[request]) for request in requests if request.f in fs}
+        by_grant = {request.grant: end_ns for request, end_ns in ends_ns.items()}
+        renewals = [request for request in requests if self._roles.get(request.f) is Role.RENEW]
+        return ends_ns | {renewal: by_grant[renewal.grant] for renewal in renewals if renewal.grant in by_grant}
 
     def results(self) -> Iterator[Finding | EvidencePiece | checks.Check]:
         """Yield for each key its first wrong answer, or its evidence, or why it is undecided."""
@@ -156,6 +167,9 @@ class KeyJudge:
         operation = self._operations[request]
         ttl_ns = int(request.arguments.get("ttl_s", 0) * SECOND_NS)
         valid_until_ns = earliest_expiry_ns(operation.begin_ns, ttl_ns)
+        if request in self._session_ends_ns:
+            valid_until_ns = min(self._session_ends_ns[request], valid_until_ns if ttl_ns else NEVER_COMPLETES)
+            ttl_ns = ttl_ns or NEVER_COMPLETES  # it gets a timer that is never overdue
         role = self._roles.get(request.f, Role.WRITE)
         grant = NOBODY if request.grant is None else request.grant
         return AnsweredRequest(operation, role, _ANSWERS[request.outcome], grant, ttl_ns, valid_until_ns)

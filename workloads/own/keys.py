@@ -15,7 +15,7 @@ from kingslayer.api.facet_values import Task
 from kingslayer.api.features import PORTABLE_GRANTS, Features
 from kingslayer.history.op import Call
 from kingslayer.primitives.operation import Role
-from kingslayer.primitives.primitive import Primitive
+from kingslayer.primitives.primitive import Primitive, Trait
 from kingslayer.primitives.signatures import GRANTS, KEYS, NUMBER, OWNERS, signatures_of
 
 RETRIES: Final = 3
@@ -61,6 +61,7 @@ class OwnKeys:
         may_need_company: that operation may wait for other clients even on a new key, as at a barrier.
         repeatable: the operations that may follow. A task is submitted only once.
         is_queue: a claim may get the task of any key.
+        has_client_state: each actor of a script keeps one client.
         is_portable: any client can send a request about a grant.
         used: the keys on which a change may have taken effect, by name.
         recipes: for each operation that has worked, the fewest calls on a new key that ended with its success.
@@ -82,7 +83,9 @@ class OwnKeys:
 
         self.is_queue = primitive.extends == "tasks"
         self.repeatable = [f for f in self.signatures if not (self.is_queue and f == self.first_f)]
-        self.is_portable = primitive.extends in ("", "register") or PORTABLE_GRANTS in features.promises
+        self.has_client_state = Trait.CLIENT_STATE in primitive.traits
+        has_portable_grants = primitive.extends in ("", "register") or PORTABLE_GRANTS in features.promises
+        self.is_portable = has_portable_grants and not self.has_client_state
         self.ttl_s = features.allowed_ttl_s(ttl_s)
         self.used: dict[str, Key] = {}
         self.recipes: dict[str, list[Call]] = {}
@@ -138,7 +141,8 @@ class OwnKeys:
         if lost.f not in self.changes or self.is_queue or lost.f in self.waiting:
             return []
         reads = [self.call(f, key, "a") for f in self.reads if f not in (*self.of_holders, *self.waiting)]
-        if not self.is_portable:  # a grant would belong to the client that has gone
+        is_about_grant = lost.f in (*self.granting_fs, *self.of_holders)
+        if is_about_grant and not self.is_portable:  # a grant would belong to the client that has gone
             return reads
 
         operation = self.signatures[lost.f].operation

@@ -54,7 +54,7 @@ class OwnScripts(ScriptSource):
         self.limited = [f for f in keyed if f in keys.changes and f not in (*keys.of_holders, *keys.waiting)]
         if keys.is_queue:  # other scripts would claim the task meanwhile
             self.limited = []
-        self.holds_many = keys.is_portable
+        self.holds_many = keys.is_portable or keys.has_client_state
         self.shares_state = keys.is_queue
 
     def new_target(self, play: Play) -> Target:

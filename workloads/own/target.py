@@ -38,7 +38,9 @@ class ConnectionProbes:
         self._tested_before: dict[ScriptClient, Outage] = {}
         # A spare call must not change the state of a script, and a new connection must not cost it a grant.
         has_key = not KEYS.isdisjoint(keys.signatures[keys.first_f].arguments)
-        self._is_harmless = has_key and keys.is_portable and not (keys.is_queue or keys.may_need_company)
+        # A client with state keeps its grants, unless its next request would have lost them, too.
+        keeps_grants = keys.is_portable or keys.has_client_state
+        self._is_harmless = has_key and keeps_grants and not (keys.is_queue or keys.may_need_company)
 
     async def test(self, client: ScriptClient, next_outage: Outage) -> None:
         """Send one spare call if an outage has ended since the client's last test."""
@@ -60,6 +62,7 @@ class OwnKey(Target):
         self._key.is_played = True
         self.name = self._key.name
         self._timer: Timer | None = None
+        self._clients: dict[str, ScriptClient] = {}
         self._hung_changes = 0
         self._lost: tuple[ScriptRequest, Call] | None = None
         self._last_change: Timer | None = None
@@ -129,6 +132,9 @@ class OwnKey(Target):
         async with client.turn():
             if not self._play.is_in_fault:
                 await self._connections.test(client, self._play.stage.outage)
+            if grant and keys.has_client_state and client.process != grant.process:  # replaced during the wait
+                self._play.note_unsent(request)
+                return True
             if keys.is_queue and request.f in keys.granting_fs:
                 return await self._claim(request, client)
             call = self._call(request, grant)
@@ -168,7 +174,20 @@ class OwnKey(Target):
         if grant and not self._keys.is_portable:
             return next((client for client in clients if client.process == grant.process), None)
         own_client = self._play.actors.get(request.actor)
+        if self._keys.has_client_state and not own_client:
+            return self._play.roamer(request) or self._client_of(request.actor)
         return self._play.roamer(request) or own_client or least_busy(clients)
+
+    def _client_of(self, actor: str) -> ScriptClient:
+        """Return the client that an actor keeps. Actors share one only if there are too few, and holders do so last."""
+        if actor not in self._clients:
+            clients = self._play.stage.pool.clients
+            holding = [client for other, client in self._clients.items() if self._key.grants.get(other)]
+            unused = [client for client in clients if client not in self._clients.values()]
+            self._clients[actor] = least_busy(
+                unused or [client for client in clients if client not in holding] or clients
+            )
+        return self._clients[actor]
 
     def _call(self, request: ScriptRequest, grant: Granted | None = None) -> Call:
         choices = self._keys.signatures[request.f].operation.choices

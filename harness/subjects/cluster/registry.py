@@ -25,6 +25,13 @@ _DESCRIBED: Final = "kingslayer.clusters.systems.described.system:system_class"
 
 _SHIPPED: Final = "kingslayer.clusters.systems.shared.server:ServerSystem"
 _UPGRADING: Final = "kingslayer.clusters.systems.shared.upgrades:UpgradeSystem"
+_SYSTEM_OF_WORKERS: Final = "kingslayer.harness.subjects.recipes.system:system_in"
+
+OF_WORKERS: Final[dict[str, Any]] = {}
+"""The classes that this process has made of `Workers`, by the name of the system."""
+UNNAMED: Final = "Workers-"
+"""Begins the name of `Workers` that no other process can import."""
+NAMING_HINT: Final = "make the Workers and their primitive variables of the test's module, and run the test again"
 
 
 def split_system(text: str) -> tuple[str, str]:
@@ -63,10 +70,14 @@ def _class_named(name: str) -> Any:
     """Import the class of a built-in or a user's system, or build the class for a description."""
     if name in SYSTEMS:
         return _load(SYSTEMS[name])
+    if name in OF_WORKERS:
+        return OF_WORKERS[name]
     if name.endswith(".toml"):
         # Stored runs may now use this description's code, too; see findings/named_code.py.
         LOADED.add(os.path.join(os.path.realpath(Path(name).parent), Path(name).name))
         return _load(_DESCRIBED)(name)
+    if name.startswith(UNNAMED):
+        raise UsageError(f"{name} exists only inside its test", NAMING_HINT)
     if ":" not in name:
         known = ", ".join(SYSTEMS)
         raise UsageError(
@@ -75,10 +86,13 @@ def _class_named(name: str) -> Any:
     if str(Path.cwd()) not in sys.path:
         sys.path.insert(0, str(Path.cwd()))  # for modules in the user's folder
     try:
-        return _load(name)
+        found = _load(name)
     except (Exception, SystemExit) as error:  # the user's module may raise anything
         message = f"cannot import the system {name!r}: {describe(error)}"
         raise UsageError(message, "give module:Class; the module must be importable from the current folder") from error
+    if not callable(found) and (made := _load(_SYSTEM_OF_WORKERS)(sys.modules[name.partition(":")[0]], found)):
+        OF_WORKERS[name] = made
+    return OF_WORKERS.get(name, found)
 
 
 def default_system() -> str:
@@ -106,7 +120,7 @@ def nodes_min(name: str) -> int:
 
 def node_count(name: str) -> int | None:
     """Return how many nodes a system must have, as for a compose file; None if the user chooses."""
-    return make_system(name, "", {}).node_count if name.endswith(".toml") else None
+    return make_system(name, "", {}).node_count if name.endswith(".toml") or name in OF_WORKERS else None
 
 
 def make_system(name: str, version: str, options: Mapping[str, Any]) -> Any:

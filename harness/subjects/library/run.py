@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Sequence
 from dataclasses import KW_ONLY, dataclass
 from functools import partial
 from pathlib import Path
+from pkgutil import resolve_name
 from typing import Annotated, cast
 
 from kingslayer.api.errors import UsageError
@@ -26,6 +28,7 @@ from kingslayer.harness.subjects.shared.variation import varied
 from kingslayer.history.verdict import Summary
 from kingslayer.options.limits import RUN_S_MAX
 from kingslayer.options.option import Option
+from kingslayer.primitives.primitive import Primitive
 
 
 @dataclass(frozen=True)
@@ -58,6 +61,8 @@ class Workers:
         seed: the random seed of the workers' choices; by default $KINGSLAYER_SEED, or a new one. In real time it does
             not decide who wins a race.
         store: the folder that keeps the runs.
+        no_errors: for `check`, you promise that no method raises an error before the first fault.
+        without: for `check`, the promises that you withdraw, such as "semaphore.permits under kill".
     """
 
     connect: Connect
@@ -77,6 +82,17 @@ class Workers:
     patience: checks.Seconds = 10.0
     seed: checks.Seed = None
     store: str | Path = "store"
+    no_errors: bool = False
+    without: Sequence[str] = ()
+
+    def check(self, primitive: Primitive) -> Summary:
+        """Check the promises of your own primitive, whose operations are the methods. See docs/how-to-extend.md.
+
+        It does one run of life cycles, one of races, and one with `faults`, if any. It returns the last summary.
+        """
+        __tracebackhide__ = True
+        check = resolve_name("kingslayer.harness.subjects.recipes.check:check")  # other checks need no cluster code
+        return cast(Summary, check(self, primitive, sys._getframe(1).f_globals))  # noqa: SLF001 - documented
 
     def check_claims(self) -> Summary:
         """Check that each task is handed out, to one worker at a time, and never after its completion.
@@ -143,6 +159,8 @@ class Workers:
     def _subject(self, kind: LibraryKind, permits: int | None = 1) -> tuple[Library, Path]:
         """Validate the arguments, and return the run's subject and its store."""
         self._require_usable()
+        if self.no_errors or self.without:
+            raise UsageError("no_errors and without work only with check(primitive)")
         values = checks.read_arguments(self)
         if kind is SEMAPHORE and not (type(permits) is int and 0 < permits < values["count"]):
             raise UsageError(
@@ -190,6 +208,17 @@ class Workers:
                 raise UsageError(
                     f"{refusal!r} is not valid in refusals: give exception classes, or parts of their messages"
                 )
+
+
+def name_of(workers: Workers) -> str:
+    """Return the name of the user's class."""
+    return workers._name  # noqa: SLF001 - the class is public, and this is not
+
+
+def recipe_of(workers: Workers) -> WorkerRecipe:
+    """Return how instances are made in real time. Raise UsageError if an argument is wrong."""
+    workers._require_usable()  # noqa: SLF001 - as above
+    return WorkerRecipe(workers.connect, workers._refusals)  # noqa: SLF001 - as above
 
 
 def library_of(workers: Workers, kind: LibraryKind, permits: int = 1) -> tuple[Library, Path]:

@@ -116,7 +116,7 @@ def complete(prepare: Callable[[], tuple[Subject, Path]], depth: int) -> Summary
     try:
         subject, store = prepare()
         run = Run(subject, store, ProgressLines(subject.name()), has_report=False)
-        summary = _required_valid(run.complete(BLOCKED_S), depth + 3)
+        summary = required_valid(run.complete(BLOCKED_S), depth + 3)
     except Interrupted:
         raise KeyboardInterrupt from None
     except HarnessError as error:
@@ -126,7 +126,7 @@ def complete(prepare: Callable[[], tuple[Subject, Path]], depth: int) -> Summary
     return summary
 
 
-def _required_valid(result: Result, stacklevel: int) -> Summary:
+def required_valid(result: Result, stacklevel: int) -> Summary:
     """Return the summary of a valid run, and raise otherwise. Write a report for a failure or a warning."""
     __tracebackhide__ = True
     summary = result.summary

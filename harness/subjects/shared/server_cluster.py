@@ -39,7 +39,7 @@ class ServerCluster:
 
     def __init__(self, server: Server, seed: int) -> None:
         require_linux("a cluster as the server of a library")
-        self.system = _system(server, seed)
+        self.system = built_in_system(server, seed)
         self._names = server.node_names
         self.nodes: Mapping[str, Node] = {}
         self._backend = choose_backend(server.backend, cast(System, self.system), secrets.token_hex(4))
@@ -122,7 +122,7 @@ def cluster_of(server: Server | None, seed: int) -> ServerCluster | None:
     return ServerCluster(server, seed) if server and server.system else None
 
 
-def _system(server: Server, seed: int) -> ServerSystem:
+def built_in_system(server: Server, seed: int) -> ServerSystem:
     """Validate and instantiate the built-in system that a Server names, restricted to local backends."""
     name, _, version = server.system.partition(":")
     if name not in SYSTEMS or not issubclass(system_class := resolve_name(SYSTEMS[name]), ServerSystem):

@@ -26,6 +26,7 @@ class Operation:
         returns: the type of the result, such as `int` or `list[str]`; None if it has none.
         waits: the server may keep the request waiting for another client.
         idempotent: after a lost answer, the request is repeated with the same `value`, and not with a new one.
+        ephemeral: its effect may end with the session of its client, as an ephemeral node of ZooKeeper does.
     """
 
     def __init__(
@@ -36,6 +37,7 @@ class Operation:
         role: Role = Role.WRITE,
         waits: bool = False,
         idempotent: bool = False,
+        ephemeral: bool = False,
     ) -> None:
         self.choices = dict(choices or {})
         self.arguments = (*arguments, *self.choices)
@@ -43,3 +45,4 @@ class Operation:
         self.role = Role(role)
         self.waits = waits
         self.idempotent = idempotent
+        self.ephemeral = ephemeral

@@ -25,6 +25,7 @@ class Trait(StrEnum):
     HANDOUTS = "handouts"  # it hands something out: a hold, a task or a message
     EXCLUSIVE = "exclusive"  # clients compete for a key
     DELIVERIES = "deliveries"  # what one client submits, another one receives
+    CLIENT_STATE = "client state"  # each actor keeps its client, and only that client can use its grants
     RANKED = "ranked"  # scenarios know which mistakes it can show. Without this trait, it gets every scenario
 
 
@@ -52,6 +53,8 @@ class Primitive:
         self.traits = {Trait.CORE, Trait.SCRIPTED}
         if any("ttl_s" in operation.arguments for operation in operations.values()):
             self.traits.add(Trait.EXPIRING)
+        if any(operation.ephemeral for operation in operations.values()):
+            self.traits.add(Trait.CLIENT_STATE)
 
     @property
     def rules(self) -> dict[str, Rule]:

@@ -15,12 +15,13 @@ class Sent(NamedTuple):
     value: Any = None
     result: Any = None
     lasts_s: float = 0.1
+    process: int | None = None
 
 
 def history_of(requests):
     events = []
     for process, sent in enumerate(requests):
-        common = {"process": process, "f": sent.f, "key": "k"}
+        common = {"process": process if sent.process is None else sent.process, "f": sent.f, "key": "k"}
         end = {"type": sent.outcome, "value": sent.result, "observed": None if sent.outcome == "fail" else UNSET}
         events.append(common | {"time": int(sent.begin_s * 1e9), "type": "invoke", "value": sent.value})
         events.append(common | {"time": int((sent.begin_s + sent.lasts_s) * 1e9)} | end)

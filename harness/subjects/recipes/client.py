@@ -1,0 +1,109 @@
+"""One instance of a user's class as the facet of a primitive."""
+
+from __future__ import annotations
+
+import inspect
+import traceback
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+from kingslayer.api.errors import ContractError, Definite, ErrorReply, Indefinite, OpError, describe
+from kingslayer.harness.subjects.library.instance import MISTAKES, WorkerRecipe
+from kingslayer.harness.subjects.recipes.switches import ThreadSwitches
+from kingslayer.harness.subjects.shared.caller import ThreadCaller
+from kingslayer.primitives.operation import Role
+from kingslayer.primitives.primitive import Primitive
+from kingslayer.primitives.signatures import KEYS
+
+
+class InstanceFacet:
+    """Calls the instance in a thread of its own, and decides what each result or exception means.
+
+    Args:
+        recipe: its `connect` takes no arguments.
+        key_suffix: is added to each key that the instance gets.
+    """
+
+    def __init__(
+        self, recipe: WorkerRecipe, primitive: Primitive, key_suffix: str, switches: ThreadSwitches | None
+    ) -> None:
+        self._recipe = recipe
+        self._primitive = primitive
+        self._key_suffix = key_suffix
+        self._switches = switches
+        self._instance: Any = None
+        self._caller: ThreadCaller | None = None
+        for f in primitive.operations:
+            setattr(self, f, partial(self._call, f))
+
+    async def open(self) -> None:
+        """Make the instance."""
+        if self._switches:
+            self._switches.add_user(self)
+        self._caller = ThreadCaller()
+        try:
+            self._instance = await self._caller.call(self._connect)
+        except MISTAKES as error:
+            hint = "it gets a worker's name, and an address if there is a server"
+            raise ContractError(f"the constructor of your class raised {describe(error)}", hint) from error
+
+    async def close(self) -> None:
+        """Close the instance. If a call or the constructor still runs, the thread does so afterwards."""
+        caller = self._caller
+        self._caller = None
+        if self._switches:
+            self._switches.remove_user(self)
+        if caller:
+            try:
+                await caller.call(self._disconnect)
+            finally:
+                caller.end()
+
+    def _connect(self) -> Any:
+        self._instance = self._recipe.connect()  # `open` may have been cancelled by now
+        return self._instance
+
+    def _disconnect(self) -> Any:
+        instance = self._instance
+        self._instance = None
+        return instance.close() if hasattr(instance, "close") else None
+
+    async def _call(self, f: str, *values: Any) -> Any:
+        assert self._caller is not None
+        operation = self._primitive.operations[f]
+        method = getattr(self._instance, f, None)
+        if not callable(method):
+            hint = f"add `def {f}({', '.join(('self', *operation.arguments))})`"
+            raise ContractError(f"{type(self._instance).__name__} has no method {f}", hint)
+
+        named = zip(operation.arguments, values, strict=True)
+        arguments = [f"{value}{self._key_suffix}" if name in KEYS else value for name, value in named]
+        try:
+            result = await self._caller.call(partial(method, *arguments))
+        except Definite as refusal:
+            raise Definite(refusal.error, None) from None
+        except OpError:
+            raise
+        except Exception as error:
+            raise self._meaning_of(error, f, method) from error
+
+        is_take = operation.role is Role.TAKE
+        has_said_no = result is False and (is_take or operation.returns is not bool)
+        lacks_grant = result is None and is_take and operation.returns
+        if has_said_no or lacks_grant:
+            raise Definite("refused", None)
+        return result
+
+    def _meaning_of(self, error: Exception, f: str, method: Callable[..., Any]) -> Exception:
+        if self._recipe.is_refusal(error):
+            return Definite(f"refused: {describe(error)}", None)
+
+        # Inside the library, even a TypeError may be the result of a race. Wrong arguments are raised in the caller.
+        raised_in = traceback.extract_tb(error.__traceback__)[-1].filename
+        code = getattr(method, "__code__", None)
+        if isinstance(error, MISTAKES) and raised_in in (code and code.co_filename, inspect.getfile(ThreadCaller)):
+            return ContractError(f"{type(self._instance).__name__}.{f} raised {describe(error)}")
+        if "timeout" in type(error).__name__.lower():
+            return Indefinite(describe(error))
+        return ErrorReply(describe(error))
