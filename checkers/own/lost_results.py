@@ -9,6 +9,8 @@ The assumptions may allow more values than the comparisons did, but never fewer.
 
 from __future__ import annotations
 
+import dataclasses
+import itertools
 import math
 from collections.abc import Callable, Hashable, Iterable, Iterator
 from contextlib import suppress
@@ -18,10 +20,12 @@ from typing import Any, Final, NamedTuple, NoReturn
 
 import msgspec
 
-from kingslayer.primitives.requests import UnknownResult
+from kingslayer.primitives.requests import Fields, Request, UnknownResult
 
 CHOICES_MAX: Final = 8
 """One call may make so many open comparisons. That ends a loop such as `while count < result`."""
+STRUCTS_MAX: Final = 16
+"""Each field that is optional or a flag multiplies the guesses at a struct."""
 _FINITE: Final = (None, True, False)
 
 
@@ -37,10 +41,10 @@ class _Range(NamedTuple):
 
 
 class Assuming(NamedTuple):
-    """A user's state with placeholders, and what was assumed about them, by the rows of their requests."""
+    """A user's state with placeholders, and what was assumed about them, by their names."""
 
     state: Hashable
-    ranges: frozenset[tuple[int, _Range]]
+    ranges: frozenset[tuple[str, _Range]]
 
     def __repr__(self) -> str:
         assumed = (f"{least!r}" if least == most else f"{least} to {most}" for _, (least, most) in sorted(self.ranges))
@@ -50,11 +54,12 @@ class Assuming(NamedTuple):
 class _Branch:
     """One call of a step function. Open comparisons take the `given` outcomes, and then come out true."""
 
-    def __init__(self, ranges: Iterable[tuple[int, _Range]], given: list[bool]) -> None:
+    def __init__(self, ranges: Iterable[tuple[str, _Range]], given: list[bool]) -> None:
         self.ranges = dict(ranges)
         self.choices: list[bool] = []
-        self.kept: set[int] | None = None
+        self.kept: set[str] | None = None
         self._given = given
+        self._unrecorded: set[str] = set()
 
     def choose(self) -> bool:
         position = len(self.choices)
@@ -96,18 +101,28 @@ class _Branch:
         """Return a state with the ranges of the placeholders that it still has."""
         self.kept = set()
         hash(state)  # this reaches each placeholder, wherever the state has it
+        if self.kept & self._unrecorded:
+            raise UnknownResult
         if not self.kept:
             return state
         return Assuming(state, frozenset(item for item in self.ranges.items() if item[0] in self.kept))
 
     def _are_equal_values(self, lost: LostResult, other: Any) -> bool:
+        if other is None or type(other) in (tuple, frozenset):  # None is tried by itself, and JSON has no others
+            return False
         known = self._range_of(lost)
         if known.is_known:
             return bool(known.least == other)
-        are_equal = self.choose()
-        if are_equal and type(other) is str and not _is_integer(lost):
-            self.ranges[lost.lost_row] = _Range(other, other)
-        return are_equal
+        if type(other) is LostResult and self._range_of(other).is_known:
+            other = self._range_of(other).least
+        if not self.choose():
+            return False
+
+        if type(other) in (str, int, float) and not _is_integer(lost):
+            self.ranges[lost.lost_name] = _Range(other, other)
+        elif type(other) in (list, dict, Fields):
+            self._unrecorded.add(lost.lost_name)
+        return True
 
     def _order(self, lower: Any, upper: Any, distance: int) -> None:
         self._narrow(upper, _Range(least=self._range_of(lower).least + distance))
@@ -116,7 +131,7 @@ class _Branch:
     def _range_of(self, value: Any) -> _Range:
         if type(value) is not LostResult:
             return _Range(value, value)
-        known = self.ranges.get(value.lost_row, _Range())
+        known = self.ranges.get(value.lost_name, _Range())
         return _Range(known.least + value.added, known.most + value.added) if value.added else known
 
     def _narrow(self, value: Any, limits: _Range) -> None:
@@ -124,25 +139,25 @@ class _Branch:
             known = self._range_of(value)
             least = max(known.least, limits.least)
             most = min(known.most, limits.most)
-            self.ranges[value.lost_row] = _Range(least - value.added, most - value.added)
+            self.ranges[value.lost_name] = _Range(least - value.added, most - value.added)
 
 
 _BRANCH: Final[ContextVar[_Branch | None]] = ContextVar("branch", default=None)
 
 
 class LostResult:
-    """The result of the request in a row of the history, plus an integer that the step function has added.
+    """A lost result or one of its fields, plus an integer that the step function has added.
 
     Outside of a step function, it is an ordinary hashable value, so that the search can keep it in sets.
     """
 
-    def __init__(self, row: int, *, is_int: bool, added: int = 0) -> None:
-        self.lost_row = row
+    def __init__(self, name: str, *, is_int: bool, added: int = 0) -> None:
+        self.lost_name = name
         self.is_int = is_int
         self.added = added
 
     def __eq__(self, other: object) -> bool:
-        if type(other) is LostResult and other.lost_row == self.lost_row:
+        if type(other) is LostResult and other.lost_name == self.lost_name:
             return other.added == self.added
         branch = _BRANCH.get()
         return branch is not None and branch.are_equal(self, other)
@@ -151,8 +166,8 @@ class LostResult:
         if branch := _BRANCH.get():
             if branch.kept is None:  # a set or a dict would take the placeholder for a new value
                 raise UnknownResult
-            branch.kept.add(self.lost_row)
-        return hash((self.lost_row, self.added))
+            branch.kept.add(self.lost_name)
+        return hash((self.lost_name, self.added))
 
     def __lt__(self, other: object) -> bool:
         return _present_branch().is_less(self, other)
@@ -172,7 +187,7 @@ class LostResult:
     def __add__(self, other: Any) -> LostResult:
         if not (self.is_int and type(other) in (int, bool)):
             raise UnknownResult
-        return LostResult(self.lost_row, is_int=True, added=self.added + other)
+        return LostResult(self.lost_name, is_int=True, added=self.added + other)
 
     __radd__ = __add__
 
@@ -196,19 +211,48 @@ class LostResult:
 
     # A TypeError or an AttributeError might be caught by the step function, and taken for a wrong answer.
     __getattr__ = __getitem__ = __iter__ = __len__ = __index__ = __float__ = __neg__ = __rsub__ = _unusable
+    __mul__ = __rmul__ = __mod__ = __rmod__ = __truediv__ = __rtruediv__ = __floordiv__ = __rfloordiv__ = _unusable
+    __and__ = __rand__ = __or__ = __ror__ = __xor__ = __lshift__ = __rshift__ = __pow__ = __divmod__ = _unusable
+    __abs__ = __round__ = __format__ = _unusable
 
 
-def possible_results(row: int, returns: Any) -> list[Any]:
-    """Return what stands for each result of a type. None, True and False are real, because `is` asks no method."""
-    if returns is NoneType:  # the operation states no type
-        returns = Any
+class _Guess(Request):
+    """A request with placeholders. A state cannot keep it, because their ranges would be dropped."""
+
+    def __hash__(self) -> int:
+        if _BRANCH.get():
+            raise UnknownResult
+        return id(self)
+
+
+def with_placeholders(request: Request, row: int, returns: Any) -> list[Request]:
+    """Return a request with what stands for each result of a type."""
+    results = _possible_results(str(row), Any if returns is NoneType else returns)
+    sent = {field.name: getattr(request, field.name) for field in dataclasses.fields(request)}
+    return [_Guess(**sent | {"_result": result}) for result in results]
+
+
+def _possible_results(name: str, returns: Any) -> list[Any]:
+    """Return placeholders. None, True and False are real, because `is` asks no method."""
+    if _is_plain_struct(returns) and "." not in name:
+        fields = msgspec.structs.fields(returns)
+        values = {field.encode_name: _possible_results(f"{name}.{field.name}", field.type) for field in fields}
+        if math.prod(map(len, values.values())) <= STRUCTS_MAX:
+            return [Fields(zip(values, chosen, strict=True)) for chosen in itertools.product(*values.values())]
+
     results: list[Any] = []
     for value in _FINITE:
         with suppress(msgspec.ValidationError):
             results.append(msgspec.convert(value, returns))
-    if returns not in (bool, bool | None):
-        results.append(LostResult(row, is_int=returns in (int, int | None)))
+    if returns not in (NoneType, bool, bool | None):
+        results.append(LostResult(name, is_int=returns in (int, int | None)))
     return results
+
+
+def _is_plain_struct(returns: Any) -> bool:
+    """Return whether a history has exactly the fields of this type."""
+    config = getattr(returns, "__struct_config__", None)
+    return config is not None and not (config.array_like or config.omit_defaults or config.tag is not None)
 
 
 def next_states(step: Callable[[Hashable], Hashable], value: Hashable) -> Iterator[Hashable]:

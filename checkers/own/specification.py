@@ -6,18 +6,19 @@ import math
 from collections.abc import Hashable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from enum import Enum, auto
 from functools import partial
 from typing import Any, Final, NamedTuple
 
 import msgspec
 
 from kingslayer.api.errors import ContractError
-from kingslayer.checkers.own.lost_results import Assuming, next_states, possible_results
-from kingslayer.checkers.own.timers import Timers
+from kingslayer.checkers.own.lost_results import Assuming, next_states, with_placeholders
+from kingslayer.checkers.own.timers import Expiry, Timers
 from kingslayer.checkers.specifications import UNKNOWN, AnsweredRequest
 from kingslayer.history.history import NEVER_COMPLETES
 from kingslayer.history.op import Op
-from kingslayer.primitives.requests import EXPIRE, Request, UnknownResult
+from kingslayer.primitives.requests import Request, UnknownResult
 from kingslayer.primitives.rules import ModelRule, StepRule
 from kingslayer.primitives.user_code import defined_at
 
@@ -30,13 +31,21 @@ VISITS_MAX: Final = 3_000_000
 VISITS_PER_ORDER: Final = VISITS_MAX // CALLS_MAX
 """Each step that the search tries counts so often, so that it tries at most CALLS_MAX of them."""
 KINDS_MAX: Final = 6
-"""If more kinds of timers are due, a quick search ends only the oldest one next, and does not try each subset."""
+"""With more kinds of due timers, to try each subset takes long."""
 OLD_CHANGES: Final = 16
 """Evidence asks whether a server could have lost up to so many changes, or all of them."""
 
 
 class TooManyOrders(Exception):
     """The search has reached CALLS_MAX or VISITS_MAX."""
+
+
+class Search(Enum):
+    """The orders in which due timers run out. Each search is tried if the one before has proved nothing."""
+
+    QUICK = auto()  # beyond KINDS_MAX, only the oldest timer is next
+    BY_KIND = auto()  # the timers of equal requests run out in their order
+    FULL = auto()
 
 
 class OwnState(NamedTuple):
@@ -50,13 +59,13 @@ class OwnSpecification:
     """The specification of one key. Each `request` is a role, and both mappings are by the row of the operation.
 
     Args:
-        result_types: by the name of the operation.
+        result_types: by the name of the operation; None if lost results get no placeholders.
 
     Attributes:
         met: by row, the user's states in which the request may have taken effect.
         changes: the rows of the requests that may have changed the state.
         reached: each state that a request may have met.
-        complete_until_ns: from then on, a quick search has left orders out. It can still explain answers, but it
+        complete_until_ns: from then on, the search has left orders out. It can still explain answers, but it
             proves no answer wrong.
     """
 
@@ -65,9 +74,8 @@ class OwnSpecification:
         rule: StepRule | ModelRule,
         steps: dict[int, AnsweredRequest],
         requests: dict[int, Request],
-        result_types: Mapping[str, Any],
-        *,
-        is_quick: bool,
+        result_types: Mapping[str, Any] | None,
+        search: Search,
     ) -> None:
         self.met: dict[int, set[Hashable]] = {row: set() for row in steps}
         self.changes: set[int] = set()
@@ -76,7 +84,7 @@ class OwnSpecification:
         self._rule = rule
         self._requests = requests
         self._result_types = result_types
-        self._is_quick = is_quick
+        self._search = search
         self._timers = Timers(rule, steps, requests) if isinstance(rule, StepRule) else None
         self._calls = 0
         self._visits = 0
@@ -182,13 +190,19 @@ class OwnSpecification:
 
     def _after_one_expiry(self, state: OwnState, due_count: int, step: AnsweredRequest) -> Iterator[OwnState]:
         assert self._timers is not None
-        rows = self._timers.next_to_end(state.timers, due_count)
-        if self._is_quick and len(rows) > KINDS_MAX:
+        kinds = self._timers.due_by_kind(state.timers, due_count)
+        if self._search is Search.FULL:
+            kinds = [[row] for rows in kinds for row in rows]
+        elif self._search is Search.QUICK and len(kinds) > KINDS_MAX:
             self.complete_until_ns = min(self.complete_until_ns, step.latest_ns)
-            rows = rows[:1]
-        for row in rows:
-            for expired in self._next(state.value, replace(self._requests[row], f=EXPIRE, outcome="ok"), row):
-                yield self._state(state.value if expired is None else expired, state.timers - {row})
+            kinds = kinds[:1]
+
+        for oldest, *equal_ones in kinds:
+            expiry = Expiry.of(self._requests[oldest])
+            for expired in self._next(state.value, expiry, oldest):
+                yield self._state(state.value if expired is None else expired, state.timers - {oldest})
+            if equal_ones and expiry.was_told_apart:
+                self.complete_until_ns = min(self.complete_until_ns, step.latest_ns)
 
     def _next(self, value: Hashable, request: Request, row: int) -> list[Hashable]:
         self._calls += 1
@@ -219,8 +233,11 @@ class OwnSpecification:
             _ = request.result
             return [request]
         if request not in self._with_placeholders:
-            results = possible_results(row, self._result_types.get(self._requests[row].f, Any))
-            self._with_placeholders[request] = [replace(request, _result=result) for result in results]
+            assert isinstance(self._rule, StepRule)
+            if self._result_types is None or "type" in self._rule.names():  # `type` would see through a placeholder
+                raise UnknownResult
+            returns = self._result_types.get(self._requests[row].f, Any)
+            self._with_placeholders[request] = with_placeholders(request, row, returns)
         return self._with_placeholders[request]
 
 

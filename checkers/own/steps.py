@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from operator import attrgetter
-from typing import Final
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -13,7 +14,7 @@ from kingslayer.api.errors import ContractError
 from kingslayer.checkers.evidence.pieces import ONLY_NOW, EvidencePiece
 from kingslayer.checkers.findings import Finding, events_of
 from kingslayer.checkers.own.sessions import Sessions
-from kingslayer.checkers.own.specification import ANYTHING, OwnSpecification, OwnState, TooManyOrders
+from kingslayer.checkers.own.specification import ANYTHING, OwnSpecification, OwnState, Search, TooManyOrders
 from kingslayer.checkers.specifications import (
     NO,
     NOBODY,
@@ -88,10 +89,7 @@ class KeyJudge:
         informative = Requests(request for request in self._operations if not self._says_nothing(request))
         for key, requests in informative.by_key().items():
             with guarded(f"the promise {self._promise.name}"):
-                try:
-                    results = [*self._of_key(requests)]
-                except TooManyOrders:
-                    results = [checks.not_checked(self._promise.name, f"the requests on {key} have too many orders")]
+                results = self._within_limits(key, requests)
             yield from results
 
         if self.unjudged_keys:
@@ -100,19 +98,31 @@ class KeyJudge:
             gap = checks.gap(name, f"on {share}, {name} needed the result of a lost answer, and judged no later one")
             yield replace(gap, counts={UNJUDGED_KEYS: self.unjudged_keys})
 
+    def _within_limits(self, key: object, requests: Requests) -> list[Finding | EvidencePiece | checks.Check]:
+        """Judge a key. If its lost results have too many orders, it is judged only up to the first of them."""
+        for result_types in (self._result_types, None):
+            with suppress(TooManyOrders):
+                return [*self._of_key(requests, result_types)]
+            if all(request.outcome != "unknown" for request in requests):
+                break
+        return [checks.not_checked(self._promise.name, f"the requests on {key} have too many orders")]
+
     def _says_nothing(self, request: Request) -> bool:
         is_lost_read = request.outcome == "unknown" and self._roles.get(request.f) is Role.READ
         return is_lost_read or request.outcome == "failed"
 
-    def _of_key(self, requests: Requests) -> Iterator[Finding | EvidencePiece | checks.Check]:
+    def _of_key(
+        self, requests: Requests, result_types: Mapping[str, Any] | None
+    ) -> Iterator[Finding | EvidencePiece | checks.Check]:
         """Yield the first wrong answer on one key, or else the key's evidence."""
         steps = self._delays.applied_to([*map(self._step_of, requests)], Role.TAKE)
         by_row = {self._operations[request].row: request for request in requests}
         steps_by_row = {step.operation.row: step for step in steps}
-        for is_quick in (True, False):
-            specification = OwnSpecification(self._rule, steps_by_row, by_row, self._result_types, is_quick=is_quick)
+        for search in Search:
+            specification = OwnSpecification(self._rule, steps_by_row, by_row, result_types, search)
             wrong = first_unexplained(specification, OwnState(self._rule.initial), steps, repeats_unknown=False)
-            if wrong is None:
+            is_complete = search is not Search.QUICK and specification.complete_until_ns == NEVER_COMPLETES
+            if wrong is None or is_complete:
                 break
         if wrong:
             _refuse_raw_times(self._rule)
@@ -193,7 +203,7 @@ class KeyJudge:
         wrong = self._operations[request]
         answer = "was refused"
         if request.ok:
-            answer = "succeeded" if request.result is None else f"returned {show(request.result)}"
+            answer = "succeeded" if request.result is None else f"returned {show(wrong.events[-1].value)}"
         states = sorted(cut(repr(state)) for state in specification.met[wrong.row])
         if len(states) > STATES_SHOWN:
             states[STATES_SHOWN:] = ["others"]

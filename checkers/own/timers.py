@@ -5,18 +5,34 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Hashable
-from typing import Final
+from typing import Any, Final
 
 from kingslayer.checkers.specifications import NO, UNKNOWN, AnsweredRequest
 from kingslayer.contract.expiry import CLOCKS_AGREE
 from kingslayer.primitives.operation import Role
-from kingslayer.primitives.requests import Request
+from kingslayer.primitives.requests import EXPIRE, Request
 from kingslayer.primitives.rules import StepRule
 from kingslayer.primitives.signatures import OWNERS
 from kingslayer.units import SECOND_NS
 
-_OF_ONE_REQUEST: Final = frozenset(("node", "begin_s", "end_s", "since", "precedes", "near_fault"))
+_OF_ONE_REQUEST: Final = frozenset(("node", "begin_s", "end_s", "near_fault", "result"))
 """By these attributes, a step function can tell equal requests apart."""
+
+
+class Expiry(Request):
+    """The request `expire`. It notes whether the step function reads what differs between timers of one kind."""
+
+    was_told_apart = False
+
+    @classmethod
+    def of(cls, request: Request) -> Expiry:
+        """Return the expiry of a request's time to live."""
+        return cls(**vars(request) | {"f": EXPIRE, "outcome": "ok"})
+
+    def __getattribute__(self, name: str) -> Any:
+        if name in _OF_ONE_REQUEST:
+            self.was_told_apart = True
+        return super().__getattribute__(name)
 
 
 class Timers:
@@ -35,25 +51,23 @@ class Timers:
         for row in timed:
             self._starts[self._holders[row]].append(steps[row])
 
-        # Timers of one kind look the same to the step function, and have the same deadline.
-        self._kinds: dict[int, Hashable] = {row: row for row in timed}
-        if timed and _OF_ONE_REQUEST.isdisjoint(names := rule.names()):
-            for row in (row for row in timed if steps[row].answer != UNKNOWN):
-                request = requests[row]
-                result = request.result if "result" in names else None
-                self._kinds[row] = repr((request.arguments, request.grant, result))
+        # Timers of one kind come from equal requests, and have the same deadline.
+        self._kinds = {
+            row: row if steps[row].answer == UNKNOWN else repr((requests[row].arguments, requests[row].grant))
+            for row in timed
+        }
 
     def due_count(self, step: AnsweredRequest) -> int:
         """Return how many timers of the key may have run out before a step."""
         return bisect_right(self._by_expiry, min(step.end_ns, step.latest_ns), key=self._expiry_ns)
 
-    def next_to_end(self, running: frozenset[int], due_count: int) -> list[int]:
-        """Return the oldest due timer of each kind, the oldest first."""
-        oldest: dict[Hashable, int] = {}
+    def due_by_kind(self, running: frozenset[int], due_count: int) -> list[list[int]]:
+        """Return the due timers of each kind, the oldest first."""
+        by_kind = defaultdict(list)
         for row in self._by_expiry[:due_count]:
             if row in running:
-                oldest.setdefault(self._kinds[row], row)
-        return [*oldest.values()]
+                by_kind[self._kinds[row]].append(row)
+        return [*by_kind.values()]
 
     def overdue(self, step: AnsweredRequest) -> frozenset[int]:
         """Return the timers that must have run out before a step."""

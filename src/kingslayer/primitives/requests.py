@@ -74,10 +74,8 @@ class Request:
 class Fields(dict[str, Any]):
     """A struct in a result. Both `result.id` and `result["id"]` give a field."""
 
-    def __getattr__(self, name: str) -> Any:
-        if name not in self:
-            raise AttributeError(f"the result has no field {name!r}")
-        return self[name]
+    def __getattribute__(self, name: str) -> Any:
+        return self[name] if name in self else super().__getattribute__(name)  # a field `items` wins over the method
 
 
 class Requests(tuple[Request, ...]):

@@ -70,3 +70,17 @@ def test_a_function_that_rejects_by_one_end_of_a_request_is_told_what_to_use():
     verdict = OwnPromise(limiter, limiter.promises[0]).check(history_of([Sent("hit", 0), Sent("hit", 0.95)]))
     assert verdict.status == "unknown"
     assert gives(verdict.checks[0].why, "begin_s", "request.since")
+
+
+@pytest.mark.parametrize(("listed", "status"), [([1], "valid"), ([2], "valid"), ([3], "invalid")])
+def test_equal_requests_expire_in_any_order_if_the_function_tells_them_apart(listed, status):
+    entries = Primitive("entries", {"hit": Operation("key", "ttl_s"), "list": Operation("key", role=Role.READ)})
+
+    @entries.step("It lists its entries", initial=frozenset())
+    def lists(held, request):
+        if request.f == "list":
+            return held if {*request.result} == held else None
+        return held ^ {request.result} if request.ok else None
+
+    added = [hit(number / 10)._replace(result=number) for number in (1, 2)]
+    assert status_of(entries, *added, Sent("list", 11, result=listed)) == status
