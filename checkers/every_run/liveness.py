@@ -6,6 +6,7 @@ The event `begin` starts the last phase. Its value lists as "late" the nodes tha
 from __future__ import annotations
 
 import math
+import re
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping
@@ -36,6 +37,7 @@ from kingslayer.units import SECOND_NS
 
 PATIENCE_NS: Final = 500_000_000
 """A try that timed out sooner does not count: a good answer may have been on its way."""
+_NUMBERED: Final = re.compile(r"[A-Za-z][\w-]*\d[\w-]*")
 PROBE: Final = "probe"
 """Begins the new keys on which the last phase tries each operation of a user's primitive."""
 
@@ -135,13 +137,21 @@ class Liveness:
             for key, tried in failed
             if not self._may_stay_taken(history, tried)
         ]
-        symptoms += [self._symptom(history, begin, tried, may_be_held=False) for tried in self._dead(history, begin)]
+        gaps = []
+        for tried in self._unanswered_probes(history, begin):
+            if why := self._why_usual(history, begin, tried):
+                gaps.append(
+                    checks.gap(self.name, f"`{tried[0].invocation.f}` did not work in the last phase, but {why}")
+                )
+            elif 2 * _lasted_ns(tried[0], tried[-1]) >= self.bound_s * SECOND_NS:  # it was not only a step to another
+                symptoms.append(self._symptom(history, begin, tried, may_be_held=False))
+
         served = checks.passed(self.name, keys_served_after_the_faults=len(last_success))
         if end.value:  # the phase was cut off
             served = checks.not_checked(self.name, "the time for the final operations ran out before all were done")
         if failed and served.is_missing:
             served = checks.gap(self.name, "the keys that may stay taken used up the time for the final operations")
-        return judged(self.name, history, symptoms, others=[] if symptoms else [served])
+        return judged(self.name, history, symptoms, others=gaps if symptoms else [served, *gaps])
 
     def _read_last_phase(self, history: History, begin: Op) -> _Tries:
         """Collect the operations that were invoked after `begin`."""
@@ -164,18 +174,29 @@ class Liveness:
     def _is_probe(self, key: Any) -> bool:
         return bool(self._probed) and str(key).startswith(PROBE)
 
-    def _dead(self, history: History, begin: Op) -> Iterator[list[RecordedOperation]]:
-        """Yield the tries of each probed operation that got nothing but errors in the last phase."""
-        for f, operation in self._probed.items():
+    def _unanswered_probes(self, history: History, begin: Op) -> Iterator[list[RecordedOperation]]:
+        """Yield the probes of each operation that got neither a yes nor a no in the last phase."""
+        for f in (f for f in self._probed if f not in self._all):
             tried = [op for op in history.operations([f]) if op.begin_ns >= begin.time and op.completion]
-            ends = [op.events[-1] for op in tried]
-            is_answered = any(end.type == "ok" or end.observed is not UNSET for end in ends)
-            has_waited = operation.waits and any(failure_of(end) is Failure.TIMEOUT for end in ends)
-            # An operation that is only a step on the way to another one may fail once, and not be sent again.
+            is_answered = any(op.answer or op.events[-1].observed is not UNSET for op in tried)
             probes = [op for op in tried if self._is_probe(op.invocation.key)]
-            kept_failing = bool(probes) and 2 * _lasted_ns(probes[0], probes[-1]) >= self.bound_s * SECOND_NS
-            if f not in self._all and kept_failing and not (is_answered or has_waited):
-                yield tried
+            if probes and not is_answered:
+                yield probes
+
+    def _why_usual(self, history: History, begin: Op, probes: list[RecordedOperation]) -> str:
+        """Return why a healthy service may fail these probes, too; empty if it may not."""
+        f = probes[0].invocation.f
+        ends = [probe.events[-1] for probe in probes]
+        if self._probed[f].waits and any(failure_of(end) is Failure.TIMEOUT for end in ends):
+            return "it may have waited for other clients"
+
+        # A probe repeats the calls that once worked, but not their times. Keys and grants differ in their digits.
+        healthy_until_ns = min((fault.inject_ns for fault in history.faults), default=begin.time)
+        earlier = (op.events[-1] for op in history.operations([f]) if op.events[-1].time < healthy_until_ns)
+        usual = {
+            _NUMBERED.sub("", end.error) for end in earlier if end.error and failure_of(end) is not Failure.TIMEOUT
+        }
+        return "it got that error before any fault, too" if _NUMBERED.sub("", ends[-1].error or "") in usual else ""
 
     def _may_stay_taken(self, history: History, tried: list[RecordedOperation]) -> bool:
         """Return whether the contract lets the last hold of a key keep these tries out."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
+from collections import Counter, defaultdict, deque
 from functools import partial
 from random import Random
 from typing import Final
@@ -32,7 +32,8 @@ class OwnLoad(Generator, Source):
         self._calls = Counter[str]()
         self._unsettled = Counter[str]()
         self._next_calls: dict[int | str, list[tuple[Call, Key]]] = defaultdict(list)
-        self._lost: dict[str, tuple[Call, Key]] = {}
+        self._lost: deque[tuple[Call, Key]] = deque()
+        self._failing_workers: set[int] = set()
 
     def start(self, random: Random) -> Source:
         """Return itself: a run has one load, which its scripts may pause."""
@@ -92,21 +93,20 @@ class OwnLoad(Generator, Source):
             self._unsettled[key.name] -= 1
         if outcome != "fail":
             keys.used[key.name] = key
-        if outcome == "info" and call.f in keys.changes and self._unsettled[key.name] == 1:
-            self._lost[key.name] = call, key
+        self._note_loss(call, key, context, outcome)
         if outcome != "ok":
             return
         has_created_key = not key.successes and call.f == keys.first_f
-        if has_created_key:
+        if has_created_key and (len(self._active) < KEYS_AT_ONCE or not self._unsettled[key.name]):
             self._active.append(key)
 
         # This client's node serves, so it can follow up on a lost answer. During an outage, that would be lost, too.
         if self._lost and not self._next_calls[process]:
-            _, (lost, lost_key) = self._lost.popitem()
+            lost, lost_key = self._lost.popleft()
             self._next_calls[process] += [(follow_up, lost_key) for follow_up in keys.after_loss(lost, lost_key)]
 
         # A grant that only its own client can use would hardly ever be drawn. Nor would the claim of an old task.
-        actor = _actor_of(call, key) or str(process)
+        actor = actor_of(call) or str(process)
         granted_key = keys.note_success(call, key, actor, context.result, process)
         needs_follow_up = call.f in keys.granting_fs and (granted_key is not key or not keys.is_portable)
         if needs_follow_up and keys.of_holders and not granted_key.is_played:
@@ -114,9 +114,18 @@ class OwnLoad(Generator, Source):
             follow_up = self._call(self._random.choice(keys.of_holders), granted_key, actor, grant)
             self._next_calls[process].insert(0, (follow_up, granted_key))
 
+    def _note_loss(self, call: Call, key: Key, context: Context, outcome: EventType) -> None:
+        """Plan to follow up on a client's first lost change in a row. That one has met the crash, if any has."""
+        if context.was_answered:
+            self._failing_workers.discard(context.worker)
+        elif outcome == "info" and call.f in self._keys.changes and context.worker not in self._failing_workers:
+            self._failing_workers.add(context.worker)
+            if self._unsettled[key.name] < UNSETTLED_MAX:
+                self._lost.append((call, key))
 
-def _actor_of(call: Call, key: Key) -> str:
+
+def actor_of(call: Call) -> str:
     """Return the actor that a call names as its owner, if any. A follow-up is sent for another client."""
     owners = (str(value) for name, value in (call.value or {}).items() if name in OWNERS)
-    prefix = f"{key.name}-"
+    prefix = f"{call.key}-"
     return next((owner.removeprefix(prefix) for owner in owners if owner.startswith(prefix)), "")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from random import Random
 from typing import Final
@@ -11,8 +11,10 @@ from kingslayer.checkers.every_run.liveness import PROBE
 from kingslayer.generator.base import Context, Generator, Source, Wait
 from kingslayer.history.failures import Failure
 from kingslayer.history.op import Call, EventType
+from kingslayer.primitives.signatures import NUMBER
 from kingslayer.units import SECOND_NS
 from kingslayer.workloads.own.keys import Granted, Key, OwnKeys
+from kingslayer.workloads.own.load import actor_of
 from kingslayer.workloads.workload import STUCK_S
 
 PAUSE_NS: Final = SECOND_NS // 2
@@ -27,7 +29,7 @@ class _Attempt:
     f: str
     key: Key
     calls: list[Call]
-    grant: Granted | None = None
+    grants: dict[int, Granted | None] = field(default_factory=dict)  # by their numbers in the recipe
 
 
 class EachOperation(Generator, Source):
@@ -66,11 +68,13 @@ class EachOperation(Generator, Source):
         model = attempt.calls.pop(0)
         same = (*keys.signatures[model.f].operation.choices, "ttl_s")
         chosen = {name: value for name, value in (model.value or {}).items() if name in same}
-        call = keys.call(model.f, attempt.key, "a", attempt.grant, chosen)
-        context.on_end.append(partial(self._note_end, call, context))
+        number = (model.value or {}).get(NUMBER, 0)
+        latest_grant = next(reversed(attempt.grants.values()), None)
+        call = keys.call(model.f, attempt.key, actor_of(model) or "a", attempt.grants.get(number, latest_grant), chosen)
+        context.on_end.append(partial(self._note_end, call, number, context))
         return call
 
-    def _note_end(self, call: Call, context: Context, outcome: EventType) -> None:
+    def _note_end(self, call: Call, number: int, context: Context, outcome: EventType) -> None:
         keys = self._keys
         attempt = self._attempts.pop(context.worker)
         if outcome != "fail":
@@ -78,7 +82,7 @@ class EachOperation(Generator, Source):
         if outcome == "ok":
             key = keys.note_success(call, attempt.key, "a", context.result, context.process)
             if call.f in keys.granting_fs:
-                attempt.grant = key.grants["a"][-1] if key is attempt.key else key.claim_by_other
+                attempt.grants[number] = key.grants["a"][-1] if key is attempt.key else key.claim_by_other
                 attempt.key = key
             if attempt.calls:
                 self._attempts[context.worker] = attempt
