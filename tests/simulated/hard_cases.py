@@ -138,7 +138,10 @@ class Client:
     async def take(self, key):
         await self._arrival_s()
         held = self._server.lists[key]
-        if len(held) >= SEATS + (self._server.mistake == "one more"):
+        lends_too_many = self._server.mistake == "one more"
+        if lends_too_many and next(self._server.numbers) % 7 == 0:  # such an error must not end the filling of a key
+            raise Definite("status 503")
+        if len(held) >= SEATS + lends_too_many:
             raise Definite("full", None)
         held.append(next(self._server.numbers))
         return held[-1]

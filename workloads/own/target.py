@@ -6,7 +6,6 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from kingslayer.history.failures import Failure
 from kingslayer.history.op import Call
 from kingslayer.primitives.signatures import KEYS
 from kingslayer.workloads.own.keys import Granted, OwnKeys
@@ -18,6 +17,8 @@ from kingslayer.workloads.scripts.times import Timer, now_s
 CLAIMS_MAX: Final = 50
 """How many other tasks a script takes from a queue while it looks for its own."""
 HUNG_MAX: Final = 3
+LOST_MAX: Final = 4
+"""Each lost answer doubles the orders that the checker tries for the rest of a key."""
 FILL_MAX: Final = 1024
 FILL_S: Final = 30.0
 """A script fills a key up to this limit, for at most so long."""
@@ -87,18 +88,22 @@ class OwnKey(Target):
         play = self._play
         end_s = now_s() + FILL_S
         failures = 0
+        lost_answers = 0
         for number in range(FILL_MAX + 1):
             play.answer = None
             await self._send_once(replace(request, actor=f"{request.actor}{number or ''}"))
             answer: Answer | None = play.answer
-            if answer is None or answer.failure is Failure.REFUSED:
+            if answer is None or (answer.is_yes_or_no and not answer.is_ok):
                 return
-            if not answer.is_ok:
-                failures += 1
+            failures = 0 if answer.is_ok else failures + 1
+            if answer.outcome == "info":
+                lost_answers += 1
+            if failures >= HUNG_MAX or lost_answers >= LOST_MAX or play.stage.outage.is_on:
+                return  # a later script tries again
             if self._timer:
                 end_s = min(end_s, self._timer.asked_s + self._timer.ttl_s)
             play.stage.progress_s = now_s()
-            if now_s() >= end_s or failures >= HUNG_MAX or play.stage.outage.is_on:
+            if now_s() >= end_s:
                 break
         self._keys.endless.add(request.f)
 

@@ -30,6 +30,7 @@ class Answer(NamedTuple):
     failure: Failure | None
     process: int | str
     asked_s: float
+    is_yes_or_no: bool = False
 
     @property
     def is_ok(self) -> bool:
@@ -121,7 +122,8 @@ class ScriptClient:
             self.is_calling = False
             HOLDER_CLIENTS.set(None)
             if not order.answer.done():  # its script may have been cancelled
-                order.answer.set_result(Answer(outcome, context.result, context.failure, order.process, asked_s))
+                answer = Answer(outcome, context.result, context.failure, order.process, asked_s, context.was_answered)
+                order.answer.set_result(answer)
 
         # This runs in the worker's task, so the variable reaches its client.
         if self._holders is not None:
