@@ -250,7 +250,9 @@ class Session:
         is_scenario = scenario_in(config.nemesis) is not None
         # A scenario may use families that `all` omits. It drops only optional faults that are impossible here, or that
         # the system does not claim to survive.
-        omitted_faults = unmixed(self.system, self.impossible(config)) if is_scenario else why_left_out
+        omitted_faults = (
+            unmixed(self.system, self.impossible(config), scenario_in(config.nemesis)) if is_scenario else why_left_out
+        )
         schedule = plan_run(config, omitted_faults)
         self._check_scenario(config, observer)
         check_possible(schedule, config, self.backend, self.system)

@@ -168,12 +168,19 @@ def is_in_suite(scenario: Scenario, system: System) -> bool:
     return scenario.facts.suite and has_primitives and concerns(scenario, system)
 
 
-def unmixed(system: System, impossible: Mapping[str, str]) -> dict[str, str]:
+def _survived(system: System, scenario: Scenario | None) -> set[str]:
+    survives = {*(info_of(system).survives or FAMILIES)}
+    if scenario and scenario.facts.own_primitives and "kill" in survives:
+        survives.update(scenario.families())  # any kill may come between two writes, and lose an answer
+    return survives
+
+
+def unmixed(system: System, impossible: Mapping[str, str], scenario: Scenario | None = None) -> dict[str, str]:
     """Return the fault families that a scenario leaves out if they are optional or random, each with the reason.
 
     These are the ones that cannot be injected here, and the ones that the system does not claim to tolerate.
     """
-    survives = {*(info_of(system).survives or FAMILIES), GROW}
+    survives = {*_survived(system, scenario), GROW}
     return {**{name: "not in the system's `survives`" for name in FAMILIES if name not in survives}, **impossible}
 
 
@@ -185,7 +192,7 @@ def why_unplayable(scenario: Scenario, system: System, nodes: int, impossible: M
         return f"it needs at least {scenario.facts.nodes_min} nodes"
     if scenario.facts.even and nodes % 2:
         return "it needs an even number of nodes"
-    scenario = scenario.without(unmixed(system, impossible))
+    scenario = scenario.without(unmixed(system, impossible, scenario))
     # A system without any admin actions is refused further down, because the fault `admin` is impossible.
     offered = actions_of(system)
     for fault in scenario.faults:
@@ -219,7 +226,7 @@ def why_unfit(
     """
     info = info_of(system)
     facts = scenario.facts
-    scenario = scenario.without(unmixed(system, impossible))
+    scenario = scenario.without(unmixed(system, impossible, scenario))
     if not has_own_state and (why := _why_irrelevant(scenario, system)):
         return why
     if nodes < facts.nodes_min:
@@ -227,7 +234,7 @@ def why_unfit(
     if not workloads_of(scenario, system, fitting):
         return f"only these workloads can detect its mistake: {', '.join(sorted(facts.seeing()))}"
     for name in scenario.families():
-        if info.survives and name not in (*info.survives, *OF_LOAD):
+        if name not in (*_survived(system, scenario), *OF_LOAD):
             return f"it needs the fault `{name}`, which is not in the system's `survives`"
 
     reasons = [why_unplayable(scenario, system, nodes, impossible)]

@@ -170,7 +170,9 @@ class Reached:
         ]
         windows_by_number = {window.fault: window for window in (*effective, *admin_attempts) if window.verified}
         numbers_by_episode = defaultdict(list)
-        for step in self.schedule.steps:
+        # A server that writes little reaches only some of these crash points, and each is a test of its own.
+        needs_each_fault = not (self.facts and self.facts.own_primitives)
+        for step in (step for step in self.schedule.steps if needs_each_fault or step.fault in windows_by_number):
             numbers_by_episode[step.episode].append(step.fault)
         return {
             episode: [windows_by_number[number] for number in numbers]
