@@ -7,6 +7,7 @@ from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Callable, Sequence
 from operator import attrgetter
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -17,8 +18,12 @@ from kingslayer.history import checks
 from kingslayer.history.causes import Cause, gravest
 from kingslayer.history.history import History
 from kingslayer.history.kinds import about
+from kingslayer.history.op import Op, freeze
+from kingslayer.history.timeline import RECOVERY_NS
 from kingslayer.history.verdict import Anomaly, Verdict
 from kingslayer.promises.row import row_broken_by
+
+_ADDITIONS: Final = ("add", "append")
 
 
 def checked_by_contract(name: str, check: Callable[[History], Verdict], history: History) -> Verdict:
@@ -46,7 +51,7 @@ def _without_allowed(name: str, check: Callable[[History], Verdict], history: Hi
     if len(remaining) == len(anomalies):
         return verdict
 
-    remaining = remaining or _before_first_freedom(name, check, history, anomalies)
+    remaining = remaining or _beside_first_freedom(name, check, history, anomalies)
     results = [result for result in verdict.checks if result.result is not checks.CheckResult.FAILED]
     if len(verdict.unreported) >= MAX_UNREPORTED:
         results.append(checks.not_checked(name, "there are too many anomalies to tell that all are by design"))
@@ -62,22 +67,49 @@ def _without_allowed(name: str, check: Callable[[History], Verdict], history: Hi
     return verdict if remaining else replace(verdict, status="unknown" if missing else "valid")
 
 
-def _before_first_freedom(
+def _beside_first_freedom(
     name: str, check: Callable[[History], Verdict], history: History, allowed: Sequence[Anomaly]
 ) -> tuple[Anomaly, ...]:
-    """Return the losses that show before the first fault that has allowed an anomaly.
+    """Return the losses before the first fault that has allowed an anomaly, or else those of later elements.
 
-    The checker of a set or a list gives one proof for each key, which may span a later fault than the loss.
+    The checker of a set or a list gives one proof for each key. It may span a later fault than the loss, and it hides
+    any second loss.
     """
     if not any(about(anomaly.kind).freedoms for anomaly in allowed):
         return ()
     faults = [permission.fault for permission in freedoms_of(history).used[-len(allowed) :]]
-    first_ns = min(fault.begin_ns if fault else 0 for fault in faults)
-    count = bisect_left(history.events, first_ns, key=attrgetter("time"))
-    if not 0 < count < len(history):
+    if not all(faults):
         return ()
-    earlier = dataclasses.replace(history, events=[history.events[index] for index in range(count)], paired=None)
-    return _without_allowed(name, check, earlier).anomalies
+    first = min(filter(None, faults), key=attrgetter("begin_ns"))
+
+    count = bisect_left(history.events, first.begin_ns, key=attrgetter("time"))
+    earlier = [history.events[index] for index in range(count)] if count < len(history) else []
+    for events in (earlier, _without_elements_until(first.end_ns + RECOVERY_NS, history)):
+        if events:
+            part = dataclasses.replace(history, events=events, paired=None)
+            if anomalies := _without_allowed(name, check, part).anomalies:
+                return anomalies
+    return ()
+
+
+def _without_elements_until(time_ns: int, history: History) -> list[Op]:
+    """Return the events of sets or lists as if each addition until a time had failed; none if that changes nothing."""
+    # A user's workload may have the same names, and another meaning.
+    if freedoms_of(history).contract.workload not in ("set", "append"):
+        return []
+    early = [op for op in history.operations(_ADDITIONS) if op.begin_ns <= time_ns and op.outcome != "fail"]
+    end_indexes = {op.completion.index for op in early if op.completion}
+    dropped = {freeze([op.invocation.key, op.invocation.value]) for op in early}
+
+    def changed(event: Op) -> Op:
+        if event.index in end_indexes:
+            return replace(event, type="fail")
+        if event.f == "read" and isinstance(event.value, list):
+            later = [element for element in event.value if freeze([event.key, element]) not in dropped]
+            return replace(event, value=later)
+        return event
+
+    return [*map(changed, history.events)] if end_indexes else []
 
 
 def _is_allowed(anomaly: Anomaly, history: History) -> bool:

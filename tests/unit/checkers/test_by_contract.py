@@ -2,9 +2,13 @@
 
 import pytest
 
-from kingslayer import Anomaly, Verdict, checker_for
+from kingslayer import Anomaly, Verdict, checker_for, workloads
+from kingslayer.checkers.by_contract import checked_by_contract
+from kingslayer.contract.freedoms import under_contract
+from kingslayer.contract.terms import Contract
 from kingslayer.history.causes import Cause
-from tests.unit.checkers.histories import Did
+from tests.unit.checkers.histories import Did, history
+from tests.unit.contract.behaviours import struck
 from tests.unit.contract.test_freedoms import ODD, verdict_under
 
 
@@ -31,3 +35,17 @@ def test_an_excuse_says_how_often_it_was_needed(count, times):
 def test_a_withdrawn_promise_excuses_only_a_lack_of_evidence(cause):
     verdict = verdict_under(["checker"], lambda _: Verdict(status="unknown", cause=cause), [])
     assert (verdict.status == "valid") == (cause is Cause.UNDECIDED)
+
+
+@pytest.mark.parametrize(("workload", "f"), [("set", "add"), ("append", "append")])
+@pytest.mark.parametrize(
+    ("added_s", "second_fault", "last", "status"),
+    [(10, "kill", [], "invalid"), (10, "kill", [2], "valid"), (10, "power", [], "valid"), (3, "kill", [], "valid")],
+)
+def test_an_allowed_loss_of_an_element_hides_no_later_loss(workload, f, added_s, second_fault, last, status):
+    done = [Did(f, "s", 1, "ok", 1, 0, 1), struck("power", 2), Did("read", "s", None, "ok", [], 5, 6)]
+    done += [Did(f, "s", 2, "ok", 2, added_s, added_s + 1), struck(second_fault, 12)]
+    done.append(Did("read", "s", None, "ok", last, 25, 26))
+    contract = Contract.resolve(workload, ["durability.crash", "durability.power"], ["durability.power"])
+    check = workloads.make(workload, {}).checkers()[0].check
+    assert checked_by_contract("checker", check, under_contract(history(done), contract)).status == status
