@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from kingslayer import Features, NodeStatus
+from kingslayer import Features, Indefinite, NodeStatus
 from kingslayer.clusters.systems.memory.facet import MemoryFacet
 from kingslayer.clusters.systems.memory.system import Memory
 from kingslayer.harness.subjects.cluster import session
@@ -79,6 +79,26 @@ class AllLead(Exclusive):
         return NodeStatus(role="leader")
 
 
+class WithoutErrors(Memory):
+    info = replace(Memory.info, no_errors=True)
+
+
+class FailsToSwap(WithoutErrors):
+    def __init__(self, version="", options=None):
+        super().__init__(version, options)
+        connect = self.facets["register"]
+
+        async def deadlock(*_):
+            raise Indefinite("deadlock detected")
+
+        def failing(node, options):
+            register = connect(node, options)
+            vars(register)["cas"] = deadlock
+            return register
+
+        self.facets = {"register": failing}
+
+
 def named(system):
     return f"{__name__}:{system.__name__}"
 
@@ -104,6 +124,7 @@ SERVERS = {
     cluster.CATCH_UP: ("coordinator", f"{REPLICAS}:Behind", "none"),
     cluster.RECOVERY: ("coordinator", f"{EVIDENCE}:CrashLoop", "kill"),
     cluster.LIVENESS: ("memory", f"{EVIDENCE}:HangsAfterRestart", "kill"),
+    cluster.NO_ERRORS: (named(WithoutErrors), named(FailsToSwap), "none"),
     cluster.NO_CRASH: ("coordinator", f"{EVIDENCE}:Crashes", "none"),
 }
 """By promise: a correct system; a broken system, or a planted bug of the correct one; and the faults."""
