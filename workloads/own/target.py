@@ -113,7 +113,7 @@ class OwnKey(Target):
             return
         request, lost = self._lost
         self._lost = None
-        client = least_busy(self._play.stage.pool.clients)
+        client = self._clients.get(request.actor) or least_busy(self._play.stage.pool.clients)
         async with client.turn():
             for call in self._keys.after_loss(lost, self._key):
                 answer = await self._ask(ScriptRequest(request.actor, call.f), replace(call, lasts_s=PATIENT_S), client)
