@@ -46,7 +46,7 @@ class OwnClient(FacetClient):
             return None
         try:
             return msgspec.to_builtins(msgspec.convert(plain(result), signature.returns))
-        except msgspec.ValidationError as error:
+        except (msgspec.ValidationError, TypeError) as error:  # TypeError: the result has no JSON form
             what = f"{call.f} of the system returned {result!r}: {error}"
             raise ContractError(what, "correct the method, or `returns` of its Operation") from None
 

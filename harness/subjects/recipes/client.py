@@ -9,10 +9,11 @@ from functools import partial
 from typing import Any
 
 from kingslayer.api.errors import ContractError, Definite, ErrorReply, Indefinite, OpError, describe
+from kingslayer.api.plain_values import plain
 from kingslayer.harness.subjects.library.instance import MISTAKES, WorkerRecipe
 from kingslayer.harness.subjects.recipes.switches import ThreadSwitches
 from kingslayer.harness.subjects.shared.caller import ThreadCaller
-from kingslayer.primitives.operation import Role
+from kingslayer.primitives.operation import Operation, Role
 from kingslayer.primitives.primitive import Primitive
 from kingslayer.primitives.signatures import KEYS
 
@@ -22,7 +23,7 @@ class InstanceFacet:
 
     Args:
         recipe: its `connect` takes no arguments.
-        key_suffix: is added to each key that the instance gets.
+        key_suffix: is added to each key that the instance gets, and removed from each result but a grant.
     """
 
     def __init__(
@@ -88,12 +89,13 @@ class InstanceFacet:
         except Exception as error:
             raise self._meaning_of(error, f, method) from error
 
-        is_take = operation.role is Role.TAKE
-        has_said_no = result is False and (is_take or operation.returns is not bool)
-        lacks_grant = result is None and is_take and operation.returns
-        if has_said_no or lacks_grant:
+        if _is_refusal(result, operation):
             raise Definite("refused", None)
-        return result
+        if not operation.returns:
+            return None
+        if operation.role is Role.TAKE:  # the instance gets its grant back, and may find the key in it
+            return result
+        return _without_suffix(plain(result), self._key_suffix)
 
     def _meaning_of(self, error: Exception, f: str, method: Callable[..., Any]) -> Exception:
         if self._recipe.is_refusal(error):
@@ -107,3 +109,23 @@ class InstanceFacet:
         if "timeout" in type(error).__name__.lower():
             return Indefinite(describe(error))
         return ErrorReply(describe(error))
+
+
+def _is_refusal(result: Any, operation: Operation) -> bool:
+    is_about_grant = operation.role in (Role.TAKE, Role.RENEW, Role.END)
+    if is_about_grant and not operation.returns:  # False, or a count of no rows
+        return isinstance(result, int) and not result
+    if operation.role is Role.TAKE:
+        return result is None or result is False
+    return result is False and operation.returns is not bool
+
+
+def _without_suffix(value: Any, suffix: str) -> Any:
+    """Return a plain result whose keys have the names that they have in the history."""
+    if isinstance(value, str):
+        return value.replace(suffix, "")
+    if isinstance(value, list):
+        return [_without_suffix(item, suffix) for item in value]
+    if isinstance(value, dict):
+        return {_without_suffix(name, suffix): _without_suffix(item, suffix) for name, item in value.items()}
+    return value

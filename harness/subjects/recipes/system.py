@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+import inspect
 import itertools
 import os
 import secrets
@@ -29,6 +30,8 @@ from kingslayer.nemesis import FAMILIES
 from kingslayer.primitives.primitive import Primitive, Trait
 
 _OF_OTHER_CHECKS: Final = ("timeout", "checks_owner", "renews", "deadline", "virtual_time")
+_KEY_SUFFIX: Final = "_KINGSLAYER_KEY_SUFFIX"
+"""The environment variable by which client processes, which never boot, inherit the run's suffix of keys."""
 
 if TYPE_CHECKING:
     _Servers = IdleNode
@@ -49,14 +52,15 @@ class _WithInstances(_Servers):
         super().__init__(version or self.server_version, {**(self.server.options if self.server else {}), **options})
         self.facets = {primitive.name: partial(self._instance, primitive) for primitive in self.primitives}
         self.nodes: Sequence[Node] = ()
-        self._key_suffix = ""
+        self._key_suffix = os.environ.get(_KEY_SUFFIX, "")
         self._worker_numbers = itertools.count(1)
         self._switches = None if self.server else ThreadSwitches(Random(options.get("seed")))  # noqa: S311
 
     async def boot(self, nodes: Sequence[Node]) -> None:
         """Start the servers, and do the user's setup."""
-        # A library's memory outlives a run, and so may a thread that hangs. Client processes do not, and never boot.
+        # A library's memory and files outlive a run, and so may a thread that hangs.
         self._key_suffix = f"_{secrets.token_hex(3)}"
+        os.environ[_KEY_SUFFIX] = self._key_suffix
         self.nodes = nodes
         await super().boot(nodes)
         if self.server:
@@ -103,6 +107,7 @@ def system_class(workers: Workers, primitives: Sequence[Primitive], module_name:
         "server": server,
         "primitives": bound,
     }
+    _require_constructor(workers)
 
     base: Any
     if server and server.system not in ("", postgres.NAME):
@@ -130,6 +135,17 @@ def system_class(workers: Workers, primitives: Sequence[Primitive], module_name:
         not_in_all=base.info.not_in_all if server else dict.fromkeys(FAMILIES, "there is no server"),
     )
     return type(name_of(workers), (_WithInstances, base), members)
+
+
+def _require_constructor(workers: Workers) -> None:
+    """Raise UsageError if the class does not take its arguments. A run would try to connect until its end."""
+    arguments = ["worker"] if workers.server is None else ["worker", "address"]
+    try:
+        with suppress(ValueError):  # a class that is written in C may have no signature
+            inspect.signature(workers.connect, follow_wrapped=False).bind(*arguments)
+    except TypeError as error:
+        what = f"kingslayer cannot call {name_of(workers)}({', '.join(arguments)}): {error}"
+        raise UsageError(what, "it gets a worker's name, and an address if there is a server") from None
 
 
 def _single(server: Server | None) -> type[IdleNode]:
