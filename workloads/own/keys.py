@@ -144,6 +144,8 @@ class OwnKeys:
         is_about_grant = lost.f in (*self.granting_fs, *self.of_holders)
         if is_about_grant and not self.is_portable:  # a grant would belong to the client that has gone
             return reads
+        if self.has_client_state and not OWNERS.isdisjoint(lost.value or {}):  # no other instance is that owner
+            return reads
 
         operation = self.signatures[lost.f].operation
         values = dict(lost.value or {})

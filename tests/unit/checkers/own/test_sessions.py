@@ -2,9 +2,12 @@
 
 import pytest
 
+from kingslayer import Operation, Primitive
+from kingslayer.api.features import FULL
 from kingslayer.checkers.own import sessions
 from kingslayer.primitives.signatures import NUMBER
 from kingslayer.units import SECOND_NS
+from kingslayer.workloads.own.keys import OwnKeys
 from tests.real.recipes import mutex
 from tests.unit.checkers.own.sent import Sent, status_of
 
@@ -27,3 +30,12 @@ def test_a_grant_lasts_until_the_last_request_of_its_client(at_s, outcome, statu
 def test_only_a_disturbance_during_the_hold_explains_its_end(at_s, status, monkeypatch):
     monkeypatch.setattr(sessions, "disturbed_periods", lambda history: [(at_s * SECOND_NS, (at_s + 1) * SECOND_NS)])
     assert status_of(mutex, *TAKEN_OVER, take(3, 30, "fail", process=0)) == status
+
+
+def test_no_other_instance_repeats_the_lost_request_of_an_owner():
+    def follow_ups(*, ephemeral):
+        keys = OwnKeys(Primitive("group", {"join": Operation("key", "owner", ephemeral=ephemeral)}), FULL, ttl_s=1)
+        key = keys.new("k")
+        return [call.f for call in keys.after_loss(keys.call("join", key, "a"), key)]
+
+    assert (follow_ups(ephemeral=False), follow_ups(ephemeral=True)) == (["join"], [])
