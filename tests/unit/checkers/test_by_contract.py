@@ -39,12 +39,11 @@ def test_a_withdrawn_promise_excuses_only_a_lack_of_evidence(cause):
 
 @pytest.mark.parametrize(("workload", "f"), [("set", "add"), ("append", "append")])
 @pytest.mark.parametrize(
-    ("added_s", "second_fault", "last", "status"),
-    [(10, "kill", [], "invalid"), (10, "kill", [2], "valid"), (10, "power", [], "valid"), (3, "kill", [], "valid")],
+    ("second_fault", "last", "status"), [("kill", [1], "invalid"), ("kill", [1, 3], "valid"), ("power", [1], "valid")]
 )
-def test_an_allowed_loss_of_an_element_hides_no_later_loss(workload, f, added_s, second_fault, last, status):
-    done = [Did(f, "s", 1, "ok", 1, 0, 1), struck("power", 2), Did("read", "s", None, "ok", [], 5, 6)]
-    done += [Did(f, "s", 2, "ok", 2, added_s, added_s + 1), struck(second_fault, 12)]
+def test_an_allowed_loss_of_an_element_hides_no_later_loss(workload, f, second_fault, last, status):
+    done = [Did(f, "s", 1, "ok", 1, 0, 1), Did(f, "s", 2, "ok", 2, 5, 6), struck("power", 5)]
+    done += [Did("read", "s", None, "ok", [1], 8, 9), Did(f, "s", 3, "ok", 3, 10, 11), struck(second_fault, 12)]
     done.append(Did("read", "s", None, "ok", last, 25, 26))
     contract = Contract.resolve(workload, ["durability.crash", "durability.power"], ["durability.power"])
     check = workloads.make(workload, {}).checkers()[0].check
