@@ -5,6 +5,7 @@ from msgspec.structs import replace
 
 import kingslayer
 from kingslayer.checkers.own.refusals import Refusals
+from kingslayer.harness.batch.results import promise_grid
 from kingslayer.harness.batch.results.promises import how_often_held
 from kingslayer.harness.batch.sessions.ending import short_lines
 from kingslayer.harness.subjects.cluster.configure import configure
@@ -68,7 +69,7 @@ def test_a_system_can_promise_to_answer_without_errors(run, workload, kinds):
     assert [anomaly.kind for anomaly in run(workload, "no", "WithoutErrors").summary.anomalies] == kinds
 
 
-def test_a_row_says_that_no_run_met_a_refusal(run):
+def test_a_row_says_that_no_run_met_a_refusal(run, tmp_path):
     def promise_run(cycles):
         result = run("window", cycles)
         checks = (*result.summary.checks, *Refusals(["count"]).check(result.history).checks)
@@ -77,5 +78,6 @@ def test_a_row_says_that_no_run_met_a_refusal(run):
     shallow = promise_run("no")
     standing = standings([shallow], {})[0]
     assert "`count`" in how_often_held(standing, None)
+    assert "`count`" in next(promise_grid._rows(tmp_path, [standing], [])).detail
     assert "`count`" in short_lines([standing])[-1][1]
     assert standings([shallow, promise_run("all")], {})[0].reservations == []

@@ -53,7 +53,8 @@ def _rows(folder: Path, group: Sequence[Standing], faults: Sequence[str]) -> Ite
     for standing in in_state(group, PromiseState.HELD):
         label = ReportLink(PromiseState.HELD, "valid", "", f"The situation: {standing.promise.situation}")
         if standing.cells:
-            yield PromiseRow(label, [standing.promise.sentence], "", _cells(folder, standing, faults))
+            reservations = "; ".join(standing.reservations)
+            yield PromiseRow(label, [standing.promise.sentence], reservations, _cells(folder, standing, faults))
         else:
             yield PromiseRow(label, [standing.promise.sentence], how_often_held(standing, None))
 
