@@ -23,7 +23,7 @@ import msgspec
 from kingslayer.primitives.requests import Fields, Request, UnknownResult
 
 CHOICES_MAX: Final = 8
-"""One call may make so many open comparisons. That ends a loop such as `while count < result`."""
+"""The most undecided comparisons in one call. The limit ends a loop such as `while count < result`."""
 STRUCTS_MAX: Final = 16
 """Each field that is optional or a flag multiplies the guesses at a struct."""
 _FINITE: Final = (None, True, False)

@@ -33,7 +33,7 @@ VISITS_PER_ORDER: Final = VISITS_MAX // CALLS_MAX
 KINDS_MAX: Final = 6
 """With more kinds of due timers, to try each subset takes long."""
 OLD_CHANGES: Final = 16
-"""Evidence asks whether a server could have lost up to so many changes, or all of them."""
+"""Evidence asks whether a server could have lost all changes, or at most this number of the latest ones."""
 
 
 class TooManyOrders(Exception):

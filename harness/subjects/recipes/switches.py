@@ -16,7 +16,7 @@ from typing import Any, Final
 PAUSE_SHARE: Final = 0.25
 PAUSE_MAX_S: Final = 0.001
 BURST_LINES: Final = 40
-"""After so many lines, pauses get ever rarer, so that a long loop does not time out."""
+"""The number of lines after which pauses become rarer, so that a long loop does not time out."""
 IDLE_S: Final = 0.005
 """A thread that has run no line for so long begins a new burst."""
 _UNTRACED: Final = sys.stdlib_module_names | {"kingslayer"}
