@@ -6,7 +6,7 @@ import signal
 import subprocess
 import threading
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from pathlib import Path
@@ -111,15 +111,19 @@ class LocalExecutor:
         if launch == "command" and not self._reuses:
             with closing(Child(config, self._store, shows_progress=self._shows_progress)) as child:
                 return self._await(config, child)
+        return self.run_with_riders(config, ())[0]
 
+    def run_with_riders(self, config: RunConfig, riders: Sequence[RunConfig]) -> list[Outcome]:
+        """Execute a run in a warm process, together with others that share its cluster. Its outcome comes first."""
         warm = self._warm(machines_for(config, self._usual_parts))
-        warm.start(config, self._store, self._usual_parts)
+        warm.start(config, self._store, self._usual_parts, riders)
         outcome = self._await(config, warm)
-        if outcome.summary.verdict == "error":  # the user's code may have left threads or tasks in the process
-            warm.close()
+        outcomes = [outcome, *(replace(of_rider, seconds=outcome.seconds) for of_rider in warm.of_riders)]
+        if any(ended.summary.verdict == "error" for ended in outcomes):
+            warm.close()  # the user's code may have left threads or tasks in the process
         else:
             self._idle.append(warm)
-        return outcome
+        return outcomes
 
     def _warm(self, machines: Machines | None) -> Warm:
         """Return an idle worker process whose cluster matches `machines`, or start a new process.

@@ -21,6 +21,8 @@ POLL_S: Final = 0.5
 MANY_RUNS: Final = "doing many runs in one command"
 _THREADS_MAX: Final = 10_000
 
+_Running = Future[Outcome | list[Outcome] | None]
+
 
 class Executor(Protocol):
     """Executes runs, either locally (local_executor.py) or on dask workers (dask_executor.py).
@@ -34,8 +36,11 @@ class Executor(Protocol):
     def slots(self) -> int:
         """Return how many runs may execute concurrently right now."""
 
-    def run(self, config: RunConfig) -> Outcome | None:
-        """Execute a run, and return its outcome; None if it was stopped without one. Must be thread-safe."""
+    def run(self, config: RunConfig) -> Outcome | list[Outcome] | None:
+        """Execute a run, and return its outcome; None if it was stopped without one. Must be thread-safe.
+
+        For `as_completed`, an executor may add the outcomes of runs that have shared the cluster.
+        """
 
     def stop(self, number: int = signal.SIGINT) -> None:
         """End the runs early, as this signal would, and begin no more."""
@@ -117,8 +122,8 @@ class RunPool:
     def _numbered(self, configs: Iterable[RunConfig], until_s: float) -> Iterator[tuple[int, Outcome]]:
         """Execute runs, and yield (position in `configs`, outcome) as each ends. Exclusive runs never overlap."""
         waiting = enumerate(configs)
-        running: dict[Future[Outcome | None], int] = {}
-        exclusive_run: Future[Outcome | None] | None = None
+        running: dict[_Running, int] = {}
+        exclusive_run: _Running | None = None
         pending: tuple[int, RunConfig] | None = None  # the next (position, config), while it cannot start
         while True:
             may_start = time.monotonic() < until_s and not self.is_stopped
@@ -138,5 +143,7 @@ class RunPool:
             finished = wait(running, POLL_S, FIRST_COMPLETED).done
             for future in sorted(finished, key=running.__getitem__):
                 number = running.pop(future)
-                if (outcome := future.result()) is not None:
+                result = future.result()
+                outcomes = [result] if isinstance(result, Outcome) else result or []
+                for outcome in outcomes:
                     yield number, outcome

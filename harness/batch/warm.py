@@ -14,16 +14,19 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Sequence
 from contextlib import suppress
 from multiprocessing.connection import Connection, Pipe
 from pathlib import Path
 from typing import Final, NoReturn
 
+from msgspec.structs import replace
+
 from kingslayer.api.errors import UsageError, problem_of
 from kingslayer.clusters.processes.trees import die_with
 from kingslayer.harness.batch.children import processor_s
 from kingslayer.harness.batch.outcome import Outcome
-from kingslayer.harness.run.observer import Quiet
+from kingslayer.harness.run.observer import Quiet, Result
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.subjects.cluster.registry import is_simulated
 from kingslayer.harness.subjects.cluster.standing import StandingCluster
@@ -54,10 +57,14 @@ class Warm:
 
     Args:
         machines: the node count and fault-injection features of its last run; see `machines_for`.
+
+    Attributes:
+        of_riders: the outcomes of the last run's riders, once that run has its own.
     """
 
     def __init__(self, machines: Machines | None = None) -> None:
         self.machines = machines
+        self.of_riders: list[Outcome] = []
         self._connection, child_end = Pipe()
         argv = [sys.executable, "-c", _CODE, str(child_end.fileno()), str(os.getpid()), *map(str, sys.path)]
         # The child starts with SIGINT blocked, so that Ctrl-C during its imports prints no traceback.
@@ -74,11 +81,18 @@ class Warm:
         finally:
             signal.pthread_sigmask(signal.SIG_SETMASK, old_mask)
 
-    def start(self, config: RunConfig, store: Path | None, usual_parts: frozenset[str] | None = None) -> None:
-        """Begin a run. Without a store, it keeps no files and writes no report."""
+    def start(
+        self,
+        config: RunConfig,
+        store: Path | None,
+        usual_parts: frozenset[str] | None = None,
+        riders: Sequence[RunConfig] = (),
+    ) -> None:
+        """Begin a run, and its riders. Without a store, it keeps no files and writes no report."""
+        self.of_riders = [Outcome.of_error(rider, "the run whose cluster it shared gave no result") for rider in riders]
         self._config = config
         with suppress(OSError):  # `outcome` tells that the process has died
-            self._connection.send((config, store, usual_parts))
+            self._connection.send(([config, *riders], store, usual_parts))
 
     def outcome(self, timeout_s: float) -> Outcome:
         """Wait for the end of the run, and return its outcome.
@@ -89,10 +103,11 @@ class Warm:
         if not self._connection.poll(timeout_s):
             raise TimeoutError
         try:
-            summary, is_refused, warnings, cpu_s = self._connection.recv()
+            outcomes: list[Outcome] = self._connection.recv()
         except (EOFError, OSError):
             return Outcome.of_error(self._config, f"the process of the run ended with code {self.process.wait()}")
-        return Outcome(self._config, summary, is_refused=is_refused, processor_s=round(cpu_s, 2), warnings=warnings)
+        self.of_riders = outcomes[1:]
+        return replace(outcomes[0], config=self._config)
 
     def close(self) -> None:
         """Stop the process, after giving it time to remove its machines."""
@@ -125,11 +140,11 @@ def serve(descriptor: int, parent_pid: int) -> None:
         signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGINT])
         cpu_before_s = 0.0
         while True:
-            summary, is_refused = runs.run(*connection.recv())
+            outcomes = runs.run(*connection.recv())
             # With a real cluster, the CPU time includes that of the descendant processes.
             cpu_now_s = sum(map(processor_s, family("", os.getpid()))) if runs.cluster else time.process_time()
-            warnings = () if summary.store else tuple(runs.warnings)
-            connection.send((summary, is_refused, warnings, cpu_now_s - cpu_before_s))
+            cpu_s = round((cpu_now_s - cpu_before_s) / len(outcomes), 2)
+            connection.send([replace(outcome, processor_s=cpu_s) for outcome in outcomes])
             cpu_before_s = cpu_now_s
     end()
 
@@ -142,23 +157,38 @@ class _Runs:
         self.cluster: StandingCluster | None = None
         self.warnings: list[str] = []
 
-    def run(self, config: RunConfig, store: Path | None, parts: frozenset[str] | None) -> tuple[Summary, bool]:
-        """Execute a run, and return (summary, whether its configuration was rejected as a usage error)."""
+    def run(self, configs: Sequence[RunConfig], store: Path | None, parts: frozenset[str] | None) -> list[Outcome]:
+        """Execute a run and its riders."""
         self.warnings.clear()
         try:
-            if store is None:
-                self._scratch.mkdir(0o700)
-            folder = store or self._scratch
-            if is_simulated(config):
-                return session.run(config, folder, Quiet(), has_report=store is not None).summary, False
-            if self.cluster is None:
-                observer = Quiet(self.warnings.append)
-                self.cluster = StandingCluster(session.Session.open(config, observer), config, folder, observer, parts)
-            return self.cluster.run(config, erases=True).summary, False
+            results = self._execute(configs, store, parts)
         except Exception as error:  # the replay line shows it in full
-            return Summary.of_problem(problem_of(error, with_hint=True), config.seed), isinstance(error, UsageError)
+            results = [error for _ in configs]
         finally:
             shutil.rmtree(self._scratch, ignore_errors=True)
+        return [*map(self._outcome, configs, results)]
+
+    def _execute(
+        self, configs: Sequence[RunConfig], store: Path | None, parts: frozenset[str] | None
+    ) -> list[Result | Exception]:
+        config, *riders = configs
+        if store is None:
+            self._scratch.mkdir(0o700)
+        folder = store or self._scratch
+        if is_simulated(config):
+            assert not riders
+            return [session.run(config, folder, Quiet(), has_report=store is not None)]
+
+        if self.cluster is None:
+            observer = Quiet(self.warnings.append)
+            self.cluster = StandingCluster(session.Session.open(config, observer), config, folder, observer, parts)
+        return self.cluster.run_together(configs) if riders else [self.cluster.run(config, erases=True)]
+
+    def _outcome(self, config: RunConfig, result: Result | Exception) -> Outcome:
+        if not isinstance(result, Exception):
+            return Outcome(config, result.summary)
+        summary = Summary.of_problem(problem_of(result, with_hint=True), config.seed)
+        return Outcome(config, summary, is_refused=isinstance(result, UsageError), warnings=tuple(self.warnings))
 
     def close(self) -> None:
         """Remove the temporary store, and shut down the reusable cluster."""

@@ -11,6 +11,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from kingslayer.api.errors import HarnessError, HistoryError
+from kingslayer.checkers import of_every_run
 from kingslayer.checkers.circumstances import CircumstanceReader
 from kingslayer.checkers.every_run.crashes import Crash, cause_in
 from kingslayer.checkers.every_run.server_ends import EndedEvent
@@ -143,7 +144,8 @@ def sightings_in(
     after_crashes = after_first_crashes(summary.anomalies, history)
     for number, anomaly in enumerate(_with_circumstances(summary, record, history), 1):
         assert anomaly.circumstances
-        published_bug = published.matching(anomaly, tested_config, history)
+        matches = (published.matching(anomaly, run, history) for run in _suspects(anomaly, tested_config, record))
+        published_bug = next(filter(None, matches), None)
         alarm_line = anomaly.logged or _quoted_line(anomaly, history)
         alarm = released_message(alarm_line)
         last_words = "" if alarm else _last_words(anomaly, history)
@@ -160,13 +162,22 @@ def sightings_in(
             place=anomaly.place or "",
             published=published_bug.name if published_bug else "",
         )
-        excuse = next((entry for entry in entries if entry.excuses(traits, anomaly, config, history)), None)
+        suspects = _suspects(anomaly, config, record)
+        excuses = (entry for entry in entries for run in suspects if entry.excuses(traits, anomaly, run, history))
+        excuse = next(excuses, None)
         if excuse is None and with_published and published_bug and published_bug.is_in(tested_config):
             excuse = Known(
                 system=config.system, version=config.version, note=published_bug.note, source=published.SOURCE
             )
         sightings.append(BugSighting(config, summary, number, traits, excuse, number - 1 in after_crashes))
     return [_as_aftermath(sighting, sightings) for sighting in sightings]
+
+
+def _suspects(anomaly: Anomaly, config: RunConfig, record: RunRecord | None) -> list[RunConfig]:
+    """Return the runs that may have caused an anomaly. One of the nodes, such as a crash, shows in all that share them."""
+    if not (record and record.shared_with) or all(checker.name != anomaly.checker for checker in of_every_run(record)):
+        return [config]
+    return [config, *(replace(config, workload=workload) for workload in record.shared_with)]
 
 
 def _also_broken(anomaly: Anomaly, contract: Contract) -> tuple[str, ...]:

@@ -62,6 +62,12 @@ def _job_count(cluster: ClusterSession, config: pytest.Config) -> int:
     return ADAPTIVE_JOBS
 
 
+def _has_time_limit(case: pytest.Item) -> bool:
+    """Return whether pytest-timeout may end a test of the suite. The mark `timeout(0)` exempts it."""
+    mark = case.get_closest_marker("timeout")
+    return case.config.pluginmanager.has_plugin("timeout") and (mark is None or mark.args != (0,))
+
+
 class Pacing:
     """The pytest plugin that schedules the built-in suite according to `--cluster-jobs` and `--cluster-budget`.
 
@@ -191,6 +197,9 @@ class Pacing:
         may_end_early = self.has_budget or config.option.maxfail
         # So does one with `--timeout`, because a test's wait behind a long run would count against it.
         has_timeout = options.has_flag(config.invocation_params.args, "--timeout")
+        # A timeout must end only its own test's run, and a dask worker takes single runs.
+        if self._address or any(map(_has_time_limit, cases)):
+            planned = [replace(run, group="") for run in planned]
         return planned if may_end_early or has_timeout else long_runs_early(planned)
 
     def run_side_by_side(

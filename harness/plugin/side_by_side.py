@@ -18,15 +18,19 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Final, NamedTuple, Self
 
+from msgspec.structs import replace
+
 from kingslayer.api.errors import ClusterError, HarnessError, UsageError, problem_of
+from kingslayer.harness.batch.dask_executor import DaskExecutor
 from kingslayer.harness.batch.driver import drive
 from kingslayer.harness.batch.headroom import Headroom, cpus
 from kingslayer.harness.batch.local_executor import LocalExecutor
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.place import ExecutorConfig
-from kingslayer.harness.batch.pool import Executor, RunPool
+from kingslayer.harness.batch.pool import RunPool
 from kingslayer.harness.batch.remote.fleet import DaskFleet
 from kingslayer.harness.batch.suite.planned_run import PlannedRun
+from kingslayer.harness.batch.suite.sharing import grouped, needs_own_cluster, with_shared_rate
 from kingslayer.harness.plugin import scheduler
 from kingslayer.harness.plugin.suite_journal import SuiteJournal, key_of
 from kingslayer.history.causes import Cause
@@ -82,15 +86,17 @@ class _Executor:
         started: all runs that have begun, including those that have ended.
         running: the runs that are executing now, for the progress line.
         cancelled: the runs whose tests have timed out.
+        riders: by the key of a run that has not begun, the runs that will share its cluster.
     """
 
-    def __init__(self, inner: Executor) -> None:
+    def __init__(self, inner: DaskExecutor | LocalExecutor) -> None:
         self._inner = inner
         self.is_stopped = False
         self.has_signal = False
         self.started: list[RunConfig] = []
         self.running: list[BackgroundRun] = []
         self.cancelled: list[RunConfig] = []
+        self.riders: dict[bytes, list[RunConfig]] = {}
 
     def slots(self) -> int:
         """Return how many runs may execute concurrently."""
@@ -105,29 +111,39 @@ class _Executor:
         """Remove the clusters, or disconnect from the scheduler."""
         self._inner.close()
 
-    def run(self, config: RunConfig) -> Outcome | None:
-        """Execute a run. Return None if it was cancelled or stopped before it stored anything."""
-        if config in self.cancelled:
-            return None
+    def run(self, config: RunConfig) -> list[Outcome]:
+        """Execute a run and its riders. One that was cancelled or stopped before it stored anything has no outcome."""
+        configs = [run for run in (config, *self.riders.pop(key_of(config), ())) if run not in self.cancelled]
+        if not configs or self.is_stopped:
+            return []
 
-        self.started.append(config)
-        active = BackgroundRun(config, time.monotonic())
-        self.running.append(active)
+        self.started += configs
+        active = [BackgroundRun(run, time.monotonic()) for run in configs]
+        self.running += active
         try:
-            outcome = self._inner.run(config)
+            outcomes = self._execute(configs)
         except HarnessError as error:
             if isinstance(error, ClusterError) and not isinstance(self._inner, LocalExecutor):
                 raise  # the scheduler is lost
-            # The faults cannot be planned. That concerns one test, whereas an exception would end the whole pool.
-            return Outcome(config, Summary.of_problem(problem_of(error, with_hint=True), config.seed))
+            # The faults cannot be planned. That concerns these tests, whereas an exception would end the whole pool.
+            return [Outcome(run, Summary.of_problem(problem_of(error, with_hint=True), run.seed)) for run in configs]
         finally:
-            self.running.remove(active)
+            for run in active:
+                self.running.remove(run)
 
         # The error of a run that was stopped while it started says nothing about the system.
-        has_stored_nothing = outcome is None or not outcome.summary.store
-        if self.is_stopped and has_stored_nothing:
-            return None
-        return outcome
+        return [outcome for outcome in outcomes if outcome.summary.store or not self.is_stopped]
+
+    def _execute(self, configs: list[RunConfig]) -> list[Outcome]:
+        if len(configs) == 1:
+            outcome = self._inner.run(configs[0])
+            return [outcome] if outcome else []
+
+        assert isinstance(self._inner, LocalExecutor)
+        host, *riders = with_shared_rate(configs)
+        outcomes = self._inner.run_with_riders(host, riders)
+        # The journal and the tests know a run by its planned configuration.
+        return [replace(outcome, config=config) for outcome, config in zip(outcomes, configs, strict=True)]
 
     def stop(self, number: int = _NO_SIGNAL) -> None:
         """End all runs early. The pool's signal handler passes a signal's number; an orderly shutdown passes none."""
@@ -143,7 +159,7 @@ class SideBySide:
     """Executes runs in parallel in the background until `close`. Ctrl-C stops them without raising an exception.
 
     Args:
-        runs: in the order in which they start.
+        runs: in the order in which they start. Those of one group start with its first, and share its cluster.
         parts: the instrumentation that the nodes need for the faults. Runs that need no more can reuse the nodes.
         jobs: the number of clusters, or ADAPTIVE_JOBS.
         until_s: no run begins after this value of `time.monotonic`.
@@ -175,14 +191,22 @@ class SideBySide:
         self._watch = watch
 
         self._queue = _Queue(further, is_late)
+        unfinished: list[PlannedRun] = []
         for run in runs:
-            self._plan(run, self._queue.waiting.append)
+            self._plan(run, unfinished.append)
 
         self._headroom = Headroom(cpus()) if jobs == ADAPTIVE_JOBS and not fleet else None
         slots = self._sustainable_jobs if self._headroom else None
         place = ExecutorConfig(jobs, self._address, fleet)
         inner = place.executor(store, scheduler.log, slots, reuses=True, usual_parts=parts)
         self.executor = _Executor(inner)
+
+        self._shared: set[bytes] = set()
+        for host, *riders in grouped(unfinished):
+            self._queue.waiting.append(host)
+            if riders:
+                self.executor.riders[key_of(host.config)] = [rider.config for rider in riders]
+                self._shared.update(key_of(run.config) for run in (host, *riders))
 
         # The pool is entered here, because only the main thread can install its signal handlers.
         self._cleanup = ExitStack()
@@ -197,7 +221,9 @@ class SideBySide:
 
     def _run_all(self, pool: RunPool, until_s: float) -> None:
         """Execute the queue, and publish each outcome. This is the background thread."""
-        for outcome in drive(pool, self._queue, self._record, until_s=until_s, yields_unrecorded=True):
+        for outcome in drive(
+            pool, self._queue, self._record, until_s=until_s, accept=self._accept, yields_unrecorded=True
+        ):
             if self._headroom and outcome.had_stall():
                 self._headroom.stalled()  # a run got no CPU time, so there are too many clusters
             self._publish(outcome)
@@ -207,6 +233,19 @@ class SideBySide:
         has_done_nothing = not self.executor.started and self._journal.is_empty
         if self._address and has_done_nothing and not (pool.is_stopped or self.executor.cancelled):
             raise ClusterError("no dask worker took a run before the budget was over", "start the workers first")
+
+    def _accept(self, outcome: Outcome) -> Outcome | None:
+        """Return the outcome, unless it is that of a shared run which now gets a cluster of its own."""
+        key = key_of(outcome.config)
+        if key not in self._shared or self.executor.is_stopped or not needs_own_cluster(outcome):
+            return outcome
+
+        self._shared.remove(key)
+        run = self._run_of(outcome)
+        why = outcome.why().partition("\n")[0]
+        scheduler.log(f"{run.test.name} gets a cluster of its own, because it got no verdict on a shared one: {why}")
+        self._queue.waiting.appendleft(run)
+        return None
 
     def _run_of(self, outcome: Outcome) -> PlannedRun:
         return self._queue.planned[key_of(outcome.config)]

@@ -42,6 +42,7 @@ class Recorder:
         clients: number of the clients' events so far, by type.
         exceptions: the first unexpected exception of each kind, in a sentence.
         methods: maps an operation to the user's method that implements it, if their names differ.
+        listeners: get each event that is not a client's, at once.
 
     Raises:
         ClusterError: the file cannot be created.
@@ -64,6 +65,7 @@ class Recorder:
         self.clients: dict[EventType, int] = {"invoke": 0, "ok": 0, "fail": 0, "info": 0}
         self.exceptions: list[str] = []
         self.methods: dict[str, str] = {}
+        self.listeners: list[Callable[[Op], None]] = []
         self._kinds: set[tuple[str, str, str]] = set()
         self._mistakes: set[str] = set()
 
@@ -133,6 +135,9 @@ class Recorder:
         # Only clients have numbers.
         if type(process) is int:
             self.clients[kind] += 1
+        else:
+            for listener in self.listeners:
+                listener(op)
         if len(buffer) >= self._full_bytes:
             self.flush()
         return time_ns

@@ -58,6 +58,7 @@ class Started(NamedTuple):
     versions: Mapping[str, str] = {}
     settings: Mapping[str, Any] = {}
     expected: Expected | None = None
+    shared_with: tuple[str, ...] = ()
 
 
 class Subject(ABC):
@@ -67,6 +68,7 @@ class Subject(ABC):
         config: the run's configuration, with all defaults filled in.
         schedule: the planned faults. After the run, the subject may add the parameters chosen at injection.
         gates: delay each fault until the workload has made progress; None if faults follow only the clock.
+        injects_faults: False if another run on the same cluster does.
         has_workers: whether the system under test is a library. Reports then say "worker" instead of "node".
         test: the name of the test that does the run, for reports.
     """
@@ -74,6 +76,7 @@ class Subject(ABC):
     config: RunConfig
     schedule: Schedule = Schedule()
     gates: Gates | None = None
+    injects_faults = True
     has_workers = False
     test = ""
 
@@ -190,7 +193,10 @@ class Run:
         Raises:
             Exception: the subject does not start; or a part of the run failed, and no anomaly was found before.
         """
-        record = await self.record()
+        return await self.check(await self.record())
+
+    async def check(self, record: RunRecord) -> Result:
+        """Judge what `record` has recorded, and store the result. Raises as `execute` does."""
         # Checking blocks the event loop on purpose. `computing` keeps that from counting as a hang.
         self.observer.phase("checking the history")
         with computing():
@@ -263,13 +269,14 @@ class Run:
             # The wall-clock time at which the history has its time 0.
             epoch_ns=time.time_ns() - self.recorder.now_ns(),
             expected=started.expected,
+            shared_with=started.shared_with,
         )
 
     async def _drive(self, started: Started) -> None:
         """Run the clients and the nemesis with the subject's background jobs, heal, and do the final operations."""
         subject = self.subject
         config = subject.config
-        faults = started.faults
+        faults = started.faults if subject.injects_faults else None
         if subject.has_workers:
             # This event tells readers of the history that its "nodes" are the workers of a library.
             self.recorder.record(RUN, "info", WORKERS, None, None, config.subject)
@@ -279,7 +286,7 @@ class Run:
             self.recorder,
             nodes=[*started.nodes],
             client=subject.client,
-            nemesis=faults,
+            nemesis=started.faults,
             concurrency=config.concurrency,
             timeout_s=config.op_timeout_s,
             nemesis_workers=workers_needed(subject.schedule),

@@ -53,7 +53,7 @@ class ScenarioSpec(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_o
             the best one that it has.
         suite_s: its time limit in the suite, unless the user sets one.
         suite_rate: its rate in the suite, unless the user sets one.
-        few_conditions: replaces `conditions` for a general store's workloads other than `register` and `lock`.
+        few_conditions: replaces `conditions` for a general store.
     """
 
     mistake: str

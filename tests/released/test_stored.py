@@ -32,7 +32,7 @@ from kingslayer.harness.plugin.nightly import _Identity
 from kingslayer.harness.replays import replay
 from kingslayer.harness.run import last_phase, runner
 from kingslayer.harness.run.store import RunFolder
-from kingslayer.harness.subjects.cluster import subject
+from kingslayer.harness.subjects.cluster import workload_subject
 from kingslayer.harness.subjects.cluster.driving import pace
 from kingslayer.harness.subjects.cluster.evidence.replicas.watch import ReplicaWatch
 from kingslayer.harness.subjects.cluster.subject import ClusterSubject
@@ -151,7 +151,7 @@ def test_a_run_is_reported_and_exported(name, tmp_path, monkeypatch):
 def by_the_clock(monkeypatch):
     """Switch off what was added later: waits, canaries, late reports, a longer last phase. Nothing else may differ."""
     monkeypatch.setattr("kingslayer.workloads.tasks.task_claim.REPORTS", ("complete",))
-    monkeypatch.setattr(subject, "final_operations", lambda workload: [workload.final()])
+    monkeypatch.setattr(workload_subject, "final_operations", lambda workload: [workload.final()])
     monkeypatch.setattr(MemberSystem, "_leader_first", AsyncMock(side_effect=lambda nodes: nodes))
     monkeypatch.setattr(Gates, "of", lambda *_: Gates(set(), set()))
     monkeypatch.setattr(runner, "follow", lambda schedule, is_settled, _: follow(schedule, is_settled))

@@ -6,7 +6,7 @@ import asyncio
 import itertools
 import math
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, NamedTuple
 
 from kingslayer.history.scripts import FAULT_ENDS
@@ -74,8 +74,8 @@ class SharedFaults:
         """
         return () if self._source.shares_state else self._source.changes[:1]
 
-    async def prepare(self, strike: Strike) -> None:
-        """Play a new round of scripts up to their fault."""
+    async def prepare(self, strike: Strike, others_at_cue: Callable[[], Awaitable[None]]) -> None:
+        """Play a new round of scripts up to their fault. Their last steps wait for the cluster's other workloads."""
         player = self._player
         source = self._source
         await player.has_begun.wait()
@@ -101,6 +101,7 @@ class SharedFaults:
         elif not player.plays:  # otherwise they wait for their next fault
             await self._play_up_to_cue(await player.given_round(), last_f)
 
+        await others_at_cue()
         if player.is_quiet:
             await until(lambda: not player.busy, PATIENT_S)
         await self._play_last_steps(last_f)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import statistics
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
@@ -16,6 +17,7 @@ from kingslayer.harness.batch.suite.defaults import RunDefaults
 from kingslayer.harness.batch.suite.entry import Function, SuiteTest
 from kingslayer.harness.batch.suite.planned_run import PlannedRun, plan_call
 from kingslayer.harness.batch.suite.selection import short_suite
+from kingslayer.harness.batch.suite.sharing import group_of
 from kingslayer.harness.subjects.cluster.configure import read_options
 from kingslayer.harness.subjects.cluster.evidence.recovery import is_virtual
 
@@ -74,8 +76,11 @@ class SuitePlan:
         draw = self.options.draw_of(test.id, seed_offset)
         of_session = self.options.defaults
         defaults = of_session._replace(config=replace(of_session.config, seed=draw.seed))
-        run = plan_call(test, defaults, {"seed": defaults.seed_of(test.id, call), **values}, draw.script_length)
-        return replace(run, seed_offset=seed_offset)
+        # The tests of a group have one seed. So a test that is selected alone plans the faults that it has shared.
+        group = group_of(test, self.catalog.system, defaults.config)
+        seed = defaults.seed_of(group or test.id, call)
+        run = plan_call(test, defaults, {"seed": seed, **values}, draw.script_length)
+        return replace(run, seed_offset=seed_offset, group=group)
 
     def as_first(self, run: PlannedRun, tests: Sequence[SuiteTest]) -> PlannedRun:
         """Let a run try the operations of all these tests at its boot, so that a wrong description shows at once."""
@@ -107,8 +112,10 @@ def arguments_of(test: SuiteTest) -> dict[str, Any]:
 def long_runs_early(runs: Sequence[PlannedRun]) -> list[PlannedRun]:
     """Move the runs that are more than twice as long as usual to the front, so that none ends the session alone.
 
-    The first run keeps its place, because it checks the description for all others.
+    The largest groups come before those, because their runs wait for one another at each fault. The first run
+    keeps its place, because it checks the description for all others.
     """
     first, *others = runs
     median_s = statistics.median(run.config.time_limit_s for run in runs)
-    return [first, *sorted(others, key=lambda run: run.config.time_limit_s <= 2 * median_s)]
+    group_sizes = Counter(run.group for run in runs if run.group)
+    return [first, *sorted(others, key=lambda run: (-group_sizes[run.group], run.config.time_limit_s <= 2 * median_s))]

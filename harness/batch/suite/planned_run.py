@@ -49,6 +49,7 @@ class PlannedRun(msgspec.Struct, frozen=True):
         seed_offset: the increase of the test's seed, for a further run.
         may_miss: whether the test is skipped, and does not fail, if its faults are unsupported or miss.
         further_options: the workload options that a further run adds, and that a command must name to repeat it.
+        group: runs with the same group and seed can share a cluster; empty if this one cannot.
     """
 
     test: SuiteTest
@@ -57,6 +58,7 @@ class PlannedRun(msgspec.Struct, frozen=True):
     may_miss: bool = False
     is_retry: bool = False
     further_options: dict[str, str] = {}
+    group: str = ""
 
     @property
     def id(self) -> FurtherRun:

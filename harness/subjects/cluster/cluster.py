@@ -60,6 +60,7 @@ from kingslayer.harness.signals.stop import Stop
 from kingslayer.harness.subjects.cluster.clients.checked_facets import checked
 from kingslayer.harness.subjects.cluster.clients.processes import Hosts
 from kingslayer.harness.subjects.cluster.clients.processes.child import NodeAddress
+from kingslayer.harness.subjects.cluster.clients.separate_keys import with_separate_keys
 from kingslayer.harness.subjects.cluster.clients.team_facets import facet_factory
 from kingslayer.harness.subjects.cluster.reach import unreachable
 from kingslayer.history.doubts import Doubt
@@ -94,6 +95,7 @@ class Cluster:
         guessed_leader: the presumed leader, if nodes report no status; see leader_guess.py.
         log_ends: by (node, log), the size of the log at each restart, with the event loop's time of that restart.
         mistakes: the `why_silent` messages that were caused by a bug in the user's `ready` method.
+        separates_keys: whether several workloads use the cluster at once.
     """
 
     def __init__(self, backend: Backend, system: System, names: list[str]) -> None:
@@ -110,6 +112,7 @@ class Cluster:
         self.only_leader_is_ready = False
         self.guessed_leader: str | None = None
         self.traffic = Traffic()
+        self.separates_keys = False
         self.mistakes: set[str] = set()
         self.log_ends: dict[tuple[str, str], dict[int, float]] = {}
         self._hosts = Hosts()
@@ -313,6 +316,10 @@ class Cluster:
         Raises:
             UsageError: the system has no such facet.
         """
+        client = self._checked_facet(name, node, options)
+        return with_separate_keys(name, client) if self.separates_keys else client
+
+    def _checked_facet(self, name: str, node: str, options: Mapping[str, Any]) -> Facet:
         make = facet_factory(self.system.facets, name)
         if make is None:
             known = ", ".join(self.system.facets) or "none"

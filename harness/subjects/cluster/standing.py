@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Coroutine, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -31,8 +31,9 @@ from kingslayer.harness.signals.stop import Stop
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.open_files import allow_open_files
 from kingslayer.harness.subjects.cluster.registry import system_of
+from kingslayer.harness.subjects.cluster.rider import run_together
 from kingslayer.harness.subjects.cluster.sandboxed.choice import sandbox_of
-from kingslayer.harness.subjects.cluster.session import Session
+from kingslayer.harness.subjects.cluster.session import Prepared, Session
 from kingslayer.harness.subjects.cluster.session import run as run_alone
 from kingslayer.harness.subjects.cluster.subject import ClusterSubject
 from kingslayer.nemesis.schedule.run_plan import families_of
@@ -168,22 +169,38 @@ class StandingCluster:
             HarnessError: see Session.prepare and Run.execute.
         """
         self.last_result = None
-        stop = Stop()
         if sandbox_of(self._session.fill(config), self.system):  # it has machines of its own
             return run_alone(config, self._store, self._observer)
-
         prepared = self._session.prepare(config, self._observer)
+
+        async def execute(stop: Stop) -> Result:
+            subject = ClusterSubject(self._cluster, *prepared)
+            self.last_result = await Run(subject, self._store, self._observer, stop).execute()
+            return self.last_result
+
+        return self._with_machines(prepared, execute, erases=erases)
+
+    def run_together(self, configs: Sequence[RunConfig]) -> list[Result | Exception]:
+        """Run several workloads under the same faults, as rider.py describes, and leave the machines idle."""
+        prepared = [self._session.prepare(config, self._observer) for config in configs]
+        return self._with_machines(
+            prepared[0],
+            lambda stop: run_together(self._cluster, prepared, self._store, self._observer, stop),
+            erases=True,
+        )
+
+    def _with_machines(self, prepared: Prepared, work: Callable[[Stop], Awaitable[T]], *, erases: bool) -> T:
+        """Equip the machines for a run, and do the work. A signal or a test's timeout sets its Stop."""
+        stop = Stop()
         config = prepared.config
         allow_open_files(config)
         parts = self._parts_for(families_of(prepared.schedule))
 
-        async def equip_and_run() -> Result:
+        async def equip_and_run() -> T:
             with stopped_by_signals(stop, self._observer.warn, may_block_s(self.system)):
                 await self._equip(config.node_names(), parts, stop)
                 self._renew_system(config, config.options)
-                subject = ClusterSubject(self._cluster, *prepared)
-                result = await Run(subject, self._store, self._observer, stop).execute()
-                self.last_result = result
+                result = await work(stop)
                 if erases and not stop.is_set():
                     await asyncio.gather(
                         *(node.wipe() for node in self._cluster.machines.values()), return_exceptions=True

@@ -409,6 +409,7 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
         epoch_ns: CLOCK_REALTIME at time 0 of the history, to compare it with the nodes' logs.
         expected: None unless it is the run of a cluster, from 0.4.0 on.
         commit, folder: the git commit of the tested checkout, if it is known, and the current folder of the run.
+        shared_with: the other workloads that ran on the same cluster, under the same faults.
     """
 
     subject: str = ""
@@ -424,6 +425,7 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
     expected: Expected | None = None
     commit: str = ""
     folder: str = ""
+    shared_with: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
         """Complete the configuration of an earlier release. Before 0.3.0 it names no subject; in 0.1.0 nothing does."""

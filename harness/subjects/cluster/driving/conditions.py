@@ -19,7 +19,6 @@ from kingslayer.workloads.scripts.sides import EXTRA_CLIENTS
 
 PAIRWISE_EPISODES: Final = 3
 """How many episodes of the pairwise series one run takes."""
-THOROUGH_IN_STORES: Final = ("register", "lock")
 NUMBER_DIGITS_MAX: Final = 20
 
 
@@ -52,7 +51,7 @@ def with_drawn_conditions(
         return config
 
     facts = scenario.facts
-    if is_store and facts.few_conditions and config.workload not in THOROUGH_IN_STORES:
+    if is_store and facts.few_conditions:
         facts = replace(facts, conditions=facts.few_conditions)
     wanted = _episodes(config, facts, missing)
     fitted = [episode.fitted(config.nodes, missing) for episode in wanted]

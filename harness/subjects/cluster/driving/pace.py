@@ -7,7 +7,8 @@ for its condition during the schedule's gaps between faults, so a healthy cluste
 longer wait postpones the later faults and the end of the run by the same amount. The faults and their order do not
 change.
 
-A fault waits at a closed *gate* until `Pace.lead` opens it.
+A fault waits at a closed *gate* until `Pace.lead` opens it. If several runs share the cluster, each has its own Pace,
+and a gate opens when all are ready.
 """
 
 from __future__ import annotations
@@ -17,6 +18,7 @@ import itertools
 from collections.abc import Callable, Collection, Coroutine, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from random import Random
 from typing import Any, Final
 
@@ -29,6 +31,7 @@ from kingslayer.generator.base import Context, Source, Wait, shared_wait
 from kingslayer.harness.run.runner import Run
 from kingslayer.harness.run.worker import Drive
 from kingslayer.harness.subjects.cluster.cluster import Cluster
+from kingslayer.harness.subjects.cluster.driving.barrier import Barrier, Stage
 from kingslayer.harness.subjects.cluster.driving.load import SLOW_S, Load, Meter
 from kingslayer.harness.subjects.cluster.driving.scripts import strike_of
 from kingslayer.harness.subjects.cluster.driving.throttle import Throttle
@@ -104,11 +107,15 @@ class Pace:
         boot_s: float,
         acknowledged: Callable[[float], None],
         is_disturbed: Callable[[], bool],
+        gates: Gates,
+        barrier: Barrier,
     ) -> None:
+        self._barrier = barrier
+        self._reach = partial(barrier.reach, config.workload)
         self._acknowledged = acknowledged
         self._is_write = traits_of(workload).is_write
         self.config = config
-        self.gates = Gates.of(schedule, config.time_limit_s)
+        self.gates = gates
         self.traffic = cluster.traffic
         self.player = player
         self.growth: Growth | None = None
@@ -132,7 +139,7 @@ class Pace:
 
         # A correct system may refuse operations for both of these times, for example until an old lock has expired.
         self._patience_s = PATIENCE_S + stuck_after_s(workload) + traits_of(workload).delay_s
-        self._starts = {name: node.starts for name, node in cluster.nodes.items()}
+        self._starts = {name: node.starts for name, node in cluster.nodes.items() if run.subject.injects_faults}
         self._has_given_up = False
         self._may_be_stuck = False
         self._is_read_back = False
@@ -204,11 +211,17 @@ class Pace:
             else:
                 await self._await_recovery(self._steps[:position])
 
+            # A further fault could repair a stuck cluster, and hide the bug.
+            if self._may_be_stuck:
+                self._barrier.is_cut_short = True
+            await self._reach(Stage.RECOVERED, position)
+            if self._barrier.is_cut_short:
+                self.withhold_valid()
+
             new_limit_s = shortened(position)
             if new_limit_s:
                 self.config = msgspec.structs.replace(self.config, time_limit_s=new_limit_s)
-            # A further fault could repair a stuck cluster, and hide the bug.
-            skips_remaining_faults = new_limit_s or self._may_be_stuck or self.gates.is_abandoned
+            skips_remaining_faults = new_limit_s or self._barrier.is_cut_short or self.gates.is_abandoned
             if skips_remaining_faults:
                 self.gates.cancel(self._steps[position:])
                 self._steps = self._steps[:position]
@@ -235,10 +248,12 @@ class Pace:
             await asyncio.sleep(due_s - self._now_s() - LEAD_S)
             if self.player and self.player.sides:
                 self.player.sides.expect_fault(await self._cluster.leader())
-            await scripts.prepare(strike_of([step, *ungated], is_last=ungated == later))
+            strike = strike_of([step, *ungated], is_last=ungated == later)
+            await scripts.prepare(strike, partial(self._reach, Stage.AT_CUE, position))
         if not (self.player and self.player.is_quiet):
             await self._expose_last_write(step, due_s)
 
+        await self._reach(Stage.AWAITS_FAULT, position)
         self.gates.closed.discard(step.fault)
         # A fault that waits for a moment or a failpoint may need the scripts' requests to get there, so the scripts go
         # on at once. For any other fault, they wait for the injection.
@@ -308,18 +323,20 @@ class Pace:
 
         # Scripts delay the faults on purpose, for as long as the service's holds last, so their delay has no limit.
         delay_max_s = STRETCH_S + STRETCH_FACTOR * self.config.time_limit_s
-        if not self._scripts and self.gates.delay_s > delay_max_s:
+        may_have_scripts = self._scripts or self._barrier.is_shared
+        if not may_have_scripts and self.gates.delay_s > delay_max_s:
             self._give_up("the cluster to keep up with the faults", self.gates.delay_s)
         if not self._has_given_up:
-            await self._unless_certain(self._await_service(since_ns, after))
+            await self._unless_certain(self._await_service(len(earlier), since_ns, after))
             # Only a timeout of this wait suggests a stuck cluster. A long total delay means only that it is slow.
             self._may_be_stuck = self._has_given_up
         if self._scripts and not self._has_given_up:
             await self._unless_certain(self._scripts.ended(), is_usual=True)
 
-    async def _await_service(self, since_ns: int, after: str) -> None:
+    async def _await_service(self, faults_done: int, since_ns: int, after: str) -> None:
         """Wait for restarted servers, and then for a new write. `after` names the fault, for the message."""
         await asyncio.gather(*map(self._await_restart, [*self._starts]))
+        await self._reach(Stage.RESTARTED, faults_done)
         await self._await_success(traits_of(self._workload).stores, since_ns, after)
         if self._scripts:
             await self._await_success(self._scripts.recovered_by, since_ns, after)
@@ -468,6 +485,10 @@ class Pace:
         if self._is_relaxed:
             self._is_relaxed = False
             self._apply_load()
+
+    def withhold_valid(self) -> None:
+        """Record that another run on the cluster has cut this one short, unless this one has given up itself."""
+        self._give_up("the other workloads on its cluster", 0)
 
     def _give_up(self, what: str, waited_s: float) -> None:
         """Record that a wait timed out, and skip later waits. The run cannot be valid, but may find an anomaly."""

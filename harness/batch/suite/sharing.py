@@ -1,0 +1,64 @@
+"""Chooses the runs of the suite that share a cluster and its faults; subjects/cluster/rider.py executes them."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from kingslayer.api.capabilities import services_of
+from kingslayer.api.protocols import System
+from kingslayer.harness.batch.outcome import Outcome, is_judged
+from kingslayer.harness.batch.suite.entry import Function, SuiteTest
+from kingslayer.harness.batch.suite.planned_run import PlannedRun
+from kingslayer.harness.subjects.cluster.evidence.recovery import is_virtual
+from kingslayer.history.causes import Cause
+from kingslayer.nemesis.scenarios import NODES_FOR_FAILOVER
+from kingslayer.options.config import RunConfig
+
+WORKLOADS: Final = ("register", "lock", "election", "lease", "task-claim")
+"""These touch only keys of their own, and separate_keys.py can keep those apart."""
+SCENARIOS: Final = ("leader-under-fire", "quorum-walk")
+"""Their faults do not depend on what the clients store, unlike a growth or a crash in some write."""
+FULL_RATES: Final = 2
+"""The workloads on a cluster get this multiple of one run's rate between them."""
+
+
+def group_of(test: SuiteTest, system: System, config: RunConfig) -> str:
+    """Return the name that a test has in common with those whose cluster it can share; empty if it runs alone."""
+    # A single server or a database may lose only its very last write, which another workload's write would flush.
+    is_replicated = config.nodes >= NODES_FOR_FAILOVER and not services_of(system)
+    # With the option `keys`, a service may have only one lock, which its election uses, too.
+    has_plain_clients = not config.client_processes and "keys" not in config.options
+    # A simulated run must stay the same whichever other tests are selected.
+    if is_virtual(config) or not (is_replicated and has_plain_clients and test.workload in WORKLOADS):
+        return ""
+    if test.function is Function.LIFE_CYCLES:
+        return test.function.id
+    return test.scenario if test.scenario in SCENARIOS else ""
+
+
+def grouped(runs: Sequence[PlannedRun]) -> list[list[PlannedRun]]:
+    """Return the runs of each cluster, in the order of their hosts. Under `--lf`, a group may have several seeds."""
+    groups: dict[object, list[PlannedRun]] = defaultdict(list)
+    for position, run in enumerate(runs):
+        key = (run.group, run.config.seed)
+        is_repeated = any(other.config.workload == run.config.workload for other in groups.get(key, ()))
+        can_share = run.group and not run.is_retry and not is_repeated
+        groups[key if can_share else position].append(run)
+    return [*groups.values()]
+
+
+def with_shared_rate(configs: Sequence[RunConfig]) -> list[RunConfig]:
+    """Divide the load among the runs on a cluster, unless the user has set a rate."""
+    share = min(1.0, FULL_RATES / len(configs))
+    return [
+        replace(config, rate=round(config.rate * share, 1)) if "rate" in config.adapts else config for config in configs
+    ]
+
+
+def needs_own_cluster(outcome: Outcome) -> bool:
+    """Return whether a shared run has ended without a verdict, and the other workloads may be the cause."""
+    return not is_judged(outcome) and outcome.summary.cause is not Cause.BOOT_FAILED

@@ -1,0 +1,162 @@
+"""Runs several workloads on one cluster, under the same faults.
+
+The first run is the *host*: it boots the cluster, injects the faults, and inspects the nodes. Each other run is a
+*rider*. It has its own clients, keys, history and verdict, and copies the host's events about faults and nodes. So each
+folder is that of an ordinary run, which is checked, replayed and shrunk alone.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager, suppress
+from pathlib import Path
+from typing import Final
+
+from msgspec.structs import replace
+
+from kingslayer.api.errors import UsageError
+from kingslayer.generator import Generator, clients
+from kingslayer.harness.run.observer import Observer, Result
+from kingslayer.harness.run.runner import Job, Run, Started
+from kingslayer.harness.run.store import HISTORY, NODES
+from kingslayer.harness.run.worker import Drive
+from kingslayer.harness.signals.interrupt import Interrupted, unless
+from kingslayer.harness.signals.stop import Stop
+from kingslayer.harness.subjects.cluster.cluster import Cluster
+from kingslayer.harness.subjects.cluster.driving.barrier import Stage
+from kingslayer.harness.subjects.cluster.session import Prepared
+from kingslayer.harness.subjects.cluster.subject import ClusterSubject
+from kingslayer.harness.subjects.cluster.workload_subject import WorkloadSubject
+from kingslayer.history.op import CANARY, END, EXCEPTION, FINAL, INJECT, READY, SCRIPT, STALL, TTL_LIMIT, WAIT, Op
+
+_OF_WORKLOAD: Final = frozenset((CANARY, END, EXCEPTION, FINAL, SCRIPT, TTL_LIMIT, WAIT))
+"""Each run records these events for itself."""
+
+
+class Rider(WorkloadSubject):
+    """A workload on the cluster of another run."""
+
+    injects_faults = False
+
+    def __init__(self, cluster: Cluster, prepared: Prepared, host: ClusterSubject, host_run: Run) -> None:
+        super().__init__(cluster, *prepared, host.barrier)
+        self._host = host
+        self._host_run = host_run
+
+    @asynccontextmanager
+    async def running(self, run: Run) -> AsyncIterator[Started]:
+        """Wait until the host has scaled its faults to the cluster, and adopt them. Afterwards, copy its logs."""
+        host = self._host
+        await self._set_up_workload(run)
+        await self._reach(Stage.HAS_SCHEDULE)
+        self.config = replace(
+            self.config,
+            time_limit_s=host.config.time_limit_s,
+            op_timeout_s=host.config.op_timeout_s,
+            adapts=host.config.adapts,
+        )
+        self.schedule = host.schedule
+        self.gates = host.gates
+        self.faults = host.faults
+        self.watcher = host.watcher
+        self.boot_s = host.boot_s
+        self.failover_s = host.failover_s
+        self.no_successor_s = host.no_successor_s
+
+        run.recorder = self._host_run.recorder.branch(run.folder.path / HISTORY)
+        self._recorder = run.recorder
+        self._host_run.recorder.listeners.append(self._copy)
+        await self._reach(Stage.HAS_HISTORY)
+        yield self._started()
+
+        await self._reach(Stage.COLLECTED)
+        self.schedule = host.schedule
+        logs = self._host_run.folder.path / NODES
+        if logs.exists():  # a stopped run may have had no time for them
+            with run.stop.on_error():
+                shutil.copytree(logs, run.folder.path / NODES)
+
+    def _copy(self, op: Op) -> None:
+        """Record an event of the host, unless it is about the host's own clients."""
+        # Each run notices the stalls of the harness, and ends by probing the nodes with its own operations.
+        is_of_probe = op.f == READY and self._host.is_inspected
+        if op.f in _OF_WORKLOAD or op.process == STALL or is_of_probe:
+            return
+        if op.f == INJECT:
+            self._routes.is_disturbed = True
+        self._recorder.record(op.process, op.type, op.f, op.node, op.key, op.value, op.observed, op.error)
+
+    async def connect(self, run: Run, drive: Drive) -> Sequence[Job]:
+        """Connect the clients, and return their jobs."""
+        self._routes = drive.routes
+        return await super().connect(run, drive)
+
+    def generator(self, run: Run) -> Generator:
+        """Return the operations of the workload. The workers of the nemesis stay idle."""
+        operations = super().generator(run)
+        return clients(operations) if self.faults else operations
+
+    def shortened(self, run: Run, faults_done: int) -> float | None:
+        """Follow the host."""
+        limit_s = self._host.shortened(self._host_run, faults_done)
+        if limit_s:
+            self.config = replace(self.config, time_limit_s=limit_s)
+        return limit_s
+
+    async def finish(self, run: Run, drive: Drive) -> None:
+        """Do the final operations and the probes at the same time as the host."""
+        self.config = self._pace.load.typical(self.config)
+        if run.stop.is_set():
+            return
+        with suppress(Interrupted):
+            await unless(run.stop, self._pace.certainty.unless_proved(self._pace.read_back()))
+            await self._reach(Stage.SERVING)
+            if not (run.stop.is_set() or self._pace.certainty.has_ended_wait):
+                await self._final_phase(run, drive)
+
+    async def _final_phase(self, run: Run, drive: Drive) -> None:
+        late_nodes = self._host.late_nodes
+        if late_nodes is None:  # the host's verdict is certain, so it has stopped waiting for the nodes
+            self._pace.withhold_valid()
+            return
+
+        await self._do_final_operations(run, drive, late_nodes)
+        await self._reach(Stage.INSPECTED)
+        if self._seems_recovered(late_nodes):
+            await self._probe_nodes(run, drive)
+        await self._look_for_ttl_limit(run)
+
+
+async def run_together(
+    cluster: Cluster, prepared: Sequence[Prepared], store: Path, observer: Observer, stop: Stop
+) -> list[Result | Exception]:
+    """Execute runs on one cluster. Return the result of each, or the failure that ended it before any anomaly.
+
+    Raises:
+        UsageError: the runs have planned different faults.
+        Exception: the cluster does not start.
+    """
+    first, *others = prepared
+    if any(other.schedule != first.schedule for other in others):
+        raise UsageError("runs with different faults cannot share a cluster")
+
+    cluster.separates_keys = True
+    host = ClusterSubject(cluster, *first)
+    host_run = Run(host, store, observer, stop)
+    host.riders = [Rider(cluster, other, host, host_run) for other in others]
+    runs = [host_run, *(Run(rider, store, observer, stop) for rider in host.riders)]
+    try:
+        async with asyncio.TaskGroup() as group:
+            recordings = [group.create_task(run.record()) for run in runs]
+    except ExceptionGroup as failures:
+        raise failures.exceptions[0] from None
+
+    results: list[Result | Exception] = []
+    for run, recording in zip(runs, recordings, strict=True):
+        try:
+            results.append(await run.check(recording.result()))
+        except Exception as failure:  # another run may still have an anomaly to report
+            results.append(failure)
+    return results

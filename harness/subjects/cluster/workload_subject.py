@@ -1,0 +1,362 @@
+"""The steps of a cluster run that concern its workload. subject.py has those that concern the nodes."""
+
+from __future__ import annotations
+
+from abc import abstractmethod
+from collections.abc import Sequence
+from contextlib import suppress
+from enum import Enum, auto
+from functools import partial
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from kingslayer import nemesis, workloads
+from kingslayer.api.capabilities import DrawsSettings, HasBuilds
+from kingslayer.api.features import Features
+from kingslayer.api.protocols import Client
+from kingslayer.checkers.every_run.recovery import BOUND_S
+from kingslayer.generator import Generator, clients
+from kingslayer.harness.run.judge import Criteria
+from kingslayer.harness.run.recorder import Recorder
+from kingslayer.harness.run.runner import Job, Run, Started, Subject
+from kingslayer.harness.run.worker import Drive
+from kingslayer.harness.signals.hooks import is_users
+from kingslayer.harness.signals.interrupt import Interrupted, unless
+from kingslayer.harness.subjects.cluster.clients.checked_facets import DescribedClient
+from kingslayer.harness.subjects.cluster.clients.separate_keys import key_suffix
+from kingslayer.harness.subjects.cluster.cluster import Cluster
+from kingslayer.harness.subjects.cluster.driving.barrier import Barrier, Stage
+from kingslayer.harness.subjects.cluster.driving.features import features_of
+from kingslayer.harness.subjects.cluster.driving.kept import KeptPlays
+from kingslayer.harness.subjects.cluster.driving.pace import Pace
+from kingslayer.harness.subjects.cluster.driving.scenario import (
+    regrant_s,
+    unmixed,
+)
+from kingslayer.harness.subjects.cluster.driving.scripts import HistoryJournal, described_refusals, player_of
+from kingslayer.harness.subjects.cluster.evidence import (
+    answers,
+    control_holds,
+    data_folders,
+    recovery,
+)
+from kingslayer.harness.subjects.cluster.evidence.canaries import Canaries
+from kingslayer.harness.subjects.cluster.evidence.probes import RecoveryProbe
+from kingslayer.harness.subjects.cluster.judging.criteria import criteria
+from kingslayer.harness.subjects.cluster.judging.promised import promises_of
+from kingslayer.history.effects import Effect
+from kingslayer.history.history import History
+from kingslayer.history.op import FINAL, RUN
+from kingslayer.history.verdict import Summary
+from kingslayer.nemesis.scenarios import Scenario, scenario_in, scenario_of
+from kingslayer.nemesis.schedule.run_plan import families_of, impossible
+from kingslayer.options.config import Expected, RunConfig, RunRecord, Schedule
+from kingslayer.primitives.registry import own_sentences
+from kingslayer.text.quoting import command_line
+from kingslayer.workloads import Workload
+from kingslayer.workloads.data.canaries import Canary
+from kingslayer.workloads.holds.kept import KeptScript, kept_script_of
+from kingslayer.workloads.scripts.options import ACROSS_FAULTS
+from kingslayer.workloads.scripts.player import Player
+from kingslayer.workloads.workload import MARGIN, final_operations, stuck_after_s, traits_of
+
+RECOVER_S: Final = BOUND_S + 1.0
+"""How long nodes may take to recover after the last heal; the longest fault's duration is added.
+
+It slightly exceeds BOUND_S, so that the recovery checker sees a long enough wait.
+"""
+FINAL_S: Final = 15.0
+"""The least time that each step of the final operations gets before it is cut off."""
+
+
+class FinalOperations(Enum):
+    """How the final operations ended: in time, at the time limit of some step, or because the run was stopped."""
+
+    COMPLETE = auto()
+    CUT_OFF = auto()
+    STOPPED = auto()
+
+
+class WorkloadSubject(Subject):
+    """One workload on a cluster: its clients, their pace, their final operations, and their checkers.
+
+    A subclass sets `gates` and these attributes before the clients connect.
+
+    Attributes:
+        faults: None if the run has none.
+        watcher: tells the faults about the clients' writes.
+        boot_s, failover_s: how long the cluster takes to start, and to replace its leader.
+        no_successor_s: see Timing.
+    """
+
+    faults: nemesis.Nemesis | None
+    watcher: nemesis.MomentWatcher
+    boot_s: float
+
+    def __init__(
+        self, cluster: Cluster, config: RunConfig, workload: Workload, schedule: Schedule, barrier: Barrier
+    ) -> None:
+        self.config = config
+        self.schedule = schedule
+        self.workload = workload
+        self.barrier = barrier
+        self.player: Player | None = None
+        self.failover_s = cluster.info.failover_s
+        self.no_successor_s = 0.0
+        self._cluster = cluster
+        self._features: Features | None = None
+        self._reach = partial(barrier.reach, config.workload)
+        barrier.join(config.workload)
+
+    def name(self) -> str:
+        """Return "system-version-workload", with the system's declared name rather than its file or class name."""
+        return f"{self._cluster.system.name}-{self.config.version}-{self.config.workload}"
+
+    async def _set_up_workload(self, run: Run) -> None:
+        """Find the optional features of the system's locks or queues, and rebuild the workload to use only those."""
+        await self._reach(Stage.BOOTED)
+        if self._cluster.info.features:
+            self._features = await unless(run.stop, features_of(self._cluster, self.config, self.workload))
+        if self._features:
+            self.workload = self._new_workload()
+        self.player = player_of(self.workload, self.config, self._cluster.system, run)
+
+    @property
+    def hold_s(self) -> float:
+        """How long a successor needs to grant an abandoned hold of this workload again."""
+        return regrant_s(self.player.source if self.player else None, self._features)
+
+    def _new_workload(self) -> Workload:
+        without_cas = {} if self._cluster.info.has_cas else {"cas": "no"}
+        return workloads.make(self.config.workload, self.config.options | without_cas, self._features)
+
+    def _started(self) -> Started:
+        """Return what the run records about the cluster. Some systems draw their server settings from the seed."""
+        system = self._cluster.system
+        return Started(
+            nodes={node.name: node.ip for node in self._cluster.nodes.values()},
+            faults=self.faults,
+            versions=self._versions(),
+            settings=system.drawn if isinstance(system, DrawsSettings) else {},
+            expected=self._expected(scenario_of(self.config)),
+            shared_with=self._other_workloads,
+        )
+
+    @property
+    def _other_workloads(self) -> tuple[str, ...]:
+        return tuple(name for name in self.barrier.workloads if name != self.config.workload)
+
+    def _versions(self) -> dict[str, str]:
+        """Return what exactly is tested, for the run's record: the backend, the system's version, and its builds."""
+        system = self._cluster.system
+        versions = {"backend": self._cluster.backend.describe(), system.name: system.version}
+        if isinstance(system, HasBuilds):
+            versions |= system.builds
+        return versions
+
+    def _expected(self, scenario: Scenario | None) -> Expected:
+        """Return what the checkers must know about the system. It is stored, so a later check needs no system."""
+        system = self._cluster.system
+        config = self.config
+        impossible_faults = impossible(config, self._cluster.backend, system)
+        promises = promises_of(system, config, [config.workload], impossible_faults, self._features)
+        return Expected(
+            logs=tuple(self._cluster.system.logs),
+            statuses=self._cluster.has_status,
+            digests=self._cluster.has_digest,
+            sparse_digests=self._cluster.info.sparse_digests,
+            canary=self._canary() is not None,
+            kept_holds=self._kept_script() is not None,
+            why_no_canary=traits_of(self.workload).why_no_canary,
+            scenario=msgspec.to_builtins(scenario.facts) if scenario else None,
+            features=self._features,
+            logged_digests=bool(self._cluster.info.digest_lines),
+            available=self._cluster.info.available,
+            failover_s=self.failover_s,
+            exclusive_s=self._cluster.info.exclusive_s,
+            left_out=self._left_out(),
+            no_successor_s=self.no_successor_s,
+            promises=promises,
+            refusable=described_refusals(system, config.workload) or (),
+            own_promises=own_sentences(promises),
+            without=self._cluster.info.withdrawn() if is_users(system) else None,
+        )
+
+    def _left_out(self) -> dict[str, str]:
+        """Return the scenario's fault families that this run omits, each with the reason, for the verdict."""
+        scenario = scenario_in(self.config.nemesis)
+        if scenario is None:
+            return {}
+        cluster = self._cluster
+        planned = families_of(self.schedule)
+        impossible_faults = {**cluster.info.not_in_all, **impossible(self.config, cluster.backend, cluster.system)}
+        # This adds the families that the system does not claim to survive.
+        reasons = unmixed(cluster.system, impossible_faults)
+        return {name: reasons[name] for name in scenario.families() if name in reasons and name not in planned}
+
+    def _may_have(self, effect: Effect) -> bool:
+        """Return whether any planned fault can have this effect."""
+        return any(effect in nemesis.FAMILIES[step.kind].effects for step in self.schedule.steps)
+
+    def _has_scripts_across_faults(self) -> bool:
+        return self.player is not None and self.player.source.mode in ACROSS_FAULTS
+
+    def _canary(self) -> Canary | None:
+        """Return the workload's kind of canary if a fault restarts servers."""
+        return traits_of(self.workload).canary if self._may_have(Effect.RESTARTS) else None
+
+    def _kept_script(self) -> KeptScript | None:
+        """Return the script of a kept hold if a fault restarts servers, and no other scripts cross it."""
+        if self._has_scripts_across_faults():
+            return None
+        return kept_script_of(self.workload) if self._may_have(Effect.RESTARTS) else None
+
+    def client(self, node: str) -> Client:
+        """Create a workload client that talks to the given node."""
+        return self._client_of(self.workload, node)
+
+    def _client_of(self, workload: Workload, node: str) -> Client:
+        config = self.config
+        names = map(config.facet, workload.facets)
+        client = workload.client(*(self._cluster.facet(name, node, config.options) for name in names))
+        # The client of a TOML file may misread a response. The wrapper makes an impossible value an unknown outcome.
+        return DescribedClient(client) if self._cluster.info.is_described else client
+
+    async def connect(self, run: Run, drive: Drive) -> Sequence[Job]:
+        """Connect the clients, and return the jobs that release the faults, play the scripts, and adapt the load.
+
+        In virtual time, the load does not adapt, and each client connects at its first operation.
+        """
+        assert self.gates is not None
+        kept_plays = self._make_kept_plays(run, drive)
+        self._pace = Pace(
+            run,
+            self._cluster,
+            self.config,
+            self.workload,
+            self.schedule,
+            kept_plays or self._make_canaries(run.recorder),
+            self.player,
+            self.boot_s,
+            self.watcher.acknowledged,
+            self._is_disturbed,
+            self.gates,
+            self.barrier,
+        )
+        jobs: list[Job] = [kept_plays.run()] if kept_plays else []
+        if not recovery.is_virtual(self.config):
+            with suppress(Interrupted):
+                await unless(run.stop, drive.connect())
+            jobs.append(self._pace.follow_cluster())
+        await self._reach(Stage.CONNECTED)
+        return [self._pace.lead(drive, partial(self.shortened, run)), self._pace.play_scripts(drive), *jobs]
+
+    @abstractmethod
+    def shortened(self, run: Run, faults_done: int) -> float | None:
+        """Return the run's new time limit if the remaining faults should be skipped, and otherwise None."""
+
+    def _make_canaries(self, recorder: Recorder) -> Canaries | None:
+        """Return the run's Canaries; None if the run needs no canary."""
+        kind = self._canary()
+        if not kind:
+            return None
+        facet = partial(self._cluster.facet, self.config.facet(kind.facet), options=self.config.options)
+        return Canaries(kind, facet, self._cluster.names, recorder)
+
+    def _make_kept_plays(self, run: Run, drive: Drive) -> KeptPlays | None:
+        """Return the player of the run's kept holds; None if the run needs no kept hold."""
+        kept = self._kept_script()
+        if not kept:
+            return None
+
+        # A hold must live until the next wait for recovery: for one fault, or else for a whole episode.
+        if self.schedule.waits:
+            faults_s = self.config.interval_s
+        else:
+            faults_s = max((step.stop_s for step in self.schedule.steps if step.episode <= 1), default=0)
+        return KeptPlays(kept, drive, self._cluster.names, HistoryJournal(run), faults_s)
+
+    def _is_disturbed(self) -> bool:
+        return self.faults is not None and bool(self.faults.active())
+
+    def generator(self, run: Run) -> Generator:
+        """Return the operations of the workload."""
+        return self._pace.clients()
+
+    async def _do_final_operations(self, run: Run, drive: Drive, late_nodes: list[str]) -> FinalOperations:
+        """Let the clients do the workload's last steps, such as reading all keys, between two FINAL events."""
+        timeout_s = self._pace.begin_last_phase(drive)
+        value = {"late": late_nodes, "nodes": len(self._cluster.names), "timeout_s": timeout_s}
+        # A server may hold back an expired lock or task for this long, so operations may rightly fail for longer.
+        traits = traits_of(self.workload)
+        delay_s = traits.delay_s + (traits.further_delay_s() if traits.further_delay_s else 0.0)
+        if delay_s:
+            value["delay_s"] = delay_s
+        run.recorder.record(RUN, "invoke", FINAL, None, None, value)
+
+        is_cut_off = False
+        for step in final_operations(self.workload):
+            # A step that was cut off has waited out the delay that the server is allowed.
+            bound_s = stuck_after_s(self.workload) + (0 if is_cut_off else delay_s)
+            final = drive.last_phase(step, max(FINAL_S, MARGIN * bound_s), bound_s)
+            # `clients` keeps these operations from the workers of the nemesis.
+            await drive.run(final if self.faults is None else clients(final), run.random, run.stop)
+            if final.cut_off:
+                is_cut_off = True
+            if run.stop.is_set():
+                return FinalOperations.STOPPED
+
+        run.recorder.record(RUN, "ok", FINAL, None, None, {"cut_off": True} if is_cut_off else None)
+        return FinalOperations.CUT_OFF if is_cut_off else FinalOperations.COMPLETE
+
+    @property
+    def _patience_s(self) -> float:
+        """How long a node may take to recover after the last heal."""
+        return RECOVER_S + (0.0 if self.faults is None else self.faults.longest_s)
+
+    def _seems_recovered(self, late_nodes: Sequence[str]) -> bool:
+        return self.faults is not None and not self._is_disturbed() and not late_nodes
+
+    async def _probe_nodes(self, run: Run, drive: Drive) -> None:
+        """Look for nodes that say that they are ready, but answer no client of this workload."""
+        await self._reach(Stage.INSPECTED)
+        probe = RecoveryProbe(self._cluster, self.config, drive.routes, self.client, self.workload)
+        asking = answers.require(self._cluster, run.recorder, drive.routes, probe, self._patience_s, run.observer.phase)
+        await unless(run.stop, self._pace.certainty.unless_proved(asking))
+
+    async def _look_for_ttl_limit(self, run: Run) -> None:
+        """Measure a hidden limit on the time to live. Only a user's system can declare one."""
+        if is_users(self._cluster.system) and not (self._is_disturbed() or run.stop.is_set()):
+            has_kept_holds = self._kept_script() is not None
+            nodes = self._cluster.names
+            looking = control_holds.look_for_ttl_limit(run, self.workload, nodes, has_kept_holds=has_kept_holds)
+            await unless(run.stop, looking)
+
+    def criteria(self, record: RunRecord) -> Criteria:
+        """Return the workload's checkers, plus the general checkers that apply to every cluster run."""
+        return criteria(record, self.workload)
+
+    def explained(self, summary: Summary, history: History) -> Summary:
+        """Add hints to an invalid verdict: who else used the cluster, and how to rule out a bug of the client."""
+        if summary.verdict != "invalid":
+            return summary
+
+        hints = []
+        if self._other_workloads:
+            hint = f"these workloads shared the cluster and its faults: {', '.join(self._other_workloads)}"
+            if suffix := key_suffix(self.workload.facets[0]):
+                hint += f". On the servers, the keys of this run end with `{suffix}`"
+            hints.append(hint)
+        if is_users(self._cluster.system):
+            node_flags = ["--nodes", "1"] if self.config.nodes == 1 else []  # `try` would start three
+            command = f"`kingslayer try {command_line([self.config.system, *node_flags])}`"
+            hints.append(
+                f"clients that misread answers or send a request twice cause anomalies, too: {command} checks yours"
+            )
+        return replace(summary, reasons=(*summary.reasons, *hints))
+
+    async def keep_evidence(self, run: Run) -> None:
+        """Store the data folders of the nodes."""
+        await data_folders.keep(self._cluster, run.folder, run.observer.warn)
