@@ -139,6 +139,8 @@ def _medium_holds(operations: HoldOperations, plan: FaultPlan) -> list[Script]:
     for renewal in optional_renewals:
         if operations.is_contended:
             ending = ["wait until expiring", operations.rival("any", "until granted")]
+        elif plan.defers_overdue:
+            ending = ["wait until the run ends", *probes]
         else:  # a server may begin the time to live again, and double it
             ending = ["wait until overdue +2", *probes]
         scripts.append(script(take, "fault", renewal, *ending))

@@ -70,3 +70,16 @@ def on_both_sides(operations: HoldOperations, plan: FaultPlan, *, can_move: bool
         takeover = [line("a", operations.take, "ttl=short"), "fault", operations.rival("b", "ttl=long until granted")]
         scripts.append(script(*takeover, "fault", line("a", operations.renew)))
     return scripts
+
+
+def after_failover(operations: HoldOperations, plan: FaultPlan, *, is_expiry_final: bool) -> list[Script]:
+    """Return the scripts in which a successor must wake a waiter, and must not revive a hold that has expired."""
+    scripts = []
+    if operations.wait and operations.end:
+        handover = together(line("any", operations.wait, "patiently"), line("a", operations.end, "later"))
+        scripts.append(script(line("a", operations.take, "ttl=long"), "fault", handover))
+    if is_expiry_final and plan.awaits_medium and operations.renew and operations.is_contended:
+        # The successor may begin the time to live again.
+        wait = "wait until the run ends" if plan.defers_overdue else "wait until overdue +1"
+        scripts.append(script(line("a", operations.take, "ttl=medium"), "fault", wait, line("a", operations.renew)))
+    return scripts

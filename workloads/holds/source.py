@@ -8,7 +8,7 @@ from random import Random
 from typing import Any, Final
 
 from kingslayer.api.errors import UsageError
-from kingslayer.checkers.life_cycles import Cycle
+from kingslayer.checkers.life_cycles import Cycle, State
 from kingslayer.checkers.races import RACE
 from kingslayer.workloads.holds import across_faults, drawn, failovers, life_cycles, races
 from kingslayer.workloads.holds.key import HoldKey
@@ -155,7 +155,11 @@ class HoldScripts(ScriptSource):
     def on_both_sides(self, plan: FaultPlan) -> list[Script]:
         """Return the scripts of holders, rivals and waiters on each side."""
         awaits_expiry = plan.awaits_expiry or (plan.is_first and self.times.expires)  # the first fault is the long one
-        return failovers.on_both_sides(self.by_role, plan, can_move=self._can_move, awaits_expiry=awaits_expiry)
+        scripts = failovers.on_both_sides(self.by_role, plan, can_move=self._can_move, awaits_expiry=awaits_expiry)
+        if self.holds_many:  # otherwise each of these would keep a client to itself
+            is_expiry_final = any(cycle.state is State.LONG_EXPIRED for cycle in self.cycles)
+            scripts += failovers.after_failover(self.by_role, plan, is_expiry_final=is_expiry_final)
+        return scripts
 
     @property
     def _can_move(self) -> bool:

@@ -59,6 +59,7 @@ class SharedFaults:
         self._player = player
         self._source = player.source
         self._is_thorough = player.source.mode is Mode.FAULTS
+        self._defers_overdue = self._is_thorough and player.asks_sides
         self._start_s = start_s
         self._recoveries_s: dict[bool, float] = {}  # the longest so far, with and without a restart
         self._strikes = Counter[str]()
@@ -167,7 +168,8 @@ class SharedFaults:
         # last request before a crash.
         is_new_test = strike.name not in self._outlasted or (self._player.is_quiet and last_f == self._source.renewal)
         has_time = (self._is_thorough and not strike.changes_leader_again) or strike.lasts_s < SLOW_S / 2
-        is_worth_waiting = times.is_slow or (is_new_test and has_time)
+        ends_deferred_waits = self._defers_overdue and strike.is_last
+        is_worth_waiting = times.is_slow or (is_new_test and has_time) or ends_deferred_waits
         return FaultPlan(
             awaits_expiry=awaits_expiry,
             awaits_medium=awaits_expiry and can_outlast and is_worth_waiting,
@@ -175,6 +177,7 @@ class SharedFaults:
             spans_next=self._is_thorough and not strike.is_last,
             is_first=self._strikes.total() == 1,
             outlasts_old_timers=strike.changes_leader_again and awaits_expiry and strike.lasts_s >= SLOW_S / 2,
+            defers_overdue=self._defers_overdue and not strike.is_last,
         )
 
     async def _play_up_to_cue(self, scripts: Round, last_f: str) -> None:

@@ -70,6 +70,7 @@ class FaultPlan(NamedTuple):
         restarts: servers start again from what they have stored.
         spans_next: scripts may also cross the following fault.
         outlasts_old_timers: the old leader is to lead again, and there is time to wait for the timers of its last term.
+        defers_overdue: ask only at the end of the run whether a hold has expired, so that one wait serves all faults.
     """
 
     awaits_expiry: bool
@@ -78,6 +79,7 @@ class FaultPlan(NamedTuple):
     spans_next: bool
     is_first: bool
     outlasts_old_timers: bool = False
+    defers_overdue: bool = False
 
 
 class ScriptSource(ABC):
