@@ -174,7 +174,7 @@ def sightings_in(
 
 
 def _suspects(anomaly: Anomaly, config: RunConfig, record: RunRecord | None) -> list[RunConfig]:
-    """Return the runs that may have caused an anomaly. One of the nodes, such as a crash, shows in all that share them."""
+    """Return the runs that may have caused an anomaly. A crash, for example, shows in all runs on a cluster."""
     if not (record and record.shared_with) or all(checker.name != anomaly.checker for checker in of_every_run(record)):
         return [config]
     return [config, *(replace(config, workload=workload) for workload in record.shared_with)]

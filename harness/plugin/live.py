@@ -140,8 +140,9 @@ class LiveProgress:
                 self._announce_anomalies(outcome.summary, store)
                 if store not in self._reported_folders:
                     finished_ahead += 1
-        running = {_label(config): started_s for config, started_s in [*runs.executor.running]}
-        self._show(running, len(self._unfinished_tests) - finished_ahead)
+        active = [*runs.executor.running]
+        running = {_label(run.config, run.riders): run.started_s for run in active}
+        self._show(running, len(self._unfinished_tests) - finished_ahead - sum(run.riders for run in active))
 
     def _show(self, running: Mapping[str, float], unfinished: int) -> None:
         """Print the status if it is due. `running` has the start time of each run, by its label."""
@@ -151,7 +152,8 @@ class LiveProgress:
         self._due_s = now_s + (TERMINAL_EVERY_S if self._is_terminal else PLAIN_EVERY_S)
 
         ages_s = [now_s - started_s for started_s in running.values()]
-        usual_s = usual_run_s([*self._durations_s.values()], ages_s, self._lease_s)
+        # Runs that have shared a cluster have the same duration, and count once.
+        usual_s = usual_run_s([*set(self._durations_s.values())], ages_s, self._lease_s)
         unfinished = max(unfinished, len(running))
         waiting = unfinished - len(running)
         left_s = time_left_s(usual_s, ages_s, waiting)
@@ -241,11 +243,12 @@ def _rough_duration(seconds: float) -> str:
     return f"{max(10, round(seconds, -1)):.0f} s"
 
 
-def _label(config: RunConfig) -> str:
+def _label(config: RunConfig, riders: int = 0) -> str:
     """Return a run's name in the status line, such as "lock under kill and pause"."""
+    who = f"{1 + riders} workloads" if riders else config.workload
     faults = [name for name in config.nemesis if name != "none"]
     if not faults:
-        return f"{config.workload} without faults"
+        return f"{who} without faults"
     if len(faults) > _NAMED_FAULTS_MAX:
-        return f"{config.workload} under {len(faults)} kinds of faults"
-    return f"{config.workload} under {' and '.join(Path(name).stem for name in faults)}"
+        return f"{who} under {len(faults)} kinds of faults"
+    return f"{who} under {' and '.join(Path(name).stem for name in faults)}"

@@ -52,6 +52,7 @@ class BackgroundRun(NamedTuple):
 
     config: RunConfig
     started_s: float
+    riders: int = 0
 
 
 class _Queue:
@@ -118,8 +119,8 @@ class _Executor:
             return []
 
         self.started += configs
-        active = [BackgroundRun(run, time.monotonic()) for run in configs]
-        self.running += active
+        active = BackgroundRun(configs[0], time.monotonic(), riders=len(configs) - 1)
+        self.running.append(active)
         try:
             outcomes = self._execute(configs)
         except HarnessError as error:
@@ -128,8 +129,7 @@ class _Executor:
             # The faults cannot be planned. That concerns these tests, whereas an exception would end the whole pool.
             return [Outcome(run, Summary.of_problem(problem_of(error, with_hint=True), run.seed)) for run in configs]
         finally:
-            for run in active:
-                self.running.remove(run)
+            self.running.remove(active)
 
         # The error of a run that was stopped while it started says nothing about the system.
         return [outcome for outcome in outcomes if outcome.summary.store or not self.is_stopped]
@@ -224,7 +224,7 @@ class SideBySide:
         for outcome in drive(
             pool, self._queue, self._record, until_s=until_s, accept=self._accept, yields_unrecorded=True
         ):
-            if self._headroom and outcome.had_stall():
+            if self._headroom and outcome.summary.is_rider is not True and outcome.had_stall():
                 self._headroom.stalled()  # a run got no CPU time, so there are too many clusters
             self._publish(outcome)
 

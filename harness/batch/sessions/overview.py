@@ -143,7 +143,8 @@ class Overview:
 
     def evidence(self) -> str:
         """Return a line with the totals of workloads, successful operations, verified faults and scenarios."""
-        faults = sum(map(verified, self.judged), Counter[str]())
+        hosts = [outcome for outcome in self.judged if outcome.summary.is_rider is not True]
+        faults = sum(map(verified, hosts), Counter[str]())
         played = _reached_scenarios(run for _, run in self.runs)
         return (
             f"{amount(len({outcome.config.workload for outcome in self.judged}), 'workload')}, "

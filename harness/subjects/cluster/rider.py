@@ -29,7 +29,9 @@ from kingslayer.harness.subjects.cluster.driving.barrier import Stage
 from kingslayer.harness.subjects.cluster.session import Prepared
 from kingslayer.harness.subjects.cluster.subject import ClusterSubject
 from kingslayer.harness.subjects.cluster.workload_subject import WorkloadSubject
+from kingslayer.history.history import History
 from kingslayer.history.op import CANARY, END, EXCEPTION, FINAL, INJECT, READY, SCRIPT, STALL, TTL_LIMIT, WAIT, Op
+from kingslayer.history.verdict import Summary
 
 _OF_WORKLOAD: Final = frozenset((CANARY, END, EXCEPTION, FINAL, SCRIPT, TTL_LIMIT, WAIT))
 """Each run records these events for itself."""
@@ -127,6 +129,10 @@ class Rider(WorkloadSubject):
         if self._seems_recovered(late_nodes):
             await self._probe_nodes(run, drive)
         await self._look_for_ttl_limit(run)
+
+    def explained(self, summary: Summary, history: History) -> Summary:
+        """Mark the summary as that of a rider."""
+        return replace(super().explained(summary, history), is_rider=True)
 
 
 async def run_together(

@@ -263,6 +263,7 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
         withdrawn: by promise, the fault families under which a user's system does not make it; none if it never does.
         files: the verdict on each file; only if several were checked together.
         statistics: message counts and latencies; present only if the harness routed the messages.
+        is_rider: present if another run on the same cluster injected the faults. Totals count them only there.
     """
 
     verdict: Literal["valid", "invalid", "unknown", "error"]
@@ -289,6 +290,7 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
     withdrawn: dict[str, tuple[str, ...]] | msgspec.UnsetType = msgspec.UNSET
     files: dict[str, str] | msgspec.UnsetType = msgspec.UNSET
     statistics: Statistics | msgspec.UnsetType = msgspec.UNSET
+    is_rider: bool | msgspec.UnsetType = msgspec.UNSET
 
     @classmethod
     def of_problem(cls, problem: Problem, seed: int | None = None) -> Summary:
