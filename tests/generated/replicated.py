@@ -27,6 +27,7 @@ Lock = simulated("Lock")
 Election = simulated("Election")
 Leases = simulated("Leases")
 Tasks = simulated("Tasks")
+All = simulated("All")
 WORKLOADS = {Lock: "lock", Election: "election", Leases: "lease", Tasks: "task-claim"}
 
 

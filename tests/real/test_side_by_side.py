@@ -1,5 +1,6 @@
 """The suite on several real clusters at a time, beside a repository's own tests."""
 
+import json
 import math
 import signal
 import socket
@@ -9,6 +10,7 @@ from pathlib import Path
 from xml.etree import ElementTree
 
 import pytest
+from msgspec.structs import replace
 
 from kingslayer.api.errors import UsageError
 from kingslayer.harness.batch.suite.entry import Function, SuiteTest
@@ -16,6 +18,7 @@ from kingslayer.harness.batch.suite.planned_run import PlannedRun
 from kingslayer.harness.plugin.side_by_side import SideBySide
 from kingslayer.options.config import RunConfig
 from kingslayer.platforms.processes import family
+from tests.generated.replicated import FOLDER
 from tests.real.judged import COMMAND
 from tests.real.own_cache import environment
 from tests.real.test_plain_servers import described
@@ -136,3 +139,45 @@ def test_a_timeout_cancels_a_run_that_waits_for_a_cluster(tmp_path):
     with closing(SideBySide([first, second], tmp_path, frozenset(), 1, math.inf)) as runs:
         runs.cancel(second)
         assert runs.outcome_of(second) is None
+
+
+@contextmanager
+def shared_session(folder):
+    """Run two workloads through one failover."""
+    system = str(FOLDER / "all.toml")
+    argv = [COMMAND.with_name("pytest"), "--cluster=3", f"--cluster-system={system}", "--cluster-backend=netns"]
+    argv += ["--cluster-seed=1", "--cluster-option=conditions=killed", "--junitxml=junit.xml"]
+    argv += ["-k", "leader-under-fire-lock or leader-under-fire-election"]
+    with subprocess.Popen(argv, cwd=folder, env=environment(folder, system)) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def test_workloads_share_a_cluster_and_keep_their_tests(tmp_path):
+    with shared_session(tmp_path) as process:
+        assert process.wait() == 0
+    assert [*results(tmp_path).values()] == [[]] * 2
+    records = [json.loads(path.read_text()) for path in tmp_path.glob("store/*/2*/run.json")]
+    assert sorted(name for record in records for name in record["shared_with"]) == ["election", "lock"]
+
+
+def test_ctrl_c_ends_each_run_on_a_shared_cluster(tmp_path):
+    with shared_session(tmp_path) as process:
+        wait_for_both(tmp_path, '"f":"inject"')
+        process.send_signal(signal.SIGINT)
+        assert process.wait() == pytest.ExitCode.INTERRUPTED
+    summaries = [json.loads(path.read_text()) for path in tmp_path.glob("store/*/2*/verdict.json")]
+    assert [summary["interrupted"] for summary in summaries] == [True, True]
+
+
+def test_a_shared_run_without_a_verdict_gets_a_cluster_of_its_own(tmp_path):
+    """The second run's option is wrong, which ends both."""
+    common = {"system": str(FOLDER / "all.toml"), "backend": "netns", "nodes": 3, "time_limit_s": 3, "rate": 50}
+    right = replace(planned(**common, workload="lock"), group="one")
+    wrong = replace(planned(**common, workload="election", options={"ttl_s": "soon"}), group="one")
+    with closing(SideBySide([right, wrong], tmp_path, frozenset(), 2, math.inf)) as runs:
+        assert runs.outcome_of(right).summary.verdict == "valid"
+        assert "ttl_s=soon" in runs.outcome_of(wrong).why()
+    assert len(runs.executor.started) == 4

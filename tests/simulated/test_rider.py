@@ -1,0 +1,128 @@
+"""Several workloads on one simulated cluster. The service keeps its locks, elections and leases on one set of keys."""
+
+from contextlib import closing
+
+import pytest
+from msgspec.structs import replace
+
+from kingslayer.api.errors import ClusterError, UsageError
+from kingslayer.harness.findings.known import Known
+from kingslayer.harness.findings.sightings import sightings_of
+from kingslayer.harness.run.observer import Quiet
+from kingslayer.harness.subjects.cluster import session
+from kingslayer.harness.subjects.cluster.cluster import Cluster
+from kingslayer.harness.subjects.cluster.configure import configure
+from kingslayer.harness.subjects.cluster.standing import StandingCluster
+from kingslayer.history.op import NEMESIS
+from kingslayer.workloads.tasks.client import TaskClient
+
+pytestmark = pytest.mark.slow
+
+ALL = ("lock", "election", "lease", "task-claim")
+SERVICE = "tests.generated.replicated:All"
+
+
+def configs(workloads, nemesis="leader-under-fire", system=SERVICE, **options):
+    common = {"backend": "simulated", "nodes": 3, "seed": 1, "rate": 30, "nemesis": nemesis}
+    if nemesis == "leader-under-fire":
+        options = {"conditions": "minority+long/killed", **options}
+    return [configure(system, {**common, "workload": workload, "options": options}) for workload in workloads]
+
+
+def together(store, runs):
+    with closing(StandingCluster(session.Session.open(runs[0], Quiet()), runs[0], store, Quiet(), None)) as cluster:
+        return cluster.run_together(runs)
+
+
+def verdicts(results):
+    return [result.summary.verdict for result in results]
+
+
+def faults_in(result):
+    return [(op.f, op.type, op.key, op.value) for op in result.history.non_client_events if op.process == NEMESIS]
+
+
+@pytest.mark.parametrize("nemesis", ["leader-under-fire", "quorum-walk"])
+def test_each_workload_has_its_own_history_with_all_faults(tmp_path, nemesis):
+    host, *riders = results = together(tmp_path, configs(ALL, nemesis))
+    assert verdicts(results) == ["valid"] * 4
+    for rider in riders:
+        assert faults_in(rider) == faults_in(host) != []
+        assert rider.folder.record().schedule == host.folder.record().schedule
+        assert rider.folder.logs().keys() == host.folder.logs().keys()
+        assert "try_acquire" not in rider.history.columns.fs
+        assert any("partition" in cells for cells in rider.summary.evidence.values())
+
+
+def test_the_service_gets_separate_keys_although_the_histories_have_equal_ones(tmp_path, monkeypatch):
+    sent = {"try_acquire": set(), "campaign": set()}
+    make = Cluster._checked_facet
+
+    class Spy:
+        def __init__(self, client):
+            self.client = client
+
+        def __getattr__(self, name):
+            def call(*arguments):
+                if name in sent:
+                    sent[name].add(arguments[0])
+                return getattr(self.client, name)(*arguments)
+
+            return call if name in sent else getattr(self.client, name)
+
+    monkeypatch.setattr(Cluster, "_checked_facet", lambda *arguments: Spy(make(*arguments)))
+    lock, election = together(tmp_path, configs(ALL[:2], conditions="killed"))
+    assert all(any(op.key == "last" for op in result.history.events) for result in (lock, election))
+    assert all(sent.values())
+    assert sent["try_acquire"].isdisjoint(sent["campaign"])
+
+
+def test_a_bug_fails_only_its_workload_which_replays_alone(tmp_path):
+    _, rider = results = together(tmp_path, configs(ALL[:2], mistake="stale-leader-read"))
+    assert verdicts(results) == ["valid", "invalid"]
+    assert "shared the cluster and its faults: lock" in " ".join(rider.summary.reasons)
+
+    replay = replace(rider.folder.record().config, schedule=str(rider.folder.path / "schedule.json"))
+    assert session.run(replay, tmp_path, has_report=False).summary.verdict == "invalid"
+
+
+@pytest.mark.parametrize("workloads", [("lock", "task-claim"), ("task-claim", "lock")])
+def test_a_run_that_another_has_cut_short_is_not_valid(tmp_path, monkeypatch, workloads):
+    """The queue stops answering at the first restart, so the last episode never comes."""
+    restart = Cluster.restart
+
+    async def refuse(*_):
+        raise ConnectionResetError
+
+    async def restart_without_queue(cluster, name):
+        monkeypatch.setattr(TaskClient, "invoke", refuse)
+        await restart(cluster, name)
+
+    monkeypatch.setattr(Cluster, "restart", restart_without_queue)
+    lock = together(tmp_path, configs(workloads, conditions="killed/paused"))[workloads.index("lock")]
+    assert [fault.kind for fault in lock.summary.faults] == ["kill"]
+    assert lock.summary.verdict == "unknown"
+
+
+def test_a_known_bug_of_the_nodes_is_known_in_each_run_that_shared_them(tmp_path, monkeypatch):
+    runs = configs(("lock", "task-claim"), system="coordinator", bug="order-by-hash")
+    monkeypatch.setattr(session, "check_bug", lambda *_: None)  # locks alone cannot show this bug
+    _, rider = together(tmp_path, runs)
+    for workload, is_known in (("lock", True), ("election", False)):
+        known = [Known(system="coordinator", version="*", note="a ticket", workloads=(workload,))]
+        sightings = sightings_of(runs[1], rider.summary, known)
+        assert {seen.anomaly.checker for seen in sightings if seen.known} == ({"divergence"} if is_known else set())
+
+
+def test_a_failed_boot_ends_all_runs(tmp_path, monkeypatch):
+    async def fail(*_, **__):
+        raise ClusterError("no server starts")
+
+    monkeypatch.setattr(Cluster, "boot", fail)
+    with pytest.raises(ClusterError, match="no server starts"):
+        together(tmp_path, configs(ALL))
+
+
+def test_runs_with_different_faults_are_refused(tmp_path):
+    with pytest.raises(UsageError, match="different faults"):
+        together(tmp_path, [*configs(["lock"]), *configs(["election"], "quorum-walk")])

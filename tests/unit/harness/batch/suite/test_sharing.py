@@ -1,0 +1,45 @@
+"""Which runs of the suite share a cluster."""
+
+import pytest
+from msgspec.structs import replace
+
+from kingslayer.harness.batch.suite.defaults import RunDefaults
+from kingslayer.harness.batch.suite.plan import Draw, SuiteOptions, plan_suite
+from kingslayer.harness.batch.suite.sharing import grouped, with_shared_rate
+from tests.unit.harness.batch.suite.test_suite_plan import plan_of, short_runs
+
+
+def groups(reruns=None, **changes):
+    simulated = plan_of()
+    config = replace(simulated.options.defaults.config, **{"backend": "netns", **changes})
+    plan = plan_suite(simulated.catalog, SuiteOptions(RunDefaults(config), reruns=reruns or {}))
+    runs = short_runs(plan)
+    assert sum(map(len, grouped(runs))) == len(runs)
+    return {group[0].test.faults: group for group in grouped(runs) if len(group) > 1}
+
+
+def test_life_cycles_failovers_and_walks_are_shared():
+    assert {faults: {run.config.workload for run in group} for faults, group in groups().items()} == {
+        "none": {"lock", "election", "lease", "task-claim"},
+        "leader-under-fire": {"register", "lock", "election", "lease", "task-claim"},
+        "quorum-walk": {"register", "lock"},
+    }
+
+
+@pytest.mark.parametrize(
+    "changes", [{"backend": "simulated"}, {"nodes": 1}, {"options": {"keys": "1"}}, {"client_processes": 2}], ids=str
+)
+def test_nothing_is_shared_where_that_could_change_a_verdict(changes):
+    assert not groups(**changes)
+
+
+def test_a_rerun_with_another_seed_runs_alone():
+    failed, *others = groups()["leader-under-fire"]
+    assert groups({failed.test.id: Draw(7)})["leader-under-fire"] == others
+
+
+def test_the_rate_is_divided_unless_the_user_has_set_it():
+    configs = [run.config for run in groups()["leader-under-fire"]]
+    assert [config.rate for config in with_shared_rate(configs)] == [40] * 5
+    fixed = [replace(config, adapts=()) for config in configs]
+    assert with_shared_rate(fixed) == fixed
