@@ -23,10 +23,8 @@ TESTS = [
     f"kingslayer.workloads.suite::test_scenario[leader-under-fire-{workload}]"
     for workload in ("register", "lock", "task-claim")
 ]
-# Three clusters share the machine, so each gets twice the usual time to elect the leader for the next fault.
-OPTIONS = ["--cluster=5", "--cluster-jobs=3", "--cluster-stretch=2"]
 # These three episodes have each of the four basic faults, in half of the suite's time.
-OPTIONS += ["--cluster-option=conditions=minority/paused/killed+ahead"]
+OPTIONS = ["--cluster=5", "--cluster-option=conditions=minority/paused/killed+ahead"]
 LATEST_SESSION = Path("store", LATEST)
 
 
