@@ -105,13 +105,18 @@ def test_a_run_that_another_has_cut_short_is_not_valid(tmp_path, monkeypatch, wo
 
 
 def test_a_known_bug_of_the_nodes_is_known_in_each_run_that_shared_them(tmp_path, monkeypatch):
-    runs = configs(("lock", "task-claim"), system="coordinator", bug="order-by-hash")
-    monkeypatch.setattr(session, "check_bug", lambda *_: None)  # locks alone cannot show this bug
-    _, rider = together(tmp_path, runs)
+    digest = Cluster.digest
+
+    async def differing(cluster, name, at=None):
+        return replace(await digest(cluster, name, at), digest=name)
+
+    monkeypatch.setattr(Cluster, "digest", differing)
+    runs = configs(("lock", "register"), "none", system="coordinator")
+    _, rider = together(tmp_path, [replace(run, time_limit_s=3) for run in runs])
+    kind = rider.summary.anomalies[0].kind
     for workload, is_known in (("lock", True), ("election", False)):
-        known = [Known(system="coordinator", version="*", note="a ticket", workloads=(workload,))]
-        sightings = sightings_of(runs[1], rider.summary, known)
-        assert {seen.anomaly.checker for seen in sightings if seen.known} == ({"divergence"} if is_known else set())
+        known = [Known(system="coordinator", version="*", kind=kind, workloads=(workload,))]
+        assert {bool(seen.known) for seen in sightings_of(runs[1], rider.summary, known)} == {is_known}
 
 
 def test_a_failed_boot_ends_all_runs(tmp_path, monkeypatch):
