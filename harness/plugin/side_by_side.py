@@ -202,6 +202,7 @@ class SideBySide:
         self.executor = _Executor(inner)
 
         self._shared: set[bytes] = set()
+        self._set_aside: list[Outcome] = []
         for host, *riders in grouped(unfinished):
             self._queue.waiting.append(host)
             if riders:
@@ -228,6 +229,12 @@ class SideBySide:
                 self._headroom.stalled()  # a run got no CPU time, so there are too many clusters
             self._publish(outcome)
 
+        # A shared run without a verdict stands if the budget has left no time to replace it.
+        for outcome in self._set_aside:
+            if key_of(outcome.config) not in self._by_key and not pool.is_stopped:
+                self._record(outcome)
+                self._publish(outcome)
+
         # Fail if dask has run nothing. Otherwise each test of the suite would be skipped, and the user's own tests
         # alone would make the session green.
         has_done_nothing = not self.executor.started and self._journal.is_empty
@@ -241,6 +248,7 @@ class SideBySide:
             return outcome
 
         self._shared.remove(key)
+        self._set_aside.append(outcome)
         run = self._run_of(outcome)
         why = outcome.why().partition("\n")[0]
         scheduler.log(f"{run.test.name} gets a cluster of its own, because it got no verdict on a shared one: {why}")

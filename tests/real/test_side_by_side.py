@@ -1,5 +1,6 @@
 """The suite on several real clusters at a time, beside a repository's own tests."""
 
+import itertools
 import json
 import math
 import signal
@@ -172,12 +173,23 @@ def test_ctrl_c_ends_each_run_on_a_shared_cluster(tmp_path):
     assert [summary["interrupted"] for summary in summaries] == [True, True]
 
 
-def test_a_shared_run_without_a_verdict_gets_a_cluster_of_its_own(tmp_path):
-    """The second run's option is wrong, which ends both."""
+def group_with_a_wrong_option():
     common = {"system": str(FOLDER / "all.toml"), "backend": "netns", "nodes": 3, "time_limit_s": 3, "rate": 50}
-    right = replace(planned(**common, workload="lock"), group="one")
-    wrong = replace(planned(**common, workload="election", options={"ttl_s": "soon"}), group="one")
+    runs = [planned(**common, workload="lock"), planned(**common, workload="election", options={"ttl_s": "soon"})]
+    return [replace(run, group="one") for run in runs]
+
+
+def test_a_shared_run_without_a_verdict_gets_a_cluster_of_its_own(tmp_path):
+    right, wrong = group_with_a_wrong_option()
     with closing(SideBySide([right, wrong], tmp_path, frozenset(), 2, math.inf)) as runs:
         assert runs.outcome_of(right).summary.verdict == "valid"
         assert "ttl_s=soon" in runs.outcome_of(wrong).why()
     assert len(runs.executor.started) == 4
+
+
+def test_the_error_of_a_shared_run_stands_if_the_budget_is_over(tmp_path):
+    group = group_with_a_wrong_option()
+    starts = itertools.count()
+    with closing(SideBySide(group, tmp_path, frozenset(), 1, math.inf, is_late=lambda: next(starts) > 0)) as runs:
+        assert all("ttl_s=soon" in runs.outcome_of(run).why() for run in group)
+    assert len(runs.executor.started) == 2
