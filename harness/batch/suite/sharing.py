@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from kingslayer.api.capabilities import services_of
 from kingslayer.api.protocols import System
 from kingslayer.harness.batch.outcome import Outcome, is_judged
-from kingslayer.harness.batch.suite.entry import Function, SuiteTest
+from kingslayer.harness.batch.suite.entry import SuiteTest
 from kingslayer.harness.batch.suite.planned_run import PlannedRun
 from kingslayer.harness.subjects.cluster.evidence.recovery import is_virtual
 from kingslayer.history.causes import Cause
@@ -21,7 +21,10 @@ from kingslayer.options.config import RunConfig
 WORKLOADS: Final = ("register", "lock", "election", "lease", "task-claim")
 """These touch only keys of their own, and separate_keys.py can keep those apart."""
 SCENARIOS: Final = ("leader-under-fire", "quorum-walk")
-"""Their faults do not depend on what the clients store, unlike a growth or a crash in some write."""
+"""Their faults do not depend on what the clients store, unlike a growth or a crash in some write.
+
+The life cycles run alone, because one primitive's requests can hide another's bug, such as a reaper that never starts.
+"""
 FULL_RATES: Final = 2
 """The workloads on a cluster get this multiple of one run's rate between them."""
 
@@ -35,8 +38,6 @@ def group_of(test: SuiteTest, system: System, config: RunConfig) -> str:
     # A simulated run must stay the same whichever other tests are selected.
     if is_virtual(config) or not (is_replicated and has_plain_clients and test.workload in WORKLOADS):
         return ""
-    if test.function is Function.LIFE_CYCLES:
-        return test.function.id
     return test.scenario if test.scenario in SCENARIOS else ""
 
 

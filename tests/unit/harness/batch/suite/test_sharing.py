@@ -18,9 +18,8 @@ def groups(reruns=None, **changes):
     return {group[0].test.faults: group for group in grouped(runs) if len(group) > 1}
 
 
-def test_life_cycles_failovers_and_walks_are_shared():
+def test_only_failovers_and_walks_are_shared():
     assert {faults: {run.config.workload for run in group} for faults, group in groups().items()} == {
-        "none": {"lock", "election", "lease", "task-claim"},
         "leader-under-fire": {"register", "lock", "election", "lease", "task-claim"},
         "quorum-walk": {"register", "lock"},
     }
