@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import statistics
-from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
@@ -20,9 +19,12 @@ from kingslayer.harness.batch.suite.selection import short_suite
 from kingslayer.harness.batch.suite.sharing import group_of
 from kingslayer.harness.subjects.cluster.configure import read_options
 from kingslayer.harness.subjects.cluster.evidence.recovery import is_virtual
+from kingslayer.nemesis.scenarios import scenario_in
 
 SCRIPT_LENGTHS: Final = (2, 4, 8)
 """The further runs of a test take these factors on the length of drawn scripts in turn."""
+LONG_RUN: Final = 1.5
+"""A run counts as long if its time limit exceeds this multiple of the median."""
 
 
 class Draw(NamedTuple):
@@ -110,12 +112,17 @@ def arguments_of(test: SuiteTest) -> dict[str, Any]:
 
 
 def long_runs_early(runs: Sequence[PlannedRun]) -> list[PlannedRun]:
-    """Move the runs that are more than twice as long as usual to the front, so that none ends the session alone.
+    """Move the long runs to the front, so that none ends the session alone.
 
-    The largest groups come before those, because their runs wait for one another at each fault. The first run
-    keeps its place, because it checks the description for all others.
+    The first run keeps its place, because it checks the description for all others.
     """
     first, *others = runs
     median_s = statistics.median(run.config.time_limit_s for run in runs)
-    group_sizes = Counter(run.group for run in runs if run.group)
-    return [first, *sorted(others, key=lambda run: (-group_sizes[run.group], run.config.time_limit_s <= 2 * median_s))]
+
+    def length(run: PlannedRun) -> tuple[bool, bool]:
+        # Faults that wait for scripts take a run far beyond its time limit.
+        scenario = scenario_in(run.config.nemesis)
+        overruns = bool(scenario and scenario.facts.waits)
+        return overruns, run.config.time_limit_s > LONG_RUN * median_s
+
+    return [first, *sorted(others, key=length, reverse=True)]
