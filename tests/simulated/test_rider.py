@@ -12,6 +12,8 @@ from kingslayer.harness.run.observer import Quiet
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.configure import configure
+from kingslayer.harness.subjects.cluster.driving import pace
+from kingslayer.harness.subjects.cluster.evidence import recovery
 from kingslayer.harness.subjects.cluster.standing import StandingCluster
 from kingslayer.history.op import NEMESIS
 from kingslayer.workloads.tasks.client import TaskClient
@@ -131,3 +133,16 @@ def test_a_failed_boot_ends_all_runs(tmp_path, monkeypatch):
 def test_runs_with_different_faults_are_refused(tmp_path):
     with pytest.raises(UsageError, match="different faults"):
         together(tmp_path, [*configs(["lock"]), *configs(["election"], "quorum-walk")])
+
+
+def test_the_usual_load_rests_between_the_faults(tmp_path, monkeypatch):
+    def operations():
+        runs = configs(("register", "lock"), system="coordinator", conditions="paused/killed")
+        runs = [replace(run, adapts=(*run.adapts, "rate")) for run in runs]
+        return together(tmp_path, runs)[0].summary.ops.invoke
+
+    monkeypatch.setattr(recovery, "is_virtual", lambda _: False)  # the load adapts only in real time
+    monkeypatch.setattr(recovery, "slowdown", lambda: 1.0)
+    resting = operations()
+    monkeypatch.setattr(pace, "RESTING_RATE", 30)
+    assert resting < 0.9 * operations()

@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import math
 from collections.abc import Callable, Collection, Coroutine, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -77,6 +78,12 @@ OK_SHARE: Final = 0.25
 """At a rate that the user has set, this share of the planned operations suffices. Many fail under faults."""
 EXPOSED_S: Final = 0.5
 """Clients only add data for this long before a power cut is due, and then stop for as long, since it may be late."""
+REST_AFTER_S: Final = 1.0
+RESTING_RATE: Final = 5.0
+"""On a shared cluster, the usual load falls to this rate soon after each recovery, until the next fault is near.
+
+That time belongs to the scripts of all workloads, and the load would only slow them down.
+"""
 FINAL_TIMEOUT_S: Final = 3.0
 FINAL_TIMEOUT_FACTOR: Final = 20
 """The operation timeout in the final phase, as a multiple of the healthy latency. FINAL_TIMEOUT_S is the minimum."""
@@ -93,6 +100,7 @@ class Pace:
     Attributes:
         load: the current rate and timeout.
         is_holding: the clients must go on, even after the time limit.
+        rests_from_s: the time from which the usual load has at most RESTING_RATE.
     """
 
     def __init__(
@@ -118,6 +126,7 @@ class Pace:
         self.gates = gates
         self.traffic = cluster.traffic
         self.player = player
+        self.rests_from_s = math.inf
         self.growth: Growth | None = None
         self._scripts = SharedFaults(player, boot_s) if player and player.source.mode in ACROSS_FAULTS else None
         self.is_holding = bool(self.gates.closed) or "time_limit" in config.adapts or player is not None
@@ -183,6 +192,7 @@ class Pace:
 
         await self._release_faults(begin_s, shortened)
 
+        self.rests_from_s = math.inf
         await self._gather_evidence()
         await self._await_late_faults()
         if self.player:
@@ -249,7 +259,9 @@ class Pace:
             if self.player and self.player.sides:
                 self.player.sides.expect_fault(await self._cluster.leader())
             strike = strike_of([step, *ungated], is_last=ungated == later)
-            await scripts.prepare(strike, partial(self._reach, Stage.AT_CUE, position))
+            await scripts.prepare(strike, partial(self._end_rest, position))
+        else:
+            await self._end_rest(position)
         if not (self.player and self.player.is_quiet):
             await self._expose_last_write(step, due_s)
 
@@ -262,6 +274,11 @@ class Pace:
         elif scripts:
             await until(lambda: step.fault in self.gates.injected | self.gates.over)
             scripts.began()
+
+    async def _end_rest(self, faults_done: int) -> None:
+        """Resume the full load when all scripts on the cluster are ready for their last steps before a fault."""
+        await self._reach(Stage.AT_CUE, faults_done)
+        self.rests_from_s = math.inf
 
     async def read_back(self) -> None:
         """Read back the canary or kept hold from before the last fault, unless `lead` has done so.
@@ -330,6 +347,8 @@ class Pace:
             await self._unless_certain(self._await_service(len(earlier), since_ns, after))
             # Only a timeout of this wait suggests a stuck cluster. A long total delay means only that it is slow.
             self._may_be_stuck = self._has_given_up
+        if self._barrier.is_shared and not self._has_given_up:
+            self.rests_from_s = self._now_s() + REST_AFTER_S
         if self._scripts and not self._has_given_up:
             await self._unless_certain(self._scripts.ended(), is_usual=True)
 
@@ -569,6 +588,8 @@ class _PacedSource(Source):
             return Wait(min(end_ns, now_ns + int(POLL_S * SECOND_NS)))
 
         rate = pace.load.rate
+        if now_ns >= pace.rests_from_s * SECOND_NS and "rate" in config.adapts:
+            rate = min(rate, RESTING_RATE)
         self._throttle.rate = rate
         source = self._throttle if self._is_always_throttled or rate < config.rate else self._at_full_rate
         if pace.growth and pace.growth.is_on:
