@@ -225,7 +225,8 @@ class SideBySide:
         for outcome in drive(
             pool, self._queue, self._record, until_s=until_s, accept=self._accept, yields_unrecorded=True
         ):
-            if self._headroom and outcome.summary.is_rider is not True and outcome.had_stall():
+            # A shared cluster needs the CPU time of several, so its stall says little about the runs after it.
+            if self._headroom and key_of(outcome.config) not in self._shared and outcome.had_stall():
                 self._headroom.stalled()  # a run got no CPU time, so there are too many clusters
             self._publish(outcome)
 
