@@ -136,13 +136,15 @@ def test_runs_with_different_faults_are_refused(tmp_path):
 
 
 def test_the_usual_load_rests_between_the_faults(tmp_path, monkeypatch):
-    def operations():
-        runs = configs(("register", "lock"), system="coordinator", conditions="paused/killed")
-        runs = [replace(run, adapts=(*run.adapts, "rate")) for run in runs]
-        return together(tmp_path, runs)[0].summary.ops.invoke
-
     monkeypatch.setattr(recovery, "is_virtual", lambda _: False)  # the load adapts only in real time
     monkeypatch.setattr(recovery, "slowdown", lambda: 1.0)
-    resting = operations()
-    monkeypatch.setattr(pace, "RESTING_RATE", 30)
-    assert resting < 0.9 * operations()
+    runs = configs(("register", "lock"), system="coordinator", conditions="paused/killed")
+    history = together(tmp_path, [replace(run, adapts=(*run.adapts, "rate")) for run in runs])[0].history
+    pause, kill = history.faults
+    calls_s = [op.time / 1e9 for op in history.events if op.type == "invoke" and type(op.process) is int]
+
+    def calls_in_a_second(begin_s):
+        return sum(begin_s <= time_s < begin_s + 1 for time_s in calls_s)
+
+    assert calls_in_a_second(pause.end_ns / 1e9 + pace.REST_AFTER_S + 0.5) <= 2 * pace.RESTING_RATE
+    assert calls_in_a_second(kill.inject_ns / 1e9 - 0.2) > 2 * pace.RESTING_RATE
