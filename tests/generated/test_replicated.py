@@ -2,10 +2,13 @@
 
 import gc
 from pathlib import Path
+from time import perf_counter
 
 import pytest
 
 from kingslayer.harness.run.store import RunFolder
+from kingslayer.harness.subjects.cluster import session
+from kingslayer.harness.subjects.cluster.configure import configure
 from kingslayer.promises.cluster import FAILOVER
 from kingslayer.promises.standing import PromiseRun, PromiseState, standings
 from kingslayer.workloads.padding import padded
@@ -26,15 +29,6 @@ CUT_OFF = "leader+minority+long"
 LEADS_AGAIN = "leader+minority+long+leads"
 KILLED = "leader+killed"
 SKEWED = "leader+alone+ahead"
-
-
-@pytest.fixture(autouse=True)
-def without_collector_callbacks():
-    """Hypothesis leaves one behind that reads the real clock, which a simulated program must not do."""
-    callbacks = gc.callbacks[:]
-    gc.callbacks.clear()
-    yield
-    gc.callbacks[:] = callbacks
 
 
 def is_failover_held(system, summary):
@@ -108,3 +102,17 @@ def test_the_correct_service_fails_over_and_is_valid(system, design, nodes, cond
     summary = run(Server(system, design), tmp_path, conditions=conditions, nodes=nodes)
     assert summary.verdict == "valid", (summary.anomalies[:2], summary.reasons)
     assert is_failover_held(system, summary)
+
+
+def test_a_callback_of_the_garbage_collector_may_read_the_real_clock(tmp_path, monkeypatch):
+    """Hypothesis leaves such a callback in pytest's process."""
+    times = []
+    options = {"backend": "simulated", "nodes": 3, "workload": "lock", "nemesis": "none", "time_limit": 2, "seed": 1}
+    monkeypatch.setattr("kingslayer.clusters.backends.simulated.calls.COLLECT_EVERY", 50)
+    gc.callbacks.append(lambda *_: times.append(perf_counter()))
+    try:
+        result = session.run(configure("tests.generated.replicated:Lock", options), tmp_path, has_report=False)
+    finally:
+        gc.callbacks.pop()
+    assert times
+    assert result.summary.verdict == "valid"

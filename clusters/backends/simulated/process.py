@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import os
 import sys
 import time
@@ -175,7 +176,8 @@ class SimulatedProcess(Gate):
             sys.setprofile(previous_profiler)
 
     def _refuse_real_call(self, function: Any) -> None:
-        self.refuse(f"{function.__qualname__}()", _REAL[function])
+        if not _is_in_collector_callback():
+            self.refuse(f"{function.__qualname__}()", _REAL[function])
 
     def refuse(self, call: str, instead: str) -> NoReturn:
         """End the run because of a call that would leave the simulation, even if the program catches the error.
@@ -248,6 +250,12 @@ class SimulatedProcess(Gate):
         self.opened.clear()
         for task in [*self.tasks]:
             task.cancel()
+
+
+def _is_in_collector_callback() -> bool:
+    """Return whether the garbage collector has interrupted the program. Hypothesis, for one, times each collection."""
+    callbacks = {getattr(callback, "__code__", None) for callback in gc.callbacks}
+    return any(frame.f_code in callbacks for frame, _ in traceback.walk_stack(sys._getframe()))  # noqa: SLF001
 
 
 def _code_of(error: SystemExit) -> int:
