@@ -82,7 +82,7 @@ def test_the_service_gets_separate_keys_although_the_histories_have_equal_ones(t
 def test_a_bug_fails_only_its_workload_which_replays_alone(tmp_path):
     _, rider = results = together(tmp_path, configs(ALL[:2], mistake="stale-leader-read"))
     assert verdicts(results) == ["valid", "invalid"]
-    assert "shared the cluster and its faults: lock" in " ".join(rider.summary.reasons)
+    assert rider.record.shared_with == ("lock",)
 
     replay = replace(rider.folder.record().config, schedule=str(rider.folder.path / "schedule.json"))
     assert session.run(replay, tmp_path, has_report=False).summary.verdict == "invalid"
