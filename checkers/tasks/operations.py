@@ -186,6 +186,24 @@ class TaskLog:
         # `submits` has no failed submits, so a submit that did not succeed has an unknown outcome.
         return frees_ids and len(self.submits) > 1 and not all(submit.succeeded for submit in self.submits)
 
+    def _has_completed(self, completion: TaskOp) -> bool:
+        """Return whether a completion certainly took effect. A late one may have been ignored, if the task was dead."""
+        if not completion.succeeded:
+            return False
+        is_confirmed = any(op.status and op.status.state == "completed" for op in self.statuses)
+        if is_confirmed or self.task is None or not self.grants:
+            return True
+
+        # The task lives at least as long as its last claim, with that claim's timely heartbeats.
+        last_grant = max(self.grants, key=lambda op: op.begin)
+        timeout_ns = self.task.timeout_s * SECOND_NS
+        expiry_ns = earliest_expiry_ns(last_grant.begin, timeout_ns)
+        for op in self.heartbeats:
+            is_of_holder = op.request is not None and op.request.worker == last_grant.new_holder
+            if is_of_holder and op.succeeded and op.end < expiry_ns:
+                expiry_ns = max(expiry_ns, earliest_expiry_ns(op.begin, timeout_ns))
+        return completion.end < expiry_ns
+
     def may_be_finished(self, report: TaskOp) -> bool:
         """Return whether a report may have found the task completed by another worker, or dead.
 
@@ -198,7 +216,7 @@ class TaskLog:
         if completions := [op for op in ends_by_others if op.f == "complete"]:
             if any(op.begin <= report.end for op in completions):
                 return True
-            if any(op.succeeded for op in completions):  # it was completed later, so it was still alive
+            if any(map(self._has_completed, completions)):  # it was completed later, so it was still alive
                 return False
 
         # The task may be dead if its last claim can have ended, by a timeout or by another worker's report. If that

@@ -323,6 +323,21 @@ def test_a_report_that_was_answered_before_the_expiry_cannot_follow_it(answered_
     assert bool(checker.check(history(done)).anomalies) == is_wrong
 
 
+@pytest.mark.parametrize("is_renewed", [False, True])
+def test_a_late_completion_does_not_show_that_a_task_was_alive(is_renewed):
+    """Unless the second claim is renewed, the task may be dead when the first worker's heartbeat is acknowledged."""
+    steps = [(0, "claim", 1), (1, "claim", 7), (0, "heartbeat", 13), (1, "complete", 14)]
+    if is_renewed:
+        steps.append((1, "heartbeat", 10))
+    done = [Did("submit", "t", {"id": "t", "timeout_s": TTL}, "ok", None, 0, 0, 9)]
+    for worker, f, at in steps:
+        asked = {"worker": f"w{worker}"}
+        done.append(Did(f, "t", asked, "ok", asked | {"task": "t"}, at, at, worker))
+    features = Features(**QUEUE)
+    for checker in (Claims(features, TTL), TaskAnswers(NoRules(features, TTL))):
+        assert bool(checker.check(history(done)).anomalies) == is_renewed
+
+
 @given(st.randoms(use_true_random=False), st.sampled_from([[], ["owner_check"]]))
 def test_the_rules_for_tasks_accuse_only_what_the_specification_forbids(random, without):
     """The specification is their oracle."""
