@@ -302,6 +302,12 @@ class ScriptTask(Target):
             if not is_given_back and latest.timer.asked_s + latest.timer.ttl_s > now_s() + times.medium_s:
                 return False
 
+        # The ledger owes a task whose last status is "claimed". After its last attempt, it can only die.
+        assert self._task is not None
+        ledger = self._board.ledger
+        if ledger.attempts_left(self._task) <= 0 and ledger.entries[self.name].state != "submitted":
+            return False
+
         # An undeclared back-off may outlast the run. And a queue may prefer to give a task to any other worker.
         fate = self._fate()
         if fate is Fate.BACKING_OFF or (request.actor != ANY and self._claims_of(request.actor)):

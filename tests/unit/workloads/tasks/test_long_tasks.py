@@ -9,7 +9,8 @@ from msgspec.structs import replace
 from kingslayer import Features
 from kingslayer.checkers.tasks.redelivery import Redelivery
 from kingslayer.harness.subjects.cluster import session
-from kingslayer.history.op import FINAL, RUN
+from kingslayer.harness.subjects.cluster.configure import configure
+from kingslayer.history.op import FINAL, RUN, SCRIPT
 from kingslayer.workloads.tasks.task_claim import _Work
 from tests.unit.checkers.histories import Did, fault, history
 from tests.unit.harness.plain_services import FORMS, Service
@@ -106,3 +107,15 @@ def test_the_drain_waits_for_long_claims_that_were_left_open(run, run_config):
 @pytest.mark.slow
 def test_a_long_claim_that_never_expires_has_lost_its_task(run):
     assert run(config("tokens", "never expires"), timeout_s=30) == ("invalid", {"lost task"})
+
+
+def test_a_script_does_not_wait_for_a_task_without_attempts(tmp_path):
+    """The last status says "claimed", so the ledger owes the task. But its only attempt is used."""
+    options = {"script": "a: claim retries=0; any: status; b: claim until granted"}
+    settings = {"backend": "simulated", "nodes": 1, "seed": 1, "workload": "task-claim", "nemesis": "none"}
+    run_config = configure("coordinator", {**settings, "time_limit": 2, "options": options})
+    result = session.run(run_config, tmp_path, has_report=False)
+
+    scripts = [op for op in result.history.non_client_events if op.f == SCRIPT]
+    assert result.summary.verdict == "valid"
+    assert 0 < max(op.time for op in scripts) < 10e9  # in virtual time; a script's patience is over a minute
