@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, Protocol
 
+import msgspec
 from msgspec.structs import replace
 
 from kingslayer.api.errors import ClusterError, Definite, InternalError
@@ -23,7 +24,7 @@ from kingslayer.nemesis.combining import Combining, Instruments, Neighbour
 from kingslayer.nemesis.families import family
 from kingslayer.nemesis.family import Family
 from kingslayer.nemesis.measure import FaultLost, states
-from kingslayer.nemesis.schedule.moments import SERVED, UNSEEN, WRITE, Moment, MomentWatcher
+from kingslayer.nemesis.schedule.moments import UNSEEN, WRITE, Moment, MomentWatcher
 from kingslayer.nemesis.schedule.overlap import conflict
 from kingslayer.nemesis.targets import aim, placed, renamed
 from kingslayer.options.config import Schedule, When
@@ -188,7 +189,8 @@ class Nemesis:
 
         within_s = value["within_s"]
         if value["moment"] == WRITE:
-            return value | {SERVED: await self._watcher.write_within(within_s)}
+            writes: dict[str, Any] = msgspec.to_builtins(await self._watcher.write_within(within_s))
+            return value | writes
 
         ranks = await self._ranks_in(value.get("episode", 0))
         when = When(**{name: item for name, item in value.items() if name in When.__struct_fields__})

@@ -15,10 +15,11 @@ from kingslayer.checkers.evidence.takeovers import (
     takeovers_in,
 )
 from kingslayer.checkers.situations import was_sent
+from kingslayer.history.awaited_writes import awaited_writes_in
 from kingslayer.history.effects import GROW, Effect
 from kingslayer.history.failures import Failure
 from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History, RecordedOperation
-from kingslayer.history.op import AWAIT, freeze
+from kingslayer.history.op import freeze
 from kingslayer.primitives import roles
 from kingslayer.promises import situations
 from kingslayer.promises.cluster import TAKEOVERS
@@ -32,8 +33,9 @@ INTERRUPTS_WITHIN_NS: Final = 3 * SECOND_NS
 class SituationReader:
     """Reads one history. `stores` are the operations that change state; without any, all do."""
 
-    def __init__(self, history: History, nodes: Sequence[str], stores: Collection[str]) -> None:
+    def __init__(self, history: History, nodes: Sequence[str], stores: Collection[str], workload: str = "") -> None:
         self._history = history
+        self._workload = workload
         self._nodes = nodes
         self._faults = [fault for fault in history.faults if fault.verified and not fault.why_harmless]
         self._reigns = reigns_in(history)
@@ -126,8 +128,7 @@ class SituationReader:
 
     def _majorities_in_turn(self) -> int:
         """Count the switches between two bare majorities that have each acknowledged a write."""
-        waits = (op for op in self._history.non_client_events if (op.f, op.type) == (AWAIT, "ok"))
-        served = {op.key for op in waits if isinstance(op.value, dict) and op.value.get("served")}
+        served = {op.key for op, writes in awaited_writes_in(self._history) if writes.has_served(self._workload)}
         minority_size = (len(self._nodes) - 1) // 2
         bare = [
             fault

@@ -10,11 +10,12 @@ import asyncio
 import contextlib
 import re
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Final
 
 from kingslayer.api.capabilities import NodeStatus
 from kingslayer.api.protocols import Node
+from kingslayer.history.awaited_writes import AwaitedWrites
 from kingslayer.nemesis.schedule.log_tail import LogTail
 from kingslayer.options.config import When
 
@@ -36,8 +37,7 @@ UNSEEN: Final = "unseen"
 """The history field that names the awaited event, if a fault was injected although the event did not occur."""
 
 WRITE: Final = "write"
-SERVED: Final = "served"
-"""The event of an acknowledged write, which an active fault may await, and the history field that says if it came."""
+"""The event of an acknowledged write, which an active fault may await."""
 
 FAST_POLL_S: Final = 0.02
 LINE_CHARS_MAX: Final = 300
@@ -58,6 +58,23 @@ class Moment:
     node: str
     said: dict[str, Any]
     seen_s: float
+
+
+@dataclass(eq=False)
+class _WriteWait:
+    """A fault's wait for acknowledged writes. `unserved` has the workloads that have had none since `since_s`."""
+
+    since_s: float
+    unserved: set[str]
+    has_write: asyncio.Event = field(default_factory=asyncio.Event)
+    has_all: asyncio.Event = field(default_factory=asyncio.Event)
+
+
+async def _is_set_by(event: asyncio.Event, deadline_s: float) -> bool:
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout_at(deadline_s):
+            await event.wait()
+    return event.is_set()
 
 
 def has_come(moment: str, before: NodeStatus | None, now: NodeStatus) -> bool:
@@ -81,6 +98,7 @@ class MomentWatcher:
 
     Args:
         logs: the paths of the log files on each node.
+        workloads: those whose clients write to the cluster.
 
     Attributes:
         successions: how often another node was seen to lead.
@@ -88,16 +106,17 @@ class MomentWatcher:
         while_serving: what the run does after such a write, before the next fault may strike.
     """
 
-    def __init__(self, nodes: Mapping[str, Node], logs: Sequence[str]) -> None:
+    def __init__(self, nodes: Mapping[str, Node], logs: Sequence[str], workloads: Sequence[str] = ()) -> None:
         self._nodes = nodes
         self._logs = logs
+        self._workloads = workloads
         self._last_status: dict[str, NodeStatus] = {}
         self._heard_s: dict[str, float] = {}
         self.successions = 0
         self.served = 0
         self.while_serving: Callable[[], Awaitable[None]] | None = None
         self._leader: str | None = None
-        self._writes: dict[asyncio.Event, float] = {}
+        self._write_waits: list[_WriteWait] = []
         self._waiting: dict[asyncio.Future[Moment], str] = {}
         self._answered: dict[asyncio.Future[Moment], set[str]] = {}
         self._has_waiters = asyncio.Event()
@@ -130,31 +149,39 @@ class MomentWatcher:
             if moment == BECAME_LEADER and not waiter.done():
                 waiter.set_result(Moment(node, {"guessed": True}, asyncio.get_running_loop().time()))
 
-    def acknowledged(self, took_s: float) -> None:
-        """Note that a client's write has succeeded, `took_s` after it was sent.
+    def acknowledged(self, workload: str, took_s: float) -> None:
+        """Note that a write of a workload has succeeded, `took_s` after it was sent.
 
-        It ends only the waits that began before it was sent. An older write may have been committed before the fault.
+        It counts only for waits that began before it was sent. An older write may have been committed before the fault.
         """
         sent_s = asyncio.get_running_loop().time() - took_s
-        for event, since_s in self._writes.items():
-            if sent_s >= since_s:
-                event.set()
+        for wait in self._write_waits:
+            if sent_s >= wait.since_s:
+                wait.unserved.discard(workload)
+                wait.has_write.set()
+                if not wait.unserved:
+                    wait.has_all.set()
 
-    async def write_within(self, seconds: float) -> bool:
-        """Wait until a write that is sent from now on is acknowledged. Return whether that happened in time."""
-        event = asyncio.Event()
-        self._writes[event] = asyncio.get_running_loop().time()
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(seconds):
-                await event.wait()
-        del self._writes[event]
-        if not event.is_set():
-            return False
+    async def write_within(self, seconds: float) -> AwaitedWrites:
+        """Wait until each workload has a write that is sent from now on and acknowledged, or until the time is over.
 
-        self.served += 1
-        if self.while_serving:
-            await self.while_serving()
-        return True
+        One workload's write says nothing about another: a successor may store values long before it grants locks.
+        """
+        wait = _WriteWait(asyncio.get_running_loop().time(), {*self._workloads})
+        deadline_s = wait.since_s + seconds
+        self._write_waits.append(wait)
+        try:
+            if not await _is_set_by(wait.has_write, deadline_s):
+                return AwaitedWrites(served=False)
+
+            self.served += 1
+            if self.while_serving:
+                await self.while_serving()
+            if wait.unserved:
+                await _is_set_by(wait.has_all, deadline_s)
+        finally:
+            self._write_waits.remove(wait)
+        return AwaitedWrites(served=True, unserved=tuple(sorted(wait.unserved)))
 
     def is_settled(self) -> bool:
         """Return whether the cluster has recovered: all nodes respond to status polls, and one is the leader.

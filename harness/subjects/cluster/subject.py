@@ -180,7 +180,7 @@ class ClusterSubject(WorkloadSubject):
 
         await check_servers(self.schedule, cluster)
         await node_checks.warn_of_unseen_sites(cluster, self.schedule, run.observer.warn)
-        self.watcher = nemesis.MomentWatcher(cluster.nodes, cluster.system.logs)
+        self.watcher = nemesis.MomentWatcher(cluster.nodes, cluster.system.logs, self.barrier.workloads)
         must_repeat = bool(self.config.schedule) or recovery.is_virtual(self.config)
         faults = nemesis.Nemesis(cluster, self.watcher, fallback=self._aim, uses_new_defaults=not must_repeat)
         self.faults = faults if self.schedule.steps else None

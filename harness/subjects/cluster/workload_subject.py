@@ -240,7 +240,7 @@ class WorkloadSubject(Subject):
             kept_plays or self._make_canaries(run.recorder),
             self.player,
             self.boot_s,
-            self.watcher.acknowledged,
+            partial(self.watcher.acknowledged, self.config.workload),
             self._is_disturbed,
             self.gates,
             self.barrier,

@@ -175,6 +175,7 @@ def _of_scenario(record: RunRecord, workload: workloads.Workload) -> list[Checke
             no_successor_s=record.expected.no_successor_s,
             names=[*record.nodes],
             stores=traits_of(workload).stores,
+            workload=record.config.workload,
         )
         return [reached]
     with suppress(UsageError):  # before 0.4.0, a run did not store its scenario

@@ -11,12 +11,13 @@ from kingslayer.checkers.evidence.situations import SituationReader
 from kingslayer.checkers.evidence.takeovers import SEEN_WITHIN_NS, reigns_in
 from kingslayer.checkers.findings import verdict_of
 from kingslayer.history import checks
+from kingslayer.history.awaited_writes import awaited_writes_in
 from kingslayer.history.causes import Cause
 from kingslayer.history.history import FaultWindow, History
-from kingslayer.history.op import AWAIT, TURN
+from kingslayer.history.op import TURN
 from kingslayer.history.verdict import Verdict
 from kingslayer.nemesis.scenarios import NODES_FOR_FAILOVER, ScenarioSpec
-from kingslayer.nemesis.schedule.moments import SERVED, UNSEEN
+from kingslayer.nemesis.schedule.moments import UNSEEN
 from kingslayer.nemesis.targets import NO_LEADER
 from kingslayer.options.config import Schedule
 
@@ -64,6 +65,7 @@ class Reached:
     no_successor_s: float = 0.0
     names: Sequence[str] = ()
     stores: Collection[str] = ()
+    workload: str = ""
 
     def check(self, history: History) -> Verdict:
         """Return valid if the fault sequence ran in full with its intended effect at least once, or else unknown.
@@ -77,15 +79,13 @@ class Reached:
 
         elections = [reign.since_ns for reign in reigns_in(history)[1:]]
         counts = {NEW_LEADERS: len(elections)} if elections else {}
-        counts |= SituationReader(history, self.names, self.stores).counts()
+        counts |= SituationReader(history, self.names, self.stores, self.workload).counts()
 
         # Some steps wait for an acknowledged write. A failover scenario needs all these writes. Others need half.
         planned_waits = sum(bool(step.write_within_s) for step in self.schedule.steps)
         if planned_waits:
-            ended_waits = [
-                op for op in history.non_client_events if (op.f, op.type) == (AWAIT, "ok") and SERVED in op.value
-            ]
-            served = sum(op.value.get(SERVED) is True for op in ended_waits)
+            ended_waits = [writes for _, writes in awaited_writes_in(history)]
+            served = sum(writes.has_served(self.workload) for writes in ended_waits)
             counts["served_steps"] = served
             if self.facts.failover and served < len(ended_waits):
                 reason = "the cluster did not fail over: no node acknowledged a write while the leader was dead"
