@@ -7,9 +7,12 @@ from kingslayer.checkers.every_run.catch_up import CatchUp
 from kingslayer.checkers.every_run.divergence import Divergence
 from kingslayer.checkers.every_run.durability import Durability
 from kingslayer.checkers.every_run.log_patterns import LogPatterns
-from kingslayer.checkers.every_run.recovery import Recovery
+from kingslayer.checkers.every_run.recovery import Recovery, Silence
 from kingslayer.checkers.every_run.server_ends import ServerEnds
 from kingslayer.checkers.every_run.single_leader import SingleLeader
+from kingslayer.history.history import History
+from kingslayer.history.op import READY
+from kingslayer.history.verdict import Anomaly
 from kingslayer.options.config import Expected, RunRecord
 
 
@@ -38,3 +41,14 @@ def checkers_of(record: RunRecord | None) -> tuple[Checker, ...]:
         Recovery(nodes),
         Durability(has_canary=expected.canary, why_not=expected.why_no_canary),
     )
+
+
+def is_of_nodes(anomaly: Anomaly, history: History) -> bool:
+    """Return whether an anomaly was seen on the nodes, as a crash is, and not in the answers to one workload."""
+    if anomaly.checker == Recovery.name:
+        failed_looks = [op for op in history.non_client_events if (op.f, op.type) == (READY, "fail")]
+        silences = [history.value(op, Silence) for op in failed_looks if op.index in anomaly.witness]
+        return not any(silence.answered or silence.operation for silence in silences)
+
+    # Durability judges the workload's own canary.
+    return any(checker.name == anomaly.checker for checker in checkers_of(None) if not isinstance(checker, Durability))

@@ -11,9 +11,9 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from kingslayer.api.errors import HarnessError, HistoryError
-from kingslayer.checkers import of_every_run
 from kingslayer.checkers.circumstances import CircumstanceReader
 from kingslayer.checkers.every_run.crashes import Crash, cause_in
+from kingslayer.checkers.every_run.nodes import is_of_nodes
 from kingslayer.checkers.every_run.server_ends import EndedEvent
 from kingslayer.checkers.life_cycles import is_of_cycle
 from kingslayer.checkers.locks.kept import is_kept
@@ -144,7 +144,9 @@ def sightings_in(
     after_crashes = after_first_crashes(summary.anomalies, history)
     for number, anomaly in enumerate(_with_circumstances(summary, record, history), 1):
         assert anomaly.circumstances
-        matches = (published.matching(anomaly, run, history) for run in _suspects(anomaly, tested_config, record))
+        # A crash, for example, shows in all runs on a cluster, and any of their workloads may have caused it.
+        neighbours = record.shared_with if record and record.shared_with and is_of_nodes(anomaly, history) else ()
+        matches = (published.matching(anomaly, run, history) for run in _suspects(tested_config, neighbours))
         published_bug = next(filter(None, matches), None)
         alarm_line = anomaly.logged or _quoted_line(anomaly, history)
         alarm = released_message(alarm_line)
@@ -162,7 +164,7 @@ def sightings_in(
             place=anomaly.place or "",
             published=published_bug.name if published_bug else "",
         )
-        suspects = _suspects(anomaly, config, record)
+        suspects = _suspects(config, neighbours)
         excuses = (entry for entry in entries for run in suspects if entry.excuses(traits, anomaly, run, history))
         excuse = next(excuses, None)
         if excuse is None and with_published and published_bug and published_bug.is_in(tested_config):
@@ -173,11 +175,9 @@ def sightings_in(
     return [_as_aftermath(sighting, sightings) for sighting in sightings]
 
 
-def _suspects(anomaly: Anomaly, config: RunConfig, record: RunRecord | None) -> list[RunConfig]:
-    """Return the runs that may have caused an anomaly. A crash, for example, shows in all runs on a cluster."""
-    if not (record and record.shared_with) or all(checker.name != anomaly.checker for checker in of_every_run(record)):
-        return [config]
-    return [config, *(replace(config, workload=workload) for workload in record.shared_with)]
+def _suspects(config: RunConfig, neighbours: Sequence[str]) -> list[RunConfig]:
+    """Return a run, and the runs of these workloads on its cluster."""
+    return [config, *(replace(config, workload=workload) for workload in neighbours)]
 
 
 def _also_broken(anomaly: Anomaly, contract: Contract) -> tuple[str, ...]:

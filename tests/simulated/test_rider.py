@@ -1,11 +1,13 @@
 """Several workloads on one simulated cluster. The service keeps its locks, elections and leases on one set of keys."""
 
+import asyncio
 from contextlib import closing
+from functools import partial
 
 import pytest
 from msgspec.structs import replace
 
-from kingslayer.api.errors import ClusterError, UsageError
+from kingslayer.api.errors import ClusterError, Definite, UsageError
 from kingslayer.harness.findings.known import Known
 from kingslayer.harness.findings.sightings import sightings_of
 from kingslayer.harness.run.observer import Quiet
@@ -15,7 +17,9 @@ from kingslayer.harness.subjects.cluster.configure import configure
 from kingslayer.harness.subjects.cluster.driving import pace
 from kingslayer.harness.subjects.cluster.evidence import recovery
 from kingslayer.harness.subjects.cluster.standing import StandingCluster
+from kingslayer.history.causes import Cause
 from kingslayer.history.op import NEMESIS
+from kingslayer.nemesis.nemesis import Nemesis
 from kingslayer.workloads.tasks.client import TaskClient
 
 pytestmark = pytest.mark.slow
@@ -44,6 +48,21 @@ def faults_in(result):
     return [(op.f, op.type, op.key, op.value) for op in result.history.non_client_events if op.process == NEMESIS]
 
 
+def intercept(monkeypatch, methods, handle):
+    """Pass each call of these methods of a facet to `handle`, with its name, the real method and the arguments."""
+    make = Cluster._checked_facet
+
+    class Proxy:
+        def __init__(self, client):
+            self.client = client
+
+        def __getattr__(self, name):
+            method = getattr(self.client, name)
+            return partial(handle, name, method) if name in methods else method
+
+    monkeypatch.setattr(Cluster, "_checked_facet", lambda *arguments: Proxy(make(*arguments)))
+
+
 @pytest.mark.parametrize("nemesis", ["leader-under-fire", "quorum-walk"])
 def test_each_workload_has_its_own_history_with_all_faults(tmp_path, nemesis):
     host, *riders = results = together(tmp_path, configs(ALL, nemesis))
@@ -58,21 +77,12 @@ def test_each_workload_has_its_own_history_with_all_faults(tmp_path, nemesis):
 
 def test_the_service_gets_separate_keys_although_the_histories_have_equal_ones(tmp_path, monkeypatch):
     sent = {"try_acquire": set(), "campaign": set()}
-    make = Cluster._checked_facet
 
-    class Spy:
-        def __init__(self, client):
-            self.client = client
+    def note_key(name, method, key, *arguments):
+        sent[name].add(key)
+        return method(key, *arguments)
 
-        def __getattr__(self, name):
-            def call(*arguments):
-                if name in sent:
-                    sent[name].add(arguments[0])
-                return getattr(self.client, name)(*arguments)
-
-            return call if name in sent else getattr(self.client, name)
-
-    monkeypatch.setattr(Cluster, "_checked_facet", lambda *arguments: Spy(make(*arguments)))
+    intercept(monkeypatch, sent, note_key)
     lock, election = together(tmp_path, configs(ALL[:2], conditions="killed"))
     assert all(any(op.key == "last" for op in result.history.events) for result in (lock, election))
     assert all(sent.values())
@@ -119,6 +129,43 @@ def test_a_known_bug_of_the_nodes_is_known_in_each_run_that_shared_them(tmp_path
     for workload, is_known in (("lock", True), ("election", False)):
         known = [Known(system="coordinator", version="*", kind=kind, workloads=(workload,))]
         assert {bool(seen.known) for seen in sightings_of(runs[1], rider.summary, known)} == {is_known}
+
+
+def test_a_known_bug_of_locks_excuses_no_lost_value_beside_them(tmp_path, monkeypatch):
+    async def read(_, method, key):
+        value = await method(key)
+        return None if key.startswith("canary") else value
+
+    intercept(monkeypatch, ["read"], read)
+    runs = configs(("register", "lock"), system="coordinator", conditions="killed")
+    register, _ = results = together(tmp_path, runs)
+    assert verdicts(results) == ["invalid", "valid"]
+    for workload, is_known in (("register", True), ("lock", False)):
+        known = [Known(system="coordinator", version="*", kind="lost state", workloads=(workload,))]
+        assert {bool(seen.known) for seen in sightings_of(runs[0], register.summary, known)} == {is_known}
+
+
+@pytest.mark.parametrize("workloads", [("register", "lock"), ("lock", "register")])
+def test_the_write_of_another_workload_is_no_evidence(tmp_path, monkeypatch, workloads):
+    """Each bare majority stores values, but none grants a lock."""
+    nemeses = []
+    init = Nemesis.__init__
+
+    def note_nemesis(nemesis, *arguments, **options):
+        init(nemesis, *arguments, **options)
+        nemeses.append(nemesis)
+
+    async def acquire(_, method, *arguments):
+        if any(nemesis.active() for nemesis in nemeses):
+            await asyncio.sleep(0.01)
+            raise Definite("unavailable")
+        return await method(*arguments)
+
+    monkeypatch.setattr(Nemesis, "__init__", note_nemesis)
+    intercept(monkeypatch, ["acquire", "try_acquire"], acquire)
+    results = together(tmp_path, configs(workloads, "quorum-walk", system="coordinator", conditions="walk"))
+    assert dict(zip(workloads, verdicts(results), strict=True)) == {"register": "valid", "lock": "unknown"}
+    assert results[workloads.index("lock")].summary.cause is Cause.FAULT_MISSED
 
 
 def test_a_failed_boot_ends_all_runs(tmp_path, monkeypatch):

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from kingslayer.api.errors import HistoryError
+from kingslayer.checkers.every_run.nodes import is_of_nodes
 from kingslayer.checkers.every_run.recovery import BOUND_S, Recovery
 from kingslayer.history.verdict import Verdict
 from tests.unit.checkers.histories import Did, fault, history
@@ -135,3 +136,11 @@ def test_a_malformed_event(wording) -> None:
     """A malformed event is an error that names the event."""
     with wording.raises(HistoryError, "event 3", "ready", "fail"):
         check(SERVED, look("n2", 5, 70, state=5))
+
+
+def test_only_a_node_that_is_not_ready_is_silent_for_all_workloads() -> None:
+    mute = [look("n2", 4.5, 4.6), look("n2", 5, 70, why="a read ended with 500", answered=17)]
+    for looks, is_for_all in (([SILENT], True), (mute, False)):
+        events = history([SERVED, KILL, *looks])
+        (found,) = Recovery().check(events).anomalies
+        assert is_of_nodes(found, events) is is_for_all
