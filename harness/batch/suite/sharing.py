@@ -16,6 +16,8 @@ from kingslayer.harness.batch.suite.planned_run import PlannedRun
 from kingslayer.harness.subjects.cluster.evidence.recovery import is_virtual
 from kingslayer.history.causes import Cause
 from kingslayer.nemesis.scenarios import NODES_FOR_FAILOVER
+from kingslayer.nemesis.scenarios.conditions import WORDS
+from kingslayer.options.conditions import CONDITIONS
 from kingslayer.options.config import RunConfig
 
 WORKLOADS: Final = ("register", "lock", "election", "lease", "task-claim")
@@ -35,6 +37,10 @@ def group_of(test: SuiteTest, system: System, config: RunConfig) -> str:
     is_replicated = config.nodes >= NODES_FOR_FAILOVER and not services_of(system)
     # With the option `keys`, a service may have only one lock, which its election uses, too.
     has_plain_clients = not config.client_processes and "keys" not in config.options
+    # Only the host would grow its state. A number stands for drawn conditions, which may include that.
+    conditions = str(config.options.get(CONDITIONS, ""))
+    if conditions.isdecimal() or any(size in conditions for size in WORDS["size"]):
+        return ""
     # A simulated run must stay the same whichever other tests are selected.
     if is_virtual(config) or not (is_replicated and has_plain_clients and test.workload in WORKLOADS):
         return ""

@@ -26,7 +26,16 @@ def test_only_failovers_and_walks_are_shared():
 
 
 @pytest.mark.parametrize(
-    "changes", [{"backend": "simulated"}, {"nodes": 1}, {"options": {"keys": "1"}}, {"client_processes": 2}], ids=str
+    "changes",
+    [
+        {"backend": "simulated"},
+        {"nodes": 1},
+        {"options": {"keys": "1"}},
+        {"client_processes": 2},
+        {"options": {"conditions": "killed+large"}},
+        {"options": {"conditions": "7"}},
+    ],
+    ids=str,
 )
 def test_nothing_is_shared_where_that_could_change_a_verdict(changes):
     assert not groups(**changes)
