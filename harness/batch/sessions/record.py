@@ -186,8 +186,7 @@ def read_record(folder: Path) -> SessionRecord:
 def _with_journal(record: SessionRecord, lines: Sequence[JournalLine]) -> SessionRecord:
     """Return the record with the finished runs that no test has reported."""
     tests = {test.id: test for test in record.cases}
-    # A valid further run has lost its folder, so a run is known by its seed, too.
-    reported = {(run.outcome.config.seed, run.outcome.summary.store) for test in record.cases for run in test.runs}
+    reported = {_identity(run.outcome) for test in record.cases for run in test.runs}
     unreported = defaultdict(list)
     for line in lines:
         outcome = line.outcome
@@ -196,8 +195,7 @@ def _with_journal(record: SessionRecord, lines: Sequence[JournalLine]) -> Sessio
 
         test = tests.get(_test_of(line))
         is_unfit = test is not None and test.state == "skipped" and outcome.summary.verdict == "error"
-        seed = outcome.config.seed
-        if not is_unfit and reported.isdisjoint([(seed, outcome.summary.store), (seed, line.outcome.summary.store)]):
+        if not is_unfit and reported.isdisjoint([_identity(outcome), _identity(line.outcome)]):
             unreported[_test_of(line)].append(_unreported_run(outcome, record, is_of_suite=not line.case))
 
     for name, runs in unreported.items():
@@ -205,6 +203,11 @@ def _with_journal(record: SessionRecord, lines: Sequence[JournalLine]) -> Sessio
         tests[name] = replace(test, runs=(*test.runs, *runs))
     seconds = max([record.seconds, *(line.elapsed_s for line in lines)])
     return replace(record, cases=tuple(tests.values()), seconds=seconds)
+
+
+def _identity(outcome: Outcome) -> tuple[str | None, int, str]:
+    """Return what tells a run from all others. It may have no folder, and tests that share a cluster have one seed."""
+    return outcome.summary.store, outcome.config.seed, outcome.config.workload
 
 
 def _test_of(line: JournalLine) -> str:
