@@ -253,6 +253,8 @@ class SideBySide:
         run = self._run_of(outcome)
         why = outcome.why().partition("\n")[0]
         scheduler.log(f"{run.test.name} gets a cluster of its own, because it got no verdict on a shared one: {why}")
+        if outcome.summary.store:
+            scheduler.log(f"its run on the shared cluster stays in {outcome.summary.store}")
         self._queue.waiting.appendleft(run)
         return None
 
