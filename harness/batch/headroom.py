@@ -100,7 +100,7 @@ class Headroom:
         self._cpus = cpus
         self._look = look
         self._last = look()
-        self._calm_s = -math.inf
+        self._lowered_s = -math.inf
 
     def slots(self) -> int:
         """Sample the load, and return the number of runs that may execute concurrently.
@@ -116,14 +116,17 @@ class Headroom:
             if busy > BUSY_HIGH or now.free_bytes < FREE_BYTES_MIN:
                 if self.jobs > self._cpus:
                     self.jobs -= 1
-            elif now.time_s >= self._calm_s and (busy < BUSY_LOW or self.jobs < self._cpus):
+            elif now.time_s >= self._lowered_s + CALM_S and (busy < BUSY_LOW or self.jobs < self._cpus):
                 self.jobs = min(self.jobs + max(1, self._cpus // 2), JOBS_PER_CPU_MAX * self._cpus)
         return self.jobs
 
-    def stalled(self) -> None:
-        """Run fewer clusters in parallel, because a run was starved of CPU time.
+    def stalled(self, run_s: float) -> None:
+        """Run fewer clusters in parallel, because a run of this length has ended and was starved of CPU time.
 
         Checkers excuse delays during such stalls, so stalls can hide bugs.
         """
-        self.jobs = max(math.ceil(self._cpus / 2), self.jobs - 1)
-        self._calm_s = self._look().time_s + CALM_S
+        now_s = self._look().time_s
+        # All runs side by side see the same stall. As in TCP, only one that began after the last decrease counts.
+        if now_s - run_s >= self._lowered_s:
+            self.jobs = max(math.ceil(self._cpus / 2), self.jobs - 1)
+            self._lowered_s = now_s

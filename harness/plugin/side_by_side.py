@@ -227,7 +227,7 @@ class SideBySide:
         ):
             # A shared cluster needs the CPU time of several, so its stall says little about the runs after it.
             if self._headroom and key_of(outcome.config) not in self._shared and outcome.had_stall():
-                self._headroom.stalled()  # a run got no CPU time, so there are too many clusters
+                self._headroom.stalled(outcome.seconds)
             self._publish(outcome)
 
         # A shared run without a verdict stands if the budget has left no time to replace it.

@@ -22,14 +22,14 @@ def search(
     journal: RunJournal,
     is_over: Callable[[], bool],
     log: Callable[[str], None] = lambda text: None,
-    stalled: Callable[[], None] | None = None,
+    stalled: Callable[[float], None] | None = None,
 ) -> Iterator[Outcome]:
     """Execute the runs that are not in the journal yet, and yield each outcome after recording it.
 
     At least one run starts; after that, none starts once `is_over()` is true. To save disk space, the folders of valid
     runs and of runs whose faults did not have their intended effect are deleted, unless they have an anomaly. A run
-    that reveals an unsupported fault family is logged, but not recorded. `stalled` is called for each run in which the
-    harness or a node stalled.
+    that reveals an unsupported fault family is logged, but not recorded. `stalled` gets the length of each run in
+    which the harness or a node stalled.
 
     Raises:
         ClusterError: the first runs were all errors.
@@ -54,7 +54,7 @@ def search(
             log("  " + (outcome.summary.error or "").partition("\n")[0])
             return None
         if stalled and outcome.had_stall():
-            stalled()
+            stalled(outcome.seconds)
         is_uninteresting = outcome.summary.verdict == "valid" or outcome.summary.cause is Cause.FAULT_MISSED
         return outcome.without_files() if is_uninteresting and not outcome.summary.anomalies else outcome
 

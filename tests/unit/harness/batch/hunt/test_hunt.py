@@ -304,8 +304,14 @@ def test_jobs_grow_while_cpus_are_idle_and_fall_after_a_stall():
         return room.jobs
 
     assert (after(9, free_bytes=0), after(9), after(9, others=2), after(9)) == (2, 6, 2, 6)
-    room.stalled()
+    for _ in range(3):  # these runs have seen the same stall
+        room.stalled(20)
     assert (after(9), after(9)) == (5, 6)
+
+    room.stalled(20)
+    after(5)
+    room.stalled(20)
+    assert room.jobs == 4
     assert min(look()) > 0
 
 
