@@ -27,6 +27,7 @@ from kingslayer.clusters.systems.described.steps import succeed
 from kingslayer.clusters.systems.described.tables import table
 from kingslayer.clusters.systems.described.templates import Values
 from kingslayer.clusters.systems.shared.answers import answers
+from kingslayer.text.quoting import command_line
 
 ROLES: Final = {
     **dict.fromkeys(("leader", "primary", "master", "true"), "leader"),
@@ -57,6 +58,9 @@ class StatusFetcher:
         values: returns the values of the placeholders for a node.
         program: returns a channel to a new process of the client program.
 
+    Attributes:
+        hint: what the user should correct if a node of a new cluster gives no status.
+
     Raises:
         UsageError: the description is wrong.
     """
@@ -77,6 +81,8 @@ class StatusFetcher:
             raise UsageError(
                 f"{where} needs the keys `request` and `role`", 'add request = "GET :7000/status" and role = "/role"'
             )
+
+        self.hint = "correct the request" if settings.request else _program_hint(description)
 
         if settings.atomic and settings.request and settings.term is None:
             raise UsageError(
@@ -252,3 +258,13 @@ class StatusFetcher:
         finally:
             if self._idle_programs.get(node.name) is not channel:
                 await channel.close()
+
+
+def _program_hint(description: Description) -> str:
+    """Return the hint for a client program that gives no status."""
+    program = description.client.program or ""
+    as_typed = program if isinstance(program, str) else command_line(program)
+    hint = f"correct how the client program `{as_typed}` answers `status`"
+    if "folder" in templates.names_in(program):
+        hint += ". It must reach its node over the network: it may not see the files and Unix sockets in {folder}"
+    return hint

@@ -529,9 +529,10 @@ class DescribedSystem:
 
     async def _smoke_test_optional_tables(self, nodes: Sequence[Node]) -> None:
         """Check that each node answers the queries of [status], [digest], [members] and [upgrade]."""
-        if self._status is not None:
-            await self._status.reset(nodes)
-            await _concurrently(_require_answer(self._status.where, self._status.ask, node) for node in nodes)
+        status = self._status
+        if status is not None:
+            await status.reset(nodes)
+            await _concurrently(_require_answer(status.where, status.ask, node, hint=status.hint) for node in nodes)
         if self.description.only_elects:
             await self._require_leader(nodes)
         if self._digests is not None:
@@ -754,7 +755,9 @@ async def _exit_code(node: Node) -> str:
     return f" with exit code {ends[-1].code}" if ends else ""
 
 
-async def _require_answer(where: str, ask: Callable[[Node], Awaitable[object]], node: Node) -> None:
+async def _require_answer(
+    where: str, ask: Callable[[Node], Awaitable[object]], node: Node, hint: str = "correct the request"
+) -> None:
     """Retry `ask` until it succeeds. Raise ContractError after PATIENCE_S."""
     why = "no answer"
     try:
@@ -767,7 +770,7 @@ async def _require_answer(where: str, ask: Callable[[Node], Awaitable[object]], 
                     why = str(error)
                 await asyncio.sleep(POLL_S)
     except TimeoutError:
-        raise ContractError(f"{where} does not work on {node.name}: {why}", "correct the request") from None
+        raise ContractError(f"{where} does not work on {node.name}: {why}", hint) from None
 
 
 async def _concurrently(steps: Iterable[Coroutine[Any, Any, None]]) -> None:

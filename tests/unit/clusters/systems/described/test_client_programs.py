@@ -12,6 +12,7 @@ import sys
 import time
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -92,6 +93,17 @@ def test_a_read_without_a_value_is_no_missing_key(tmp_path, wording):
     """A program that forgets the value is at fault itself. As None, the answer would accuse the server."""
     with wording.raises(ContractError, "read", "value"):
         converse(tmp_path, "register", lambda client: client.read("k"), OK)
+
+
+@pytest.mark.parametrize("command", ["sh client", "sh client {folder}"])
+def test_a_failing_status_names_the_program(command, tmp_path, monkeypatch, wording):
+    """The description has no request to correct. A program that gets {folder} may have looked for a socket there."""
+    monkeypatch.setattr("kingslayer.clusters.systems.described.system.PATIENCE_S", 0)
+    monkeypatch.setattr(program.ProgramChannel, "open", AsyncMock(side_effect=Definite("no such socket")))
+    system = described(tmp_path, f"[client]\nprogram = '{command}'\n[status]")
+
+    with wording.raises(ContractError, "[status]", "n1", "no such socket", command):
+        asyncio.run(system._smoke_test_optional_tables(NODES[:1]))
 
 
 def test_a_result_of_a_wrong_type_is_unknown(tmp_path, wording):
