@@ -48,9 +48,9 @@ def listing(fault: FaultWindow, *more: str, but: Collection[str] = (), where: st
     if where is None:
         where = plain(params.get("nodes"))
     targets = ": ".join(filter(None, (" ".join(head), where)))
-    other_params = (
-        f"{name.replace('_', ' ')} {plain(item)}" for name, item in params.items() if name not in {*_COMMON, *but}
-    )
+
+    texts = {name: plain(item) for name, item in params.items() if name not in {*_COMMON, *but}}
+    other_params = (f"{name.replace('_', ' ')} {text}" for name, text in texts.items() if text)
     return joined(targets, moment(params), *other_params, *more, plain(params.get("note")))
 
 

@@ -110,6 +110,12 @@ def test_other_faults_in_words(wording) -> None:
     assert evidence_text(partition("halves")) == ""
 
 
+def test_an_empty_parameter_is_left_out() -> None:
+    """A fault that had no effect records empty `hits`. A zero is a value, and stays."""
+    grow = fault("grow", episode=0, mib=1, nodes=[], hits={}, note="nothing stored")
+    assert fault_text(grow) == "grow episode 0, mib 1, nothing stored"
+
+
 def test_a_skew_in_words(wording) -> None:
     """Shape, size and pace of a skew are told with units that suit them, and what the servers read."""
     jump = fault("clock", target="leader", nodes=["n3"], shape="offset", offset_ms=-5_400_000.0)
