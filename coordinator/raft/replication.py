@@ -14,6 +14,8 @@ ENTRIES_MAX: Final = 1024
 """How many entries one message has at most."""
 UNANSWERED_MAX: Final = 4096
 """A follower that has not answered for this many entries gets no more for the moment."""
+STALLS_MAX: Final = 6
+"""The stalls after which a leader probes a follower without a new entry. They last two election timeouts."""
 
 _MATCH: Final[Callable[[FollowerProgress], int]] = attrgetter("match")
 _ROUND: Final[Callable[[FollowerProgress], int]] = attrgetter("round")
@@ -27,6 +29,7 @@ class FollowerProgress:
         next: the first index that was not sent yet.
         is_probing: the leader does not know where the logs match, and sends one message at a time to find out.
         is_waiting: while probing, such a message is on its way.
+        stalls: while probing, how many calls of `resend_lost` in a row have found that no probe was sent.
         was_heard: the node answered since the last check of the quorum.
         round: the newest round of heartbeats that the node answered.
         told: the node was told that everything up to this index is committed.
@@ -37,6 +40,7 @@ class FollowerProgress:
         self.next = following
         self.is_probing = True
         self.is_waiting = False
+        self.stalls = 0
         self.was_heard = True
         self.round = 0
         self.told = 0
@@ -78,6 +82,7 @@ class FollowerProgress:
 
     def resend_lost(self) -> None:
         """Send again what was not answered since the last call: it may have been lost."""
+        self.stalls = self.stalls + 1 if self.is_probing and not self.is_waiting else 0
         if self.is_probing:
             self.is_waiting = False
         elif self.next > self.match + 1 and self.match == self._match_before:
@@ -144,7 +149,9 @@ class Replication:
         If there are none, tell it at once what was committed: its clients wait for that. None: it knows everything.
         """
         node = self.nodes[member]
-        if node.next > self._log.last or not node.can_send:
+        # No entry follows a snapshot of the whole log. If that is lost, only a probe without entries can find out.
+        has_message = node.next <= self._log.last or (node.is_probing and node.stalls >= STALLS_MAX)
+        if not (has_message and node.can_send):
             return self.heartbeat(member, commit, 0) if node.told < commit and node.told < node.match else None
         if node.next <= self._log.base and snapshot is not None:
             node.sends_snapshot(snapshot.index)
