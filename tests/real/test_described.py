@@ -206,6 +206,7 @@ def test_a_program_that_resends_is_found(tmp_path):
     twice = "let it = Object::parse(&line?); match perform(&mut node, &it).or_else(|_| perform(&mut node, &it)) {"
     (tmp_path / "client.rs").write_text(source.replace(once, twice))
     build_client(tmp_path / "client.rs", tmp_path)
-    write(tmp_path, by_program().replace(', "lock", "election"', ""))
+    only_registers = by_program().replace(', "lock", "election"', "")
+    write(tmp_path, only_registers.replace('[client.lock]\nwithout = ["final_expiry"]\n', ""))
     done = kingslayer(tmp_path, "try")
     assert (done.returncode, bool(re.search(r"WRONG +write .*again", done.stdout))) == (4, True), done.stdout
