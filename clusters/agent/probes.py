@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import errno
 import selectors
 import socket
 import struct
@@ -35,10 +36,20 @@ class ProbeSocket:
                 self.socket.setsockopt(socket.SOL_SOCKET, option, BUFFER_BYTES)
         self.number = 0
         self.arrived: dict[str, list[tuple[int, float]]] = {}  # by source: number and delay in ms
+        self.other_ports: dict[str, int] = {}  # by address: the receivers that do not listen on PORT
 
     def bind(self, ip: str) -> None:
         """Take the port for test packets on this address."""
         self.socket.bind((ip, PORT))
+
+    def bind_free(self, ip: str) -> None:
+        """Take the port for test packets on this address, or any free port if that one is in use."""
+        try:
+            self.bind(ip)
+        except OSError as error:
+            if error.errno != errno.EADDRINUSE:
+                raise
+            self.socket.bind((ip, 0))
 
     def send(self, targets: list[str], count: int, size: int) -> None:
         """Send `count` packets of `size` bytes to each address."""
@@ -48,7 +59,7 @@ class ProbeSocket:
                 packet = (MARK + FIELDS.pack(self.number, time.monotonic_ns())).ljust(size, b".")
                 # a firewall rule that cuts the way out reports an error to the sender
                 with contextlib.suppress(BlockingIOError, PermissionError):
-                    self.socket.sendto(packet, (target, PORT))
+                    self.socket.sendto(packet, (target, self.other_ports.get(target, PORT)))
 
     def take(self) -> None:
         """Read the packets that have arrived."""
@@ -91,6 +102,10 @@ class Probes(Part):
 
     def do_send(self, targets: list[str], count: int, size: int) -> None:
         self.probes.send([address(target) for target in targets], count, size)
+
+    def do_use_port(self, target: str, port: int) -> None:
+        """Send the packets for an address to this port from now on."""
+        self.probes.other_ports[address(target)] = port
 
     def do_received(self) -> dict[str, dict[str, Any]]:
         return self.probes.received()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 import msgspec
 
@@ -25,6 +25,14 @@ class HarnessEndpoint:
         self._probes = HarnessProbes(ip)
         self.probes: Probes = self._probes
 
+    def listen_on_free_port(self) -> int:
+        """Open the socket for test packets now, and return its port, which the nodes must be told.
+
+        This is for an address that several runs share. Only one of them can have the usual port.
+        """
+        port: int = self._probes.open(ProbeSocket.bind_free).socket.getsockname()[1]
+        return port
+
     def close(self) -> None:
         """Close the socket for test packets."""
         self._probes.close()
@@ -38,10 +46,10 @@ class HarnessProbes:
         self._socket: ProbeSocket | None = None
 
     async def send(self, targets: Sequence[str], *, count: int = 1, size: int = 100) -> None:
-        self._open().send(list(targets), count, size)
+        self.open().send(list(targets), count, size)
 
     async def received(self) -> Mapping[str, Arrivals]:
-        return msgspec.convert(self._open().received(), dict[str, Arrivals])
+        return msgspec.convert(self.open().received(), dict[str, Arrivals])
 
     def close(self) -> None:
         """Close the socket, if it is open."""
@@ -50,11 +58,12 @@ class HarnessProbes:
             self._socket.socket.close()
             self._socket = None
 
-    def _open(self) -> ProbeSocket:
+    def open(self, bind: Callable[[ProbeSocket, str], None] = ProbeSocket.bind) -> ProbeSocket:
+        """Return the socket. The first call opens it, and gives it its port with `bind`."""
         if self._socket is None:
             probes = ProbeSocket()
             try:
-                probes.bind(self._ip)
+                bind(probes, self._ip)
                 # A busy event loop reads late. With the kernel's time stamps, that does not look like a slow link.
                 probes.socket.setsockopt(socket.SOL_SOCKET, SO_TIMESTAMPNS, 1)
             except OSError as error:

@@ -24,11 +24,14 @@ from kingslayer.clusters.backends.ssh.machine import clean
 from kingslayer.clusters.packages.foreign_image import unpack_image
 from kingslayer.clusters.systems.etcd import Etcd
 from kingslayer.harness.subjects.cluster.reach import LISTENING, ports, unreachable
+from kingslayer.history.op import Call
+from kingslayer.nemesis import Nemesis
 from tests.pages.test_samples import shows
 from tests.real import test_backends, test_clients_links, test_file_points, test_function_points, test_processes
 from tests.real.conftest import USUAL
 from tests.real.judged import COMMAND, judged, under
 from tests.real.ordinary_user import edit, new_system
+from tests.real.servers import Servers
 from tests.real.ssh_hosts import docker, ssh_hosts
 from tests.real.test_each_backend import assert_valid
 from tests.real.test_foreign_images import lives_in_its_image
@@ -99,6 +102,29 @@ def test_nodes_are_like_those_of_other_backends(hosts: Hosts, body: Body, nodes:
             await body(backend, await backend.up([f"n{number + 1}" for number in range(nodes)], [], USUAL))
         finally:
             await backend.down()
+
+    asyncio.run(main())
+    assert_empty(hosts)
+
+
+def test_two_runs_measure_their_clients_links_at_the_same_time(hosts: Hosts) -> None:
+    """They have hosts of their own, but both reach them from the same address of this machine."""
+    backends = [connected(name) for name in NAMES[:2]]
+    cut = {"kind": "access", "target": "one", "nodes": ["n1"], "cut": True, "direction": "from-clients"}
+
+    async def cut_and_heal(backend: SshBackend) -> None:
+        nodes = await backend.up(["n1"], [], USUAL)
+        nemesis = Nemesis(Servers(nodes, harness=backend.harness))
+        assert (await nemesis.invoke(Call("inject", 0, cut)))["evidence"]["open"] == 1
+        healed = (await nemesis.invoke(Call("heal", 0, {"kind": "access"})))["evidence"]
+        assert healed["arrived"] == healed["sent"] > 0
+
+    async def main() -> None:
+        try:
+            for backend in backends:  # the first keeps its port until it goes down
+                await cut_and_heal(backend)
+        finally:
+            await asyncio.gather(*(backend.down() for backend in backends))
 
     asyncio.run(main())
     assert_empty(hosts)

@@ -110,6 +110,11 @@ class SshBackend(RemoteBackend):
         # The harness is an endpoint only if the first host sees the SSH connection come from this address.
         if (harness_ip := own_address(addresses)) == machines[0].can.spared[0]:
             self.harness = HarnessEndpoint(harness_ip)
+            if "probes" in parts:
+                port = self.harness.listen_on_free_port()
+                await asyncio.gather(
+                    *(node.agent.call("probes.use_port", target=harness_ip, port=port) for node in nodes)
+                )
         return list[Node](nodes)
 
     async def down(self) -> None:
