@@ -86,7 +86,9 @@ class Handler(BaseHTTPRequestHandler):
         return self.answer(200 if any(copies) else 503)
 
 
-if NODES[0] == ME:
-    data.update(ask(NODES[1], "GET") or {})
 ThreadingHTTPServer.request_queue_size = 256
-ThreadingHTTPServer((ME, PORT), Handler).serve_forever()
+server = ThreadingHTTPServer((ME, PORT), Handler)  # the open port ends the second node's turn as the leader
+# As in Raft, a leader that returns drops what its successor does not have. So a lost write stays lost.
+if NODES[0] == ME:
+    data = ask(NODES[1], "GET") or data
+server.serve_forever()
