@@ -17,6 +17,8 @@ from kingslayer.text.quoting import toml_string
 _PROCESS: Final = "process"
 _LIKELIEST_FIRST: Final = (CLOCK, POWER, _PROCESS, RESTART, PARTITION, PAUSE)
 """Decides between occasions that explain equally much. Other families follow, and the wide FAILOVER is last."""
+_ABOUT_CRASHES: Final = "  # a deliberate exit needs only stops_by_design or log_excuses, which keep other crashes red"
+"""It is a comment of TOML, so that the advice can still be pasted."""
 
 
 class Charge(NamedTuple):
@@ -158,7 +160,8 @@ def advice(charges: Iterable[Charge]) -> str:
     lines = [f"ttl_max_s = {min(measured_s):g} for the {name}" for name, measured_s in sorted(limits_s.items())]
     if others:
         entries = _joined(entry for explanation in explanations(others) for entry in explanation.withdrawals())
-        lines.append(f"without = [{', '.join(toml_string(str(entry)) for entry in entries)}]")
+        remark = _ABOUT_CRASHES if any(entry.promise == cluster.NO_CRASH.name for entry in entries) else ""
+        lines.append(f"without = [{', '.join(toml_string(str(entry)) for entry in entries)}]{remark}")
     cause = "the server shortens a time to live without saying so; " if limits_s else ""
     return f"{cause}if that is by design, declare it: {', and '.join(lines)}"
 

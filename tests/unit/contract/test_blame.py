@@ -101,6 +101,15 @@ def test_lost_data_after_a_crash_needs_both_promises_of_durability():
     ]
 
 
+def test_the_advice_for_a_crash_names_the_narrower_settings():
+    """Withdrawing the promise would allow every later crash, too."""
+    crash = Anomaly(checker="", kind="server crashed", summary="")
+    line = advice([Charge("cluster.no_crash", crash, Contract())])
+    assert entries_in(line) == ["cluster.no_crash"]
+    assert "log_excuses" in line
+    assert "log_excuses" not in advice([Charge("cluster.recovery", crash, Contract())])
+
+
 def sightings(done):
     return sightings_of(RunConfig(system="mine", workload="lock"), judged("lock", done))
 
