@@ -82,7 +82,8 @@ class SuitePlan:
         group = group_of(test, self.catalog.system, defaults.config)
         seed = defaults.seed_of(group or test.id, call)
         run = plan_call(test, defaults, {"seed": seed, **values}, draw.script_length)
-        return replace(run, seed_offset=seed_offset, group=group)
+        can_still_share = group_of(test, self.catalog.system, run.config)  # a further run draws its own conditions
+        return replace(run, seed_offset=seed_offset, group=group if can_still_share else "")
 
     def as_first(self, run: PlannedRun, tests: Sequence[SuiteTest]) -> PlannedRun:
         """Let a run try the operations of all these tests at its boot, so that a wrong description shows at once."""

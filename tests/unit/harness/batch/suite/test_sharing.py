@@ -46,6 +46,12 @@ def test_a_rerun_with_another_seed_runs_alone():
     assert groups({failed.test.id: Draw(7)})["leader-under-fire"] == others
 
 
+def test_reruns_with_drawn_conditions_run_alone():
+    """With `--lf`, several further runs of one group come back with the same seed. Only a host would grow its state."""
+    failed = groups()["leader-under-fire"]
+    assert "leader-under-fire" not in groups({run.test.id: Draw(8, script_length=2) for run in failed})
+
+
 def test_the_rate_is_divided_unless_the_user_has_set_it():
     configs = [run.config for run in groups()["leader-under-fire"]]
     assert [config.rate for config in with_shared_rate(configs)] == [40] * 5
