@@ -53,6 +53,7 @@ class ScenarioSpec(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_o
             the best one that it has.
         suite_s: its time limit in the suite, unless the user sets one.
         suite_rate: its rate in the suite, unless the user sets one.
+        earlier_options: what earlier releases played in place of `options`. Their stored runs and cases keep it.
         few_conditions: replaces `conditions` for a general store.
     """
 
@@ -74,6 +75,7 @@ class ScenarioSpec(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_o
     own_primitives: bool = False
     short_suite: tuple[str, ...] = ()
     options: dict[str, str] = {}
+    earlier_options: dict[str, str] = {}
     suite_s: Annotated[float, msgspec.Meta(ge=0)] = 0.0
     suite_rate: Annotated[float, msgspec.Meta(ge=0)] = 0.0
     even: bool = False

@@ -93,14 +93,17 @@ def with_options(config: RunConfig, wanted: Mapping[str, str]) -> RunConfig:
 
 
 def as_stored(config: RunConfig) -> RunConfig:
-    """Turn scripts off for a stored run whose scenario has gained scripts since the run was stored.
+    """Turn off the scripts and other options that a scenario has gained since a run of it was stored.
 
-    A stored run with scripts names them in its options, and keeps them. Any other run found its bug without scripts,
-    perhaps by a kept hold.
+    A stored run that had them names them in its options, and keeps them. Any other run found its bug without them,
+    perhaps by a kept hold, or by overwriting a key.
     """
-    modes = [shipped(name).facts.options.get(CYCLES) for name in config.nemesis if name in FILES]
-    has_gained_scripts = Mode.FAULTS_UNDER_LOAD in modes and config.workload in workloads.WORKLOADS
-    return with_options(config, {CYCLES: Mode.NO.value}) if has_gained_scripts else config
+    earlier: dict[str, str] = {}
+    for facts in (shipped(name).facts for name in config.nemesis if name in FILES):
+        earlier |= facts.earlier_options
+        if facts.options.get(CYCLES) == Mode.FAULTS_UNDER_LOAD:
+            earlier[CYCLES] = Mode.NO.value
+    return with_options(config, earlier) if earlier and config.workload in workloads.WORKLOADS else config
 
 
 def resized(config: RunConfig, scenario: Scenario) -> RunConfig:

@@ -144,6 +144,13 @@ def test_triage_shrinks_the_bug_of_a_script_and_says_what_it_excuses():
     assert gives(said, *(case.bug.scope for case in marked))
 
 
+@pytest.mark.parametrize(("stored", "played"), [({}, "no"), ({"witnesses": "yes"}, "yes")])
+def test_a_case_keeps_its_keys_when_its_scenario_gains_fresh_ones(stored, played):
+    """The bug of an earlier release's case may need keys that are overwritten."""
+    path = written(replace(RUN, nemesis=("follower-disk-full",), options=stored))
+    assert read_case(path).config.options["witnesses"] == played
+
+
 def test_the_paths_of_another_machine_lead_into_the_checkout():
     """A file that the checkout lacks keeps its path."""
     Path("kingslayer.toml").touch()
