@@ -78,7 +78,7 @@ threading.Thread(target=watch, daemon=True).start()
 ThreadingHTTPServer((ip, 7000), Handler).serve_forever()
 """
 BY_STATUS = '[status]\nrequest = "GET :7000/"\nrole = "/leads"\nterm = "/term"\natomic = true'
-BY_LOG = "leader_lines = ['leads term (?P<term>\\d+)']"
+BY_LOG = "ready = 7000\nleader_lines = ['leads term (?P<term>\\d+)']"
 
 
 def manager(folder: Path, bug: str, roles: str) -> str:
