@@ -34,6 +34,7 @@ class Machine:
     Attributes:
         ip: the node's address.
         peers: the addresses of the other nodes.
+        probe_ports: by address, the ports of those who do not take test packets on the usual one.
         folder: the node's folder, where the server's data is.
         logs: the folder of the server's logs. It is `folder`, unless that has a disk of its own.
         server: the server process; None if it is dead.
@@ -58,6 +59,7 @@ class Machine:
         self.jobs = Jobs(self.selector)
         self.ip = ""
         self.peers: list[str] = []
+        self.probe_ports: dict[str, int] = {}
         self.folder = "/"
         self.logs = self.folder
         self.server: subprocess.Popen[bytes] | None = None

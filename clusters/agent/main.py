@@ -230,6 +230,10 @@ class NodeAgent:
         """See `RemoteNode.forget_peers`."""
         self.machine.peers = [peer for peer in self.machine.peers if peer not in addresses]
 
+    def do_use_probe_port(self, ip: str, port: int) -> None:
+        """Send the test packets for an address to this port from now on."""
+        self.machine.probe_ports[address(ip)] = port
+
     def do_wipe(self) -> None:
         """Kill every process, heal every fault, and empty the folder."""
         self.machine.kill_all()

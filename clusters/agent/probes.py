@@ -97,15 +97,12 @@ class Probes(Part):
     def __init__(self, machine: Machine) -> None:
         super().__init__(machine)
         self.probes = ProbeSocket()
+        self.probes.other_ports = machine.probe_ports
         self.probes.bind(machine.ip)
         machine.selector.register(self.probes.socket, selectors.EVENT_READ, self.probes.take)
 
     def do_send(self, targets: list[str], count: int, size: int) -> None:
         self.probes.send([address(target) for target in targets], count, size)
-
-    def do_use_port(self, target: str, port: int) -> None:
-        """Send the packets for an address to this port from now on."""
-        self.probes.other_ports[address(target)] = port
 
     def do_received(self) -> dict[str, dict[str, Any]]:
         return self.probes.received()

@@ -112,9 +112,7 @@ class SshBackend(RemoteBackend):
             self.harness = HarnessEndpoint(harness_ip)
             if "probes" in parts:
                 port = self.harness.listen_on_free_port()
-                await asyncio.gather(
-                    *(node.agent.call("probes.use_port", target=harness_ip, port=port) for node in nodes)
-                )
+                await asyncio.gather(*(node.agent.call("use_probe_port", ip=harness_ip, port=port) for node in nodes))
         return list[Node](nodes)
 
     async def down(self) -> None:
