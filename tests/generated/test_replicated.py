@@ -27,6 +27,8 @@ from tests.generated.replicated import (
 
 CUT_OFF = "leader+minority+long"
 LEADS_AGAIN = "leader+minority+long+leads"
+RETURNS_SOON = "leader+minority+barely"
+"""The old leader catches up from the log. A snapshot would skip the entries that its clients still wait for."""
 KILLED = "leader+killed"
 SKEWED = "leader+alone+ahead"
 
@@ -49,7 +51,7 @@ def soak(*values):
         soak("tokens-from-memory", KILLED, "broken fencing"),
         soak("no-timers-at-takeover", KILLED, "stuck"),
         soak("timers-of-former-term", LEADS_AGAIN, "double grant"),
-        soak("answer-by-index", LEADS_AGAIN, "lost task"),
+        soak("answer-by-index", RETURNS_SOON, "claimed after its completion"),
         soak("stale-leader-read", CUT_OFF, "led after it resigned"),
         soak("renewals-not-replicated", LEADS_AGAIN, "lost early"),
         soak("snapshot-without-ttl", LEADS_AGAIN, "lost early"),
@@ -92,6 +94,7 @@ def test_an_election_after_a_restart_of_all_nodes_is_no_failover(tmp_path):
         (Tasks, FORWARDING, 3, CUT_OFF),
         soak(Lock, FORWARDING, 5, LEADS_AGAIN),
         soak(Tasks, LEADER_ONLY, 5, LEADS_AGAIN),
+        soak(Tasks, LEADER_ONLY, 3, RETURNS_SOON),
         soak(Election, FORWARDING, 3, LEADS_AGAIN),
         soak(Election, LEADER_ONLY, 5, LEADS_AGAIN),
         soak(Leases, LEADER_ONLY, 3, LEADS_AGAIN),
