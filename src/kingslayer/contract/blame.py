@@ -17,8 +17,8 @@ from kingslayer.text.quoting import toml_string
 _PROCESS: Final = "process"
 _LIKELIEST_FIRST: Final = (CLOCK, POWER, _PROCESS, RESTART, PARTITION, PAUSE)
 """Decides between occasions that explain equally much. Other families follow, and the wide FAILOVER is last."""
-_ABOUT_CRASHES: Final = "  # a deliberate exit needs only stops_by_design or log_excuses, which keep other crashes red"
-"""It is a comment of TOML, so that the advice can still be pasted."""
+_ABOUT_CRASHES: Final = "  # for a deliberate exit, log_excuses or stops_by_design is narrower"
+"""This is a TOML comment, so that the advice can still be pasted."""
 
 
 class Charge(NamedTuple):
