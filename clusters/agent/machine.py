@@ -34,7 +34,7 @@ class Machine:
     Attributes:
         ip: the node's address.
         peers: the addresses of the other nodes.
-        probe_ports: by address, the ports of those who do not take test packets on the usual one.
+        probe_ports: the port for test packets of each address that does not listen on the usual port.
         folder: the node's folder, where the server's data is.
         logs: the folder of the server's logs. It is `folder`, unless that has a disk of its own.
         server: the server process; None if it is dead.
