@@ -97,3 +97,5 @@ def test_a_failpoint_cuts_no_power_that_the_server_does_not_survive(tmp_path):
 def test_a_full_disk_shows_a_follower_that_acknowledges_what_it_could_not_store(tmp_path):
     """A leader that stayed up would repair the followers when they restart."""
     judged(tmp_path, *backups(tmp_path), "--nemesis=follower-disk-full", limit_s=8, verdicts=["invalid"])
+    # With keys that are overwritten, most runs would still find it.
+    assert latest(tmp_path).record().config.options["witnesses"] == "yes"
