@@ -178,12 +178,15 @@ def merge(verdicts: Iterable[Verdict]) -> Verdict:
         status = "invalid"
     elif "unknown" in statuses:
         status = "unknown"
+
+    # The first reason of an unknown verdict must say why it is unknown, and not be a valid part's note.
+    explaining_first = sorted(parts, key=lambda part: status == "unknown" and part.status == "valid")
     return Verdict(
         status=status,
         anomalies=tuple(anomaly for part in parts for anomaly in part.anomalies),
         engine=" + ".join(dict.fromkeys(part.engine for part in parts if part.engine)),
         proved=tuple(proved) if statuses == {"valid"} else (),
-        reasons=tuple(reason for part in parts for reason in part.reasons),
+        reasons=tuple(reason for part in explaining_first for reason in part.reasons),
         cause=gravest(part.cause for part in parts),
         checks=tuple(check for part in parts for check in part.checks),
         situations={name: count for part in parts for name, count in part.situations.items()},

@@ -34,6 +34,8 @@ def test_the_worst_wins_and_nothing_is_lost(parts: list[Verdict]) -> None:
     merged = merge(parts)
     assert merged.status == max((part.status for part in parts), key=SEVERITY.index)
     assert len(merged.anomalies) == sum(len(part.anomalies) for part in parts)
+    if merged.status == "unknown":
+        parts = [part for status in ("unknown", "valid") for part in parts if part.status == status]
     assert list(merged.reasons) == list(itertools.chain.from_iterable(part.reasons for part in parts))
     assert set(filter(None, merged.engine.split(" + "))) == {part.engine for part in parts if part.engine}
 
@@ -88,3 +90,8 @@ def test_the_summary_is_as_the_format_says() -> None:
         "interrupted": False,
     }
     assert msgspec.json.decode(msgspec.json.encode(summary), type=Summary) == summary
+
+
+def test_the_first_reason_of_an_unknown_verdict_is_its_cause():
+    parts = [Verdict(status="valid", reasons=("a note",)), Verdict(status="unknown", reasons=("the cause",))]
+    assert merge(parts).reasons == ("the cause", "a note")
