@@ -135,6 +135,15 @@ def no_order(history: History, ops: Sequence[RecordedOperation], wrong: Recorded
     return f"no order of these operations explains all answers: {listed}; {last}"
 
 
+def state_text(state: object) -> str:
+    """Write the state of a user's model as Python does, but a frozenset as a plain set."""
+    if isinstance(state, frozenset):
+        return "{" + ", ".join(sorted(map(state_text, state))) + "}"
+    if type(state) is tuple:
+        return "(" + ", ".join(map(state_text, state)) + ")"
+    return repr(state)
+
+
 def after_others(count: int, states: Sequence[Any]) -> str:
     """Write the start of a sentence, such as "after 3 earlier operations, the state was 1 or 2, and then ".
 

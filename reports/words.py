@@ -22,6 +22,7 @@ from kingslayer.history.op import (
     Op,
     freeze,
 )
+from kingslayer.primitives.signatures import NUMBER
 from kingslayer.text.long_values import Excerpts
 from kingslayer.text.short_forms import TEXT_CHARS_MAX
 from kingslayer.text.short_forms import cut as cut
@@ -51,8 +52,12 @@ def value_text(value: Any, beside: Excerpts = _ALONE, chars_max: int = TEXT_CHAR
 def full_text(value: Any) -> str:
     """Return a value as value_text does, but in full."""
     if isinstance(value, Mapping) and value:
-        return ", ".join(f"{name}={_json(item)}" for name, item in value.items())
+        return ", ".join(_field_text(name, item) for name, item in value.items())
     return _json(value)
+
+
+def _field_text(name: object, value: Any) -> str:
+    return f"grant {_json(value)}" if name == NUMBER else f"{name}={_json(value)}"
 
 
 def _json(value: Any) -> str:

@@ -20,6 +20,7 @@ from typing import Any, Final, NamedTuple, NoReturn
 
 import msgspec
 
+from kingslayer.checkers.words import state_text
 from kingslayer.primitives.requests import Fields, Request, UnknownResult
 
 CHOICES_MAX: Final = 8
@@ -48,7 +49,8 @@ class Assuming(NamedTuple):
 
     def __repr__(self) -> str:
         assumed = (f"{least!r}" if least == most else f"{least} to {most}" for _, (least, most) in sorted(self.ranges))
-        return f"{self.state!r} ({', '.join(assumed)})" if self.ranges else repr(self.state)
+        state = state_text(self.state)
+        return f"{state} ({', '.join(assumed)})" if self.ranges else state
 
 
 class _Branch:

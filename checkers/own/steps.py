@@ -25,7 +25,7 @@ from kingslayer.checkers.specifications import (
     after,
     first_unexplained,
 )
-from kingslayer.checkers.words import show
+from kingslayer.checkers.words import show, state_text
 from kingslayer.contract.expiry import earliest_expiry_ns
 from kingslayer.contract.freedoms import freedoms_of
 from kingslayer.history import checks
@@ -204,7 +204,7 @@ class KeyJudge:
         answer = "was refused"
         if request.ok:
             answer = "succeeded" if request.result is None else f"returned {show(wrong.events[-1].value)}"
-        states = sorted(cut(repr(state)) for state in specification.met[wrong.row])
+        states = sorted(cut(state_text(state)) for state in specification.met[wrong.row])
         if len(states) > STATES_SHOWN:
             states[STATES_SHOWN:] = ["others"]
 

@@ -19,8 +19,9 @@ def test_a_correct_library_in_memory_is_valid(tmp_path):
 
 
 def test_threads_race_between_two_lines(tmp_path):
-    with pytest.raises(AnomalyFound, match="It counts"):
+    with pytest.raises(AnomalyFound, match="It counts") as failure:
         Workers(RacyCounter, time_limit=2, seed=1, store=tmp_path).check(counter)
+    assert str(failure.value).splitlines()[-1].startswith("next: ")
 
 
 def test_an_exception_breaks_no_errors(tmp_path):

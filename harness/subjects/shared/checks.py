@@ -20,10 +20,10 @@ from kingslayer.harness.signals.watchdog import BLOCKED_S, Watchdog
 from kingslayer.harness.subjects.shared.progress import ProgressLines
 from kingslayer.harness.subjects.shared.variation import SEED
 from kingslayer.history.verdict import Summary
-from kingslayer.options.config import OPTIONS, RunConfig
+from kingslayer.options.config import CLUSTER, OPTIONS, RunConfig
 from kingslayer.options.option import Option, options_of, read_values
 from kingslayer.promises.standing import PromiseRun
-from kingslayer.reports.failure import failure_lines
+from kingslayer.reports.failure import failure_lines, shrink_command
 from kingslayer.reports.text import explain, name_of
 from kingslayer.text.printable import visible
 from kingslayer.text.quoting import command_line
@@ -158,5 +158,8 @@ def required_valid(result: Result, stacklevel: int) -> Summary:
     else:
         lines = [*explain(summary, history, width), ""]
     lines += [report, f"seed: {summary.seed}", f"replay: {result.record.config.command()}"]
+    if summary.anomalies and result.record.config.subject == CLUSTER:
+        # Commands cannot import Workers that have no name, so only their own test can run them again.
+        lines.append(f"next: {result.record.config.replay or shrink_command(str(result.folder.path), 1)}")
     message = visible("\n".join(lines))
     raise AnomalyFound(message) if summary.anomalies else Inconclusive(message, cause=summary.cause)
