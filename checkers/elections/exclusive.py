@@ -18,7 +18,7 @@ from kingslayer.history.effects import Effect
 from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History
 from kingslayer.history.leaders import Status, statuses
 from kingslayer.history.op import STATUS
-from kingslayer.history.stalls import stalls
+from kingslayer.history.stalls import longest_unstalled_part
 from kingslayer.history.verdict import Verdict
 from kingslayer.units import SECOND_NS
 
@@ -52,8 +52,8 @@ class ExclusiveLeader:
 
     Why it is sound: a series counts from the end of its first answer to the start of its last question, so slow answers
     only shorten it. Any other role, another term, a pause or a restart ends it. A deposed leader that hears the news
-    within the tolerance is no anomaly. The overlap is undecided if a machine stalled or a clock was wrong meanwhile,
-    because a node measures its timeouts by its own clock.
+    within the tolerance is no anomaly. The overlap must exceed the tolerance without a stall. It is undecided if a
+    clock was wrong meanwhile, because a node measures its timeouts by its own clock.
     """
 
     tolerance_s: float
@@ -142,7 +142,7 @@ class ExclusiveLeader:
         """Return an overlap as an anomaly, or as undecided if a stall or a wrong clock may explain it."""
         nodes = tuple(sorted((first[0].node, other[0].node)))
         seen = self._describe(first, other, begin_ns, end_ns)
-        if any(stall.begin_ns < end_ns and begin_ns < stall.end_ns for stall in stalls(history)):
+        if not self._is_long(*longest_unstalled_part(history, begin_ns, end_ns)):
             return Symptom(seen, doubt="a machine stalled meanwhile", cause=Cause.TOO_SLOW)
         for fault in history.faults:
             if fault.has(Effect.SKEWS_CLOCKS) and _hits(fault, nodes, begin_ns, end_ns):

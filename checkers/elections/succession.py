@@ -18,7 +18,7 @@ from kingslayer.history.causes import Cause
 from kingslayer.history.history import FaultWindow, History
 from kingslayer.history.leaders import Status, statuses
 from kingslayer.history.op import ENDED, Op
-from kingslayer.history.stalls import stalls
+from kingslayer.history.stalls import longest_unstalled_part, stalls
 from kingslayer.history.verdict import Verdict
 from kingslayer.units import SECOND_NS
 
@@ -126,6 +126,10 @@ class Succession:
             return [Symptom(seen, doubt="a failover may take longer (raise `failover_s` and --interval)")]
 
         finding = Finding("no successor", seen, events_of(leader, *statuses_during_fault[-1:]))
+        begin_ns, end_ns = longest_unstalled_part(history, begin_ns, end_ns)
+        if end_ns - begin_ns < outage_bound_s(self.failover_s) * SECOND_NS:
+            return [Symptom(seen, finding, "a machine stalled meanwhile", Cause.TOO_SLOW)]
+
         for node in survivors:
             answered_ns = (
                 status.end_ns
@@ -134,8 +138,6 @@ class Succession:
             )
             if any(later - earlier > SILENCE_NS for earlier, later in pairwise([begin_ns, *answered_ns, end_ns])):
                 return [Symptom(seen, finding, f"{node} did not answer all the time")]
-        if any(stall.begin_ns < end_ns and begin_ns < stall.end_ns for stall in stalls(history)):
-            return [Symptom(seen, finding, "a machine stalled meanwhile", Cause.TOO_SLOW)]
         return [Symptom(seen, finding, bug=self.name)]
 
 

@@ -20,7 +20,7 @@ from kingslayer.history.causes import Cause
 from kingslayer.history.failures import Failure, was_held_back
 from kingslayer.history.history import FaultWindow, History, RecordedOperation
 from kingslayer.history.leaders import statuses
-from kingslayer.history.stalls import stalls
+from kingslayer.history.stalls import longest_unstalled_part, stalls
 from kingslayer.history.verdict import Verdict
 from kingslayer.units import SECOND_NS
 
@@ -113,12 +113,17 @@ class Availability:
             if gap.length_ns < bound_ns:
                 tested += 1
                 continue
+
+            proof_ns = bound_ns + self.holds_s * SECOND_NS
+            unstalled = _Period(*longest_unstalled_part(history, gap.begin_ns, gap.end_ns), gap.majority)
+            if unstalled.length_ns >= proof_ns:
+                gap = unstalled
             failed = [op for op in tries if _is_within(op, gap)]
             if len(failed) < TRIES_MIN:
                 continue
 
             outage = _outage(history, gap, failed)
-            outlasts_holds = gap.length_ns >= bound_ns + self.holds_s * SECOND_NS
+            outlasts_holds = gap.length_ns >= proof_ns
             if self.is_promised and outlasts_holds:
                 outages.append(outage)
             else:

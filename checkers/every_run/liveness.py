@@ -27,7 +27,7 @@ from kingslayer.history.failures import Failure, failure_of, was_held_back
 from kingslayer.history.history import NEVER_COMPLETES, History, RecordedOperation
 from kingslayer.history.kinds import Freedom
 from kingslayer.history.op import FINAL, RUN, TIMED_OUT, Op, freeze
-from kingslayer.history.stalls import stalls
+from kingslayer.history.stalls import unstalled_parts
 from kingslayer.history.unexpected import mistakes
 from kingslayer.history.verdict import Premise, Verdict
 from kingslayer.primitives import roles
@@ -78,7 +78,7 @@ class Liveness:
     fault, and the workload's bound is much longer than any election, lease or reconnection. After the bound, every node
     was asked, so the leader was, too; and it was asked with a generous timeout, while the other clients waited. Where
     clients never left their node, as before version 0.2.0, that node must have done the operation. A try does not count
-    if it never left kingslayer, timed out sooner than PATIENCE_NS, or began before a machine's last stall was over. If
+    if it never left kingslayer, or timed out sooner than PATIENCE_NS, and no stall may lie within the bound. If
     the failures prove nothing, or the last phase was cut off, the verdict is unknown.
 
     Args:
@@ -227,14 +227,13 @@ class Liveness:
             return Symptom(seen, doubt="an operation of unknown outcome may have taken it")
 
         # The tries must span the bound, also without those that a stall or a short timeout may have spoilt.
-        last_stall_end_ns = max((stall.end_ns for stall in stalls(history)), default=0)
         sent = [op for op in tried if not was_held_back(op.events[-1])]
-        after_stalls = [op for op in sent if op.begin_ns >= last_stall_end_ns]
-        patient = [op for op in after_stalls if not _is_impatient(op)]
+        unstalled = self._unstalled(history, sent)
+        patient = [op for op in unstalled if not _is_impatient(op)]
         for counted, why, cause in (
             (tried, f"they took less than {self._bound_ns / SECOND_NS:g} s", Cause.UNDECIDED),
             (sent, "too few of them left kingslayer", Cause.UNDECIDED),
-            (after_stalls, "the machine stalled meanwhile", Cause.TOO_SLOW),
+            (unstalled, "the machine stalled meanwhile", Cause.TOO_SLOW),
             (
                 patient,
                 f"clients waited for less than {PATIENCE_NS / SECOND_NS:g} s (raise --op-timeout)",
@@ -255,6 +254,15 @@ class Liveness:
         promise = self._expiry if works_elsewhere else None
         premise = _premise_of_free_key(history, tried, self.bound_s)
         return Symptom(seen, _stuck(begin, patient)._replace(promise=promise, premise=premise))
+
+    def _unstalled(self, history: History, sent: list[RecordedOperation]) -> list[RecordedOperation]:
+        """Return each series of tries that spans the bound without a stall."""
+        counted: list[RecordedOperation] = []
+        for begin_ns, end_ns in unstalled_parts(history, 0, NEVER_COMPLETES):
+            series = [op for op in sent if begin_ns <= op.begin_ns and op.events[-1].time <= end_ns]
+            if series and _lasted_ns(series[0], series[-1]) >= self._bound_ns:
+                counted += series
+        return counted
 
     def _is_refused_by_cluster(
         self, begin: Op, tried: list[RecordedOperation], nodes_with_success: set[str | None]

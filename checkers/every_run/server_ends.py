@@ -23,7 +23,7 @@ from kingslayer.history import checks
 from kingslayer.history.causes import Cause
 from kingslayer.history.history import NEVER_COMPLETES, History
 from kingslayer.history.op import END, ENDED, FINAL, LOG, READY, RUN, STATUS, Op
-from kingslayer.history.stalls import stalls
+from kingslayer.history.stalls import stalls, unstalled_parts
 from kingslayer.history.verdict import Verdict
 from kingslayer.platforms.signals import SIGHUP, SIGKILL, SIGQUIT, Signals
 
@@ -242,15 +242,16 @@ def _loops(history: History) -> Iterator[Finding]:
     if not all(fault.gone for fault in history.faults):
         return
 
-    quiet_ns = max([final.time, *(stall.end_ns for stall in stalls(history))])
+    quiet_parts = unstalled_parts(history, final.time, NEVER_COMPLETES)
     crashes = defaultdict(list)
     for op in (op for op in events if (op.f, op.type) == (ENDED, "ok")):
         end = history.value(op, EndedEvent)
         has_crashed = end.code and not end.is_from_outside
-        if has_crashed and end.time_ns > quiet_ns:
-            crashes[op.node].append(op)
+        for since_ns, until_ns in quiet_parts:
+            if has_crashed and since_ns < end.time_ns <= until_ns:
+                crashes[op.node, since_ns].append(op)
 
-    for node, ops in crashes.items():
+    for (node, _), ops in crashes.items():
         if len(ops) >= LOOP_ENDS:
             sentence = (
                 f"all faults were gone and all nodes served at {seconds(final.time)[0]}; after that, the server of "

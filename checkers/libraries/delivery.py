@@ -27,7 +27,7 @@ from kingslayer.checkers.words import seconds
 from kingslayer.compat import forwarding
 from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History, RecordedOperation
 from kingslayer.history.op import TIMED_OUT
-from kingslayer.history.stalls import stalls
+from kingslayer.history.stalls import unstalled_parts
 from kingslayer.history.verdict import Verdict
 
 
@@ -242,10 +242,12 @@ def _futile_waits(
     """Return the waits after the last success, heal and outage, if they cover `wait_s` without the stalls."""
     covered_until_ns = _calm_ns(history, since_ns)
     since_ns = covered_until_ns
-    # Add up the waits, counting overlaps once, and subtract the stalls.
-    covered_ns = -sum(stall.end_ns - stall.begin_ns for stall in stalls(history) if stall.end_ns > since_ns)
+    # Add up the waits, counting overlaps once, and stalls not at all.
+    covered_ns = 0
+    parts = unstalled_parts(history, since_ns, NEVER_COMPLETES)
     for wait in waits:
-        covered_ns += max(0, wait.events[-1].time - max(covered_until_ns, wait.begin_ns))
+        for begin_ns, end_ns in parts:
+            covered_ns += max(0, min(end_ns, wait.events[-1].time) - max(begin_ns, covered_until_ns, wait.begin_ns))
         covered_until_ns = max(covered_until_ns, wait.events[-1].time)
     return [wait for wait in waits if wait.events[-1].time > since_ns] if covered_ns >= wait_s * 1e9 else []
 

@@ -44,4 +44,23 @@ def stalls(history: History) -> list[Stall]:
     return sorted((Stall(value.begin_ns, value.end_ns, node) for value, node in values), key=lambda stall: stall[:2])
 
 
+def unstalled_parts(history: History, begin_ns: int, end_ns: int) -> list[tuple[int, int]]:
+    """Return the parts of a period in which no machine stalled.
+
+    A stall excuses only what it can have delayed. So a proof that lies within one of these parts stands.
+    """
+    parts = []
+    for stall in stalls(history):
+        parts.append((begin_ns, min(stall.begin_ns, end_ns)))
+        begin_ns = max(begin_ns, stall.end_ns)
+    parts.append((begin_ns, end_ns))
+    return [(since_ns, until_ns) for since_ns, until_ns in parts if since_ns < until_ns]
+
+
+def longest_unstalled_part(history: History, begin_ns: int, end_ns: int) -> tuple[int, int]:
+    """Return the longest of `unstalled_parts`; an empty period if there is none."""
+    parts = unstalled_parts(history, begin_ns, end_ns)
+    return max(parts, key=lambda part: part[1] - part[0], default=(begin_ns, begin_ns))
+
+
 __all__ = ["Stall", "stalls"]

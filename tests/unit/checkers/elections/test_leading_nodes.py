@@ -59,6 +59,7 @@ TWO = "two nodes lead at once"
         (["11113333", "--2222--"], [], "valid"),
         (["111111--", "--222222"], [stall(1.2, 1.9)], "unknown"),
         (["111111--", "--222222"], [stall(3.0, 3.5)], TWO),
+        (["11111111", "--222222"], [stall(3.0, 3.2)], TWO),  # the proof was complete before the stall
         (["111111--", "--222222"], [fault("clock", 0, 3, ["n1"])], "unknown"),
         (["111111--", "--222222", "--------"], [fault("clock", 0, 3, ["n3"])], TWO),
         (["111111--", "--222222"], [fault("partition", 0, 3)], TWO),
@@ -108,6 +109,7 @@ KILL = fault("kill", 1.5, 10.5, ["n1"])
         ([DEAD, FOLLOWS, "l" * 12], [KILL], "valid"),  # one of two voters is no majority
         ([DEAD, FOLLOWS, "----   -----"], [KILL], "unknown"),
         ([DEAD, FOLLOWS, FOLLOWS], [KILL, stall(4, 5)], "unknown"),
+        ([DEAD, FOLLOWS, FOLLOWS], [KILL, stall(10, 11)], "no successor"),
         ([DEAD, FOLLOWS, FOLLOWS], [KILL, fault("partition", 2, 10, number=1)], "valid"),
         ([DEAD, FOLLOWS, FOLLOWS], [fault("kill", 1.5, 10.5, ["n1"], inject="info")], "valid"),
     ],

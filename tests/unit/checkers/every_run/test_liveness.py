@@ -62,6 +62,11 @@ def test_a_lock_delay_makes_the_bound_longer(wording) -> None:
     wording(verdict.reasons[0], 15)
 
 
+@pytest.mark.parametrize("later", [[], tries("take", "k", "fail", 22.5)])
+def test_a_stall_after_the_proof_does_not_erase_it(later) -> None:
+    assert check(phase(9, 24), STUCK, stall(21, 22.4), later).status == "invalid"
+
+
 def test_what_else_happened_hides_no_stuck_key() -> None:
     """Neither earlier or unanswered operations, nor tries before the last stall, nor other events hide it."""
     earlier, unanswered, delayed = tries("take", "k", "fail", 2, 9.1, 9.2)

@@ -103,7 +103,8 @@ def partition(unheard):
         pytest.param([KILL, *writes(nodes=["n1"])], False, id="n2 was never asked"),
         pytest.param([KILL, *writes(kind="info")], False, id="only timeouts"),
         pytest.param([KILL, *writes(error="no connection")], False, id="the nodes are gone"),
-        pytest.param([KILL, *writes(), stall(5, 9)], False, id="the machine stalled"),
+        pytest.param([KILL, *writes(), stall(5, 19)], False, id="the machine stalled"),
+        pytest.param([KILL, *writes(), stall(20, 21)], True, id="it stalled after the proof"),
         pytest.param([partition({"n3": ["n1", "n2"], "n1": ["n3"], "n2": ["n3"]}), *writes()], True, id="clean cut"),
         pytest.param([partition({"n3": ["n1"], "n1": ["n3"]}), *writes()], False, id="bridge"),
         pytest.param([partition({"n3": ["n1", "n2"]}), *writes()], False, id="one-way cut"),
@@ -117,7 +118,7 @@ def test_an_outage(parts, is_outage):
 
 def test_an_outage_without_proof_is_undecided():
     """A stall may explain it, but nobody knows."""
-    assert PROMISED.check(history([KILL, *writes(), stall(5, 9)])).status == "unknown"
+    assert PROMISED.check(history([KILL, *writes(), stall(5, 19)])).status == "unknown"
 
 
 @pytest.mark.parametrize(

@@ -148,19 +148,24 @@ def test_a_lost_machine_is_interference(wording) -> None:
 
 
 def loop(
-    code: int = 1, ends_s: Sequence[int] = (11, 12, 13), late: Sequence[str] = (), kind: str = "kill"
+    code: int = 1, ends_s: Sequence[int] = (11, 12, 13), late: Sequence[str] = (), kind: str = "kill", more=()
 ) -> list[str]:
     """Return the anomalies of a run whose final phase begins at 10 s."""
     final = Did(FINAL, value={"late": [*late], "nodes": 3}, begin=10, end=10.5, process=RUN)
     values = [{"time_ns": at_s * SECOND_NS, "code": code} for at_s in ends_s]
     ends = [Did(ENDED, answer=each, begin=float("-inf"), end=20, process="ended:n1", node="n1") for each in values]
-    return [each.kind for each in ServerEnds().check(events_of([fault(kind, 2, 3), final, *ends])).anomalies]
+    return [each.kind for each in ServerEnds().check(events_of([fault(kind, 2, 3), final, *ends, *more])).anomalies]
 
 
 def test_three_crashes_in_a_recovered_cluster_are_a_loop() -> None:
     """A server may end while it waits for the others. Damage is no excuse after its heal has replaced the node."""
     assert loop() == loop(kind="damage") == ["restart loop"]
     assert loop(ends_s=(9, 12, 13)) == loop(late=["n2"]) == loop(0) == loop(-SIGKILL) == []
+
+
+def test_only_a_stall_among_the_crashes_excuses_a_loop() -> None:
+    assert loop(more=[stall(11.2, 11.9)]) == []
+    assert loop(more=[stall(15, 16)]) == ["restart loop"]
 
 
 def test_a_lost_service_does_not_excuse_a_segmentation_fault() -> None:
