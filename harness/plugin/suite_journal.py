@@ -55,7 +55,8 @@ class SuiteJournal:
         key = key_of(outcome.config)
         label = f"{run.seed_offset} {run.test.id}"
         if self._batch is None:
-            if self._listener and not outcome.summary.interrupted:
+            has_result = outcome.summary.anomalies or not outcome.summary.interrupted
+            if self._listener and has_result:
                 self._listener(outcome, label)
             return
         if outcome.summary.interrupted:

@@ -256,9 +256,8 @@ class SessionSummary:
     def _write_page(self, record: SessionRecord) -> Overview:
         """Save the record, write the results page, and keep the page's path for the terminal."""
         record = self._save_record(record)
-        if record.exit_code is None or record.stopped:
-            with self._writing():
-                record = read_record(self._folder)  # it adds the runs that only the journal has
+        with self._writing():
+            record = read_record(self._folder)  # it adds the runs that only the journal has
         overview = Overview([record])
         with self._writing():
             self._last_line = f"results: {near(formats.write(self._folder, overview))}"

@@ -75,6 +75,17 @@ def test_ctrl_c_reports_what_every_running_test_has_found(tmp_path):
     assert [*results(tmp_path).values()] == [["failure"], ["failure"], ["skipped"]]
 
 
+def test_the_page_has_the_runs_whose_tests_were_never_reached(tmp_path):
+    """With -x, pytest ends at the first failure, when the other run has found its bug already."""
+    options = ("--cluster-nemesis=kill", "--cluster-time-limit=600", "--cluster-interval=2", "--timeout=999", "-x")
+    with session(tmp_path, *options, chosen="[register] or [append]") as process:
+        wait_for_both(tmp_path, '"f":"heal"', 4)
+        process.send_signal(signal.SIGALRM)
+        assert process.wait() == 1
+    page = (tmp_path / "store/latest-session/results.html").read_text()
+    assert [run.name in page for run in tmp_path.glob("store/*/2*")] == [True, True]
+
+
 def test_a_timeout_ends_its_run_with_the_logs(tmp_path):
     """With -x, the other run ends in order, too."""
     with session(tmp_path, "--cluster-nemesis=none", "--cluster-time-limit=600", "--timeout=999", "-x") as process:

@@ -155,7 +155,7 @@ def newest_session(path: Path, warn: Callable[[str], None]) -> Path:
 def read_record(folder: Path) -> SessionRecord:
     """Load session.json from a folder, and resolve its run paths against the store's current location.
 
-    A session that has not ended in order also gets the runs that only its journal has.
+    It also gets the runs that only the journal has, because pytest ended before it reached their tests.
 
     Raises:
         HistoryError: it is damaged, or newer than this release.
@@ -173,8 +173,7 @@ def read_record(folder: Path) -> SessionRecord:
         with RunFolder(folder).open(RECORD) as file:
             record = decoded(file.read(), SessionRecord, folder / RECORD)
         record = replace(record, cases=tuple(map(moved, record.cases)), tried=tuple(map(moved_case, record.tried)))
-        is_complete = record.exit_code is not None and not record.stopped
-        if is_complete or not (folder / RUNS).exists():
+        if not (folder / RUNS).exists():
             return record
         with RunFolder(folder).open(RUNS) as file:
             return _with_journal(record, lines_in(file.read(), folder))
@@ -187,8 +186,12 @@ def _with_journal(record: SessionRecord, lines: Sequence[JournalLine]) -> Sessio
     """Return the record with the finished runs that no test has reported."""
     tests = {test.id: test for test in record.cases}
     reported = {_identity(run.outcome) for test in record.cases for run in test.runs}
+    # The test of a regression case reports only the runs that decide it.
+    has_reported_cases = record.exit_code is not None and not record.stopped
     unreported = defaultdict(list)
     for line in lines:
+        if line.case and has_reported_cases:
+            continue
         outcome = line.outcome
         if outcome.summary.store and not os.path.exists(outcome.summary.store):
             outcome = replace(outcome, summary=replace(outcome.summary, store=None))
