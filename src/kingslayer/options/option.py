@@ -225,13 +225,24 @@ def split_pairs(words: Sequence[str]) -> dict[str, str]:
     return value_by_name
 
 
+def _pairs_in(text: str) -> list[str]:
+    """Return the pairs in a text such as "undo=a,b,keys=2". A word without "=" continues the value before it."""
+    pairs: list[str] = []
+    for word in filter(None, map(str.strip, text.split(","))):
+        if pairs and "=" not in word:
+            pairs[-1] += f",{word}"
+        elif word != "none":
+            pairs.append(word)
+    return pairs
+
+
 def _convert(value: Any, kind: type) -> Any:
     """Convert a value, which may be text, to an option's type. A tuple holds names, and a dict NAME=VALUE pairs."""
     value = os.fspath(value) if isinstance(value, os.PathLike) else value
     if kind is tuple:
         return split_names(value)
     if kind is dict:
-        return split_pairs(split_names(value)) if isinstance(value, str) else dict(value)
+        return split_pairs(_pairs_in(value)) if isinstance(value, str) else dict(value)
     if kind in (int, float) and not isinstance(value, bool):
         number = kind(value)  # also of text, and of numpy's numbers
         if not isinstance(value, str) and number != value and not math.isnan(number):

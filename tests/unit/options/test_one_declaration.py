@@ -90,6 +90,12 @@ def test_a_list_of_faults_may_have_spaces() -> None:
     assert read_options({"nemesis": "partition, kill,none"}) == {"nemesis": ("partition", "kill")}
 
 
+def test_the_value_of_an_option_may_have_commas() -> None:
+    """pytest joins repeated options with commas, too."""
+    options = read_options({"options": "undo=a,b,a,keys=2, conditions=paused"})["options"]
+    assert options == {"undo": "a,b,a", "keys": "2", "conditions": "paused"}
+
+
 def test_a_program_is_held_to_the_ranges_of_counts(tmp_path: Path, wording) -> None:
     """Nothing is stored."""
     with wording.raises(UsageError, "concurrency=0"):
