@@ -205,6 +205,63 @@ BUDGETED = (
 )
 """The arguments of a pytest session that can resume."""
 ON_ONE_NODE = "--nodes 1 --nemesis kill --concurrency 4 --rate 15 --time-limit 4 --seed 1 --backend netns"
+DRAWN = ("leader-under-fire", "quorum-walk", "large-log", "large-snapshot", "disk-recovers", "members-change")
+CONDITIONS = {
+    "conditions-named-valid": "--nemesis leader-under-fire --workload lock --option conditions=minority+long+ahead",
+    "conditions-numbered-valid": "--nemesis leader-under-fire --option conditions=2",
+}
+SITUATIONS = (
+    *("--cluster=3", "--cluster-system=coordinator", "--cluster-backend=simulated", "--cluster-concurrency=4"),
+    *(
+        "--cluster-rate=10",
+        "--cluster-option=conditions=alone+long+ahead/paused+leads",
+        "-k",
+        "leader-under-fire-register",
+    ),
+)
+RIDERS = (
+    *("--cluster=3", "--cluster-system=coordinator", "--cluster-backend=netns", "--cluster-rate=10"),
+    *("--cluster-option=conditions=killed", "-k", "leader-under-fire-register or leader-under-fire-lease"),
+)
+RECIPE = """\
+from kingslayer import Operation, Primitive, Workers
+
+counter = Primitive("counter", {"next": Operation("key", returns=int)})
+COUNTS = {}
+
+
+@counter.step("It counts", initial=0)
+def counts(state, request):
+    return state + 1 if request.result == state + 1 else None
+
+
+class Counter:
+    def __init__(self, worker):
+        pass
+
+    def next(self, key):
+        COUNTS[key] = min(COUNTS.get(key, 0) + 1, 2)
+        return COUNTS[key]
+
+
+workers = Workers(Counter, time_limit=0.2, seed=1)
+
+
+def test_counter():
+    workers.check(counter)
+"""
+STORE_FAULTS = """\
+[[fault]]
+kind = "service-cut"
+at = 0.5
+lasts = 1
+params = { target = "one" }
+
+[[fault]]
+kind = "service-kill"
+at = 2.5
+lasts = 0.5
+"""
 PORT = 17400
 NODE = ("-m", "kingslayer.clusters.systems.coordinator.node", "--node=1", "--entries=20")
 
@@ -577,6 +634,78 @@ def budgeted():
         pass
 
 
+def drawn_episodes(words):
+    """Return the conditions that a run of the simulated coordinator would play."""
+    from tests.released.plans import planned
+
+    config, _ = planned(lambda: kingslayer(f"run coordinator --backend simulated --nodes 5 {words}"))
+    return config.options.get("conditions")
+
+
+def conditions():
+    """Write runs with conditions, and the episodes that `conditions=N` stands for in each scenario."""
+    sys.path.insert(0, str(CHECKOUT))
+    for name, words in CONDITIONS.items():
+        assert kingslayer(f"{SIMULATED} --rate 5 {words}") == 0, name
+        keep(name)
+
+    asked = [f"--nemesis {name} --seed 1 --option conditions={number}" for name in DRAWN for number in range(10)]
+    Path("series.json").write_text(json.dumps({words: drawn_episodes(words) for words in asked}, indent=0))
+
+
+def pytest_session(name, arguments):
+    """Write the store of a pytest session into a new folder."""
+    Path(name).mkdir()
+    Path(name, "pytest.ini").write_text("[pytest]\n")
+    argv = [sys.executable, "-Bm", "pytest", "-qpno:cacheprovider", "--cluster-seed=1", "--cluster-store=sessions"]
+    subprocess.run([*argv, *arguments], cwd=name, check=True)
+
+
+def situations():
+    """Write a session whose page counts situations."""
+    pytest_session("situations", SITUATIONS)
+
+
+def riders():
+    """Write a session in which two workloads have shared a cluster."""
+    pytest_session("riders", RIDERS)
+
+
+def scoped():
+    """Write a run that loses locks at a kill, and the case whose mark `triage` limits to that fault."""
+    subprocess.run([KINGSLAYER, "new", "system", "scoped", "--kind", "lock"], check=True)
+    with chdir("scoped"):
+        server = Path("scoped_server.py")
+        server.write_text(re.sub(r"sqlite3\.connect\([^,]+,", 'sqlite3.connect(":memory:",', server.read_text()))
+        assert subprocess.run([KINGSLAYER, "run", *ON_ONE_NODE.split()]).returncode == 1
+        shutil.copytree("store/latest", "run")
+        assert kingslayer("triage --yes --ticket=T-1 run") == 0
+        shutil.rmtree("store")
+
+
+def recipes():
+    """Write a test of `Workers.check` that fails, with its run: checking the run needs the code."""
+    Path("recipes").mkdir()
+    with chdir("recipes"):
+        Path("pytest.ini").write_text("[pytest]\n")
+        Path("test_counter.py").write_text(RECIPE)
+        assert subprocess.run([sys.executable, "-Bm", "pytest", "-qpno:cacheprovider"]).returncode == 1
+        shutil.copytree("store/latest", "run")
+        shutil.rmtree("store")
+
+
+def store_faults():
+    """Write a description with [services], a schedule that cuts and kills its store, and their run."""
+    only = shutil.ignore_patterns("README.md", "test.sh", ".*", "store", "__pycache__")
+    shutil.copytree(CHECKOUT / "examples/lock_service", "services/lock_service", ignore=only)
+    Path("services/lock_service/.venv").symlink_to(sys.prefix)  # it has the client of Redis
+    Path("services/faults.toml").write_text(STORE_FAULTS)
+    words = "run services/lock_service/kingslayer.toml --nodes 2 --nemesis services/faults.toml --rate 15"
+    words += " --time-limit 4 --concurrency 4 --seed 1 --backend netns"
+    subprocess.run([KINGSLAYER, *words.split()], check=True)
+    keep("services-valid")
+
+
 def exact():
     """Write the folder of an exact run. It names the cache folder, so set XDG_CACHE_HOME to a neutral path."""
     words = "run etcd:3.5.16 --exact --nodes 1 --nemesis none --time-limit 1 --rate 30 --concurrency 3 --seed 7"
@@ -608,6 +737,7 @@ if __name__ == "__main__":
     os.chdir(sys.argv[1])
     parts = "runs maelstrom points descriptions libraries seeds night hunt coordinator team shrunk"
     parts += " scenarios episodes programs events services session triaged cycles promises"
-    parts += " races cases statements standings scripts withdrawals primitives budgeted exact seal"
+    parts += " races cases statements standings scripts withdrawals primitives budgeted"
+    parts += " conditions situations riders scoped recipes store_faults exact seal"
     for part in sys.argv[2:] or parts.split():
         globals()[part]()

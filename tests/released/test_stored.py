@@ -25,7 +25,9 @@ from kingslayer.clusters.systems.described.description import read_description
 from kingslayer.clusters.systems.shared.members import MemberSystem
 from kingslayer.compat.format_version import decoded
 from kingslayer.harness.batch.journal import open_journal
-from kingslayer.harness.batch.sessions.record import SessionRecord
+from kingslayer.harness.batch.sessions.overview import Overview
+from kingslayer.harness.batch.sessions.record import SessionRecord, read_record
+from kingslayer.harness.batch.sessions.situations import situation_rows
 from kingslayer.harness.findings.cases import open_cases, read_case
 from kingslayer.harness.findings.sightings import sightings_of
 from kingslayer.harness.plugin.nightly import _Identity
@@ -49,6 +51,7 @@ V0_1, V0_2, V0_3, V0_4 = (HERE / commit for commit in ("c82282b", "3372335", "b7
 V0_5 = HERE / "1ca0d290"
 V0_6 = HERE / "48dc91f9"
 V0_7 = HERE / "1729b09b"
+V0_8 = HERE / "8f856f12"
 SEEDS = json.loads((V0_1 / "seeds.json").read_text())
 RUNS = {f"{path.parts[-4]}-{path.parts[-2]}": path for path in sorted(HERE.glob("*/runs/*/1"))}
 RENAMED = {"b1d8bbb-register-invalid": {"lost update"}}
@@ -134,7 +137,8 @@ def test_a_run_without_an_end_was_killed_only_if_it_has_no_verdict(gone, tmp_pat
         name
         for name in RUNS
         if re.search(
-            "invalid|maelstrom|coord|points|server|own|programs|exact|parts|walk|cycles|races|statem|scripts|withdr",
+            "invalid|maelstrom|coord|points|server|own|programs|exact|parts|walk|cycles|races|statem|scripts|withdr"
+            "|conditions-named|8f856f12-services",
             name,
         )
     ],
@@ -230,7 +234,9 @@ def test_a_description_opens_whole(path):
     assert {step.kind for step in schedule.steps} == {"partition", "pause", "kill"}
 
 
-@pytest.mark.parametrize("path", sorted(V0_4.glob("services/*/kingslayer.toml")), ids=lambda path: path.parent.name)
+@pytest.mark.parametrize(
+    "path", sorted(HERE.glob("*/services/*/kingslayer.toml")), ids=lambda path: f"{path.parts[-4]}-{path.parent.name}"
+)
 def test_a_description_with_services_or_optional_parts_opens_whole(path):
     """Each service and each request is read."""
     stored, read = tomllib.loads(path.read_text()), read_description(str(path))
@@ -338,6 +344,89 @@ def test_the_journal_of_an_interrupted_session_opens(tmp_path, monkeypatch):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("scenario", record.DRAWN)
+def test_a_number_stands_for_the_same_conditions(scenario):
+    series = json.loads((V0_8 / "series.json").read_text())
+    stored = {words: episodes for words, episodes in series.items() if scenario in words.split()}
+    assert {words: record.drawn_episodes(words) for words in stored} == stored != {}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", record.CONDITIONS)
+def test_conditions_play_the_same_run(name, tmp_path, monkeypatch):
+    """A simulated run has the operations and faults that the release gave it for the same seed."""
+    monkeypatch.chdir(tmp_path)
+    assert kingslayer(f"{record.SIMULATED} --rate 5 {record.CONDITIONS[name]}") == 0
+    assert holds(record.course("store/latest"), record.course(RUNS[f"{V0_8.name}-{name}"]))
+
+
+@pytest.mark.parametrize("name", ["situations", "riders"])
+def test_a_session_with_situations_or_a_shared_cluster_opens_whole(name, tmp_path, monkeypatch):
+    """Each field is read, each run is valid again, and the page has the counts that it had."""
+    monkeypatch.chdir(shutil.copytree(V0_8 / name, tmp_path / name))
+    (path,) = Path("sessions").glob("session-*/session.json")
+    assert holds(as_json(decoded(path.read_bytes(), SessionRecord, path)), stored_json(path))
+    for verdict in Path("sessions").glob("coordinator-*/2*/verdict.json"):
+        assert holds(as_json(RunFolder(verdict.parent).summary()), stored_json(verdict))
+        assert check(verdict.parent, "", None, pytest.fail)[0].verdict == "valid"
+
+    summary = path.with_name("summary.md")
+    counts = re.compile(r"^- (?:held|tested|changes of leader): .*", re.MULTILINE)
+    stored = counts.findall(summary.read_text())
+    summary.unlink()
+    assert kingslayer(f"report {path.parent}") == 0
+    assert counts.findall(summary.read_text()) == stored != []
+
+
+def test_a_sessions_situations_stay_reached():
+    (folder,) = V0_8.glob("situations/sessions/session-*")
+    (rows,) = situation_rows(Overview([read_record(folder)])).values()
+    assert sum(bool(row.reached) for row in rows) == 3
+
+
+def test_a_mark_keeps_its_scope(tmp_path, monkeypatch):
+    """The case excuses the loss at a restart for which `triage` wrote it."""
+    monkeypatch.chdir(shutil.copytree(V0_8 / "scoped", tmp_path / "scoped"))
+    (mark,) = open_cases([Path("regressions")])
+    assert mark.bug.under == "restart"
+
+    summary, _ = check(Path("run"), "", None, pytest.fail)
+    sightings = sightings_of(RunFolder(Path("run")).record().config, summary, [mark])
+    assert {sighting.known is mark for sighting in sightings} == {True}
+
+
+def test_the_run_of_a_recipe_opens_whole():
+    folder = RunFolder(path := V0_8 / "recipes/run")
+    assert holds(as_json(folder.record()), stored_json(path / "run.json"))
+    assert holds(as_json(folder.summary()), stored_json(path / "verdict.json"))
+    assert len(folder.history().events) == (path / "history.jsonl").read_text().count("\n")
+
+
+@pytest.mark.netns
+@pytest.mark.slow
+def test_a_recipe_finds_its_bug_again(tmp_path):
+    folder = shutil.copytree(V0_8 / "recipes", tmp_path / "recipes")
+    done = subprocess.run([sys.executable, "-m", "pytest"], cwd=folder, capture_output=True, text=True, check=False)
+    assert (done.returncode, "counter.counts" in done.stdout) == (1, True), done.stdout
+
+
+@pytest.mark.netns
+@pytest.mark.slow
+def test_a_schedule_cuts_and_kills_a_service_as_it_did(tmp_path):
+    """The stored description runs under the stored schedule, and its faults have the effects that they had."""
+
+    def faults(folder):
+        return [(fault.kind, fault.effects) for fault in RunFolder(folder).history().faults if fault.verified]
+
+    stored = RUNS[f"{V0_8.name}-services-valid"]
+    folder = shutil.copytree(V0_8 / "services/lock_service", tmp_path / "lock_service")
+    (folder / ".venv").symlink_to(sys.prefix)
+    words = "run --nodes 2 --rate 15 --time-limit 4 --concurrency 4 --seed 1 --backend netns --schedule"
+    subprocess.run([record.KINGSLAYER, *words.split(), stored / "schedule.json"], cwd=folder, check=True)
+    assert faults(folder / "store/latest") == faults(stored)
+
+
+@pytest.mark.slow
 def test_a_sessions_known_findings_stay_known(tmp_path):
     """The test that failed in the stored session is an expected failure with the known.toml of its triage."""
     folder = shutil.copytree(V0_5 / "session", tmp_path / "session")
@@ -412,10 +501,11 @@ def test_an_interrupted_night_resumes(release, tmp_path, monkeypatch):
     assert len(list(Path("nights").glob("memory-*/*"))) == seeds
 
 
+@pytest.mark.parametrize("release", [V0_2, V0_8], ids=lambda folder: folder.name)
 @pytest.mark.slow
-def test_an_interrupted_hunt_resumes(tmp_path, monkeypatch):
+def test_an_interrupted_hunt_resumes(release, tmp_path, monkeypatch):
     """The hunt goes on in its own folder with new seeds. At its end, it writes a test for the stored finding."""
-    monkeypatch.chdir(shutil.copytree(V0_2 / "hunt", tmp_path / "hunt"))
+    monkeypatch.chdir(shutil.copytree(release / "hunt", tmp_path / "hunt"))
     (folder,) = Path("hunts").glob("night-*")
     before = (folder / "runs.jsonl").read_text().splitlines()
     argv = (record.KINGSLAYER, *record.HUNT.split(), "--for=1h")

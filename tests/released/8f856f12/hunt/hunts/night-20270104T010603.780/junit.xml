@@ -1,0 +1,16 @@
+<testsuite name="kingslayer" tests="5" failures="3" errors="0" skipped="0">
+  <testcase classname="memory:1" name="txn-register dense" time="4.1">
+    <failure message="memory:1 txn-register dense seed 1: invalid, 63 ok: process 1 read 13 from &quot;t0&quot;, which contradicts the rest of its transaction">kingslayer run memory:1 --nodes 3 --workload txn-register --nemesis dense --time-limit 4 --concurrency 3 --rate 10 --op-timeout 1 --interval 0.8 --seed 1 --option keys=3 --option bug=txn-own-writes-unseen
+hunts/memory-1-txn-register/20270104T010606.806</failure>
+  </testcase>
+  <testcase classname="memory:1" name="bank dense" time="0.2" />
+  <testcase classname="memory:1" name="bank leases-change-hands" time="0.1" />
+  <testcase classname="memory:1" name="txn-register leader-in-minority" time="0.1">
+    <failure message="memory:1 txn-register leader-in-minority seed 4: invalid, 42 ok: process 0 read 1 from &quot;t0&quot;, which contradicts the rest of its transaction">kingslayer run memory:1 --nodes 3 --workload txn-register --nemesis leader-in-minority --time-limit 4 --concurrency 3 --rate 10 --op-timeout 1 --interval 0.8 --seed 4 --option keys=3 --option bug=txn-own-writes-unseen
+hunts/memory-1-txn-register/20270104T010608.233</failure>
+  </testcase>
+  <testcase classname="memory:1" name="txn-register partition" time="0.1">
+    <failure message="memory:1 txn-register partition seed 5: invalid, 21 ok: process 2 read null from &quot;t0&quot;, which contradicts the rest of its transaction">kingslayer run memory:1 --nodes 3 --workload txn-register --nemesis kill,partition --time-limit 4 --concurrency 3 --rate 10 --op-timeout 1 --interval 0.8 --seed 5 --schedule hunts/night-20270104T010603.780/faults/5.json --option keys=2 --option bug=txn-own-writes-unseen
+hunts/memory-1-txn-register/20270104T010608.340</failure>
+  </testcase>
+</testsuite>
