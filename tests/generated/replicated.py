@@ -63,7 +63,7 @@ BLIND = [
     # A deposed leader confirms a request when another entry commits at its index.
     Server(Tasks, LEADER_ONLY, "answer-by-index"),
 ]
-"""A model chose these mistakes without reading the workloads or the scenarios."""
+"""These mistakes are model-labelled, and were chosen without regard to the workloads or the scenarios."""
 KNOWN = [
     # The leader renews from memory, without a quorum.
     Server(Lock, LEADER_ONLY, "cut-off-leader-renews"),
