@@ -84,9 +84,9 @@ class PromiseRow(NamedTuple):
 
 
 class PromiseGrid(NamedTuple):
-    """The promises of one system by primitive. The columns are faults."""
+    """The promises of one system by primitive. Each primitive's columns are the faults under which it has results."""
 
-    columns: Sequence[str]
+    columns: Mapping[str, Sequence[str]]
     groups: Mapping[str, Sequence[PromiseRow]]
 
 
@@ -129,6 +129,13 @@ class SituationRow(msgspec.Struct, frozen=True):
     needs: str = ""
 
 
+class Untested(NamedTuple):
+    """A promise or a situation, or several of them, with the change that would test it."""
+
+    what: str
+    change: str
+
+
 class ResultsPage(msgspec.Struct, frozen=True, kw_only=True):
     """All that templates/results.html shows. The page leaves out empty sections.
 
@@ -139,6 +146,8 @@ class ResultsPage(msgspec.Struct, frozen=True, kw_only=True):
         failures: the failed tests that no finding explains, by cause.
         excuses: (check, run, what was excused and why).
         errors: sentences about the errors that clients got before any fault.
+        untested: the most important promises and situations that were not tested, for the top of the page.
+        by_design: how to withdraw the promises that the new bugs break.
         additions: what a description could add: (benefit, example lines, page of the manual).
     """
 
@@ -151,7 +160,9 @@ class ResultsPage(msgspec.Struct, frozen=True, kw_only=True):
     absent: Sequence[FindingRow] = ()
     known: Sequence[FindingRow] = ()
     fixed: Sequence[FindingRow] = ()
+    untested: Sequence[Untested] = ()
     next_command: str = ""
+    by_design: str = ""
     legend: str = "For each system, a row is a workload and a column is a choice of faults. Each entry opens its runs."
     row_title: str = "workload"
     grids: Sequence[Grid] = ()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Mapping, Sequence
 from pathlib import Path
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -16,6 +17,9 @@ from kingslayer.harness.batch.results.promise_grid import promise_grids
 from kingslayer.harness.batch.results.results import FoundBug, Results
 from kingslayer.promises.standing import Standing
 from kingslayer.reports.results import FindingRow, Gap, ReportLink, ResultsPage
+
+UNTESTED_MAX: Final = 3
+"""The top of the page has this many lines about promises. The grid has all."""
 
 
 def link_to(folder: Path, outcome: Outcome, label: str, colour: str) -> ReportLink:
@@ -54,10 +58,12 @@ def results_page(
         frame: the parts that depend on how the runs were chosen, such as the title and the grids of runs.
     """
     unjudged = [Gap("run", why, ["without a verdict"]) for why in results.unjudged]
+    promises_untested = [change for of_system in standings.values() for change in promises.changes_to_make(of_system)]
     return replace(
         frame,
         banner=frame.banner and frame.banner._replace(promises=promises.totals(standings), excused=results.excused),
         promises=promise_grids(folder, standings),
+        untested=[*promises_untested[:UNTESTED_MAX], *frame.untested],
         next_command=results.new[0].next_command() if results.new else "",
         new=[_finding_row(folder, finding, "invalid") for finding in results.new],
         absent=[_finding_row(folder, finding, "unknown") for finding in results.merely_absent],

@@ -27,15 +27,22 @@ def promise_grids(folder: Path, found: Standings) -> dict[str, PromiseGrid]:
 
 def _grid(folder: Path, standings: Sequence[Standing]) -> PromiseGrid:
     """Return the grid of one system. Primitives with a broken promise come first."""
-    families: set[str] = set()
     groups = by_primitive(standings)
-    for standing in standings:
-        families.update(standing.cells, *(run.faults for run in standing.tried))
-    faults = sorted(families - {NO_FAULT})
-
     primitives = sorted(groups, key=lambda primitive: not in_state(groups[primitive], PromiseState.BROKEN))
-    rows = {primitive: [*_rows(folder, groups[primitive], [NO_FAULT, *faults])] for primitive in primitives}
-    return PromiseGrid(["no fault", *faults], rows)
+    faults = {primitive: _faults_with_results(groups[primitive]) for primitive in primitives}
+    rows = {primitive: [*_rows(folder, groups[primitive], faults[primitive])] for primitive in primitives}
+    columns = {
+        primitive: ["no fault" if fault == NO_FAULT else fault for fault in faults[primitive]]
+        for primitive in primitives
+    }
+    return PromiseGrid(columns, rows)
+
+
+def _faults_with_results(group: Sequence[Standing]) -> list[str]:
+    """Return the faults under which a promise of a primitive held, was broken, or is withdrawn."""
+    cells = (pair for standing in group for pair in standing.cells.items())
+    faults = {fault for fault, cell in cells if cell.state is not PromiseState.NOT_TESTED}
+    return sorted(faults, key=lambda fault: (fault != NO_FAULT, fault))
 
 
 def _rows(folder: Path, group: Sequence[Standing], faults: Sequence[str]) -> Iterator[PromiseRow]:

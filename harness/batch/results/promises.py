@@ -9,6 +9,7 @@ from typing import Final
 from msgspec import UNSET
 
 from kingslayer.harness.batch.outcome import Outcome
+from kingslayer.harness.subjects.cluster.judging.promised import NOT_WITH_BUILT_IN
 from kingslayer.history.evidence import NO_FAULT
 from kingslayer.primitives.catalog import BUILT_IN
 from kingslayer.promises.standing import (
@@ -19,6 +20,7 @@ from kingslayer.promises.standing import (
     standings,
     why_not_read_back,
 )
+from kingslayer.reports.results import Untested
 from kingslayer.reports.words import amount
 
 Standings = Mapping[str, Sequence[Standing]]
@@ -26,6 +28,7 @@ Standings = Mapping[str, Sequence[Standing]]
 
 FAULTS_MAX: Final = 4
 """A line in the terminal names this many fault families. The page names all."""
+_KNOWN: Final = "with a known bug"
 _ALIKE_MAX: Final = 3
 """If more promises need the same change, they share one line, unless no run could test them."""
 
@@ -50,9 +53,28 @@ def standings_of(
 
 
 def totals(found: Standings) -> str:
-    """Return a phrase such as "1 broken, 12 held"."""
-    states = [standing.state for of_system in found.values() for standing in of_system]
-    return ", ".join(f"{states.count(state)} {state}" for state in PromiseState if state in states)
+    """Return a phrase such as "1 broken, 2 with a known bug, 12 held"."""
+    standings = sorted((standing for of_system in found.values() for standing in of_system), key=_worst_first)
+    counts = Counter(_KNOWN if _has_only_known_bugs(standing) else standing.state for standing in standings)
+    return ", ".join(f"{count} {state}" for state, count in counts.items())
+
+
+def _worst_first(standing: Standing) -> tuple[int, bool]:
+    return [*PromiseState].index(standing.state), _has_only_known_bugs(standing)
+
+
+def _has_only_known_bugs(standing: Standing) -> bool:
+    return standing.state is PromiseState.BROKEN and all(breach.run.is_known for breach in standing.breaches)
+
+
+def changes_to_make(standings: Sequence[Standing]) -> list[Untested]:
+    """Return the untested promises of the primitives that ran, as far as the user can change that."""
+    groups = [group for group in by_primitive(standings).values() if any(standing.tried for standing in group)]
+    changeable = [standing for group in groups for standing in group if standing.obstacle != NOT_WITH_BUILT_IN]
+    return [
+        Untested(first + (f", and {len(others)} more" if others else ""), change)
+        for change, (first, *others) in by_change(changeable).items()
+    ]
 
 
 def lines(found: Standings) -> list[tuple[PromiseState, str]]:
@@ -172,6 +194,6 @@ def how_broken(standing: Standing) -> str:
     text = f"{kinds}, in {amount(len(breaches), 'run')}"
     if any(not breach.run.summary.faults for breach in breaches):
         text += ", even without faults"
-    if all(breach.run.is_known for breach in breaches):
+    if _has_only_known_bugs(standing):
         text += " (known)"
     return text

@@ -18,7 +18,7 @@ from kingslayer.harness.batch.results.page import link_to, results_page
 from kingslayer.harness.batch.sessions.ending import short_lines
 from kingslayer.harness.batch.sessions.overview import Overview, label_of, short_id, state_of, verified
 from kingslayer.harness.batch.sessions.record import RecordedTest, newest_session, read_record
-from kingslayer.harness.batch.sessions.situations import situation_rows
+from kingslayer.harness.batch.sessions.situations import situation_rows, unreached
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.cluster.judging.reached import SITUATION
 from kingslayer.options.limits import cut
@@ -67,7 +67,7 @@ def page_of(folder: Path, overview: Overview) -> ResultsPage:
         *overview.status,
         counts=overview.headline(),
         evidence=overview.evidence() if overview.judged else "No run was judged",
-        remarks=[*overview.remarks(), *filter(None, [overview.by_design])],
+        remarks=overview.remarks(),
         headers=[line for record in overview.records for line in record.header.splitlines()],
     )
     frame = ResultsPage(
@@ -75,6 +75,8 @@ def page_of(folder: Path, overview: Overview) -> ResultsPage:
         banner=banner,
         failures={cause: [_row(folder, test) for test in tests] for cause, tests in overview.failures.items()},
         situations=situation_rows(overview),
+        untested=unreached(overview),
+        by_design=overview.by_design,
         legend=_LEGEND,
         row_title="injected",
         grids=grids(_entries(folder, overview)),
@@ -106,6 +108,7 @@ def lines(overview: Overview, *, is_short: bool = False) -> list[str]:
         "known": [finding.line() for finding in results.known],
         "known, but absent": [finding.line() for finding in results.merely_absent],
         "note": [*(finding.resemblance for finding in results.new if finding.resemblance), *overview.remarks()],
+        "not reached": [f"{what}: {change}" for what, change in unreached(overview)],
         "tested": [overview.evidence()] if overview.judged else [],
         "changes of leader": [overview.leaders()] if overview.leaders() and not is_short else [],
         "unknown outcomes": [] if is_short else overview.errors_without_fault(),

@@ -7,7 +7,8 @@ from collections import Counter
 from kingslayer.harness.batch.sessions.overview import Overview
 from kingslayer.harness.batch.sessions.record import SessionRecord
 from kingslayer.promises.situations import ROWS, Situation
-from kingslayer.reports.results import SituationRow
+from kingslayer.reports.results import SituationRow, Untested
+from kingslayer.reports.words import amount
 
 
 def situation_rows(overview: Overview) -> dict[str, list[SituationRow]]:
@@ -18,6 +19,18 @@ def situation_rows(overview: Overview) -> dict[str, list[SituationRow]]:
         record for record in overview.records if record.system in systems and aimed_for <= {*record.scope.scenarios}
     ]
     return {record.system: [_row(situation, record, overview) for situation in ROWS] for record in records}
+
+
+def unreached(overview: Overview) -> list[Untested]:
+    """Return the first situation that each system has missed in a whole suite, with the number of the others."""
+    whole = {record.system for record in overview.records if record.is_whole}
+    lines = []
+    for system, rows in situation_rows(overview).items():
+        missed = [row for row in rows if not row.reached]
+        if missed and system in whole:
+            more = f", and {amount(len(missed) - 1, 'more situation')}" if missed[1:] else ""
+            lines.append(Untested(missed[0].sentence + more, f"needs {missed[0].needs}"))
+    return lines
 
 
 def _row(situation: Situation, record: SessionRecord, overview: Overview) -> SituationRow:

@@ -67,7 +67,10 @@ def test_a_broken_promise_comes_first_on_the_page_and_links_to_its_proof(pyteste
     """The terminal names the anomaly."""
     result = pytester.runpytest("-v", *MEMORY, *REGISTER, "--cluster-option=bug=stale-reads")
     assert re.match("broken .*stale read", line_of(result, LINEARIZABLE))
-    first = re.search('<a class="pill .*?</a>', PAGE.read_text())[0]
+    top, _, grid = PAGE.read_text().partition('id="promises"')
+    assert re.search(r'invalid" href="\S+report\.html.*>stale read<', top)
+    assert "kingslayer shrink" in top
+    first = re.search('<a class="pill .*?</a>', grid)[0]
     assert re.search(r'invalid" href="\S+report\.html.*>broken<', first)
 
 
@@ -89,7 +92,7 @@ def test_an_example_in_the_grid_stays_text():
     markup = '"><img src=x>'
     label = ReportLink(markup, "valid", "")
     row = PromiseRow(label, [markup], markup, [PromiseCell(label, markup, [markup])])
-    assert "<img" not in ResultsPage(promises={markup: PromiseGrid([markup], {markup: [row]})}).html()
+    assert "<img" not in ResultsPage(promises={markup: PromiseGrid({markup: [markup]}, {markup: [row]})}).html()
 
 
 def test_the_summary_quotes_errors_without_a_fault(pytester):
