@@ -31,6 +31,7 @@ from kingslayer.harness.run.store import RUN, RunFolder
 from kingslayer.harness.signals.interrupt import Interrupted
 
 NO_TICKET: Final = "no ticket yet"
+KNOWN_FILE: Final = Path("known.toml")
 
 
 def new_findings(folder: Path) -> list[FoundBug]:
@@ -67,7 +68,7 @@ def file_without_case(finding: FoundBug, folder: Path) -> Path | None:
     if _folders_of(finding):
         return None
     if (folder / sessions.RECORD).exists():
-        return Path("known.toml")
+        return KNOWN_FILE
     try:
         return stored_paths.known_file(folder, _night(folder).known_file)
     except OSError as error:
@@ -95,27 +96,53 @@ def _reading(folder: Path) -> Iterator[None]:
 
 
 def is_marked(finding: FoundBug, to: Path) -> bool:
-    """Return whether the cases in a folder have marked a bug as known since it was found."""
-    return not (_unexcused(finding, cases.open_cases([to])) or _closed_cases_of(finding, to))
+    """Return whether a bug has been marked as known since it was found, and no closed case in a folder shows it."""
+    return not (_unexcused(finding, _marks(KNOWN_FILE, to)) or _closed_cases_of(finding, to))
 
 
-def is_listed(finding: FoundBug, known_file: Path) -> bool:
-    """Return whether a known.toml has the entry for a bug."""
+def is_listed(finding: FoundBug, known_file: Path, folder: Path, to: Path) -> bool:
+    """Return whether a known.toml has the entry for a bug of the results in `folder`, or needs none.
+
+    The marks of an earlier release may be narrower than today's bug, and still excuse each of its anomalies.
+    """
     wanted = (finding.system, finding.version, finding.kind, finding.bug, finding.signature)
-    return any(
-        (entry.system, entry.version, entry.kind, entry.bug, entry.signature) == wanted
-        for entry in read_known(known_file)
-    )
+    entries = read_known(known_file)
+    if any((entry.system, entry.version, entry.kind, entry.bug, entry.signature) == wanted for entry in entries):
+        return True
+
+    marks = _marks(known_file, to)
+    sightings = _sightings_of(finding, marks) or _recorded_sightings(finding, folder, marks)
+    return bool(sightings) and all(sighting.known for sighting in sightings)
+
+
+def _marks(known_file: Path, to: Path) -> list[Known]:
+    """Return the open cases in a folder, and the entries of a known.toml."""
+    return [*cases.open_cases([to]), *read_known(known_file)]
+
+
+def _belongs(sighting: BugSighting, finding: FoundBug) -> bool:
+    return finding.bug.explains(sighting.traits) if finding.bug else sighting.traits.kind == finding.kind
+
+
+def _sightings_of(finding: FoundBug, known: Sequence[Known]) -> list[BugSighting]:
+    """Return the sightings of a bug in those of its runs that still exist."""
+    sightings = (sighting for folder in _folders_of(finding) for sighting in _sightings_in(folder, known))
+    return [sighting for sighting in sightings if _belongs(sighting, finding)]
+
+
+def _recorded_sightings(finding: FoundBug, folder: Path, known: Sequence[Known]) -> list[BugSighting]:
+    """Return the sightings of a bug by the verdicts in a session's record, which outlasts the folders of its runs."""
+    if not (folder / sessions.RECORD).exists():
+        return []
+    outcomes = [run.outcome for test in sessions.read_record(folder.resolve()).cases for run in test.runs]
+    sightings = (sighting for outcome in outcomes for sighting in outcome.sightings(known))
+    of_its_runs = (sighting for sighting in sightings if (sighting.summary.store or "") in finding.stores)
+    return [sighting for sighting in of_its_runs if _belongs(sighting, finding)]
 
 
 def _unexcused(finding: FoundBug, known: Sequence[Known]) -> list[BugSighting]:
     """Return the sightings of a bug that are not known by now."""
-
-    def belongs(sighting: BugSighting) -> bool:
-        return finding.bug.explains(sighting.traits) if finding.bug else sighting.traits.kind == finding.kind
-
-    sightings = (sighting for folder in _folders_of(finding) for sighting in _sightings_in(folder, known))
-    return [sighting for sighting in sightings if belongs(sighting) and not sighting.known]
+    return [sighting for sighting in _sightings_of(finding, known) if not sighting.known]
 
 
 def _closed_cases_of(finding: FoundBug, to: Path) -> list[RegressionCase]:
@@ -145,7 +172,7 @@ def accept(finding: FoundBug, to: Path, ticket: str, log: Callable[[str], None])
         cases.mark_known(case.path, ticket)
         yield case.path
 
-    for group in grouped(_unexcused(finding, cases.open_cases([to]))):
+    for group in grouped(_unexcused(finding, _marks(KNOWN_FILE, to))):
         if finding.case and (adopted := _adopt(Path(finding.case), group, to)):
             cases.mark_known(adopted, ticket)
             yield adopted

@@ -152,7 +152,7 @@ def triage(folder: Path, yes: bool, path: Path | None = None, ticket: str = "", 
     has_asked = False
     for finding in marks.new_findings(folder):
         known_file = path or marks.file_without_case(finding, folder)
-        is_done = marks.is_listed(finding, known_file) if known_file else marks.is_marked(finding, to)
+        is_done = marks.is_listed(finding, known_file, folder, to) if known_file else marks.is_marked(finding, to)
         if is_done:
             continue
         has_asked = True
