@@ -20,6 +20,9 @@ consistency:
     matrix:
       - { SHARD: a, TESTS: register }
       - { SHARD: b, TESTS: not register }
+  timeout: 40m
+  variables:
+    RUNNER_SCRIPT_TIMEOUT: 30m # a job that reaches its own timeout uploads nothing
   script:
     - pytest --cluster=5 -k "$TESTS" --cluster-store="shards/$SHARD"
   artifacts:

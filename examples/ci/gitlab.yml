@@ -5,7 +5,7 @@ default:
     - apt-get update && apt-get install --yes --no-install-recommends iproute2 iptables
     - pip install --requirement requirements.txt
     # Build your server here.
-  cache:
+  cache: &downloads
     key:
       files: [requirements.txt, kingslayer.toml]
     paths: [.cache/kingslayer/*-x86_64/files]
@@ -15,6 +15,9 @@ variables:
 consistency:
   rules:
     - if: $CI_PIPELINE_SOURCE == "merge_request_event"
+  timeout: 40m
+  variables:
+    RUNNER_SCRIPT_TIMEOUT: 30m # a job that reaches its own timeout uploads nothing
   script:
     - pytest --cluster=5 --junitxml=junit.xml
   artifacts:
@@ -27,6 +30,13 @@ consistency-nightly:
   extends: consistency
   rules:
     - if: $CI_PIPELINE_SOURCE == "schedule"
-  timeout: 90m
+  timeout: 100m
+  variables:
+    RUNNER_SCRIPT_TIMEOUT: 90m
+  cache:
+    - *downloads
+    - key: store-$CI_PIPELINE_ID # a retry of this job resumes its session
+      paths: [store]
+      when: on_failure
   script:
     - pytest --cluster=5 --junitxml=junit.xml --cluster-full --cluster-budget=1h

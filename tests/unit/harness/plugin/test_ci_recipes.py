@@ -74,3 +74,25 @@ def test_the_manual_shows_the_tested_recipes():
     manual = (ROOT / "docs/how-to-ci.md").read_text()
     assert (ROOT / "examples/ci/github.yml").read_text() in (ROOT / "docs/getting-started.md").read_text()
     assert all(recipe.read_text() in manual or f"examples/ci/{recipe.name}" in manual for recipe in RECIPES)
+
+
+@pytest.mark.parametrize("name", ["gitlab.yml", "gitlab-shards.yml"])
+def test_gitlab_ends_the_script_in_time_to_upload(name):
+    """A job that reaches its own timeout uploads no artifacts."""
+    content = yaml.safe_load((ROOT / "examples/ci" / name).read_text())
+    for job in content.values():
+        if any("pytest" in command for command in job.get("script", ())):
+            script_minutes = int(job["variables"]["RUNNER_SCRIPT_TIMEOUT"].removesuffix("m"))
+            assert script_minutes + 5 < int(job["timeout"].removesuffix("m"))
+
+
+def test_a_retry_of_a_nightly_job_gets_the_store():
+    gitlab = yaml.safe_load((ROOT / "examples/ci/gitlab.yml").read_text())
+    downloads, store = gitlab["consistency-nightly"]["cache"]
+    assert (downloads, store["paths"], store["when"]) == (gitlab["default"]["cache"], ["store"], "on_failure")
+
+    steps = yaml.safe_load((ROOT / "examples/ci/github-nightly.yml").read_text())["jobs"]["cluster"]["steps"]
+    restore, suite, save = steps[-4:-1]
+    assert "--cluster-budget" in suite["run"]
+    assert restore["with"]["path"] == save["with"]["path"] == "store"
+    assert save["with"]["key"].startswith(restore["with"]["restore-keys"])
