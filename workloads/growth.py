@@ -64,6 +64,11 @@ class Growth:
         """Whether more data is wanted, and the server has room for it."""
         return min(self._missing_bytes, self._calls_left, self._room_bytes, self._room_items) > 0
 
+    @property
+    def is_full(self) -> bool:
+        """Whether the state has grown by all that the server was seen to accept, so that no growth stores anything."""
+        return min(self._room_bytes, self._room_items) <= 0
+
     async def grow(self, wanted_bytes: int) -> int:
         """Wait until the clients have stored so much, or as much as they can. Return what was acknowledged."""
         self._missing_bytes = wanted_bytes

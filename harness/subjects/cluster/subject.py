@@ -33,6 +33,7 @@ from kingslayer.harness.subjects.cluster.driving.scenario import (
     timed,
     with_patience,
 )
+from kingslayer.harness.subjects.cluster.driving.spent_growth import SpentGrowth
 from kingslayer.harness.subjects.cluster.evidence import (
     aftermath,
     antithesis,
@@ -125,6 +126,7 @@ class ClusterSubject(WorkloadSubject):
         await self._set_up_workload(run)
         await self._reach(Stage.HAS_WORKLOAD)
         self._growth = await self._probe_capacity(run)
+        self._spent_growth = SpentGrowth(self._growth, run.observer.warn) if self._growth else None
         await self._prepare_faults(run, scenario_of(self.config))
 
         started = self._started()
@@ -257,8 +259,8 @@ class ClusterSubject(WorkloadSubject):
     def _shorten(self, run: Run, faults_done: int) -> float | None:
         """Return the run's new time limit if the remaining faults should be skipped, and otherwise None.
 
-        They are skipped if a replica is stuck, if they were only added to hit an unknown leader that is now known, or
-        if a walk has gone far enough.
+        They are skipped if a replica is stuck, if they were only added to hit an unknown leader that is now known, if
+        a walk has gone far enough, or if the state can grow no further.
         """
         # A further fault could repair the stuck replica. The run keeps its time limit.
         if self._replicas and self._replicas.has_found:
@@ -272,6 +274,8 @@ class ClusterSubject(WorkloadSubject):
             limit_s = round(max(step.stop_s for step in past_steps) + END_MARGIN_S, 1)
         elif self._length_if_aimed and self._length_if_aimed.faults == faults_done and not self._aim.has_taken_turns:
             limit_s = self._length_if_aimed.time_limit_s
+        elif self._spent_growth and self._spent_growth.ends_run(self.config, self.schedule.steps, faults_done):
+            limit_s = round(max(step.stop_s for step in past_steps) + END_MARGIN_S, 1)
         else:
             return None
         self.config = replace(self.config, time_limit_s=limit_s)

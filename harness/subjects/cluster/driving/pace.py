@@ -27,6 +27,7 @@ import msgspec
 
 from kingslayer.api.errors import HarnessError
 from kingslayer.checkers.every_run.progress import GaveUp
+from kingslayer.checkers.every_run.stats import OK_MIN
 from kingslayer.generator import Generator, stagger
 from kingslayer.generator.base import Context, Source, Wait, shared_wait
 from kingslayer.harness.run.runner import Run
@@ -39,7 +40,7 @@ from kingslayer.harness.subjects.cluster.driving.throttle import Throttle
 from kingslayer.harness.subjects.cluster.evidence import recovery
 from kingslayer.harness.subjects.cluster.evidence.certainty import Certainty
 from kingslayer.harness.subjects.cluster.evidence.spare_state import SpareState
-from kingslayer.history.op import CATCH_UP, RUN, WAIT, Call, EventType
+from kingslayer.history.op import CATCH_UP, RUN, SCRIPT, WAIT, Call, EventType
 from kingslayer.nemesis import FAMILIES
 from kingslayer.nemesis.schedule.follow import Gates
 from kingslayer.options.config import RunConfig, Schedule, Step
@@ -459,7 +460,7 @@ class Pace:
 
         wanted: float = OK_WANTED
         if "rate" not in self.config.adapts:
-            wanted = min(OK_WANTED, self.config.rate * self.config.time_limit_s * OK_SHARE)
+            wanted = max(OK_MIN, min(OK_WANTED, self.config.rate * self.config.time_limit_s * OK_SHARE))
 
         counts = self._run.recorder.clients
         end_s = self._now_s() + self.config.time_limit_s + self._patience_s
@@ -467,6 +468,14 @@ class Pace:
             if self._now_s() >= end_s or self._has_given_up:
                 return
             await asyncio.sleep(POLL_S)
+
+    def needs_overtime(self, overtime_s: float) -> bool:
+        """Return whether the clients go on after the time limit, because only chance has left too few successes."""
+        config = self.config
+        is_scripted = config.schedule or config.exact or SCRIPT in config.options
+        could_suffice = config.rate * config.time_limit_s >= OK_MIN
+        is_short = 0 < self._run.recorder.clients["ok"] < OK_MIN
+        return is_short and could_suffice and overtime_s < PATIENCE_S and not (is_scripted or self._has_given_up)
 
     async def _finish_scripts(self, player: Player, begin_s: float) -> None:
         """Let the scripts play until the time limit. A run without faults may go on until each has been played."""
@@ -579,7 +588,8 @@ class _PacedSource(Source):
         end_ns = self._start_ns + int((config.time_limit_s + pace.gates.delay_s) * SECOND_NS)
         # While the run is extended, its end stays just ahead, so that the clients stop soon after the extension.
         # `gates.ahead` has the gated faults that have not begun.
-        if pace.is_holding or pace.gates.ahead:
+        is_overtime = now_ns >= end_ns and pace.needs_overtime((now_ns - end_ns) / SECOND_NS)
+        if pace.is_holding or pace.gates.ahead or is_overtime:
             end_ns = max(end_ns, now_ns + int(READY_POLL_S * SECOND_NS))
         is_cut_short = pace.certainty.has_ended_wait or (pace.gates.is_abandoned and not pace.is_holding)
         if now_ns >= end_ns or is_cut_short:

@@ -1,0 +1,51 @@
+"""Decides what a run does once its growths have used up the room that the capacity probe has found."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+from kingslayer.harness.subjects.cluster.evidence.recovery import is_virtual
+from kingslayer.history.effects import GROW
+from kingslayer.nemesis.families.grow import MIB_MAX
+from kingslayer.nemesis.scenarios import scenario_in
+from kingslayer.options.config import RunConfig, Step
+from kingslayer.reports.words import amount
+from kingslayer.workloads.growth import Growth
+
+
+class SpentGrowth:
+    """Ends a scenario about large states when the state can grow no further. Any other run goes on, with a warning."""
+
+    def __init__(self, growth: Growth, warn: Callable[[str], None]) -> None:
+        self._growth = growth
+        self._warn = warn
+        self._has_warned = False
+
+    def ends_run(self, config: RunConfig, steps: Sequence[Step], faults_done: int) -> bool:
+        """Return whether the remaining faults should be skipped. Tell the user once that the room is used up."""
+        growths_left = sum(step.kind == GROW for step in steps[faults_done:])
+        if self._has_warned or not (faults_done and growths_left and self._growth.is_full):
+            return False
+
+        episodes_done = steps[faults_done - 1].episode
+        if episodes_done and steps[faults_done].episode == episodes_done:
+            return False  # an episode is played to its end
+
+        self._has_warned = True
+        why = f"the state has grown by all that the server was seen to accept, which is at most {MIB_MAX} MiB"
+        if _may_end(config, episodes_done):
+            self._warn(f"the run ends after {amount(episodes_done, 'episode')}: {why}. For more, run further seeds")
+            return True
+        self._warn(f"{amount(growths_left, 'further growth')} will store nothing: {why}")
+        return False
+
+
+def _may_end(config: RunConfig, episodes_done: int) -> bool:
+    """Return whether the run has played each kind of episode of a scenario that is all about growth."""
+    scenario = scenario_in(config.nemesis)
+    # A stored schedule or a simulated seed may have its bug in a late episode.
+    must_repeat = config.schedule or is_virtual(config)
+    if scenario is None or must_repeat:
+        return False
+    facts = scenario.under(config.options).facts
+    return "large" in facts.always.split("+") and episodes_done >= len(facts.conditions)
