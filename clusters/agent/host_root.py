@@ -1,4 +1,4 @@
-"""Runs the server in the files of the user's machine, which a container has read-only below HOST.
+"""Runs the server in the files of the user's machine, which a container has below HOST.
 
 So the server has the user's interpreter, libraries and settings, while the agent keeps the tools of the node's image.
 """
@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 import os
 import re
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from kingslayer.clusters.agent.host_files import BIND_ALL, bind, name_user, show
@@ -24,8 +25,15 @@ _SCRATCH = ("/tmp", "/var/tmp")  # noqa: S108 (each node has its own)
 _OF_THE_NETWORK = ("/etc/hosts", "/etc/hostname", "/etc/resolv.conf")
 
 
-def prepare(inodes: dict[str, int], links: dict[str, str]) -> None:
-    """Check by their inodes that the mounts are the user's, let nothing write to them, and create the links to them."""
+def prepare(inodes: dict[str, int], links: dict[str, str], writable: Sequence[str] = ()) -> None:
+    """Check by their inodes that the mounts are the user's, and create the links to them.
+
+    All mounts but those in `writable` become read-only.
+    """
+
+    def is_writable(path: str) -> bool:
+        return any(f"{path}/".startswith(f"{HOST}{mount}/") for mount in writable)
+
     for path, inode in inodes.items():
         if os.stat(HOST + path).st_ino != inode:
             raise AgentRefusal(f"the Docker engine has another {path} than this process, so it would run another build")
@@ -33,11 +41,11 @@ def prepare(inodes: dict[str, int], links: dict[str, str]) -> None:
     # Before version 25, Docker leaves the mounts below a read-only one writable.
     with open("/proc/self/mountinfo", "rb") as file:
         # Field 4 is the mount point, and field 5 has its options.
-        writable = [fields[4] for fields in map(bytes.split, file) if fields[5].startswith(b"rw")]
-    for escaped in writable:
+        points = [fields[4] for fields in map(bytes.split, file) if fields[5].startswith(b"rw")]
+    for escaped in points:
         # mountinfo escapes some characters in octal, such as \040 for a space.
         point = os.fsdecode(re.sub(rb"\\(\d{3})", lambda octal: bytes([int(octal[1], 8)]), escaped))
-        if point.startswith(f"{HOST}/"):
+        if point.startswith(f"{HOST}/") and not is_writable(point):
             try:
                 make_read_only(point)
             except OSError:  # such as a user's FUSE mount, which is closed to root
@@ -50,6 +58,8 @@ def prepare(inodes: dict[str, int], links: dict[str, str]) -> None:
 
     for name in _SCRATCH:
         folder = HOST + os.path.join(os.path.dirname(name), links.get(name, name))  # /tmp may be a link to a disk
+        if is_writable(os.path.normpath(folder)):
+            continue  # it is the user's own, as on the backend netns
         os.makedirs(folder, exist_ok=True)
         os.chmod(folder, 0o1777)  # noqa: S103 (as on any machine)
 

@@ -182,6 +182,7 @@ class NodeAgent:
         self,
         inodes: dict[str, int],
         links: dict[str, str],
+        writable: list[str],
         wanted: list[str],
         search_path: str,
         owned: str,
@@ -189,7 +190,7 @@ class NodeAgent:
         groups: list[int],
     ) -> None:
         """Let servers run in the files of the user's machine, as the owner of the path `owned`; see host_root.py."""
-        host_root.prepare(inodes, links)
+        host_root.prepare(inodes, links, writable)
         if owned:
             owner = os.stat(host_root.HOST + owned).st_uid
             # An engine with a user namespace has other numbers than the harness, for the groups too.

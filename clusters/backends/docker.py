@@ -61,6 +61,7 @@ class DockerBackend(RemoteBackend):
     """
 
     name = "docker"
+    has_open_view = False
 
     def __init__(self, run_id: str) -> None:
         super().__init__()
@@ -87,16 +88,16 @@ class DockerBackend(RemoteBackend):
     def describe(self) -> str:
         version_or_problem = engine.look()
         return (
-            f"docker {version_or_problem}"
+            f"{self.name} {version_or_problem}"
             if isinstance(version_or_problem, str)
-            else f"docker ({version_or_problem.reason})"
+            else f"{self.name} ({version_or_problem.reason})"
         )
 
     async def up(self, names: Sequence[str], paths: Sequence[Path], parts: Collection[str] = ()) -> list[Node]:
         check_cluster(names, paths)
         harness, addresses = subnets.split(await self._in_thread(self._prepare), len(names))
         options = node_options(paths, parts)
-        view = HostView(self.project, paths) if self.project else None
+        view = HostView(self.project, paths, is_open=self.has_open_view) if self.project else None
         self.view = view
         if view:
             view.warn_of_gaps()
@@ -148,8 +149,10 @@ class DockerBackend(RemoteBackend):
         refused: list[IPv4Network] = []
         for attempt in range(SUBNET_TRIES):
             subnet = subnets.pick([*subnets.routed(), *refused])
+            gateway = str(subnet[subnets.HARNESS])
             try:
-                engine_runs.create_network(self.run_id, self._network, subnet, str(subnet[subnets.HARNESS]))
+                # As on netns, a server that has the user's files cannot send them to other hosts.
+                engine_runs.create_network(self.run_id, self._network, subnet, gateway, is_internal=self.has_open_view)
             except ClusterError as error:
                 if attempt == SUBNET_TRIES - 1 or "overlap" not in error.message.lower():
                     raise
@@ -163,6 +166,13 @@ class DockerBackend(RemoteBackend):
             engine_runs.remove(self.run_id)
             self._run.end()
             self._run = None
+
+
+class OpenDockerBackend(DockerBackend):
+    """Docker for a server that needs files which `docker` hides. As on netns, the server has the user's files."""
+
+    name = "docker-open"
+    has_open_view = True
 
 
 def container_options(run_id: str, name: str) -> list[str]:

@@ -41,8 +41,12 @@ class Resource(NamedTuple):
     running: bool
 
 
-def create_network(run_id: str, name: str, subnet: IPv4Network | None = None, gateway: str = "") -> str:
+def create_network(
+    run_id: str, name: str, subnet: IPv4Network | None = None, gateway: str = "", *, is_internal: bool = False
+) -> str:
     """Create the network of a run, and return its id. Without a subnet, the engine chooses one.
+
+    The containers of an internal network reach only each other and this machine.
 
     Raises:
         ClusterError: the engine refuses it, for example since another network overlaps.
@@ -51,7 +55,7 @@ def create_network(run_id: str, name: str, subnet: IPv4Network | None = None, ga
         from docker.types import IPAMConfig, IPAMPool
 
         ipam = subnet and IPAMConfig(pool_configs=[IPAMPool(subnet=str(subnet), gateway=gateway)])
-        return str(client.api.create_network(name, ipam=ipam, labels={LABEL: run_id})["Id"])
+        return str(client.api.create_network(name, ipam=ipam, internal=is_internal, labels={LABEL: run_id})["Id"])
 
 
 def is_apart() -> bool:

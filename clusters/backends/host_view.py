@@ -1,13 +1,14 @@
-"""Plans the read-only view of this machine in which a Docker node runs the user's build; see agent/host_root.py."""
+"""Plans the view of this machine in which a Docker node runs the user's build; see agent/host_root.py."""
 
 from __future__ import annotations
 
+import glob
 import json
 import logging
 import os
 import re
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -15,10 +16,10 @@ from kingslayer.api.errors import ClusterError
 from kingslayer.clusters.agent.host_root import HOST
 from kingslayer.clusters.backends.agent_connection import AgentConnection
 from kingslayer.clusters.cache import cache_folder
-from kingslayer.clusters.packages.places import is_of_the_machine, real
+from kingslayer.clusters.packages.places import MixedFolders, is_of_the_machine, real
 from kingslayer.clusters.packages.project import Project
 from kingslayer.clusters.packages.shipment import ENTRY_FILES_MAX, NAMED_MAX, Shipment
-from kingslayer.clusters.packages.visible_files import VisibleFiles
+from kingslayer.clusters.packages.visible_files import OpenFiles, VisibleFiles
 
 _NOT_FOUND: Final = re.compile(
     r"no ?such ?file|not ?found|not exist|ENOENT|missing|(cannot|can't|could not|unable to|failed to) "
@@ -29,6 +30,7 @@ _PLACE_IN_SOURCE: Final = re.compile(r"/[^\s:'\"]{1,300}+:\d+")
 """Go and Rust log where an error was raised, as in "/go/pkg/db.go:12: record not found"."""
 _QUOTED_PATH: Final = re.compile(r"""['"`](/[^'"`]+)""")
 _BARE_PATH: Final = re.compile(r"""(?<![\w./])/[^\s'"`:,;()\[\]\\]*[\w/]""")
+_MISSING_NAME: Final = re.compile(r"""(?:No module named|(?i:cannot find|no such file)[^'"`]*) ['"`]([\w./-]+)['"`]""")
 
 _log = logging.getLogger(__name__)
 
@@ -38,12 +40,13 @@ class HostView:
 
     Args:
         paths: the files that the system has installed.
+        is_open: the servers see the user's other files, too.
     """
 
-    def __init__(self, project: Project, paths: Sequence[Path]) -> None:
+    def __init__(self, project: Project, paths: Sequence[Path], *, is_open: bool = False) -> None:
         self._project = project
         self._search_path = project.search_path()
-        self._files = VisibleFiles(project, paths)
+        self._files = OpenFiles(project, paths) if is_open else VisibleFiles(project, paths)
         wanted = [*project.visible_paths(), *paths, Path(sys.prefix), Path(sys.base_prefix)]
         self._wanted = [path for path in wanted if not self._files.hides(path)]
 
@@ -85,15 +88,33 @@ class HostView:
 
     def missed_in(self, output: str) -> str:
         """Return a sentence about the first hidden path that a server's output calls missing; "" if there is none."""
+        for path in self._missed_paths(output):
+            return f"Docker nodes do not see {path}. If the server needs it, {self.how_to_grant([path])}"
+        return ""
+
+    def advice_for(self, output: str) -> str:
+        """Return how to grant what a server has missed. Without a path in its output, guess among the neighbours."""
+        paths = [*dict.fromkeys(self._missed_paths(output))] or self._neighbours_named_in(output)
+        return self.how_to_grant(paths[:NAMED_MAX] or ["/path/to/file"])
+
+    def _missed_paths(self, output: str) -> Iterator[str]:
         for line in dict.fromkeys(output.splitlines()):
             if "/" not in line or not _NOT_FOUND.search(line):
                 continue
             message = _PLACE_IN_SOURCE.sub("", line)
             for name in (*_QUOTED_PATH.findall(message), *_BARE_PATH.findall(message)):
                 if self._lacks(Path(name)):
-                    path = os.path.normpath(name)
-                    return f"Docker nodes do not see {path}. If the server needs it, {self.how_to_grant([path])}"
-        return ""
+                    yield os.path.normpath(name)
+
+    def _neighbours_named_in(self, output: str) -> list[str]:
+        """Return the hidden folders beside the repository that have a module or file that the output calls missing."""
+        around = MixedFolders().repository_of(real(self._project.folder)).parent
+        found: list[Path] = []
+        for name in _MISSING_NAME.findall(output):
+            last = os.path.basename(name)
+            for pattern in (last, f"{last}.*", f"*/{last}", f"*/{last}.*") if last.strip(".") else ():
+                found += [around / Path(match).parts[0] for match in glob.glob(pattern, root_dir=around)]
+        return sorted({str(path) for path in found if self._lacks(path)})
 
     def _lacks(self, path: Path) -> bool:
         """Return whether this machine has a path, and a node has nothing there."""
@@ -111,8 +132,13 @@ class HostView:
 
     def options(self) -> list[str]:
         """Return the options of `docker run`. Unlike --volume, --mount creates no source that the engine lacks."""
-        names = [str(source).replace('"', '""') for source in sorted(self._sources)]
-        return [f'--mount=type=bind,readonly,"source={name}","target={HOST}{name}"' for name in names]
+        writable = self._files.writable
+        options = []
+        for source in sorted(self._sources):
+            name = str(source).replace('"', '""')
+            access = "" if source in writable else "readonly,"
+            options.append(f'--mount=type=bind,{access}"source={name}","target={HOST}{name}"')
+        return options
 
     async def enter(self, agent: AgentConnection) -> None:
         """Let a node start its servers in the view of this machine's files.
@@ -127,6 +153,7 @@ class HostView:
                 "use_host",
                 inodes={str(source): source.stat().st_ino for source in self._sources},
                 links={str(link): target for link, target in self._files.links.items()},
+                writable=[str(path) for path in self._files.writable],
                 wanted=[str(path) for path in self._wanted],
                 search_path=self._search_path,
                 owned=str(self._owned) if os.getuid() else "",

@@ -31,6 +31,8 @@ class Project:
         listed, local: the paths of `files`, and the globs of `local_files`.
         programs: the first word of each command that a node runs outside of an image.
         named: the paths in these commands, and in their variables and configuration files.
+        words: all words of these commands.
+        sources: the source file of a system in Python, which has its commands.
     """
 
     folder: Path
@@ -39,6 +41,8 @@ class Project:
     local: Sequence[str] = ()
     programs: Sequence[str] = ()
     named: Sequence[Path] = ()
+    words: Sequence[str] = ()
+    sources: Sequence[Path] = ()
 
     def search_path(self) -> str:
         """Return the PATH on which a node of this machine finds the programs that the user's shell finds."""
@@ -87,7 +91,8 @@ def project_of(system: System) -> Project | None:
     preferred_backend = next((name for name in system.backends if name in ("netns", "docker")), None)
     if preferred_backend != "netns":
         return None
-    return Project(Path(source_file).resolve().parent, programs=["python3"])
+    source = Path(source_file).resolve()
+    return Project(source.parent, programs=["python3"], sources=[source])
 
 
 @functools.cache

@@ -17,6 +17,7 @@ from typing import Final
 
 from kingslayer.api.errors import UsageError
 from kingslayer.clusters.packages.binaries import libraries_of
+from kingslayer.clusters.packages.called_programs import programs_called
 from kingslayer.clusters.packages.environments import (
     editable_sources,
     installation_of,
@@ -31,8 +32,20 @@ _SYSTEM: Final = (
 )  # fmt: skip
 _LIBRARIES: Final = ("lib", "lib64", "libexec")
 _OF_HOMEBREW: Final = ("Cellar", "opt")
-_OF_AN_INSTALLATION: Final = ("bin", *_LIBRARIES, *_OF_HOMEBREW, "conf", "include", "share", "ssl", "pyvenv.cfg")
-_BEHIND_SHIMS: Final = ("bin", "libexec", "plugins", "pyenv.d", "rbenv.d", "installs", "version", "versions")
+_OF_ANY_TOOL: Final = (*_LIBRARIES, *_OF_HOMEBREW, "pyvenv.cfg")
+_OF_A_USED_TOOL: Final = ("bin", *_OF_ANY_TOOL, "conf", "include", "share", "ssl")
+_STOCK_FILES: Final = (
+    "conf/security/java.security", "conf/security/java.policy", "conf/security/policy", "conf/logging.properties",
+    "ssl/cacert.pem",
+)  # fmt: skip
+"""A JDK's security policy and conda's public root certificates. A compiled server may start such a tool unnoticed."""
+_OF_A_VERSION_MANAGER: Final = ("bin", "libexec", "plugins", "pyenv.d", "rbenv.d", "version")
+_VERSIONS_BEHIND_SHIMS: Final = ("versions/*", "installs/*/*")
+_NEVER_OPENED: Final = (
+    "/boot", "/dev", "/proc", "/run", "/sys", "/var/lib/containerd", "/var/lib/containers", "/var/lib/docker",
+    "/var/lib/kingslayer",
+)  # fmt: skip
+"""Devices, the sockets and containers of the engine, and the place of a node's own folder."""
 _SCRATCH: Final = (Path("/tmp"), Path("/var/tmp"))  # noqa: S108
 _SHEBANG_BYTES_MAX: Final = 256
 _SCRIPT_BYTES_MAX: Final = 1 << 16
@@ -54,6 +67,7 @@ class VisibleFiles:
         self._links: dict[Path, str] = {}
         self._programs: set[Path] = set()
         self._search_folders: set[Path] = set()
+        self._used_folders: list[Path] = []
 
         for name in (*_SYSTEM, *_library_folders(), sys.prefix, sys.base_prefix):
             self._add(Path(name))
@@ -67,8 +81,12 @@ class VisibleFiles:
         if not project.description:
             self._add_program(Path(sys.executable))
 
-        for name in filter(os.path.isabs, self._search_path.split(os.pathsep)):
-            self._add_search_folder(Path(name))
+        on_path = [Path(name) for name in self._search_path.split(os.pathsep) if os.path.isabs(name)]
+        sources = [*paths, *project.listed, *project.named, *sorted(self._programs), *project.sources]
+        for program in programs_called(project.words, sources, [*self._used_folders, *on_path]):
+            self._add_used_tool(program)
+        for folder in on_path:
+            self._add_search_folder(folder)
 
     @property
     def mounts(self) -> list[Path]:
@@ -79,6 +97,11 @@ class VisibleFiles:
     def links(self) -> dict[Path, str]:
         """The targets of the symbolic links that lead to the mounts, but lie outside of them."""
         return {link: target for link, target in self._links.items() if not self._is_mounted(link)}
+
+    @property
+    def writable(self) -> list[Path]:
+        """The mounts to which the server may write."""
+        return []
 
     def hides(self, path: Path) -> bool:
         """Return whether this machine has a path, but the server does not see it, or sees only a part of it."""
@@ -155,13 +178,13 @@ class VisibleFiles:
             self._add_toolchains_of(path)
         for folder in (path, path.parent):  # as in a PATH, or in venv/bin/activate
             if folder.name == "bin":
-                self._add_search_folder(folder)
+                self._add_used_folder(folder)
 
     def _add_toolchains_of(self, script: Path) -> None:
         """Show the folders of programs that a start script names, as in PATH=/opt/jdk/bin:$PATH."""
         with suppress(OSError), script.open("rb") as file:
             for name in set(_BIN_FOLDER.findall(file.read(_SCRIPT_BYTES_MAX))):
-                self._add_search_folder(Path(os.fsdecode(name)))
+                self._add_used_folder(Path(os.fsdecode(name)))
 
     def _add_command(self, name: str, folder: Path) -> None:
         """Show the program that the first word of a command names."""
@@ -194,28 +217,55 @@ class VisibleFiles:
                 for library in libraries_of(program).values():
                     self._add(library)
 
+    def _add_used_tool(self, program: Path) -> None:
+        """Show a program that the server calls by its name, with the settings of its installation."""
+        self._add_used_folder(program.parent)
+        self._add_used_folder(real(program).parent)
+        if program.parent.name == "shims":
+            for version in self._versions_behind(program.parent):
+                if os.path.exists(version / "bin" / program.name):
+                    self._add(version)
+
+    def _add_used_folder(self, folder: Path) -> None:
+        """Show a folder of programs that the server uses, with the settings of its installation."""
+        if folder in self._used_folders or not os.path.isdir(folder):
+            return
+        self._used_folders.append(folder)
+
+        self._add_environment(folder.parent)
+        self._add_runtime(real(folder), _OF_A_USED_TOOL)
+        self._add_search_folder(folder)
+
     def _add_search_folder(self, folder: Path) -> None:
-        """Show what a start script needs to call the programs in a folder of the PATH."""
+        """Show the programs in a folder of the PATH with their libraries, but without their settings and keys."""
         if folder in self._search_folders or not os.path.isdir(folder):
             return
         self._search_folders.add(folder)
 
-        self._add_environment(folder.parent)
-        self._add_runtime(real(folder))
+        self._add_runtime(real(folder), (*_OF_ANY_TOOL, *_STOCK_FILES))
         self._add_programs_in(folder)
         if folder.name == "shims" and real(folder.parent) not in self._mixed:
-            self._add_parts(folder.parent, _BEHIND_SHIMS)
+            self._add_parts(folder.parent, _OF_A_VERSION_MANAGER)
+            for version in self._versions_behind(folder):
+                self._add_search_folder(version / "bin")
 
         for link in filter(os.path.islink, _entries(real(folder))):
             if _is_program(link) and self.hides(link):
                 self._add(link)
-                self._add_runtime(real(link).parent)
+                if _is_of_installation(real(link).parent):
+                    self._add_search_folder(real(link).parent)
 
-    def _add_runtime(self, programs: Path) -> None:
-        """If a folder of programs belongs to an installation, show the parts that they need to run."""
+    def _versions_behind(self, shims: Path) -> list[Path]:
+        """Return the installations among which the shims of a version manager choose."""
+        if real(shims.parent) in self._mixed:
+            return []
+        return sorted(version for pattern in _VERSIONS_BEHIND_SHIMS for version in shims.parent.glob(pattern))
+
+    def _add_runtime(self, programs: Path, parts: Sequence[str]) -> None:
+        """If a folder of programs belongs to an installation, show these parts of the installation."""
         prefix = programs.parent
-        if programs.name == "bin" and os.path.isdir(prefix / "lib"):
-            self._add_parts(prefix, _LIBRARIES if prefix in self._mixed else _OF_AN_INSTALLATION)
+        if _is_of_installation(programs):
+            self._add_parts(prefix, _LIBRARIES if prefix in self._mixed else parts)
 
     def _add_programs_in(self, folder: Path) -> None:
         """Show the programs in a folder, but no other files or sockets."""
@@ -232,6 +282,32 @@ class VisibleFiles:
             self._add_entries(programs)
 
 
+class OpenFiles(VisibleFiles):
+    """Nearly all that a server sees on the backend netns. Outside of the system, it may write where the user may."""
+
+    def __init__(self, project: Project, paths: Sequence[Path]) -> None:
+        super().__init__(project, paths)
+        self._opened: set[Path] = set()
+        self._open_entries(Path("/"))
+        self._shown |= self._opened
+
+    @property
+    def writable(self) -> list[Path]:
+        """The mounts to which the server may write."""
+        return [path for path in self.mounts if path in self._opened]
+
+    def _open_entries(self, folder: Path) -> None:
+        for entry in _entries(folder):
+            if str(entry) in (*_NEVER_OPENED, *_SYSTEM):
+                continue
+            if os.path.islink(entry):
+                self._links[entry] = os.readlink(entry)
+            elif any(Path(name).is_relative_to(entry) for name in (*_NEVER_OPENED, *_SYSTEM)):
+                self._open_entries(entry)
+            elif os.access(entry, os.X_OK if os.path.isdir(entry) else os.R_OK):
+                self._opened.add(entry)
+
+
 def _is_input(path: Path) -> bool:
     """Return whether a path that a description mentions is meant for reading. Sockets need an entry in `files`.
 
@@ -240,6 +316,10 @@ def _is_input(path: Path) -> bool:
     is_temporary = path.parent in _SCRATCH or real(path).is_relative_to("/run")
     is_file_or_folder = os.path.isfile(path) or os.path.isdir(path)
     return is_file_or_folder and not is_temporary
+
+
+def _is_of_installation(programs: Path) -> bool:
+    return programs.name == "bin" and os.path.isdir(programs.parent / "lib")
 
 
 def _is_program(path: Path) -> bool:

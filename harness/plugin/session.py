@@ -21,6 +21,7 @@ from kingslayer import workloads
 from kingslayer.api.errors import ClusterError, HarnessError
 from kingslayer.api.protocols import System
 from kingslayer.api.system_info import info_of
+from kingslayer.clusters.backends.choice import DOCKER_OPEN
 from kingslayer.harness.batch.suite.catalog import Catalog
 from kingslayer.harness.batch.suite.defaults import RunDefaults
 from kingslayer.harness.batch.suite.entry import Function, SuiteTest
@@ -164,7 +165,7 @@ class ClusterSession:
     @property
     def can_run_in_child(self) -> bool:
         """Whether a child process can do a run on real nodes just as pytest's process would."""
-        has_local_nodes = self.has_machines and self._testbed.backend.name in ("netns", "docker")
+        has_local_nodes = self.has_machines and self._testbed.backend.name in ("netns", "docker", DOCKER_OPEN)
         return has_local_nodes and not self.is_class
 
     def chosen_for_workers(self) -> dict[str, Any]:
@@ -265,8 +266,9 @@ class ClusterSession:
         return header
 
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
-        """Say again why a backend without disk faults was chosen, because `-q` hides the header."""
-        if self._testbed.why_backend and "disk" in self._testbed.backend.lacks:
+        """Say again why a backend without disk faults or without a sandbox was chosen: `-q` hides the header."""
+        backend = self._testbed.backend
+        if self._testbed.why_backend and ("disk" in backend.lacks or backend.name == DOCKER_OPEN):
             terminalreporter.write_line(f"backend: {visible(self._testbed.why_backend)}", yellow=True)
 
     @pytest.hookimpl(tryfirst=True)

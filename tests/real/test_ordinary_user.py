@@ -96,6 +96,25 @@ def test_a_server_that_writes_into_its_project_gets_netns(tmp_path):
     assert backends_in(folder) == {"netns"}
 
 
+READS_BESIDE = """import os
+shared = os.path.dirname(os.path.abspath(__file__)) + "/../shared"
+database.execute(open(f"{shared}/settings").read())
+open(f"{shared}/written", "w").close()
+now = """
+
+
+def test_a_hidden_file_does_not_cost_the_power_failures(tmp_path):
+    """The setting that turns fsync off lies beside the project. The server may write there, as on netns."""
+    folder = new_system(tmp_path, "--kind=lock")
+    (tmp_path / "shared").mkdir()
+    (tmp_path / "shared/settings").write_text("PRAGMA synchronous = OFF")
+    edit(folder / "mine_server.py", "\nnow = ", f"\n{READS_BESIDE}")
+    words = ("-q", "--cluster=1", "--cluster-seed=1", "--cluster-nemesis=power", "-k", "workload")
+    done = as_user(folder, "pytest", *words)
+    assert gives(done.stdout, "INVALID", f'files = ["{tmp_path}/shared/settings"]', "backend=docker-open"), done.stdout
+    assert backends_in(folder) == {"docker-open"}
+
+
 SAVES_LATE = """def release(key, owner):
     if database.total_changes > 40:
         try:

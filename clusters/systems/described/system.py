@@ -247,7 +247,8 @@ class DescribedSystem:
                 others = [table.first, table.join] if isinstance(table, ServerTable) else [table.init]
                 commands += [templates.words_of(command, "") for command in (table.start, *others) if command]
                 texts += [*map(str, table.env.values()), *table.config.values()]
-        texts += [word for words in commands for word in words]
+        all_words = [word for words in commands for word in words]
+        texts += all_words
         values = {**self._chosen, "here": str(description.folder)}
         named = named_paths(texts, values)
         if self._upgrades and self.next_version:
@@ -256,7 +257,8 @@ class DescribedSystem:
         programs = [templates.fill(words[0], self._chosen) for words in commands]
         if any(table.system == postgres.NAME for table in description.services.values()):
             programs.append(postgres.NAME)
-        return Project(description.folder, description.file, listed, description.server.local_files, programs, named)
+        local = description.server.local_files
+        return Project(description.folder, description.file, listed, local, programs, named, all_words)
 
     def compose_files(self) -> Sequence[Path]:
         """Return the system's Compose files, if it has any."""

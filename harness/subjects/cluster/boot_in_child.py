@@ -19,6 +19,8 @@ from kingslayer.options.config import RunConfig
 
 NO_DATA: Final = "the nodes stored no data"
 """The child's line of output, if that is true."""
+GRANT: Final = "to grant more: "
+"""Begins the child's line of output about a failed boot in Docker that a hidden file may explain."""
 _TRIAL_BOOT: Final = f"import sys; sys.path[:] = sys.argv[1:]; from {__package__}.trial_boot import main; main()"
 _PROGRESS_S: Final = 15.0
 """Unlike a download, the trial is part of every session, so it reports less often."""
@@ -30,10 +32,12 @@ class Booted(NamedTuple):
     Attributes:
         failure: why it failed; "" if it worked.
         may_keep_data: False if no node had written a file after some load and a clean shutdown.
+        how_to_grant: the advice about `files`, if a file that Docker hides may be the cause of the failure.
     """
 
     failure: str = ""
     may_keep_data: bool = True
+    how_to_grant: str = ""
 
 
 def try_boot(config: RunConfig, backend: str, purpose: str) -> Booted:
@@ -78,4 +82,6 @@ def _boot(config: bytes, folder: str, purpose: str) -> Booted:
     if child.returncode == 0:
         return Booted(may_keep_data=NO_DATA.encode() not in output.splitlines())
     lines = errors.decode(errors="replace").strip().splitlines()
-    return Booted(lines[-1] if lines else f"the trial ended with exit code {child.returncode}")
+    failure = lines[-1] if lines else f"the trial ended with exit code {child.returncode}"
+    advice = (line for line in output.decode(errors="replace").splitlines() if line.startswith(GRANT))
+    return Booted(failure, how_to_grant=next(advice, "").removeprefix(GRANT))

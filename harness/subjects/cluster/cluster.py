@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from types import NoneType
@@ -46,6 +46,7 @@ from kingslayer.api.protocols import (
     Traffic,
 )
 from kingslayer.api.system_info import info_of
+from kingslayer.clusters.backends.choice import DOCKER_OPEN
 from kingslayer.clusters.backends.remote_backend import RemoteBackend
 from kingslayer.clusters.backends.remote_node import RemoteNode
 from kingslayer.clusters.backends.subnets import NODES_MAX
@@ -238,17 +239,13 @@ class Cluster:
         if view is None:
             return
 
-        outputs = [error.message, error.hint]
-        for node in self.machines.values():
-            with suppress(ClusterError):
-                outputs.append(await log_tail(node))
-
-        if missed := view.missed_in("\n".join(outputs)):
+        output = await output_of_boot(error, self.machines.values())
+        if missed := view.missed_in(output):
             error.message += f". {missed}"
-        elif isinstance(error, ClusterError):
+        elif isinstance(error, ClusterError) and self.backend.name != DOCKER_OPEN:
             error.hint += (
                 "\nDocker nodes see only the system, your repository and its toolchain. "
-                f"If the server needs more, {view.how_to_grant(['/path/to/file'])}"
+                f"If the server needs more, {view.advice_for(output)}"
             )
 
     async def check_programs(self) -> None:
@@ -550,3 +547,12 @@ class _Membership:
 
     async def members(self, node: Node) -> frozenset[str]:
         return await limited(LIMITS_S["members"], self._system.members, node)
+
+
+async def output_of_boot(error: HarnessError, nodes: Iterable[Node]) -> str:
+    """Return the text of a boot's error, and the end of each server's log."""
+    outputs = [error.message, error.hint]
+    for node in nodes:
+        with suppress(ClusterError):
+            outputs.append(await log_tail(node))
+    return "\n".join(outputs)

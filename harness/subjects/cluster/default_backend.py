@@ -3,6 +3,9 @@
 The first backend of a system that works here is usually that one. The exception is netns without root, which has no
 power failures, and only one user for an image. Docker has both, and its nodes see the user's build, but only
 read-only. A child process tries whether the engine can show them, and whether the server boots there.
+
+A server that fails there may need a file that Docker hides. It then gets docker-open, which shows no more than netns
+would, and keeps the power failures. Runs store that name, so their children and replays get the same files.
 """
 
 from __future__ import annotations
@@ -11,7 +14,7 @@ from typing import Final, NamedTuple
 
 from kingslayer.api.errors import ClusterError
 from kingslayer.api.protocols import Backend, System
-from kingslayer.clusters.backends.choice import find_backend
+from kingslayer.clusters.backends.choice import DOCKER_OPEN, find_backend
 from kingslayer.harness.subjects.cluster.boot_in_child import try_boot
 from kingslayer.options.config import RunConfig
 
@@ -34,14 +37,31 @@ def best_backend(first: Backend, config: RunConfig, system: System, run_id: str)
         return BackendChoice(first, f"chose {first.name}: no other backend can inject more faults here")
 
     docker = find_backend("docker")(run_id)
-    obstacle = _obstacle(docker, config, system)
-    if obstacle:
-        return BackendChoice(first, f"chose netns, although {_GAP}. The backend docker has them, but {obstacle}")
-    return BackendChoice(docker, f"chose docker: the server boots there, and {_GAP}")
+    if obstacle := _obstacle(docker, system):
+        return _despite_gap(first, obstacle)
+
+    strict = try_boot(config, "docker", "trying whether the server boots on the backend docker")
+    if not strict.failure:
+        return BackendChoice(docker, f"chose docker: the server boots there, and {_GAP}")
+
+    purpose = f"trying whether the server boots on the backend {DOCKER_OPEN}"
+    if strict.how_to_grant and not try_boot(config, DOCKER_OPEN, purpose).failure:
+        why = (
+            f"chose {DOCKER_OPEN}, where the server can read and write your files as on netns: it did not boot on "
+            f"docker, which hides them, and {_GAP}. To get docker, {strict.how_to_grant}"
+        )
+        return BackendChoice(find_backend(DOCKER_OPEN)(run_id), why)
+
+    obstacle = f"the server does not boot there: {strict.failure}. `kingslayer try --backend docker` shows more"
+    return _despite_gap(first, obstacle)
 
 
-def _obstacle(docker: Backend, config: RunConfig, system: System) -> str:
-    """Return why a system cannot run on Docker; "" if it can."""
+def _despite_gap(netns: Backend, obstacle: str) -> BackendChoice:
+    return BackendChoice(netns, f"chose netns, although {_GAP}. The backend docker has them, but {obstacle}")
+
+
+def _obstacle(docker: Backend, system: System) -> str:
+    """Return why a system cannot even be tried on Docker; "" if it can."""
     if "docker" not in system.backends:
         return f"it is not among the `backends` of {system.name}"
     if getattr(system, "needs_node_folders", False):
@@ -52,8 +72,4 @@ def _obstacle(docker: Backend, config: RunConfig, system: System) -> str:
         docker.enter()  # here, so that the user sees the progress of the image's build
     except ClusterError as error:
         return error.message
-
-    failure = try_boot(config, "docker", "trying whether the server boots on the backend docker").failure
-    if failure:
-        return f"the server does not boot there: {failure}. `kingslayer try --backend docker` shows more"
     return ""

@@ -8,22 +8,26 @@ import signal
 import sys
 import time
 from fnmatch import fnmatch
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from kingslayer.api.errors import HarnessError
+from kingslayer.api.errors import ClusterError, ContractError, HarnessError
 from kingslayer.api.nodes import Node, assertions_file
 from kingslayer.clusters.agent.image_root import CHANGES
 from kingslayer.clusters.systems.described.system import DescribedSystem
 from kingslayer.harness.run.observer import Quiet
 from kingslayer.harness.signals.interrupt import may_block_s, run, stopped_by_signals, unless
 from kingslayer.harness.signals.stop import Stop
-from kingslayer.harness.subjects.cluster.boot_in_child import NO_DATA
-from kingslayer.harness.subjects.cluster.cluster import Cluster
+from kingslayer.harness.subjects.cluster.boot_in_child import GRANT, NO_DATA
+from kingslayer.harness.subjects.cluster.cluster import Cluster, output_of_boot
 from kingslayer.harness.subjects.cluster.driving.scenario import has_plain_replicas, is_stateless
+from kingslayer.harness.subjects.cluster.evidence.refused_writes import READ_ONLY
 from kingslayer.harness.subjects.cluster.session import Session
 from kingslayer.options.config import RunConfig
+
+if TYPE_CHECKING:
+    from kingslayer.clusters.backends.host_view import HostView
 
 LOAD_S: Final = 3.0
 """How long nodes without a file get requests. A server may write in batches, or on a timer."""
@@ -56,9 +60,24 @@ async def _boot(testbed: Session, config: RunConfig) -> None:
     parts = testbed.usual_parts(testbed.possible(config))  # a container engine may refuse the disks, too
     with stopped_by_signals(stop, Quiet().warn, may_block_s(testbed.system)):
         async with testbed.cluster(config, stop, parts) as cluster:
-            await unless(stop, cluster.boot())
+            try:
+                await unless(stop, cluster.boot())
+            except (ClusterError, ContractError) as error:
+                if advice := await _how_to_grant(cluster, error):
+                    sys.stdout.write(f"\n{GRANT}{advice}\n")
+                raise
             if await unless(stop, _keeps_no_data(cluster)):
                 sys.stdout.write(f"\n{NO_DATA}\n")
+
+
+async def _how_to_grant(cluster: Cluster, error: HarnessError) -> str:
+    """Return the advice about `files` after a failed boot; "" if no hidden file can be the cause."""
+    view: HostView | None = getattr(cluster.backend, "view", None)
+    if view is None:
+        return ""
+    output = await output_of_boot(error, cluster.machines.values())
+    has_only_tried_to_write = READ_ONLY.search(output) and not view.missed_in(output)
+    return "" if has_only_tried_to_write else view.advice_for(output)
 
 
 async def _keeps_no_data(cluster: Cluster) -> bool:

@@ -72,7 +72,7 @@ class CommandServer(IdleNode):
     @property
     def project(self) -> Project:
         """What the node needs of this machine."""
-        return Project(self._here, programs=[*self._init[:1], *self._start[:1]])
+        return Project(self._here, programs=[*self._init[:1], *self._start[:1]], words=[*self._init, *self._start])
 
     async def install(self) -> Sequence[Path]:
         """Return the files that the commands name."""

@@ -111,9 +111,9 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
     backend: Annotated[
         str,
         Option(
-            "Where the nodes run: docker (containers), netns (Linux network namespaces), ssh (the machines in --hosts) "
-            "or simulated (a simulation in virtual time). By default, kingslayer picks one that the system "
-            "supports and that works on this machine.",
+            "Where the nodes run: docker (containers), docker-open (containers that have your files), netns (Linux "
+            "network namespaces), ssh (the machines in --hosts) or simulated (a simulation in virtual time). By "
+            "default, kingslayer picks one that the system supports and that works on this machine.",
             "NAME",
             of_cluster=True,
         ),

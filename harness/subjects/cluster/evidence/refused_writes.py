@@ -17,7 +17,7 @@ from kingslayer.history.doubts import REFUSED_WRITE, Doubt
 from kingslayer.history.op import DOUBT, RUN
 from kingslayer.nemesis import parts_for
 
-_READ_ONLY: Final = re.compile("read-only file ?system|write a readonly database", re.IGNORECASE)
+READ_ONLY: Final = re.compile("read-only file ?system|write a readonly database", re.IGNORECASE)
 
 
 def record(cluster: Cluster, folder: RunFolder, recorder: Recorder, families: Collection[str]) -> None:
@@ -35,7 +35,7 @@ def record(cluster: Cluster, folder: RunFolder, recorder: Recorder, families: Co
     logs = folder.logs()
     for name, node in cluster.nodes.items():
         for line in "\n".join(logs.get(name, {}).values()).splitlines():
-            if required_path in line and node.folder not in line and _READ_ONLY.search(line):
+            if required_path in line and node.folder not in line and READ_ONLY.search(line):
                 text = (
                     f"{name} could not write a file, because Docker nodes see your machine read-only: "
                     f"{line.strip()[:LINE_CHARS_MAX]}. Let the server write below {{folder}}, or use the backend netns"

@@ -10,7 +10,7 @@ import pytest
 from kingslayer.api.errors import ClusterError
 from kingslayer.clusters.backends.host_view import HostView
 from kingslayer.clusters.packages.project import Project
-from kingslayer.clusters.packages.visible_files import VisibleFiles
+from kingslayer.clusters.packages.visible_files import OpenFiles, VisibleFiles
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from tests.unit.clusters.systems.described.described import described
 from tests.unit.clusters.systems.described.test_starts import server
@@ -93,6 +93,52 @@ def test_the_path_brings_only_programs_and_their_libraries(home):
     assert_sees_only(project(programs=[f"tool{number}" for number in range(6)]), needed)
 
 
+def tool(prefix, name):
+    """Install a program with a library, and return its settings."""
+    program(f"{prefix}/bin/{name}")
+    write(f"{prefix}/lib/library")
+    return [write(f"{prefix}/{part}/note") for part in ("conf", "ssl", "share")]
+
+
+def test_an_unrelated_tool_shows_no_settings(home):
+    """It may be on the PATH itself, behind a link or a shim, or in a virtual environment."""
+    private = [*tool("tool", "a"), *tool("linked", "b"), *tool(".rbenv/versions/3", "c"), *tool("venv", "d")]
+    link("bin/b", "linked/bin/b")
+    program(".rbenv/shims/c")
+    program("venv/bin/python")
+    write("venv/pyvenv.cfg")
+    write("venv/lib/python3.12/site-packages/own.pth", f"{home}/src/other")
+    private += [write("venv/pip.conf"), home / "src/other/.env"]
+    stock = write("tool/conf/security/java.security")
+    os.environ["PATH"] = os.pathsep.join(str(home / name) for name in ("tool/bin", "bin", ".rbenv/shims", "venv/bin"))
+
+    program("app/start", "# a is not needed\nexec ./server --b /data/c")
+    files = VisibleFiles(project(programs=["./start"]), [])
+    assert [path for path in private if not files.hides(path)] == []
+    for prefix in ("tool", "linked", ".rbenv/versions/3", "venv"):
+        assert not files.hides(home / prefix / "lib/library")
+    assert not files.hides(stock)
+
+
+@pytest.mark.parametrize("folder", ["jdk/bin", "bin", ".jenv/shims"])
+@pytest.mark.parametrize(
+    "start", ["sh -c 'exec java'", "env A=1 java", "sh {here}/outer.sh", "true {here}/server.py", "env mvn"]
+)
+def test_a_tool_that_the_server_calls_keeps_its_settings(home, folder, start):
+    needed = tool(".jenv/versions/21", "java")
+    link("jdk", ".jenv/versions/21")
+    link("bin/java", "jdk/bin/java")
+    program(".jenv/shims/java")
+    program("maven/mvn", 'exec "${JAVA:-java}"')
+    os.environ["PATH"] = f"{home / folder}:{home}/maven"
+
+    write("app/outer.sh", '. "$(dirname "$0")/scripts/inner.sh"')
+    write("app/scripts/inner.sh", "java -jar server.jar")
+    write("app/server.py", "import helper")
+    write("app/helper.py", 'subprocess.run(["java", "-jar", "server.jar"])')
+    assert_sees_only(described(home / "app", server(f'start = "{start}"')).project, needed)
+
+
 def test_a_virtual_environment_brings_its_interpreter_and_editable_packages(home):
     """As with uv, a link leads to the interpreter. The home is on Python's path, too."""
     program(".local/share/uv/3.12.1/bin/python")
@@ -157,6 +203,22 @@ def test_a_link_out_of_the_repository_needs_a_line(caplog):
 def test_a_project_that_is_the_home_gets_a_warning(home, caplog):
     HostView(project("."), []).warn_of_gaps()
     assert str(home) in caplog.text
+
+
+def test_an_open_view_has_the_users_files_but_not_the_engines(home):
+    files = OpenFiles(project(), [])
+    assert not files.hides(home / "note")
+    assert any(home.is_relative_to(mount) for mount in files.writable)
+    for name in ("/run/docker.sock", "/var/lib/docker", "/var/lib/kingslayer", "/dev", "/proc"):
+        assert not any(Path(name).is_relative_to(mount) for mount in files.mounts)
+    assert Path("/etc") not in files.writable
+    assert VisibleFiles(project(), []).writable == []
+
+
+def test_the_advice_finds_a_missing_module_beside_the_project(home):
+    write("common/helper.py")
+    advice = HostView(project(), []).advice_for("ModuleNotFoundError: No module named 'helper'")
+    assert f'files = ["{home}/common"]' in advice
 
 
 def test_only_a_hidden_file_counts_as_missed(home):
