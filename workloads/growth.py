@@ -67,7 +67,7 @@ class Growth:
     @property
     def is_full(self) -> bool:
         """Whether the state has grown by all that the server was seen to accept, so that no growth stores anything."""
-        return min(self._room_bytes, self._room_items) <= 0
+        return min(self._room_bytes, self._room_items) < 1  # a fraction of a byte may be left
 
     async def grow(self, wanted_bytes: int) -> int:
         """Wait until the clients have stored so much, or as much as they can. Return what was acknowledged."""

@@ -33,7 +33,7 @@ def test_a_time_limit_that_cannot_suffice_is_kept(tmp_path):
 @pytest.mark.parametrize(
     ("fields", "room_bytes", "ends", "warnings"),
     [
-        ({}, 0, True, 1),
+        ({}, 0.4, True, 1),
         ({}, 1, False, 0),
         ({"backend": "simulated"}, 0, False, 1),
         ({"schedule": "schedule.json"}, 0, False, 1),
