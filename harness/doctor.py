@@ -118,7 +118,7 @@ def _default_backend(working: Mapping[str, Backend]) -> str:
     if "docker" not in working:
         return "netns"
     if "disk" in working["netns"].lacks:
-        return "docker; docker-open or netns for a server that boots only there, as `kingslayer try` shows"
+        return "docker; netns for a server that boots only there, as `kingslayer try` shows"
     return "netns for a description, docker for a built-in system"
 
 

@@ -14,7 +14,6 @@ from kingslayer.platforms.needs import require_linux
 
 BACKENDS: Final[Mapping[str, str]] = {
     "docker": "kingslayer.clusters.backends.docker:DockerBackend",
-    "docker-open": "kingslayer.clusters.backends.docker:OpenDockerBackend",
     "netns": "kingslayer.clusters.backends.netns:NetnsBackend",
     "ssh": "kingslayer.clusters.backends.ssh.backend:SshBackend",
     "simulated": "kingslayer.clusters.backends.simulated.backend:SimulatedBackend",
@@ -24,9 +23,6 @@ _WITHOUT_PROGRAMS: Final = "kingslayer.clusters.backends.in_process:MemoryBacken
 
 SSH: Final = "ssh"
 """The backend that needs hosts. It is never chosen without them."""
-
-DOCKER_OPEN: Final = "docker-open"
-"""Docker with the user's files, as netns has them. Each system that runs on docker runs there, too."""
 
 SIMULATED: Final = "simulated"
 """The backend whose time is virtual. Only there does a seed replay its run exactly."""
@@ -79,7 +75,7 @@ def choose_backend(wanted: str, system: System, run_id: str, hosts: str = "") ->
     reasons = []
     for asked in names:
         name = backend_name(asked)
-        if name not in supported and not (name == DOCKER_OPEN and "docker" in supported):
+        if name not in supported:
             find_backend(name)  # an unknown backend gets its own error
             hint = f"choose one of the `backends` that the system supports: {', '.join(supported)}"
             raise UsageError(f"{system.name} does not run on the backend {name}", hint)

@@ -62,6 +62,7 @@ class DockerBackend(RemoteBackend):
 
     name = "docker"
     has_open_view = False
+    """Whether a server has the user's files, as on netns."""
 
     def __init__(self, run_id: str) -> None:
         super().__init__()
@@ -88,9 +89,9 @@ class DockerBackend(RemoteBackend):
     def describe(self) -> str:
         version_or_problem = engine.look()
         return (
-            f"{self.name} {version_or_problem}"
+            f"docker {version_or_problem}"
             if isinstance(version_or_problem, str)
-            else f"{self.name} ({version_or_problem.reason})"
+            else f"docker ({version_or_problem.reason})"
         )
 
     async def up(self, names: Sequence[str], paths: Sequence[Path], parts: Collection[str] = ()) -> list[Node]:
@@ -166,13 +167,6 @@ class DockerBackend(RemoteBackend):
             engine_runs.remove(self.run_id)
             self._run.end()
             self._run = None
-
-
-class OpenDockerBackend(DockerBackend):
-    """Docker for a server that needs files which `docker` hides. As on netns, the server has the user's files."""
-
-    name = "docker-open"
-    has_open_view = True
 
 
 def container_options(run_id: str, name: str) -> list[str]:

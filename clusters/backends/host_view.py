@@ -44,6 +44,7 @@ class HostView:
     """
 
     def __init__(self, project: Project, paths: Sequence[Path], *, is_open: bool = False) -> None:
+        self.is_open = is_open
         self._project = project
         self._search_path = project.search_path()
         self._files = OpenFiles(project, paths) if is_open else VisibleFiles(project, paths)

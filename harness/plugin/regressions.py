@@ -102,6 +102,7 @@ class CaseTest(pytest.Item):
         if options.names_version(self.config):
             build["version"] = session_config.version
         config = on_build(config, build | {"backend": session_config.backend})
+        config = replace(config, has_open_view=session_config.has_open_view)
         return replace(config, options=session_config.options | config.options)
 
     def runtest(self) -> None:

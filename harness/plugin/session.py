@@ -15,13 +15,13 @@ from pathlib import Path
 from typing import Any, Final
 
 import pytest
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from kingslayer import workloads
 from kingslayer.api.errors import ClusterError, HarnessError
 from kingslayer.api.protocols import System
 from kingslayer.api.system_info import info_of
-from kingslayer.clusters.backends.choice import DOCKER_OPEN
 from kingslayer.harness.batch.suite.catalog import Catalog
 from kingslayer.harness.batch.suite.defaults import RunDefaults
 from kingslayer.harness.batch.suite.entry import Function, SuiteTest
@@ -55,6 +55,7 @@ from kingslayer.reports.words import amount
 from kingslayer.text.printable import visible
 from kingslayer.workloads.scripts.options import SCRIPT_LENGTH
 
+_OPEN_VIEW: Final = "has_open_view"
 _OWN_STATE: Final = "has_own_state"
 
 
@@ -165,7 +166,7 @@ class ClusterSession:
     @property
     def can_run_in_child(self) -> bool:
         """Whether a child process can do a run on real nodes just as pytest's process would."""
-        has_local_nodes = self.has_machines and self._testbed.backend.name in ("netns", "docker", DOCKER_OPEN)
+        has_local_nodes = self.has_machines and self._testbed.backend.name in ("netns", "docker")
         return has_local_nodes and not self.is_class
 
     def chosen_for_workers(self) -> dict[str, Any]:
@@ -173,6 +174,8 @@ class ClusterSession:
         chosen: dict[str, Any] = {"seed": self.config.seed}
         if self._testbed.why_backend:  # kingslayer made the choice, which may have cost a trial boot
             chosen["backend"] = self.config.backend
+        if self.config.has_open_view:
+            chosen[_OPEN_VIEW] = True
         if self.catalog.has_scenarios:
             chosen[_OWN_STATE] = self.has_own_state
         return chosen
@@ -267,8 +270,7 @@ class ClusterSession:
 
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
         """Say again why a backend without disk faults or without a sandbox was chosen: `-q` hides the header."""
-        backend = self._testbed.backend
-        if self._testbed.why_backend and ("disk" in backend.lacks or backend.name == DOCKER_OPEN):
+        if self._testbed.why_backend and ("disk" in self._testbed.backend.lacks or self.config.has_open_view):
             terminalreporter.write_line(f"backend: {visible(self._testbed.why_backend)}", yellow=True)
 
     @pytest.hookimpl(tryfirst=True)
@@ -320,7 +322,8 @@ def open_session(pytest_config: pytest.Config, chosen: Mapping[str, Any]) -> Clu
     try:
         values = options.of_runs(pytest_config) | dict(chosen)
         has_own_state = values.pop(_OWN_STATE, None)
-        config = configure(options.system(pytest_config), values)
+        has_open_view = values.pop(_OPEN_VIEW, UNSET)
+        config = replace(configure(options.system(pytest_config), values), has_open_view=has_open_view)
         config = replace(config, adapts=left_open(options.of_runs(pytest_config, with_defaults=False)))
         plan_run(config)  # wrong names of faults are reported before anything starts
         known = options.known(pytest_config)  # and so is a malformed known.toml

@@ -167,7 +167,9 @@ def test_command(test: str, pyargs: bool, config: RunConfig, given: Iterable[str
         given: more options of the plugin to repeat.
     """
     words = ["pytest", *(["--pyargs"] if pyargs else []), test, f"--cluster={config.nodes}"]
-    words += [f"--cluster-system={config.system_and_version()}", f"--cluster-backend={config.backend}"]
+    words.append(f"--cluster-system={config.system_and_version()}")
+    if not config.has_open_view:
+        words.append(f"--cluster-backend={config.backend}")
     words += given
     return command_line([*words, f"--cluster-seed={config.seed}"])
 

@@ -111,8 +111,9 @@ def test_a_hidden_file_does_not_cost_the_power_failures(tmp_path):
     edit(folder / "mine_server.py", "\nnow = ", f"\n{READS_BESIDE}")
     words = ("-q", "--cluster=1", "--cluster-seed=1", "--cluster-nemesis=power", "-k", "workload")
     done = as_user(folder, "pytest", *words)
-    assert gives(done.stdout, "INVALID", f'files = ["{tmp_path}/shared/settings"]', "backend=docker-open"), done.stdout
-    assert backends_in(folder) == {"docker-open"}
+    assert gives(done.stdout, "INVALID", f'files = ["{tmp_path}/shared/settings"]'), done.stdout
+    assert "backend=" not in done.stdout  # a replay with that option would hide the file
+    assert backends_in(folder) == {"docker"}
 
 
 SAVES_LATE = """def release(key, owner):

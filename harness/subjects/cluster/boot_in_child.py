@@ -49,6 +49,7 @@ def try_boot(config: RunConfig, backend: str, purpose: str) -> Booted:
         nodes=config.nodes,
         options=config.options,
         backend=backend,
+        has_open_view=config.has_open_view,
         seed=0,
     )
     key = msgspec.json.encode(boot), os.getcwd()

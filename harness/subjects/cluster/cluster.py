@@ -46,7 +46,6 @@ from kingslayer.api.protocols import (
     Traffic,
 )
 from kingslayer.api.system_info import info_of
-from kingslayer.clusters.backends.choice import DOCKER_OPEN
 from kingslayer.clusters.backends.remote_backend import RemoteBackend
 from kingslayer.clusters.backends.remote_node import RemoteNode
 from kingslayer.clusters.backends.subnets import NODES_MAX
@@ -242,7 +241,7 @@ class Cluster:
         output = await output_of_boot(error, self.machines.values())
         if missed := view.missed_in(output):
             error.message += f". {missed}"
-        elif isinstance(error, ClusterError) and self.backend.name != DOCKER_OPEN:
+        elif isinstance(error, ClusterError) and not view.is_open:
             error.hint += (
                 "\nDocker nodes see only the system, your repository and its toolchain. "
                 f"If the server needs more, {view.advice_for(output)}"

@@ -4,19 +4,25 @@ The first backend of a system that works here is usually that one. The exception
 power failures, and only one user for an image. Docker has both, and its nodes see the user's build, but only
 read-only. A child process tries whether the engine can show them, and whether the server boots there.
 
-A server that fails there may need a file that Docker hides. It then gets docker-open, which shows no more than netns
-would, and keeps the power failures. Runs store that name, so their children and replays get the same files.
+A server that fails there may need a file that Docker hides. It then gets an open view, which shows no more than
+netns would, and keeps the power failures.
 """
 
 from __future__ import annotations
 
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple, cast
+
+from msgspec import UNSET
+from msgspec.structs import replace
 
 from kingslayer.api.errors import ClusterError
 from kingslayer.api.protocols import Backend, System
-from kingslayer.clusters.backends.choice import DOCKER_OPEN, find_backend
+from kingslayer.clusters.backends.choice import find_backend
 from kingslayer.harness.subjects.cluster.boot_in_child import try_boot
 from kingslayer.options.config import RunConfig
+
+if TYPE_CHECKING:
+    from kingslayer.clusters.backends.docker import DockerBackend
 
 _GAP: Final = "netns has no power failures or disk faults without root"
 
@@ -30,6 +36,8 @@ class BackendChoice(NamedTuple):
 
 def best_backend(first: Backend, config: RunConfig, system: System, run_id: str) -> BackendChoice:
     """Return the backend for a run. `first` is the user's choice, or the system's first backend that works here."""
+    if config.has_open_view and config.backend == "docker":  # the process that began this run has chosen
+        return BackendChoice(_with_open_view(first))
     if config.backend or first.name not in ("netns", "docker"):
         return BackendChoice(first)
     # netns lacks "disk", the nodes' own disks that power failures need, if it runs without root.
@@ -40,20 +48,26 @@ def best_backend(first: Backend, config: RunConfig, system: System, run_id: str)
     if obstacle := _obstacle(docker, system):
         return _despite_gap(first, obstacle)
 
-    strict = try_boot(config, "docker", "trying whether the server boots on the backend docker")
+    purpose = "trying whether the server boots on the backend docker"
+    strict = try_boot(replace(config, has_open_view=UNSET), "docker", purpose)
     if not strict.failure:
         return BackendChoice(docker, f"chose docker: the server boots there, and {_GAP}")
 
-    purpose = f"trying whether the server boots on the backend {DOCKER_OPEN}"
-    if strict.how_to_grant and not try_boot(config, DOCKER_OPEN, purpose).failure:
+    purpose = "trying whether the server boots in Docker if it has your files"
+    if strict.how_to_grant and not try_boot(replace(config, has_open_view=True), "docker", purpose).failure:
         why = (
-            f"chose {DOCKER_OPEN}, where the server can read and write your files as on netns: it did not boot on "
-            f"docker, which hides them, and {_GAP}. To get docker, {strict.how_to_grant}"
+            f"chose docker, because {_GAP}. The server did not boot without your other files, so it can read and write "
+            f"them as on netns. To hide them, {strict.how_to_grant}"
         )
-        return BackendChoice(find_backend(DOCKER_OPEN)(run_id), why)
+        return BackendChoice(_with_open_view(docker), why)
 
     obstacle = f"the server does not boot there: {strict.failure}. `kingslayer try --backend docker` shows more"
     return _despite_gap(first, obstacle)
+
+
+def _with_open_view(docker: Backend) -> Backend:
+    cast("DockerBackend", docker).has_open_view = True
+    return docker
 
 
 def _despite_gap(netns: Backend, obstacle: str) -> BackendChoice:

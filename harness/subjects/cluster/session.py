@@ -211,7 +211,10 @@ class Session:
         """Return `config` with its backend, version and fault families made explicit, as a replay needs them."""
         nemesis = tuple(expand(config.nemesis, self.left_out(config)))
         backend = config.backend or self.backend.name
-        return msgspec.structs.replace(config, backend=backend, version=self.system.version, nemesis=nemesis)
+        has_open_view = getattr(self.backend, "has_open_view", False) or msgspec.UNSET
+        return msgspec.structs.replace(
+            config, backend=backend, version=self.system.version, nemesis=nemesis, has_open_view=has_open_view
+        )
 
     def prepare(self, config: RunConfig, observer: Observer) -> Prepared:
         """Check that a run is possible on this system and backend, and plan it. Tell the observer which faults it has.

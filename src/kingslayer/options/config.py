@@ -40,6 +40,8 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
         burst_s: the clients start the operations of each period of this length together; see generator.stagger.
         adapts: the keys among ADAPTABLE that the user has left open. The run fits their values to the cluster.
         trial_facets: before its own boot, the run boots once more and makes the first calls of these facets.
+        has_open_view: kingslayer has chosen Docker, and shows the server the user's files, without which it does not
+            boot. No option asks for that, so commands and cases leave the backend to be chosen again.
     """
 
     system: str
@@ -111,9 +113,9 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
     backend: Annotated[
         str,
         Option(
-            "Where the nodes run: docker (containers), docker-open (containers that have your files), netns (Linux "
-            "network namespaces), ssh (the machines in --hosts) or simulated (a simulation in virtual time). By "
-            "default, kingslayer picks one that the system supports and that works on this machine.",
+            "Where the nodes run: docker (containers), netns (Linux network namespaces), ssh (the machines in --hosts) "
+            "or simulated (a simulation in virtual time). By default, kingslayer picks one that the system "
+            "supports and that works on this machine.",
             "NAME",
             of_cluster=True,
         ),
@@ -212,6 +214,7 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
     burst_s: float = 0.0
     adapts: tuple[str, ...] = ()
     trial_facets: tuple[str, ...] = ()
+    has_open_view: bool | msgspec.UnsetType = msgspec.UNSET
 
     def __post_init__(self) -> None:
         """Reject negative or infinite times and rates, and split `nemesis` if it is a comma-separated string.
@@ -257,6 +260,8 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
         values = {key: getattr(self, option.field) for key, option in OPTIONS.items()}
         if self.schedule and not self.nemesis:
             del values["nemesis"]
+        if self.has_open_view:
+            del values["backend"]
         return {key: value for key, value in values.items() if not OPTIONS[key].is_implied(value)}
 
     def words(self) -> list[str]:
