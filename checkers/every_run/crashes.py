@@ -6,6 +6,9 @@ import re
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
+CAUSED_BY: Final = "caused by "
+"""In a trace, this precedes the root cause of a wrapped exception."""
+
 _CONDITION: Final = re.compile(
     r"""[Aa]ssert(?:ion)?\ [`'"](?P<glibc>.*)[`'"]\ failed
     | '(?P<redis>.*)'\ is\ not\ true
@@ -33,10 +36,30 @@ class Crash(NamedTuple):
     Attributes:
         cause: its assertion or its error, as `cause_in` returns it. For a plain exit, it begins with the exit code.
         trace: its innermost frames, or Python's `assert` statement. Empty if the log has neither.
+        position: FILE:LINE:COLUMN of the code that failed, if the runtime names all three, as Rust and Node.js do.
     """
 
     cause: str = ""
     trace: tuple[str, ...] = ()
+    position: str = ""
+
+    @classmethod
+    def of_line(cls, line: str, trace: Sequence[str] = (), position: str = "") -> Crash:
+        """Return the crash that a log line reports. An assertion's condition identifies it better than a position."""
+        return cls(cause_in(line), tuple(trace), "" if _CONDITION.search(line) else position)
+
+    def may_be_at_same_spot(self, other: Crash) -> bool:
+        """Return whether the frames and the positions agree, as far as both crashes have them."""
+        if any(mine != theirs for mine, theirs in zip(self.trace, other.trace, strict=False)):
+            return False
+        if not (self.position and other.position):
+            return True
+
+        # Each edit above a crash moves its line, but not its column. So the line counts only without frames, and the
+        # column tells apart two crashes in one function.
+        mine, theirs = (crash.position.rpartition("/")[2].split(":") for crash in (self, other))
+        have_frames = self.trace and other.trace
+        return mine[2:] == theirs[2:] if have_frames else mine == theirs
 
 
 def cause_in(line: str) -> str:
@@ -53,7 +76,7 @@ def cause_in(line: str) -> str:
 
 def trace_text(trace: Sequence[str]) -> str:
     """Return a trace for a message, the innermost frame first."""
-    return " < ".join(trace)
+    return " < ".join(trace).replace(f" < {CAUSED_BY}", f", {CAUSED_BY}")
 
 
 def _blanked(text: str) -> str:

@@ -11,7 +11,7 @@ from typing import Final
 
 import msgspec
 
-from kingslayer.checkers.every_run.crashes import Crash, cause_in, trace_text
+from kingslayer.checkers.every_run.crashes import Crash, trace_text
 from kingslayer.checkers.every_run.server_ends import EndedEvent, is_busy_port
 from kingslayer.checkers.excuses import Symptom, SymptomKind, must_outlive
 from kingslayer.checkers.findings import Finding
@@ -37,7 +37,7 @@ class _Line(msgspec.Struct):
 
     `is_own` says that the system has supplied the pattern, and `is_excused` that it declares the line harmless.
     `shortage` is an error of the machine that the line names, such as "no space left". `place` is the function that
-    failed, and `trace` is as in Crash.
+    failed, and `trace` and `position` are as in Crash.
     """
 
     log: str
@@ -47,6 +47,7 @@ class _Line(msgspec.Struct):
     shortage: str = ""
     place: str = ""
     trace: tuple[str, ...] = ()
+    position: str = ""
     is_own: bool | None = None
     is_excused: bool = False
     is_bare: bool = False
@@ -55,7 +56,7 @@ class _Line(msgspec.Struct):
 
     @property
     def crash(self) -> Crash:
-        return Crash(cause_in(self.line), self.trace)
+        return Crash.of_line(self.line, self.trace, self.position)
 
     @property
     def kinds(self) -> tuple[SymptomKind, ...]:

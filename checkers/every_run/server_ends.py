@@ -50,6 +50,8 @@ class EndedEvent(msgspec.Struct, frozen=True, omit_defaults=True):
         error: its last error line, which may be empty. None beside an alarm or an exception, and before 0.8.0.
         place: the function that raised that error.
         trace: its native frames, or the trace of its alarm; see Crash.
+        error_trace: the frames of that error, in a language that has no native frames.
+        position: as in Crash.
     """
 
     time_ns: int
@@ -63,18 +65,21 @@ class EndedEvent(msgspec.Struct, frozen=True, omit_defaults=True):
     error: str | None = None
     place: str = ""
     trace: tuple[str, ...] = ()
+    error_trace: tuple[str, ...] = ()
+    position: str = ""
 
     @property
     def crash(self) -> Crash:
         """What identifies this end. It is empty for a plain exit from before 0.8.0."""
         if self.exception or self.alarm:
-            return Crash(cause_in(self.exception or self.alarm), self.trace)
+            return Crash.of_line(self.exception or self.alarm, self.trace, self.position)
         if self.error is None:
             return Crash()
         if self.trace:  # the last error may have nothing to do with a segmentation fault
             return Crash(how_ended(self.code), self.trace)
         cause = f"{how_ended(self.code)}: {cause_in(self.error) or 'no error was logged'}"
-        return Crash(cause, (self.place,) if self.place else ())
+        place_alone = (self.place,) if self.place and not self.position else ()
+        return Crash(cause, self.error_trace or place_alone, self.position)
 
     @property
     def is_from_outside(self) -> bool:
@@ -207,7 +212,7 @@ def _last_words(end: EndedEvent) -> str:
         return f": it crashed in {trace_text(end.trace)}{last_error}"
 
     line = end.exception or end.alarm or end.error or " / ".join(end.log[-2:])
-    where = trace_text(end.trace) or end.place
+    where = trace_text(end.trace or end.error_trace) or end.position or end.place
     if where:
         line += f" (in {where})"
     return f": {line}" if line else ""

@@ -293,6 +293,10 @@ class NodeAgent:
             default_env["PATH"] = f"{self.search_path}:{default_env['PATH']}"
         if root and root["user"]:  # Docker sets no LANG, and the image may lack that locale
             del default_env["LANG"]
+        if "RUST_BACKTRACE" not in env:
+            # Frames tell one panic from another. Without the second variable, libraries would also collect the frames
+            # of each error that the server handles, which is slow.
+            default_env |= {"RUST_BACKTRACE": "1", "RUST_LIB_BACKTRACE": "0"}
         env = {**default_env, "ANTITHESIS_SDK_LOCAL_OUTPUT": os.path.join(machine.logs, assertions), **env}
 
         machine.close_output()

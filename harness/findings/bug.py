@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from kingslayer.checkers.every_run.crashes import Crash
+from kingslayer.checkers.every_run.crashes import CAUSED_BY, Crash
 from kingslayer.history.effects import Effect
 from kingslayer.history.verdict import LATE, Circumstances
 from kingslayer.nemesis import FAMILIES
@@ -41,6 +41,7 @@ class AnomalyTraits(NamedTuple):
         is_of_script: its key belongs to a script, and not to the workload's usual clients.
         also_breaks: for a lost kept hold, the promises under which a script would report its end.
         released_loss: for a lost canary or kept hold, the promise that releases before 0.8.0 blamed.
+        last_crash: for a server that never recovered and is dead, the crash that ended its last start.
     """
 
     promise: str
@@ -54,6 +55,7 @@ class AnomalyTraits(NamedTuple):
     crash: Crash = Crash()
     also_breaks: tuple[str, ...] = ()
     released_loss: str = ""
+    last_crash: Crash = Crash()
 
     @property
     def is_hold_lost_at_restart(self) -> bool:
@@ -73,7 +75,7 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
         faults: the fault families of its shrunk case.
         under: the occasion on which the service takes a freedom, such as "clock". It means the same as in `without`.
         life_cycle: the late call that a case of release 0.6.0 names, such as "release when finished".
-        cause, trace, place: as in Crash and AnomalyTraits. They identify a crash, whatever has led to it.
+        cause, trace, position, place: as in Crash and AnomalyTraits. They identify a crash, whatever has led to it.
         message: stands for `cause` in a mark or a run from before 0.8.0.
         published: the name of a published bug. That bug's signature then decides which anomalies belong to it.
     """
@@ -87,6 +89,7 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
     life_cycle: str = ""
     cause: str = ""
     trace: tuple[str, ...] = ()
+    position: str = ""
     message: str = ""
     place: str = ""
     published: str = ""
@@ -100,6 +103,7 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
             any_kind=True,
             cause=anomaly.crash.cause,
             trace=anomaly.crash.trace,
+            position=anomaly.crash.position,
             message="" if anomaly.crash.cause else anomaly.message,
             place=anomaly.place,
             published=anomaly.published,
@@ -116,6 +120,10 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
     @property
     def trigger(self) -> str:
         """A phrase such as "after partition" or "in store.defrag"; empty if nothing narrows the bug."""
+        if root_cause := next((entry for entry in self.trace if entry.startswith(CAUSED_BY)), ""):
+            return shorten(root_cause, MESSAGE_CHARS_MAX, placeholder=" …")
+        if self.position and not self.trace:
+            return f"at {self.position}"
         if self.place and self.trace[:1] not in ((), (self.place,)):
             return f"in {self.place} ({self.trace[0]})"
         if self.place or self.trace:
@@ -167,6 +175,8 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
             return anomaly.published == self.published
         if not self.under and anomaly.released_loss in self.promises:
             anomaly = anomaly._replace(kind=LOST_STATE, promise=anomaly.released_loss)
+        if self.cause and anomaly.last_crash.cause:
+            anomaly = anomaly._replace(crash=anomaly.last_crash)
         if not self._may_break_promise_of(anomaly):
             return False
         if self._is_limited_to_kinds and not self._meets_released_conditions(anomaly):
@@ -222,7 +232,7 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
         """Compare the causes and the places. If a stack trace was cut off, the cause alone decides."""
         if self.cause not in ("", anomaly.crash.cause):
             return False
-        if any(mine != theirs for mine, theirs in zip(self.trace, anomaly.crash.trace, strict=False)):
+        if not Crash(self.cause, self.trace, self.position).may_be_at_same_spot(anomaly.crash):
             return False
 
         if self.is_known_by_trigger:

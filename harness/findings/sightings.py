@@ -14,6 +14,7 @@ from kingslayer.api.errors import HarnessError, HistoryError
 from kingslayer.checkers.circumstances import CircumstanceReader
 from kingslayer.checkers.every_run.crashes import Crash, cause_in
 from kingslayer.checkers.every_run.nodes import is_of_nodes
+from kingslayer.checkers.every_run.recovery import Recovery, Silence
 from kingslayer.checkers.every_run.server_ends import EndedEvent
 from kingslayer.checkers.life_cycles import is_of_cycle
 from kingslayer.checkers.locks.kept import is_kept
@@ -28,7 +29,7 @@ from kingslayer.harness.subjects.criteria import criteria_of
 from kingslayer.history.history import History
 from kingslayer.history.kinds import Freedom, about
 from kingslayer.history.onset import after_first_crashes
-from kingslayer.history.op import ENDED, LOG
+from kingslayer.history.op import ENDED, LOG, READY
 from kingslayer.history.timeline import CLOCK, POWER, RESTART
 from kingslayer.history.verdict import Anomaly, Summary
 from kingslayer.options.config import RunConfig, RunRecord
@@ -156,6 +157,7 @@ def sightings_in(
             kind=anomaly.kind,
             circumstances=anomaly.circumstances,
             crash=_crash(anomaly, alarm_line, history),
+            last_crash=_last_crash(anomaly, history),
             message=alarm or last_words,
             is_plain_exit=bool(last_words),
             is_of_script=is_of_cycle(anomaly.key) or is_kept(anomaly.key),
@@ -226,6 +228,7 @@ def grouped(sightings: Sequence[BugSighting]) -> list[SightedBug]:
             not sighting.traits.published,
             not sighting.traits.place,
             -len(sighting.traits.crash.trace),
+            not sighting.traits.crash.position,
             not sighting.traits.message,
         ),
     )
@@ -233,10 +236,22 @@ def grouped(sightings: Sequence[BugSighting]) -> list[SightedBug]:
     while ungrouped:
         first = ungrouped[0].traits
         bug = next((bug for bug in of_freedoms if not first.published and bug.explains(first)), Bug.of(first))
+        bug = _with_failed_boots(bug, ungrouped)
         explained = [sighting for sighting in ungrouped if bug.explains(sighting.traits)]
         ungrouped = [sighting for sighting in ungrouped if not bug.explains(sighting.traits)]
         groups.append(SightedBug(replace(bug, kinds=_kinds_of(bug, explained)), explained))
     return sorted(groups, key=lambda group: (not group.first_hand, -len(group.runs)))
+
+
+def _with_failed_boots(bug: Bug, sightings: Sequence[BugSighting]) -> Bug:
+    """Return the bug of a crash with the promise of recovery, if that crash has kept a server from starting again."""
+    if not bug.cause or bug.published:
+        return bug
+    for traits in (sighting.traits for sighting in sightings if sighting.traits.last_crash.cause):
+        wider = replace(bug, promises=(*bug.promises, traits.promise))
+        if wider.explains(traits):
+            return wider
+    return bug
 
 
 def _bugs_of_freedoms(sightings: Sequence[BugSighting]) -> Iterator[Bug]:
@@ -305,8 +320,19 @@ def _crash(anomaly: Anomaly, alarm_line: str, history: History) -> Crash:
         if (op.f, op.type) == (ENDED, "ok"):
             return history.value(op, EndedEvent).crash
         if op.f == LOG and isinstance(op.value, dict):
-            return Crash(cause_in(alarm_line), tuple(op.value.get("trace", ())))
+            return Crash.of_line(alarm_line, op.value.get("trace", ()), op.value.get("position", ""))
     return Crash(cause_in(alarm_line))
+
+
+def _last_crash(anomaly: Anomaly, history: History) -> Crash:
+    """Return the last crash of a server that never recovered and is dead; an empty value for any other anomaly."""
+    if anomaly.checker != Recovery.name:
+        return Crash()
+    events = history.non_client_events
+    failed_looks = (op for op in events if (op.f, op.type) == (READY, "fail") and op.index in anomaly.witness)
+    dead = {op.node for op in failed_looks if history.value(op, Silence).state == "dead"}
+    ends = [op for op in events if (op.f, op.type) == (ENDED, "ok") and op.node in dead]
+    return history.value(ends[-1], EndedEvent).crash if ends else Crash()
 
 
 def _quoted_line(anomaly: Anomaly, history: History) -> str:

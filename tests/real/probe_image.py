@@ -21,7 +21,7 @@ PROBE = """#!/bin/sh
 exec 2>&1
 echo "user $(id -u):$(id -g) groups $(id -G | tr ' ' '\\n' | sort -n | xargs) in $(pwd)"
 for word in "$@"; do echo "argument $word"; done
-env -u HOSTNAME -u ANTITHESIS_SDK_LOCAL_OUTPUT -u LOOK -u SHLVL -u PWD | sort
+env -u HOSTNAME -u ANTITHESIS_SDK_LOCAL_OUTPUT -u RUST_BACKTRACE -u RUST_LIB_BACKTRACE -u LOOK -u SHLVL -u PWD | sort
 show() { for path in "$@"; do stat -c '%n %u:%g %a' "$path"; test -d "$path" || cat "$path"; done; }
 can() { if ("$@") 2>/dev/null; then echo "can $*"; else echo "cannot $*"; fi; }
 note() { wget -qO- "http://$1:8080/cgi-bin/note?$2"; }

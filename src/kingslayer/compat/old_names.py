@@ -370,6 +370,11 @@ MODULES = {
     "kingslayer.workloads.transactions": "kingslayer.workloads.data.transactions",
     "kingslayer.workloads.watch": "kingslayer.workloads.data.watch",
     "kingslayer.workloads.witnesses": "kingslayer.workloads.data.witnesses",
+    # 0.8.0
+    "kingslayer.harness.subjects.cluster.judging.native_frames": "kingslayer.harness.subjects.cluster.judging.stacks",
+    "kingslayer.harness.subjects.cluster.judging.tracebacks": (
+        "kingslayer.harness.subjects.cluster.judging.python_alarms"
+    ),
 }
 """Modules that moved. The row of a package covers all modules in it, and one row may lead to another."""
 

@@ -164,6 +164,6 @@ async def _capped(alarms: AsyncIterator[Alarm], borders: Sequence[int]) -> list[
     async for alarm in alarms:
         section = sum(border <= alarm.at for border in borders)
         # The kind includes all that may excuse an alarm, so that excused ones cannot displace another.
-        kind = alarm._replace(line="", at=0, place="", trace=(), shortage=alarm.shortage.lower())
+        kind = alarm._replace(line="", at=0, place="", trace=(), position="", shortage=alarm.shortage.lower())
         groups[section, kind][LINES_MAX - 1 :] = [alarm]  # appends, or replaces the last alarm of a full group
     return sorted((alarm for group in groups.values() for alarm in group), key=lambda alarm: alarm.at)

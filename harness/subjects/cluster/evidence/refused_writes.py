@@ -12,7 +12,7 @@ from kingslayer.clusters.packages.project import Project
 from kingslayer.harness.run.recorder import Recorder
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.cluster.cluster import Cluster
-from kingslayer.harness.subjects.cluster.judging.alarms import LINE_CHARS_MAX
+from kingslayer.harness.subjects.cluster.judging.stacks import LINE_CHARS_MAX
 from kingslayer.history.doubts import REFUSED_WRITE, Doubt
 from kingslayer.history.op import DOUBT, RUN
 from kingslayer.nemesis import parts_for

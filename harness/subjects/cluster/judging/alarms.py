@@ -18,12 +18,15 @@ from kingslayer.api.system_info import info_of
 from kingslayer.checkers.every_run.log_patterns import DATA_RACE
 from kingslayer.checkers.every_run.server_ends import BY_SIGNAL, CRASH_SIGNALS, EndedEvent
 from kingslayer.harness.subjects.cluster.judging.last_error import LastError, last_error
-from kingslayer.harness.subjects.cluster.judging.native_frames import stack_after
-from kingslayer.harness.subjects.cluster.judging.stacks import TRACE_BYTES, place_of
-from kingslayer.harness.subjects.cluster.judging.tracebacks import bugs_in
+from kingslayer.harness.subjects.cluster.judging.python_alarms import bugs_in
+from kingslayer.harness.subjects.cluster.judging.stacks import (
+    FRAMES_MAX,
+    LINE_CHARS_MAX,
+    TRACE_BYTES,
+    origin_after,
+    without_frames,
+)
 
-LINE_CHARS_MAX: Final = 500
-"""Longer log lines are cut, because they go into the history and into messages."""
 LAST_LINES: Final = 5
 """How many of its last log lines are quoted for a server that has ended."""
 FAILED_ASSERTION: Final = "failed assertion"
@@ -86,8 +89,7 @@ SHORTAGE: Final = re.compile(
 )
 """Matches errors of the environment, such as a full disk, lack of memory or a port in use."""
 
-_FRAME: Final = re.compile(r"at \S+\(.*\)|\.\.\. \d+ (more|common frames omitted)")
-"""Matches Java stack frames, which would otherwise push the message out of a log's last lines."""
+_RUST_HEADER: Final = "stack backtrace:"
 _COLOUR: Final = re.compile(r"\x1b\[[\d;]*m")
 
 
@@ -103,7 +105,7 @@ class Alarm(NamedTuple):
         is_excused: whether the message matches `log_excuses`, the patterns that the system declares harmless.
         place: the function that panicked or failed its assertion; "" if the log has no stack trace.
         is_bare: whether the pattern needs a stack trace as a second sign, and none follows.
-        trace: as in Crash.
+        trace, position: as in Crash.
     """
 
     pattern: str
@@ -115,12 +117,14 @@ class Alarm(NamedTuple):
     place: str = ""
     is_bare: bool = False
     trace: tuple[str, ...] = ()
+    position: str = ""
 
     def value(self, log: str, offset: int = 0) -> dict[str, object]:
         """Return this log message as the value of a history event. `offset` is added to its position in the log."""
         value = self._asdict() | {"log": log, "at": offset + self.at}
-        if not self.trace:
-            del value["trace"]
+        for optional in ("trace", "position"):
+            if not value[optional]:
+                del value[optional]
         return value
 
 
@@ -183,7 +187,9 @@ class Alarms:
             shortage=shortage("\n".join((*lines, alarm.line if alarm else ""))),
             is_excused=is_excused and may_be_deliberate,
             error=None if alarm or end.exception else error.line,
-            place=error.place,
+            place=error.origin.place,
+            error_trace=error.origin.trace,
+            position=alarm.position if alarm else error.origin.position,
             trace=alarm.trace if alarm else error.frames,
         )
 
@@ -248,16 +254,16 @@ class Alarms:
 
 
 def _located(alarm: Alarm, log: bytes) -> Alarm:
-    """Return an alarm with the place and the native frames of the stack trace that follows it."""
+    """Return an alarm with what the stack trace after it says."""
     if alarm.place:
         return alarm
 
-    stack = stack_after(_cut_lines(log[alarm.at : alarm.at + TRACE_BYTES].decode(errors="replace")))
-    trace = stack.innermost() if stack else ()
-    if "assert" in f"{alarm.pattern} {alarm.line}".lower():
-        # An assertion is the same for each caller, and in each build. So only the name of its function counts.
-        trace = tuple(name for name in trace[:1] if "0x" not in name)
-    return alarm._replace(place=place_of(log, alarm.at), trace=trace)
+    # An assertion is the same for each caller, and in each build. So only the name of its function counts.
+    is_assertion = "assert" in f"{alarm.pattern} {alarm.line}".lower()
+    text = log[alarm.at : alarm.at + TRACE_BYTES].decode(errors="replace")
+    origin = origin_after(_COLOUR.sub("", text).splitlines(), 1 if is_assertion else FRAMES_MAX)
+    trace = tuple(name for name in origin.trace if not (is_assertion and "0x" in name))
+    return alarm._replace(place=origin.place, trace=trace, position=origin.position)
 
 
 def _cut_lines(log: str) -> list[str]:
@@ -266,9 +272,9 @@ def _cut_lines(log: str) -> list[str]:
 
 
 def last_lines(log: str) -> tuple[str, ...]:
-    """Return the last lines of a log, without blank lines and Java stack frames."""
-    lines = (line.strip()[:LINE_CHARS_MAX] for line in log.splitlines())
-    return tuple(line for line in lines if any(map(str.isalnum, line)) and not _FRAME.match(line))[-LAST_LINES:]
+    """Return the last lines of a log, without blank lines and the frames that would displace a message."""
+    lines = (line.strip()[:LINE_CHARS_MAX] for line in without_frames(log.splitlines(), "Java", "Rust"))
+    return tuple(line for line in lines if any(map(str.isalnum, line)) and line != _RUST_HEADER)[-LAST_LINES:]
 
 
 def _short(message: str) -> str:

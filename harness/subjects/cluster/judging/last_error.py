@@ -7,9 +7,8 @@ from collections.abc import Sequence
 from itertools import takewhile
 from typing import Final, NamedTuple
 
-from kingslayer.harness.subjects.cluster.judging.native_frames import is_frame, last_stack
-from kingslayer.harness.subjects.cluster.judging.stacks import place_of
-from kingslayer.harness.subjects.cluster.judging.tracebacks import last_place
+from kingslayer.harness.subjects.cluster.judging.python_alarms import last_place
+from kingslayer.harness.subjects.cluster.judging.stacks import Origin, is_native_frame, last_native_stack, origin_after
 
 PLAIN_LINES: Final = 5
 """A line that does not look like an error counts only among this many last lines."""
@@ -58,12 +57,12 @@ class LastError(NamedTuple):
     Attributes:
         line: the last error line; empty if there is none.
         frames: the innermost native frames.
-        place: the function that raised the error, in a language that has no native frames.
+        origin: where the error was raised, in a language that has no native frames.
     """
 
     line: str = ""
     frames: tuple[str, ...] = ()
-    place: str = ""
+    origin: Origin = Origin()
 
 
 def last_error(lines: Sequence[str], *, is_by_signal: bool) -> LastError:
@@ -71,7 +70,7 @@ def last_error(lines: Sequence[str], *, is_by_signal: bool) -> LastError:
     number = _error_number(_before_report(lines))
     line = "" if number is None else lines[number].strip()
 
-    if stack := last_stack(lines):
+    if stack := last_native_stack(lines):
         # A server may log a trace, go on, and later exit for another reason.
         is_outdated = not is_by_signal and number is not None and number > stack.last + PLAIN_LINES
         if stack.innermost() and not is_outdated:
@@ -80,8 +79,9 @@ def last_error(lines: Sequence[str], *, is_by_signal: bool) -> LastError:
         return LastError()
 
     up_to_error = "\n".join(["", *lines[: number + 1], ""]).encode()
-    from_error = "\n".join(lines[number:]).encode()
-    return LastError(line, place=last_place(up_to_error) or place_of(from_error, 0))
+    if place := last_place(up_to_error):
+        return LastError(line, origin=Origin(place))
+    return LastError(line, origin=origin_after(lines[number:]))
 
 
 def _before_report(lines: Sequence[str]) -> Sequence[str]:
@@ -107,7 +107,7 @@ def _error_number(lines: Sequence[str]) -> int | None:
                 break
         if is_routine or is_continuation:
             continue
-        if is_frame(line) or _is_footer(line):
+        if is_native_frame(line) or _is_footer(line):
             continue
 
         has_error_word = bool(_ERROR_WORD.search(line))

@@ -5,13 +5,14 @@ import pytest
 
 from kingslayer.api.nodes import ServerEnd
 from kingslayer.checkers.every_run.log_patterns import LogPatterns
+from kingslayer.checkers.every_run.recovery import Recovery, Silence
 from kingslayer.checkers.every_run.server_ends import ServerEnds
 from kingslayer.checkers.words import how_ended
 from kingslayer.harness.findings.bug import Bug
 from kingslayer.harness.findings.sightings import grouped, sightings_in
 from kingslayer.harness.subjects.cluster.judging.alarms import Alarms
 from kingslayer.history.history import History
-from kingslayer.history.op import ENDED, LOG, Op
+from kingslayer.history.op import ENDED, LOG, READY, Op
 from kingslayer.history.verdict import Summary
 from kingslayer.options.config import RunConfig
 
@@ -126,3 +127,95 @@ def test_the_first_crash_of_a_node_comes_first(first):
     at_restart = ASSERTIONS["go"].format(what="restore", n=1)
     groups = grouped(sightings(first.format(what="compact", n=1), at_restart, at_restart))
     assert ["compact" in group.example.anomaly.summary for group in groups] == [True, False]
+
+
+UNWRAP = "thread 'main' panicked at src/raft.rs:{line}:{column}:\ncalled `Option::unwrap()` on a `None` value\n"
+RUST_FRAMES = (
+    "stack backtrace:\n   0: core::panicking::panic_fmt\n"
+    "   1: <usize as core::slice::index::SliceIndex<[T]>>::index\n             at /rustc/index.rs:1:2\n"
+    "   2: db::{what}\n   3: db::main\nnote: Some details are omitted, run with `RUST_BACKTRACE=full`"
+)
+TYPE_ERROR = "TypeError: Cannot read properties of undefined (reading 'term')\n"
+NODE_END = "    at process.processTimers (node:internal/timers:512:7)\n\nNode.js v18.19.0"
+NODE = TYPE_ERROR + "    at {what} (/app/db.js:{line}:{column})\n" + NODE_END
+WRAPPER = (
+    'Exception in thread "w" java.lang.IllegalStateException: failed\n' + "\tat a.Pool.run(Pool.java:{line})\n" * 300
+)
+WRAPPED = WRAPPER + "Caused by: java.lang.{error}: at {line}\n\tat a.Log.{what}(Log.java:{line})\n\t... 1 more"
+GO = (
+    "panic: runtime error: index out of range [{line}]\n\ngoroutine 1 [running]:\nmain.at(...)\n\t/a.go:{line}\n"
+    "main.{what}(0x1)\n\t/a.go:{line} +0x1d\n\ngoroutine 2 [select]:\nmain.idle{line}()\n\t/a.go:1"
+)
+SPOT = {"what": "leader", "line": 12, "column": 5, "error": "NullPointerException"}
+MOVED = {"line": 40}
+SPOTS = {
+    "rust": (UNWRAP + RUST_FRAMES, MOVED, {"what": "snapshot"}),
+    "rust, one function": (UNWRAP + RUST_FRAMES, MOVED, {"column": 9}),
+    "rust without frames": (UNWRAP, {}, MOVED),
+    "node": (NODE, MOVED, {"what": "snapshot"}),
+    "node, one function": (NODE, MOVED, {"column": 9}),
+    "node without a name": (TYPE_ERROR + "    at /app/db.js:{line}:5\n    at main (/app/db.js:1:1)", {}, MOVED),
+    "node's cause": ("Error: no log\n    at run (/a.js:{line}:1) {{\n  [cause]: " + NODE, MOVED, {"what": "snapshot"}),
+    "java's cause": (WRAPPED, MOVED, {"error": "ArithmeticException"}),
+    "java's root frames": (WRAPPED, MOVED, {"what": "snapshot"}),
+    "go's caller": (GO, MOVED, {"what": "snapshot"}),
+    "faulthandler": ('Fatal Python error: Aborted\n\n  File "/a.py", line {line} in {what}', MOVED, {"what": "cut"}),
+}
+
+
+@pytest.mark.parametrize(("log", "same", "other"), SPOTS.values(), ids=SPOTS)
+def test_a_mark_excuses_no_crash_with_the_same_message_at_another_spot(log, same, other):
+    (group,) = grouped(sightings(log.format(**SPOT)))
+    assert {group.bug.explains(seen.traits) for seen in sightings(log.format(**SPOT | same))} == {True}
+    assert {group.bug.explains(seen.traits) for seen in sightings(log.format(**SPOT | other))} == {False}
+    assert len(grouped(sightings(log.format(**SPOT), log.format(**SPOT | other)))) == 2
+
+
+def test_a_mark_with_frames_knows_a_panic_without_frames_by_its_line():
+    (group,) = grouped(sightings((UNWRAP + RUST_FRAMES).format(**SPOT)))
+    assert group.bug.explains(sightings(UNWRAP.format(**SPOT))[0].traits)
+    assert not group.bug.explains(sightings(UNWRAP.format(**SPOT | MOVED))[0].traits)
+
+
+@pytest.mark.parametrize(
+    ("name", "cause", "place"),
+    [
+        ("rust", "thread # panicked at src/raft.rs:#: called `Option::unwrap()` on a `None` value", "src/raft.rs"),
+        ("node", f"{how_ended(-6)}: TypeError: Cannot read properties of undefined (reading #)", ""),
+        ("java's cause", "Exception in thread # java.lang.IllegalStateException: failed", "a.Pool.run"),
+        ("go's caller", "panic: runtime error: index out of range [#]", "main.at"),
+    ],
+    ids=range(4),
+)
+def test_a_mark_of_0_8_0_still_matches_its_crash(name, cause, place):
+    mark = Bug(promises=("cluster.no_crash",), any_kind=True, cause=cause, place=place)
+    assert {mark.explains(seen.traits) for seen in sightings(SPOTS[name][0].format(**SPOT))} == {True}
+
+
+def test_the_frames_of_a_panic_leave_its_message_among_the_last_lines():
+    output = (UNWRAP + RUST_FRAMES).format(**SPOT)
+    assert Alarms(object()).explain(ServerEnd(0, 101, output=output), 1).log[0].startswith("thread 'main' panicked")
+
+
+def failed_boot(error, state="dead"):
+    """Return what a run shows whose node has exited with this error, and then did not serve again."""
+    end = Alarms(object()).explain(ServerEnd(0, 1, output=error), 10)
+    silence = Silence("ready() returned False", state, starts=3, waited_s=99)
+    history = History(
+        [
+            Op(index=0, time=1, process=READY, type="ok", f=READY, node="n1"),
+            Op(index=1, time=20, process=READY, type="fail", f=READY, node="n1", value=msgspec.to_builtins(silence)),
+            Op(index=2, time=99, process=ENDED, type="ok", f=ENDED, node="n1", value=msgspec.to_builtins(end)),
+        ]
+    )
+    anomalies = (*Recovery(["n1"]).check(history).anomalies, *ServerEnds().check(history).anomalies)
+    summary = Summary(verdict="invalid", anomalies=anomalies)
+    return sightings_in(history, None, RunConfig(system="mine"), summary, (), with_published=False)
+
+
+def test_a_failed_boot_is_one_bug_which_excuses_no_other_failure_to_recover():
+    error = "Kernel pid terminated (application_controller) ({application_start_failure,db,{badmatch,eof}})"
+    (group,) = grouped(failed_boot(error))
+    assert {seen.traits.kind for seen in group.sightings} == {"server crashed", "never recovered"}
+    assert not any(group.bug.explains(seen.traits) for seen in failed_boot("cannot read the snapshot"))
+    assert len(grouped(failed_boot(error, state="running"))) == 2

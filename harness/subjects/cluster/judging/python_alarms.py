@@ -6,6 +6,8 @@ import re
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
+from kingslayer.harness.subjects.cluster.judging.stacks import python_place
+
 _BUG: Final = re.compile(rb"(Attribute|Type|Key|Index|Name|UnboundLocal|ZeroDivision|Recursion)Error\b")
 _ASSERTION: Final = re.compile(rb"AssertionError\b")
 _START: Final = re.compile(rb"Traceback \(most recent call last\):\r?\n")
@@ -21,7 +23,6 @@ _CHAINED: Final = re.compile(
     rb"(?:(?!.*Traceback \(| +\+-).*\n){1,20}?[ |]*(?:During handling of the above|The above exception was the direct)"
 )
 """Matches the text that links a caught exception to the next one in its chain."""
-_FRAME: Final = re.compile(rb'File "(?:.*/)?(.+)", line \d+,? in (\S+)')
 _ASSERT_STATEMENT: Final = re.compile(rb"^[ |]+(assert\b.*?)\r?$", re.MULTILINE)
 _BEFORE_BYTES: Final = 2000
 """How far before a traceback to look for the header that says that nobody caught its exception."""
@@ -63,13 +64,8 @@ def last_place(log: bytes) -> str:
     """Return the file and the function that raised the exception in a log's last line; "" if it has no traceback."""
     for traceback in _final_tracebacks(log):
         if any(exception.end() == len(log) for exception in traceback.exceptions):
-            return _innermost_place(log[traceback.frames_at :])
+            return python_place(log[traceback.frames_at :].decode(errors="replace"))
     return ""
-
-
-def _innermost_place(frames: bytes) -> str:
-    places = _FRAME.findall(frames)
-    return b":".join(places[-1]).decode(errors="replace") if places else ""
 
 
 class _Traceback(NamedTuple):
@@ -111,7 +107,7 @@ def _as_bug(log: bytes, traceback: _Traceback, exception: re.Match[bytes]) -> Lo
     line = exception[1]
     line_at = exception.start(1)
     frames = log[traceback.frames_at : line_at]
-    place = _innermost_place(frames)
+    place = python_place(frames.decode(errors="replace"))
     if _ASSERTION.match(line):
         source = _ASSERT_STATEMENT.search(frames.rpartition(b'File "')[2])
         statement = source[1].decode(errors="replace").partition("  #")[0] if source else ""
