@@ -11,7 +11,8 @@ from typing import Final
 
 import msgspec
 
-from kingslayer.checkers.every_run.crashes import Crash, trace_text
+from kingslayer.checkers.every_run.crashes import Crash, cause_in, trace_text
+from kingslayer.checkers.every_run.log_notes import LogNote
 from kingslayer.checkers.every_run.server_ends import EndedEvent, is_busy_port
 from kingslayer.checkers.excuses import Symptom, SymptomKind, must_outlive
 from kingslayer.checkers.findings import Finding
@@ -83,11 +84,19 @@ class Searched(msgspec.Struct, omit_defaults=True):
     Attributes:
         size: the size of the log, in bytes.
         unreadable, cut_off: how many lines of assertions are malformed, and how many were not written to their end.
+        notes: the messages that prove no bug, but are quoted.
     """
 
     size: int
     unreadable: int = 0
     cut_off: int = 0
+    notes: tuple[LogNote, ...] = ()
+
+
+def notes_in(history: History) -> list[tuple[Op, LogNote]]:
+    """Return the notes of all logs, each with its event `searched`."""
+    events = (op for op in history.non_client_events if (op.f, op.type) == (SEARCHED, "ok"))
+    return [(op, note) for op in events for note in history.value(op, Searched).notes]
 
 
 class LogPatterns:
@@ -95,7 +104,7 @@ class LogPatterns:
 
     Detects: panics, failed assertions, the reports of sanitizers and race detectors, and the lines that the system's
     log_patterns match. The anomaly's kind is the pattern's name. Assertions of Antithesis' SDK that never held are
-    listed in a remark.
+    listed in a remark, and so are the messages of log_notes.py.
 
     Cannot detect: what the server does not log; a true bug that shows only where a line is excused.
 
@@ -143,7 +152,8 @@ class LogPatterns:
             is_repeated = SymptomKind.OWN_PATTERN in (*first.kinds, *line.kinds) or op.key is not None
             crash = first.crash if is_repeated else line.crash
             symptoms.append(_symptom(history, op, line, (source, crash), has_ended=(op.node, line.line) in last_words))
-        return judged(self.name, history, symptoms, others=self._searched(history), reasons=_never_held(unmet))
+        remarks = [*_never_held(unmet), *_quoted(history)]
+        return judged(self.name, history, symptoms, others=self._searched(history), reasons=remarks)
 
     def _searched(self, history: History) -> list[checks.Check]:
         """Return the checks that say whether each log was searched to its end. Only then does silence mean anything."""
@@ -187,6 +197,14 @@ def _symptom(history: History, op: Op, line: _Line, bug: tuple[object, Crash], *
     # A line has no time, so its offset places it among the faults. Lines with the same `bug` are reported as one.
     where = (f"{op.node}/{line.log}", line.at)
     return Symptom(seen, finding, doubt, cause, line.kinds, (op.node or "",), born_ns=line.born_ns, line=where, bug=bug)
+
+
+def _quoted(history: History) -> list[str]:
+    """Return a remark for each different note. Several nodes often log the same."""
+    remarks: dict[str, str] = {}
+    for op, note in notes_in(history):
+        remarks.setdefault(cause_in(note.line), f"{op.key} of {op.node} says: {note}")
+    return [*remarks.values()]
 
 
 def _never_held(messages: list[str]) -> list[str]:

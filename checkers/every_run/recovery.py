@@ -11,6 +11,8 @@ from typing import Final
 
 import msgspec
 
+from kingslayer.checkers.every_run.log_notes import why_not_serving
+from kingslayer.checkers.every_run.log_patterns import notes_in
 from kingslayer.checkers.excuses import Symptom, SymptomKind
 from kingslayer.checkers.findings import Finding
 from kingslayer.checkers.symptoms import judged
@@ -146,7 +148,19 @@ def _symptom(history: History, served: Op | None, op: Op, silent_count: int) -> 
     if not (doubt or served or silence.answered):
         doubt = "it had not served before the first fault either"
     kinds = (SymptomKind.NO_ANSWERS,) if silence.answered else ()
-    return Symptom(seen, _never_recovered(served or op, op, silence), doubt, cause, kinds, (node,), op.time, op.time)
+
+    finding = _never_recovered(served or op, op, silence)
+    if reason := _known_reason(history, node, silence):
+        finding = finding._replace(summary=f"{finding.summary}. {reason}")
+    return Symptom(seen, finding, doubt, cause, kinds, (node,), op.time, op.time)
+
+
+def _known_reason(history: History, node: str, silence: Silence) -> str:
+    """Return what the log of a running server says about its silence; empty if it has no known message."""
+    if silence.state == "dead":
+        return ""
+    noted = [note.line for op, note in notes_in(history) if op.node == node and note.is_of_last_start]
+    return why_not_serving([*noted, *silence.log])
 
 
 def _doubt(history: History, node: str, silence: Silence, silent_count: int) -> str:

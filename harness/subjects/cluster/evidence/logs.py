@@ -22,6 +22,7 @@ from kingslayer.harness.run.recorder import Recorder
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.judging.alarms import Alarm, Alarms
+from kingslayer.harness.subjects.cluster.judging.notes import LogNotes
 from kingslayer.history.dated_log import Arrivals, arrival_ns
 from kingslayer.history.op import LOG, SEARCHED
 
@@ -70,7 +71,8 @@ async def fetch_logs(
                 if recorder is None or name in cluster.services:  # a service is not under test
                     continue
                 borders = [offset for path, offset in sizes if path == f"{name}/{log}"]
-                kept_alarms = await _capped(search(node, log, tail.end, alarm_finder), borders)
+                notes = LogNotes(alarm_finder, last_start=max(cluster.log_ends.get((name, log), ()), default=0))
+                kept_alarms = await _capped(search(node, log, tail.end, alarm_finder, notes), borders)
                 await _save_excerpts(node, log, kept_alarms, tail, folder)
             except HarnessError as error:
                 warn(f"cannot fetch {log} of {name}: {error}")
@@ -78,6 +80,8 @@ async def fetch_logs(
                     recorder.record(f"{SEARCHED}:{name}", "info", SEARCHED, name, log, None, error=error.message)
             else:
                 _record_alarms(cluster, name, log, kept_alarms, tail, recorder)
+                searched = msgspec.to_builtins(Searched(tail.end, notes=notes.found()))
+                recorder.record(f"{SEARCHED}:{name}", "ok", SEARCHED, name, log, searched)
 
 
 async def _save_tail(node: Node, log: str, folder: RunFolder, recorder: Recorder | None) -> _Tail:
@@ -104,7 +108,7 @@ async def _save_excerpts(node: Node, log: str, alarms: Sequence[Alarm], tail: _T
 def _record_alarms(
     cluster: Cluster, name: str, log: str, alarms: Sequence[Alarm], tail: _Tail, recorder: Recorder
 ) -> None:
-    """Record a log's alarms, with the times by which a checker relates them to faults, and that it was searched."""
+    """Record a log's alarms, with the times by which a checker relates them to faults."""
     for alarm in alarms:
         value = alarm.value(log) | born(cluster.log_ends.get((name, log), {}), alarm.at, recorder)
         if cluster.outage:  # a crashed shared service is a failure of the environment, like a full disk
@@ -113,7 +117,6 @@ def _record_alarms(
         if time_ns is not None:
             value["time_ns"] = time_ns
         recorder.record(f"{LOG}:{name}", "ok", LOG, name, None, value)
-    recorder.record(f"{SEARCHED}:{name}", "ok", SEARCHED, name, log, msgspec.to_builtins(Searched(tail.end)))
 
 
 async def _arrivals(node: Node, log: str, recorder: Recorder | None) -> Arrivals:
@@ -139,14 +142,16 @@ def born(restarts_s: Mapping[int, float], offset: int, recorder: Recorder) -> di
     return {"born_ns": recorder.now_ns() - int((asyncio.get_running_loop().time() - max(earlier)) * 1e9)}
 
 
-async def search(node: Node, log: str, size: int, alarms: Alarms) -> AsyncIterator[Alarm]:
-    """Scan a log in chunks, and yield each panic or similar message."""
+async def search(node: Node, log: str, size: int, alarms: Alarms, notes: LogNotes) -> AsyncIterator[Alarm]:
+    """Scan a log in chunks, and yield each panic or similar message. `notes` reads each chunk, too."""
     for chunk_start in range(0, size, CHUNK_BYTES):
         read_start = max(0, chunk_start - OVERLAP_BYTES)
         if size <= CHUNK_BYTES:
             data = await node.read(log)
         else:
             data = await node.read(log, offset=read_start, size=chunk_start - read_start + CHUNK_BYTES + OVERLAP_BYTES)
+
+        notes.read(data, read_start, range(chunk_start, chunk_start + CHUNK_BYTES))
 
         # An alarm belongs to the chunk in which its line begins. But if a line is longer than the overlap, that chunk
         # may not have seen the match, so this one reports it.

@@ -90,7 +90,7 @@ SHORTAGE: Final = re.compile(
 """Matches errors of the environment, such as a full disk, lack of memory or a port in use."""
 
 _RUST_HEADER: Final = "stack backtrace:"
-_COLOUR: Final = re.compile(r"\x1b\[[\d;]*m")
+COLOUR: Final = re.compile(r"\x1b\[[\d;]*m")
 
 
 class Alarm(NamedTuple):
@@ -261,14 +261,14 @@ def _located(alarm: Alarm, log: bytes) -> Alarm:
     # An assertion is the same for each caller, and in each build. So only the name of its function counts.
     is_assertion = "assert" in f"{alarm.pattern} {alarm.line}".lower()
     text = log[alarm.at : alarm.at + TRACE_BYTES].decode(errors="replace")
-    origin = origin_after(_COLOUR.sub("", text).splitlines(), 1 if is_assertion else FRAMES_MAX)
+    origin = origin_after(COLOUR.sub("", text).splitlines(), 1 if is_assertion else FRAMES_MAX)
     trace = tuple(name for name in origin.trace if not (is_assertion and "0x" in name))
     return alarm._replace(place=origin.place, trace=trace, position=origin.position)
 
 
 def _cut_lines(log: str) -> list[str]:
     """Return the lines of a log, without colours, and at most LINE_CHARS_MAX long."""
-    return [line[:LINE_CHARS_MAX] for line in _COLOUR.sub("", log).splitlines()]
+    return [line[:LINE_CHARS_MAX] for line in COLOUR.sub("", log).splitlines()]
 
 
 def last_lines(log: str) -> tuple[str, ...]:
