@@ -183,6 +183,8 @@ def _flag(option: Option, default: Any) -> Callable[[Command], Command]:
         kind = in_range(kind, option.least, option.most)
     if option.by_default:
         return declare(type=kind, help=f"{option.help}  [default: {option.by_default}]")
+    if isinstance(default, tuple):  # click would pass on its `repr`
+        default = ",".join(default)
     return declare(type=kind, default=default, show_default=bool(default))
 
 

@@ -8,10 +8,14 @@ import pytest
 from msgspec.structs import replace
 
 from kingslayer.api.errors import ClusterError, Definite, UsageError
+from kingslayer.harness.batch.shrink.changes import smaller
+from kingslayer.harness.batch.shrink.failure import read_failure, unshrunk
 from kingslayer.harness.findings.known import Known
 from kingslayer.harness.findings.sightings import sightings_of
+from kingslayer.harness.replays.repeating import case_of_run
 from kingslayer.harness.run.observer import Quiet
 from kingslayer.harness.subjects.cluster import session
+from kingslayer.harness.subjects.cluster.beside import configs_beside, with_scenario_options
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.configure import configure
 from kingslayer.harness.subjects.cluster.driving import pace
@@ -94,7 +98,7 @@ def test_a_bug_fails_only_its_workload_which_replays_alone(tmp_path):
     assert verdicts(results) == ["valid", "invalid"]
     assert rider.record.shared_with == ("lock",)
 
-    replay = replace(rider.folder.record().config, schedule=str(rider.folder.path / "schedule.json"))
+    replay = replace(rider.folder.record().config, beside=(), schedule=str(rider.folder.path / "schedule.json"))
     assert session.run(replay, tmp_path, has_report=False).summary.verdict == "invalid"
 
 
@@ -129,6 +133,56 @@ def test_a_known_bug_of_the_nodes_is_known_in_each_run_that_shared_them(tmp_path
     for workload, is_known in (("lock", True), ("election", False)):
         known = [Known(system="coordinator", version="*", kind=kind, workloads=(workload,))]
         assert {bool(seen.known) for seen in sightings_of(runs[1], rider.summary, known)} == {is_known}
+
+
+def test_a_failure_of_the_nodes_replays_with_the_workload_that_caused_it(tmp_path, monkeypatch):
+    """The replicas diverge once a task is completed, and the register's run reports that, too."""
+    completed = []
+    digest = Cluster.digest
+
+    def complete(_, method, *arguments):
+        completed.append(arguments)
+        return method(*arguments)
+
+    async def differing(cluster, name, at=None):
+        true = await digest(cluster, name, at)
+        return replace(true, digest=name) if completed else true
+
+    def verdict(config):
+        completed.clear()
+        return session.run(config, tmp_path / "again", has_report=False).summary.verdict
+
+    intercept(monkeypatch, ["complete"], complete)
+    monkeypatch.setattr(Cluster, "digest", differing)
+    runs = configs(("register", "task-claim"), "none", system="coordinator")
+    folder = together(tmp_path, [replace(run, time_limit_s=2) for run in runs])[0].folder
+    assert "--beside task-claim" in folder.record().config.command()
+    assert verdict(case_of_run(folder.path, "", tmp_path, print).config) == "invalid"
+    assert [path.name for path in (tmp_path / "again").glob("coordinator-*")] == [folder.path.parent.name]
+
+    first, second, *_ = (change.case.config for change in smaller(read_failure(folder.path, "", print).case))
+    assert {config.workload: verdict(config) for config in (first, second)} == {
+        "register": "valid",
+        "task-claim": "invalid",
+    }
+
+    folder.write_json("run.json", replace(folder.record(), config=replace(folder.record().config, beside=())))
+    assert unshrunk(folder.path).config.beside == ("task-claim",), "release 0.8.0 stored no `beside`"
+
+
+def test_the_workloads_beside_a_run_keep_their_scripts_without_the_scenario(tmp_path):
+    (config,) = configs(["register"], system="coordinator", conditions="paused")
+    result = session.run(replace(config, beside=("lock",)), tmp_path, has_report=False)
+    schedule = str(result.folder.path / "schedule.json")
+    spelled_out = replace(with_scenario_options(result.record.config), nemesis=(), schedule=schedule)
+    assert [other.options["cycles"] for other in configs_beside(spelled_out)] == ["faults"]
+    assert verdicts([result, session.run(spelled_out, tmp_path, has_report=False)]) == ["valid", "valid"]
+
+
+@pytest.mark.parametrize("beside", [("register",), ("watch",), ("lock", "lock"), ("nonsense",)])
+def test_only_other_workloads_with_keys_of_their_own_run_beside(beside):
+    with pytest.raises(UsageError, match=beside[0]):
+        session.check_run(replace(configs(["register"], "none", system="coordinator")[0], beside=beside))
 
 
 def test_a_known_bug_of_locks_excuses_no_lost_value_beside_them(tmp_path, monkeypatch):

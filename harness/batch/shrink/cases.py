@@ -140,6 +140,8 @@ class Case(NamedTuple):
             sizes = [amount(config.nodes, "node"), amount(config.concurrency, "client")]
         if "keys" in config.options:
             sizes.append(amount(int(config.options["keys"]), "key"))
+        if config.beside:
+            sizes.append(amount(1 + len(config.beside), "workload"))
         return ", ".join(sizes)
 
     def name_of(self, step: Step) -> str:

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from kingslayer.harness.batch.hunt.swarm import swarm
 from kingslayer.harness.batch.shrink.cases import FAULTS_FEW, REST_S, Case, at, length_s
+from kingslayer.harness.subjects.cluster.beside import with_workloads
 from kingslayer.harness.subjects.cluster.registry import find_workload
 from kingslayer.harness.subjects.kinds import kind_of
 from kingslayer.nemesis.grudge import possible_shapes
@@ -157,6 +158,7 @@ def _names(config: RunConfig) -> list[str]:
 
 def smaller(case: Case) -> Iterator[Reduction]:
     """Yield simplified variants of a test case, such as with fewer faults or nodes, in the order to try them."""
+    yield from _fewer_workloads(case)
     if case.steps and not case.is_repeated:  # this makes the later runs cheaper
         yield from _fewer_seconds(case)
     yield from fewer_faults(case)
@@ -171,6 +173,19 @@ def smaller(case: Case) -> Iterator[Reduction]:
         yield from _fewer_seconds(case)
     if case.config.subject == CLUSTER:
         yield from _fewer_settings(case)
+
+
+def _fewer_workloads(case: Case) -> Iterator[Reduction]:
+    """Yield the case with each of its workloads alone, and then without each. Its own may be a bystander of a crash."""
+    config = case.config
+    group = (config.workload, *config.beside)
+    if config.beside:
+        for name in group:
+            yield Reduction(f"with only the workload {name}", case._replace(config=with_workloads(config, name)))
+    if len(group) > 2:
+        for name in reversed(group):
+            first, *others = (other for other in group if other != name)
+            yield Reduction(f"without the workload {name}", case._replace(config=with_workloads(config, first, others)))
 
 
 def fewer_faults(case: Case) -> Iterator[Reduction]:

@@ -18,6 +18,7 @@ from kingslayer.harness.findings.checkout import portable, runnable, seen_from_h
 from kingslayer.harness.findings.named_code import require_named
 from kingslayer.harness.findings.sightings import BugSighting, grouped, sightings_of
 from kingslayer.harness.run.store import RunFolder
+from kingslayer.harness.subjects.cluster.beside import with_scenario_options
 from kingslayer.harness.subjects.cluster.registry import find_workload
 from kingslayer.history.history import History
 from kingslayer.history.onset import onset
@@ -53,7 +54,9 @@ def read_record(path: Path) -> RunRecord:
     record = RunFolder(path).record()
     if record is None:
         raise UsageError(f"{path} is not the folder of a run", "give one like store/latest")
-    return replace(record, config=seen_from_here(portable(record.config, record.folder), path))
+    config = seen_from_here(portable(record.config, record.folder), path)
+    # Release 0.8.0 named the other workloads of a shared cluster only in the record.
+    return replace(record, config=replace(config, beside=record.shared_with))
 
 
 def read_failure(path: Path, kind: Choice, warn: Callable[[str], None], *, runs_here: bool = False) -> FailedRun:
@@ -114,7 +117,9 @@ def _with_played_faults(record: RunRecord, history: History) -> Case:
     """Return a stored run as a case with explicit faults and a fixed time limit, which shrinking can change."""
     # A run may change the options in `adapts` to suit the cluster. The time limit must not be among them.
     adapts = tuple(key for key in record.config.adapts if key != "time_limit")
-    case = Case(replace(record.config, nemesis=(), schedule="", adapts=adapts), record.schedule.steps)
+    case = Case(
+        replace(with_scenario_options(record.config), nemesis=(), schedule="", adapts=adapts), record.schedule.steps
+    )
     # With `waits`, each fault waited for the cluster to recover, so it may have come later than planned.
     return as_played(case, history) if record.schedule.waits else case
 

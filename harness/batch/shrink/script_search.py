@@ -21,6 +21,7 @@ from kingslayer.harness.findings.bug import AnomalyTraits, Bug
 from kingslayer.harness.findings.rates import Rate
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.signals.interrupt import Interrupted
+from kingslayer.harness.subjects.cluster.beside import with_workloads
 from kingslayer.harness.subjects.cluster.given_scripts import playing, source_of
 from kingslayer.history.scripts import Lines, faults_in, given_in, is_fault
 from kingslayer.options.config import RunConfig, RunRecord
@@ -74,7 +75,7 @@ class ScriptSearch:
         self._pool = pool
         self._bug = bug
         self._log = log
-        self._config = _for_scripts(config)
+        self._config = _for_scripts(with_workloads(config, config.workload))
         features = record.expected.features if record.expected else None
         self._source = source_of(config.workload, self._config.options | {CYCLES: Mode.ALL}, features)
         self._seeds = itertools.count(config.seed)

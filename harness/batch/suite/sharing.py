@@ -13,6 +13,7 @@ from kingslayer.api.protocols import System
 from kingslayer.harness.batch.outcome import Outcome, is_judged
 from kingslayer.harness.batch.suite.entry import SuiteTest
 from kingslayer.harness.batch.suite.planned_run import PlannedRun
+from kingslayer.harness.subjects.cluster.beside import WORKLOADS
 from kingslayer.harness.subjects.cluster.evidence.recovery import is_virtual
 from kingslayer.history.causes import Cause
 from kingslayer.nemesis.scenarios import NODES_FOR_FAILOVER
@@ -20,8 +21,6 @@ from kingslayer.nemesis.scenarios.conditions import WORDS
 from kingslayer.options.conditions import CONDITIONS
 from kingslayer.options.config import RunConfig
 
-WORKLOADS: Final = ("register", "lock", "election", "lease", "task-claim")
-"""These touch only keys of their own, and separate_keys.py can keep those apart."""
 SCENARIOS: Final = ("leader-under-fire", "quorum-walk")
 """Their faults do not depend on what the clients store, unlike a growth or a crash in some write.
 

@@ -2,7 +2,8 @@
 
 The first run is the *host*: it boots the cluster, injects the faults, and inspects the nodes. Each other run is a
 *rider*. It has its own clients, keys, history and verdict, and copies the host's events about faults and nodes. So each
-folder is that of an ordinary run, which is checked, replayed and shrunk alone.
+folder is that of an ordinary run, which is checked alone. Its `beside` names the other workloads, which a replay needs,
+because their requests may have caused its failure.
 """
 
 from __future__ import annotations
@@ -12,13 +13,14 @@ import shutil
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
-from typing import Final
+from tempfile import TemporaryDirectory
+from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
 from kingslayer.api.errors import UsageError
 from kingslayer.generator import Generator, clients
-from kingslayer.harness.run.observer import Observer, Result
+from kingslayer.harness.run.observer import Observer, Quiet, Result
 from kingslayer.harness.run.runner import Job, Run, Started
 from kingslayer.harness.run.store import HISTORY, NODES
 from kingslayer.harness.run.worker import Drive
@@ -26,12 +28,14 @@ from kingslayer.harness.signals.interrupt import Interrupted, unless
 from kingslayer.harness.signals.stop import Stop
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.driving.barrier import Stage
-from kingslayer.harness.subjects.cluster.session import Prepared
 from kingslayer.harness.subjects.cluster.subject import ClusterSubject
 from kingslayer.harness.subjects.cluster.workload_subject import WorkloadSubject
 from kingslayer.history.history import History
 from kingslayer.history.op import CANARY, END, EXCEPTION, FINAL, INJECT, READY, SCRIPT, STALL, TTL_LIMIT, WAIT, Op
 from kingslayer.history.verdict import Summary
+
+if TYPE_CHECKING:
+    from kingslayer.harness.subjects.cluster.session import Prepared
 
 _OF_WORKLOAD: Final = frozenset((CANARY, END, EXCEPTION, FINAL, SCRIPT, TTL_LIMIT, WAIT))
 """Each run records these events for itself."""
@@ -135,6 +139,34 @@ class Rider(WorkloadSubject):
         return replace(super().explained(summary, history), is_rider=True)
 
 
+class Host(ClusterSubject):
+    """A run with the workloads of its option `beside`. They only add load, so their histories are not kept."""
+
+    def __init__(self, cluster: Cluster, prepared: Prepared, others: Sequence[Prepared]) -> None:
+        super().__init__(cluster, *prepared)
+        self._others = others
+        cluster.separates_keys = True
+
+    @asynccontextmanager
+    async def running(self, run: Run) -> AsyncIterator[Started]:
+        """Boot the system, and record the riders' runs for as long as the block lasts."""
+        self.riders = [Rider(self._cluster, other, self, run) for other in self._others]
+        with TemporaryDirectory(prefix="kingslayer-") as scratch:
+            try:
+                async with asyncio.TaskGroup() as group:
+                    for rider in self.riders:
+                        group.create_task(Run(rider, Path(scratch), Quiet(), run.stop).record())
+                    async with super().running(run) as started:
+                        yield started
+            except ExceptionGroup as failures:
+                raise failures.exceptions[0] from None
+
+
+def _beside_others(run: Prepared, group: Sequence[Prepared]) -> Prepared:
+    others = tuple(other.config.workload for other in group if other is not run)
+    return run._replace(config=replace(run.config, beside=others))
+
+
 async def run_together(
     cluster: Cluster, prepared: Sequence[Prepared], store: Path, observer: Observer, stop: Stop
 ) -> list[Result | Exception]:
@@ -144,7 +176,7 @@ async def run_together(
         UsageError: the runs have planned different faults.
         Exception: the cluster does not start.
     """
-    first, *others = prepared
+    first, *others = (_beside_others(run, prepared) for run in prepared)
     if any(other.schedule != first.schedule for other in others):
         raise UsageError("runs with different faults cannot share a cluster")
 

@@ -39,6 +39,7 @@ from kingslayer.harness.signals.interrupt import alarms_end, certainly, may_bloc
 from kingslayer.harness.signals.interrupt import run as run_loop
 from kingslayer.harness.signals.stop import Stop
 from kingslayer.harness.signals.watchdog import BLOCKED_S
+from kingslayer.harness.subjects.cluster.beside import check_beside, configs_beside, options_offered
 from kingslayer.harness.subjects.cluster.clients.team_facets import KINDS, facet_factory
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.configure import as_stored, read_options, with_options
@@ -61,6 +62,7 @@ from kingslayer.harness.subjects.cluster.registry import (
     obtainable,
     system_of,
 )
+from kingslayer.harness.subjects.cluster.rider import Host
 from kingslayer.harness.subjects.cluster.sandboxed.choice import sandbox_of
 from kingslayer.harness.subjects.cluster.subject import ClusterSubject
 from kingslayer.history.op import SCRIPT
@@ -234,6 +236,9 @@ class Session:
         schedule = self.plan(config, observer)
 
         check_facets(config, workload, self.system)
+        check_beside(config)
+        for other in configs_beside(config):
+            check_facets(other, _workload(other), self.system)
         check_scripts(config, self.system)
         check_bug(config, self.system)
         _check_rate(config)
@@ -317,7 +322,7 @@ class Session:
                     unused = Cluster(self.backend, self.system, config.node_names())
                     return await work(ClusterSubject(unused, *prepared), stop)
                 async with self.cluster(config, stop, self.parts(prepared)) as cluster:
-                    return await work(ClusterSubject(cluster, *prepared), stop)
+                    return await work(subject_of(cluster, prepared), stop)
 
         return run_loop(with_machines(), None if self.sandbox else self.backend.new_loop(config.seed))
 
@@ -338,6 +343,15 @@ class Session:
                 await certainly(cluster.down())
             except Exception as error:  # it must not hide the verdict, or an earlier error
                 _log.warning("the machines were not removed; `kingslayer clean` removes them: %s", error)
+
+
+def subject_of(cluster: Cluster, prepared: Prepared) -> ClusterSubject:
+    """Return the subject of a run, with the workloads that run beside it."""
+    if not prepared.config.beside:
+        return ClusterSubject(cluster, *prepared)
+    configs = map(_with_implied_options, configs_beside(prepared.config))
+    others = [Prepared(other, _workload(other, has_cas=cluster.info.has_cas), prepared.schedule) for other in configs]
+    return Host(cluster, prepared, others)
 
 
 def _workload(config: RunConfig, *, has_cas: bool = True) -> workloads.Workload:
@@ -478,6 +492,7 @@ def check_options(config: RunConfig, workload: workloads.Workload | None = None)
         UsageError: an option or a value is unknown.
     """
     choices_by_option = {**info_of(find_system(config.system)).options, **(workload.options if workload else {})}
+    choices_by_option = options_offered(config.beside) | choices_by_option
     for name, value in config.options.items():
         if name not in choices_by_option:
             what = f"{config.system} has no option {name!r}"

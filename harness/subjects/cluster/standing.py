@@ -33,9 +33,8 @@ from kingslayer.harness.subjects.cluster.open_files import allow_open_files
 from kingslayer.harness.subjects.cluster.registry import system_of
 from kingslayer.harness.subjects.cluster.rider import run_together
 from kingslayer.harness.subjects.cluster.sandboxed.choice import sandbox_of
-from kingslayer.harness.subjects.cluster.session import Prepared, Session
+from kingslayer.harness.subjects.cluster.session import Prepared, Session, subject_of
 from kingslayer.harness.subjects.cluster.session import run as run_alone
-from kingslayer.harness.subjects.cluster.subject import ClusterSubject
 from kingslayer.nemesis.schedule.run_plan import families_of
 from kingslayer.options.config import RunConfig
 
@@ -174,7 +173,7 @@ class StandingCluster:
         prepared = self._session.prepare(config, self._observer)
 
         async def execute(stop: Stop) -> Result:
-            subject = ClusterSubject(self._cluster, *prepared)
+            subject = subject_of(self._cluster, prepared)
             self.last_result = await Run(subject, self._store, self._observer, stop).execute()
             return self.last_result
 

@@ -191,6 +191,14 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
             "REGEX",
         ),
     ] = ""
+    beside: Annotated[
+        tuple[str, ...],
+        Option(
+            "Run these workloads on the same cluster too, separated by commas. They only add load: their answers are "
+            "not checked.",
+            "WORKLOADS",
+        ),
+    ] = ()
     facets: Annotated[
         dict[str, str],
         Option(
