@@ -14,7 +14,7 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -28,14 +28,12 @@ from kingslayer.harness.signals.interrupt import Interrupted, unless
 from kingslayer.harness.signals.stop import Stop
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.driving.barrier import Stage
+from kingslayer.harness.subjects.cluster.prepared import Prepared
 from kingslayer.harness.subjects.cluster.subject import ClusterSubject
 from kingslayer.harness.subjects.cluster.workload_subject import WorkloadSubject
 from kingslayer.history.history import History
 from kingslayer.history.op import CANARY, END, EXCEPTION, FINAL, INJECT, READY, SCRIPT, STALL, TTL_LIMIT, WAIT, Op
 from kingslayer.history.verdict import Summary
-
-if TYPE_CHECKING:
-    from kingslayer.harness.subjects.cluster.session import Prepared
 
 _OF_WORKLOAD: Final = frozenset((CANARY, END, EXCEPTION, FINAL, SCRIPT, TTL_LIMIT, WAIT))
 """Each run records these events for itself."""

@@ -14,7 +14,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapp
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, TypeVar
 
 import msgspec
 
@@ -55,6 +55,7 @@ from kingslayer.harness.subjects.cluster.driving.scenario import (
 from kingslayer.harness.subjects.cluster.evidence.certainty import KNOWN_BUGS
 from kingslayer.harness.subjects.cluster.given_scripts import check_scripts, with_own_faults
 from kingslayer.harness.subjects.cluster.open_files import allow_open_files
+from kingslayer.harness.subjects.cluster.prepared import Prepared
 from kingslayer.harness.subjects.cluster.registry import (
     find_system,
     find_workload,
@@ -81,14 +82,6 @@ _log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 SYSTEM_MEMBERS: Final = ("name", "version", "backends", "facets", "logs", "install", "boot", "start", "ready")
-
-
-class Prepared(NamedTuple):
-    """A validated run: its configuration with all defaults filled in, its workload, and its fault schedule."""
-
-    config: RunConfig
-    workload: workloads.Workload
-    schedule: Schedule
 
 
 @dataclass(frozen=True, slots=True)

@@ -30,10 +30,11 @@ from kingslayer.harness.signals.interrupt import (
 from kingslayer.harness.signals.stop import Stop
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.open_files import allow_open_files
+from kingslayer.harness.subjects.cluster.prepared import Prepared
 from kingslayer.harness.subjects.cluster.registry import system_of
 from kingslayer.harness.subjects.cluster.rider import run_together
 from kingslayer.harness.subjects.cluster.sandboxed.choice import sandbox_of
-from kingslayer.harness.subjects.cluster.session import Prepared, Session, subject_of
+from kingslayer.harness.subjects.cluster.session import Session, subject_of
 from kingslayer.harness.subjects.cluster.session import run as run_alone
 from kingslayer.nemesis.schedule.run_plan import families_of
 from kingslayer.options.config import RunConfig

@@ -143,7 +143,7 @@ WRAPPER = (
 )
 WRAPPED = WRAPPER + "Caused by: java.lang.{error}: at {line}\n\tat a.Log.{what}(Log.java:{line})\n\t... 1 more"
 GO = (
-    "panic: runtime error: index out of range [{line}]\n\ngoroutine 1 [running]:\nmain.at(...)\n\t/a.go:{line}\n"
+    "panic: no entry [{line}]\n\ngoroutine 1 [running]:\nmain.at(...)\n\t/a.go:{line}\n"
     "main.{what}(0x1)\n\t/a.go:{line} +0x1d\n\ngoroutine 2 [select]:\nmain.idle{line}()\n\t/a.go:1"
 )
 SPOT = {"what": "leader", "line": 12, "column": 5, "error": "NullPointerException"}
@@ -183,7 +183,7 @@ def test_a_mark_with_frames_knows_a_panic_without_frames_by_its_line():
         ("rust", "thread # panicked at src/raft.rs:#: called `Option::unwrap()` on a `None` value", "src/raft.rs"),
         ("node", f"{how_ended(-6)}: TypeError: Cannot read properties of undefined (reading #)", ""),
         ("java's cause", "Exception in thread # java.lang.IllegalStateException: failed", "a.Pool.run"),
-        ("go's caller", "panic: runtime error: index out of range [#]", "main.at"),
+        ("go's caller", "panic: no entry [#]", "main.at"),
     ],
     ids=range(4),
 )
