@@ -137,7 +137,7 @@ def verdict_text(result: Result, replay_test: str, new: Sequence[int] = (), next
         step = replay_command(folder)
 
     if result.record.shared_with:
-        lines.append(f"on one cluster with: {', '.join(result.record.shared_with)}; a replay runs alone")
+        lines.append(f"on one cluster with: {', '.join(result.record.shared_with)}")
     commands = [f"next: {next_command}"] if next_command else [f"next: {step}", *replay]
     return visible("\n".join([*lines, f"report: {near(result.folder.path / REPORT)}", *commands]))
 
