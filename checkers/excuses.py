@@ -88,10 +88,10 @@ EXCUSES: Final = (
         ends_with_recovery=True,
     ),
     Excuse(
-        (Effect.LOSES_SERVICE,),
+        (Effect.LOSES_SERVICE, Effect.LOSES_LEASE),
         Window.SAME_PROCESS,
         (SymptomKind.EXIT, SymptomKind.ABORT, SymptomKind.PANIC),
-        "a server may stop after it has lost a shared service",
+        "a server may stop after it has lost a shared service, or its lease there",
         ends_with_recovery=True,
     ),
     Excuse(
@@ -194,7 +194,7 @@ def excuse_for(history: History, symptom: Symptom) -> tuple[Excuse, FaultWindow 
         if not excuse.effects:
             return excuse, None
         for fault in history.faults:
-            is_hit = any(map(fault.has, excuse.effects)) and any(map(fault.may_hit, symptom.nodes))
+            is_hit = any(fault.may_affect(node, effect) for node in symptom.nodes for effect in excuse.effects)
             if excuse.effects == (Effect.RESTARTS,):  # a change of members also restarts other members that crash
                 is_hit = is_hit or any(node in fault.healed.get("crashed", ()) for node in symptom.nodes)
             if not (is_hit and _is_within(excuse.window, fault, symptom)):

@@ -6,7 +6,7 @@ import math
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from random import Random
-from typing import Any, Final, Literal, NamedTuple
+from typing import Any, Final, Literal, NamedTuple, cast
 
 import msgspec
 
@@ -18,13 +18,14 @@ from kingslayer.api.relays import RELAYS
 from kingslayer.api.system_info import info_of
 from kingslayer.history.effects import Effect
 from kingslayer.history.history import FaultWindow
-from kingslayer.nemesis import sentences
+from kingslayer.nemesis import groups, sentences
 from kingslayer.nemesis.targets import Params, TargetParams
 
 Resource = Literal["links", "packets", "access", "connections", "servers", "flushes", "clocks", "clients"]
 """A resource that a fault uses exclusively while it is active."""
 HEALTH: Final[tuple[Resource, ...]] = ("servers", "flushes", "links", "packets", "access")
 """What a fault reserves if the cluster must be able to work during it, as for a change of members."""
+_ANY_MEMBERS: Final = ("1", "2", "3")
 _SHARED_WITH: Final = {"links": "packets", "servers": "flushes"}
 
 
@@ -208,6 +209,11 @@ class Family:
         Raises:
             UsageError: a parameter is unknown or wrong, a node is not in the cluster, or there are too few nodes.
         """
+        if self._is_aimed_at_store(params):  # the run checks the names of its members
+            named = params.get(groups.MEMBERS)
+            nodes = [*map(str, named)] if isinstance(named, list | tuple) and named else _ANY_MEMBERS
+            params = groups.with_targets(params, nodes)
+
         self.check_count(len(nodes))
         try:
             decoded = msgspec.convert(params, self.params)
@@ -234,8 +240,15 @@ class Family:
                 parts = " and ".join(sorted(missing))
                 message = f"the fault `{self.name}` is not available: {name} was started without support for {parts}"
                 raise UsageError(message, "use another --backend, or remove this fault from --nemesis")
+        if self._is_aimed_at_store(params):
+            cluster = cast("Cluster", group)
+            store = groups.store_named(getattr(group, "system", None), params[groups.GROUP])
+            return groups.OnStores(cluster, [store], self.name, self.make, params)
         # Connection faults name relays as their targets.
         return self.build(group, self.check(params, group.relays if self.needs_relays else group.nodes))
+
+    def _is_aimed_at_store(self, params: Mapping[str, Any]) -> bool:
+        return groups.GROUP in params and self.name in groups.ACTIONS
 
     def check_count(self, count: int) -> None:
         """Raise UsageError if `count` nodes are too few for this family."""

@@ -50,6 +50,19 @@ def grudge(shape: Shape, order: Sequence[str], leader: str | None = None) -> Gru
     return _SHAPES[shape](nodes, leader if leader in nodes else None)
 
 
+def best_connected(cut: Grudge, first: str) -> str:
+    """Return a node that hears the most others. Of two equal sides, it is not on that of `first`."""
+    return min(sorted(cut), key=lambda node: (len(cut[node]), cut[node] == cut[first]))
+
+
+def with_zones(cut: Grudge, stands_with: Mapping[str, str]) -> Grudge:
+    """Add further machines to a partition. Each has the links of the node with which it stands."""
+    zones = {node: node for node in cut} | dict(stands_with)
+    return {
+        receiver: frozenset(sender for sender in zones if zones[sender] in cut[zones[receiver]]) for receiver in zones
+    }
+
+
 def _sides(*sides: Iterable[str]) -> Grudge:
     """Return a partition in which each given group of nodes is cut off from all other groups, in both directions."""
     groups = [frozenset(side) for side in sides]

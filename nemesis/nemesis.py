@@ -7,34 +7,42 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Final, Protocol
+from typing import Any, Final, Protocol, cast
 
 import msgspec
 from msgspec.structs import replace
 
 from kingslayer.api.errors import ClusterError, Definite, InternalError
 from kingslayer.api.nodes import BasicNode, Role
-from kingslayer.api.protocols import Fault, NodeGroup
+from kingslayer.api.protocols import Cluster, Fault, NodeGroup
 from kingslayer.history.effects import Effect
 from kingslayer.history.op import AWAIT, HEAL, INJECT, Call
 from kingslayer.nemesis.combining import Combining, Instruments, Neighbour
 from kingslayer.nemesis.families import family
 from kingslayer.nemesis.family import Family
-from kingslayer.nemesis.measure import FaultLost, states
-from kingslayer.nemesis.schedule.moments import UNSEEN, WRITE, Moment, MomentWatcher
+from kingslayer.nemesis.groups import GROUP
+from kingslayer.nemesis.measure import FaultLost, log_sizes, states
+from kingslayer.nemesis.schedule.moments import SUCCESSOR, UNSEEN, WRITE, Moment, MomentWatcher
 from kingslayer.nemesis.schedule.overlap import conflict
 from kingslayer.nemesis.targets import aim, placed, renamed
 from kingslayer.options.config import Schedule, When
 
+_END_LEASES: Final = frozenset((Effect.PAUSES, Effect.SKEWS_CLOCKS))
 SECOND_MS: Final = 1000
+RESTART_PAUSE_S: Final = 0.5
+"""How often `supervise` looks for dead servers. It also limits the CPU time that a crash loop takes."""
 
 
 @dataclass(slots=True)
 class _Active:
-    """The record of an active fault: its target nodes, start time and effects, and whether it was verified."""
+    """The record of an active fault: its target nodes, start time and effects, and whether it was verified.
+
+    Attributes:
+        away: the nodes that it hits or cuts off, none of which can be a successor.
+    """
 
     family: Family
     fault: Fault
@@ -42,6 +50,10 @@ class _Active:
     since_s: float
     effects: Collection[Effect]
     verified: bool = False
+    hits_store: bool = False
+    away: Sequence[str] = ()
+    has_successor: bool = False
+    is_healing: bool = False
 
 
 class Fallback(Protocol):
@@ -65,6 +77,9 @@ class Nemesis:
         watcher: detects trigger events, such as elections. Without it, faults cannot wait for events.
         roles: the nodes of each role, in a run that has several.
         uses_new_defaults: whether `Family.new_defaults` apply.
+        has_zones: whether, with the new defaults, a partition also cuts the links to the stores.
+        has_leases: whether the nodes elect their leader through a store. A leader may then exit when it loses its
+            lease, and is started again.
 
     Attributes:
         longest_s: the time from injection to heal of the longest fault so far.
@@ -80,7 +95,11 @@ class Nemesis:
         fallback: Fallback | None = None,
         *,
         uses_new_defaults: bool = False,
+        has_zones: bool = False,
+        has_leases: bool = False,
     ) -> None:
+        self._has_zones = has_zones
+        self._has_leases = has_leases
         self._uses_new_defaults = uses_new_defaults
         self._survivors: set[str] = set()
         self._fallback = fallback
@@ -191,6 +210,11 @@ class Nemesis:
         if value["moment"] == WRITE:
             writes: dict[str, Any] = msgspec.to_builtins(await self._watcher.write_within(within_s))
             return value | writes
+        if value["moment"] == SUCCESSOR:
+            active = self._active[number]
+            awaited = await self._watcher.write_within(within_s, active.away)
+            active.has_successor = awaited.served
+            return value | dict(msgspec.to_builtins(awaited))
 
         ranks = await self._ranks_in(value.get("episode", 0))
         when = When(**{name: item for name, item in value.items() if name in When.__struct_fields__})
@@ -219,8 +243,7 @@ class Nemesis:
             raise InternalError(f"fault {number} cannot be injected, because it is already active")
         fault_family = family(value["kind"])
         params = {name: item for name, item in value.items() if name not in ("kind", "effects", "episode")}
-        defaults = fault_family.new_defaults(params) if self._uses_new_defaults else {}
-        defaults = {name: item for name, item in defaults.items() if name not in params}
+        defaults = self._new_defaults(fault_family, params)
         params |= defaults
         await self._restart_late_deaths()
 
@@ -232,7 +255,7 @@ class Nemesis:
             trigger = {"moment": {"node": moment.node} | moment.said}
 
         group = self._roles[fault_family.role] if fault_family.role else self._nodes
-        targets = await aim(params, group)
+        targets = {} if GROUP in params else await aim(params, group)  # a store finds its own leader
         if targets:
             params["nodes"] = targets["nodes"]
         params = self._sparing_reserved(fault_family.given(params), params)
@@ -249,6 +272,7 @@ class Nemesis:
         if isinstance(fault, Combining):
             fault.neighbours = partial(self._neighbours, number)
 
+        lease_loss = await self._lease_loss(fault_family, nodes)
         async with self._instruments.of(fault_family, nodes):
             try:
                 details = await fault.inject()
@@ -265,6 +289,11 @@ class Nemesis:
 
         active.verified = True
         active.effects = details.get("effects", fault_family.effects)
+        active.hits_store = "services" in details
+        active.away = nodes or _isolated(params, details)
+        if lease_loss and not _END_LEASES.isdisjoint(active.effects):
+            active.effects = [*active.effects, Effect.LOSES_LEASE]
+            details = lease_loss | details
         notes = [part["note"] for part in (targets, details) if "note" in part]
         if notes:
             details["note"] = "; ".join(notes)
@@ -274,8 +303,43 @@ class Nemesis:
         measured = {"evidence": evidence, "effects": [*map(str, active.effects)]}
         return {"kind": fault_family.name} | params | trigger | details | measured
 
+    def _new_defaults(self, fault_family: Family, params: Mapping[str, Any]) -> dict[str, Any]:
+        """Return the parameters that a new run adds to a fault, and stores for its replay."""
+        if not self._uses_new_defaults:
+            return {}
+        defaults = dict(fault_family.new_defaults(params))
+        if fault_family.name == "partition" and (self._has_zones or GROUP in params):
+            defaults["zones"] = True
+        return {name: item for name, item in defaults.items() if name not in params}
+
+    async def _lease_loss(self, fault_family: Family, nodes: Sequence[str]) -> dict[str, Any]:
+        """Return the leaders whom a fault may cost their lease, with the sizes of their logs; nothing if none."""
+        may_end_lease = not _END_LEASES.isdisjoint(fault_family.effects)
+        if not (self._has_leases and may_end_lease) or Effect.LOSES_SERVICE in fault_family.effects:
+            return {}
+
+        cluster = cast("Cluster", self._nodes)
+        leader = await cluster.leader()
+        claiming = self._watcher.leaders() if self._watcher else []
+        holders = [name for name in nodes if leader in (None, name) or name in claiming]
+        if not holders:
+            return {}
+        sizes = await log_sizes(cluster, holders)
+        self.log_sizes += sizes["logs"].items()
+        return {"without_store": holders} | sizes
+
+    async def supervise(self, is_over: Callable[[], bool]) -> None:
+        """From the first fault on, start each server that exits, as its supervisor would. Checkers judge the exit."""
+        while not is_over():
+            # A heal starts servers itself. One that we started beside it might meet the fault, and have no excuse.
+            if self.has_begun and not any(active.is_healing for active in self._active.values()):
+                await self._restart_late_deaths()
+            await asyncio.sleep(RESTART_PAUSE_S)
+
     async def _restart_late_deaths(self) -> None:
         """Start the servers that outlived a fault's heal and died later, because the next fault needs them running."""
+        if self._has_leases:
+            self._survivors.update(self._nodes.nodes)
         if not self._survivors:
             return
 
@@ -283,6 +347,7 @@ class Nemesis:
             may_be_meant_to_be_dead = any(
                 Effect.RESTARTS in active.effects and (active.family.cluster_wide or name in active.nodes)
                 for active in self._active.values()
+                if not active.hits_store
             )
             if state == "dead" and name in self._survivors and not may_be_meant_to_be_dead:
                 self._survivors.remove(name)
@@ -345,6 +410,7 @@ class Nemesis:
         if number not in self._active:
             return {"evidence": {}}
         active = self._active[number]
+        active.is_healing = True
         async with self._instruments.of(active.family, active.nodes):
             try:
                 evidence = await active.fault.heal()
@@ -354,8 +420,19 @@ class Nemesis:
                 evidence = await active.fault.heal() | {"first_attempt": error.message}
 
         del self._active[number]
+        if active.has_successor:
+            evidence["has_successor"] = True
         self._survivors.update(evidence.get("survivors", ()))
         self.log_sizes += evidence.get("logs", {}).items()
         self.longest_s = max(self.longest_s, asyncio.get_running_loop().time() - active.since_s)
         restarts = [Effect.RESTARTS] if evidence.get("restarted") else []  # a server may have died under any fault
         return {"evidence": evidence, "effects": [*map(str, dict.fromkeys((*active.effects, *restarts)))]}
+
+
+def _isolated(params: Mapping[str, Any], details: Mapping[str, Any]) -> list[str]:
+    """Return the nodes on a partition's first side, or on that of the leader that it isolates."""
+    order = params.get("order", ())
+    if not order or GROUP in params:
+        return []
+    unheard = details.get("unheard", {}).get(details.get("leader", order[0]), ())
+    return [name for name in order if name not in unheard]

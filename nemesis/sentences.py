@@ -13,6 +13,7 @@ from kingslayer.history.history import FaultWindow
 from kingslayer.text.short_forms import cut, plain
 
 _COMMON: Final = frozenset({"evidence", "logs", "moment", "nodes", "note", "order", "otherwise", "shape", "target"})
+_OF_STORES: Final = frozenset({"all_unheard", "members", "store", "without_store"})
 """The fault parameters that reports omit from the generic "name value" list, such as the targets."""
 
 _SHAPES: Final = {
@@ -49,7 +50,7 @@ def listing(fault: FaultWindow, *more: str, but: Collection[str] = (), where: st
         where = plain(params.get("nodes"))
     targets = ": ".join(filter(None, (" ".join(head), where)))
 
-    texts = {name: plain(item) for name, item in params.items() if name not in {*_COMMON, *but}}
+    texts = {name: plain(item) for name, item in params.items() if name not in {*_COMMON, *_OF_STORES, *but}}
     other_params = (f"{name.replace('_', ' ')} {text}" for name, text in texts.items() if text)
     return joined(targets, moment(params), *other_params, *more, plain(params.get("note")))
 

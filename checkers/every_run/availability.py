@@ -17,6 +17,7 @@ from kingslayer.checkers.symptoms import judged
 from kingslayer.checkers.words import seconds
 from kingslayer.history import checks
 from kingslayer.history.causes import Cause
+from kingslayer.history.effects import Effect
 from kingslayer.history.failures import Failure, was_held_back
 from kingslayer.history.history import FaultWindow, History, RecordedOperation
 from kingslayer.history.leaders import statuses
@@ -177,7 +178,10 @@ class Availability:
 
     def _majority(self, active: Sequence[FaultWindow]) -> list[str]:
         """Return the nodes that hear each other and nobody else, if they are a majority; else nothing."""
-        if any(fault.kind not in (*_CRASHES, "partition") for fault in active):
+        if len(active) == 1 and _is_tolerated_death(active[0]):
+            return [*self.nodes]
+        # A node that is cut off from its store may keep its session there, and with it its locks.
+        if any(fault.kind not in (*_CRASHES, "partition") or fault.has(Effect.LOSES_SERVICE) for fault in active):
             return []
         alive = {
             node for node in self.nodes if not any(fault.kind in _CRASHES and fault.may_hit(node) for fault in active)
@@ -188,6 +192,11 @@ class Availability:
         if any(heard[other] != group for group in heard.values() for other in group):
             return []
         return next((sorted(group) for group in heard.values() if 2 * len(group) > len(self.nodes)), [])
+
+
+def _is_tolerated_death(fault: FaultWindow) -> bool:
+    """Return whether a fault has killed one member of a store that serves without it."""
+    return bool(fault.store.get("is_tolerated")) and fault.kind in ("kill", "service-kill")
 
 
 def _longest_gap(period: _Period, served_ns: Sequence[int]) -> _Period:
@@ -265,5 +274,7 @@ def _is_proved(
         return False
 
     # Other kinds of faults, such as a full disk, may leave damage behind after their heal.
-    earlier_kinds = {fault.kind for fault in history.faults if fault.inject_ns < end_ns}
+    earlier_kinds = {
+        fault.kind for fault in history.faults if fault.inject_ns < end_ns and not _is_tolerated_death(fault)
+    }
     return earlier_kinds <= {*_CRASHES, "partition", "pause", "idle"}

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from kingslayer.checkers.elections.terms import two_in_one_term
+from kingslayer.checkers.every_run.server_ends import EndedEvent
 from kingslayer.checkers.excuses import Symptom, SymptomKind
 from kingslayer.checkers.findings import Finding, events_of
 from kingslayer.checkers.symptoms import judged
@@ -15,7 +16,7 @@ from kingslayer.checkers.words import seconds
 from kingslayer.history import checks
 from kingslayer.history.history import History
 from kingslayer.history.leaders import Status, of_logs, of_nodes, statuses
-from kingslayer.history.op import freeze
+from kingslayer.history.op import ENDED, freeze
 from kingslayer.history.verdict import Verdict
 
 
@@ -75,10 +76,17 @@ class SingleLeader:
             has_unused_terms = False
         else:
             check = checks.not_applicable(self.name, "the nodes report no atomic status with a term")
+        went_back = (symptom for symptom in _went_back(atomic_statuses) if not _is_of_new_process(history, symptom))
         notes = (reason,) if has_unused_terms else ()
-        return judged(
-            self.name, history, _went_back(atomic_statuses), found=double_leaders, others=[check], reasons=notes
-        )
+        return judged(self.name, history, went_back, found=double_leaders, others=[check], reasons=notes)
+
+
+def _is_of_new_process(history: History, symptom: Symptom) -> bool:
+    """Return whether the server exited between its two answers. The checker of exits judges that."""
+    if SymptomKind.LOWER_TERM not in symptom.kinds:
+        return False
+    exits = (op for op in history.non_client_events if (op.f, op.type) == (ENDED, "ok") and op.node in symptom.nodes)
+    return any(symptom.begin_ns < history.value(op, EndedEvent).time_ns < symptom.end_ns for op in exits)
 
 
 def _went_back(answers: Sequence[Status]) -> Iterator[Symptom]:

@@ -100,12 +100,21 @@ class Queries(Part):
         self.answered_s: dict[tuple[str, int], float] = {}
         self.struck: set[tuple[str, int]] = set()
         self.counts: dict[str, int] = {}
+        self.resets_queries = False
+        self.learned_s: float | None = None  # from when on a query of a new size is reset
+        self.sizes: set[int] = set()
+        self.hits_max: int | None = None
         self.relay: StatementRelay | None = None
         self.relayed: list[str] = []
 
-    def do_reset(self, services: list[str], share: float) -> None:
-        """Replace this share of the services' answers by a TCP reset."""
+    def do_reset(
+        self, services: list[str], share: float, of_queries: bool, learn_s: float | None, hits_max: int | None
+    ) -> None:
+        """Replace this share of the services' answers, or of the queries, by a TCP reset."""
         self._arm(services, share, None)
+        self.resets_queries = of_queries
+        self.learned_s = None if learn_s is None else time.monotonic() + learn_s
+        self.hits_max = hits_max
 
     def do_pause(self, services: list[str], share: float, patience_s: float) -> None:
         """Hold back a query to the services, and then stop the server with SIGSTOP.
@@ -158,12 +167,13 @@ class Queries(Part):
         hold_s: float,
         leaves_open: bool,
         spared: list[str],
+        once: bool,
     ) -> None:
         """Tell the relay which statements to hit, and how; see kingslayer.api.parts.Queries.arm."""
         from kingslayer.clusters.agent.statement_relay import StatementAim  # late, as above
 
         if self.relay:
-            self.relay.take_aim(StatementAim(action, sources, statements, hold_s, leaves_open, spared))
+            self.relay.take_aim(StatementAim(action, sources, statements, hold_s, leaves_open, spared, once))
 
     def do_strikes(self) -> list[dict[str, Any]]:
         """Return the relay's hits of the whole run."""
@@ -217,6 +227,8 @@ class Queries(Part):
         self.asked = set()
         self.answered_s = {}
         self.struck = set()
+        self.resets_queries = False
+        self.sizes = set()
         self.counts = {"answers": 0, "hits": 0} | ({} if any_query_s is None else {"within_request": 0})
         self.queue.open()
         to_queue = f"-p tcp -j NFQUEUE --queue-num {QUEUE} --queue-bypass"
@@ -231,11 +243,13 @@ class Queries(Part):
 
     def _decide(self, segment: TcpSegment) -> bytes | None:
         """Return the packet that replaces a segment, b"" to let the segment pass, or None to hold it."""
-        if not segment.has_data:
+        if not segment.data_bytes:
             return b""
         if segment.source in self.services:
             return self._answer(segment)
         if segment.target in self.services:
+            if self.resets_queries and self._may_be_new(segment) and self._draws_reset():
+                return self._reset(segment)
             return None if self._holds((segment.target, segment.source_port)) else b""
         self.answered_s.clear()  # the server has answered a client, so its next query may begin another request
         return b""
@@ -248,11 +262,24 @@ class Queries(Part):
         self.answered_s[connection] = time.monotonic()
         self.counts["answers"] += 1
         is_holding_queries = self.any_query_s is not None
-        if is_holding_queries or random.random() >= self.share:  # noqa: S311
+        if is_holding_queries or self.resets_queries or not self._draws_reset():
             return b""
+        return self._reset(segment)
+
+    def _may_be_new(self, query: TcpSegment) -> bool:
+        """Note the size of a query. Return False if only new queries are wanted, and this is none."""
+        is_known = query.data_bytes in self.sizes
+        self.sizes.add(query.data_bytes)
+        return self.learned_s is None or (not is_known and time.monotonic() >= self.learned_s)
+
+    def _draws_reset(self) -> bool:
+        return self.counts["hits"] != self.hits_max and random.random() < self.share  # noqa: S311
+
+    def _reset(self, segment: TcpSegment) -> bytes:
+        """Return the TCP reset that takes a segment's place."""
         self.counts["hits"] += 1
 
-        # Reset the service's end, too. Otherwise it would keep an open transaction's locks until it retransmits.
+        # Reset the sender's end, too. A service would keep an open transaction's locks until it retransmits.
         segment.reply().send(RST)
         return segment.packet(RST)
 

@@ -56,6 +56,7 @@ class StatementAim(NamedTuple):
     hold_s: float = 0.0
     leaves_open: bool = False
     spared: Sequence[str] = ()
+    once: bool = False
 
 
 @dataclass
@@ -449,6 +450,8 @@ class StatementRelay:
         if not (may_be_hit and is_armed and is_possible):
             return False
 
+        if aim.once:
+            return not any(turns.hits.values())
         if aim.action == "silence":
             # Hit the statement once on each replica: a spared replica would hide a background job that hangs.
             return not turns.hits[statement]

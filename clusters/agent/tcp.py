@@ -32,7 +32,7 @@ class TcpSegment(NamedTuple):
     target_port: int
     sequence: int = 0
     acknowledged: int = 0
-    has_data: bool = False
+    data_bytes: int = 0
     flags: int = 0
 
     @classmethod
@@ -43,8 +43,8 @@ class TcpSegment(NamedTuple):
         fields = struct.unpack_from(">HHIIBB", packet, tcp_start)
         source_port, target_port, sequence, acknowledged, data_offset, flags = fields
         addresses = socket.inet_ntoa(source), socket.inet_ntoa(target)
-        has_data = size > tcp_start + (data_offset >> 4) * 4
-        return cls(*addresses, source_port, target_port, sequence, acknowledged, has_data, flags)
+        data_bytes = max(0, size - tcp_start - (data_offset >> 4) * 4)
+        return cls(*addresses, source_port, target_port, sequence, acknowledged, data_bytes, flags)
 
     def connection(self) -> TcpSegment:
         """Return only the addresses and the ports."""

@@ -1,24 +1,27 @@
-"""Partition: links between nodes are cut, in the shapes of grudge.py. Clients still reach every node."""
+"""Partition: links between machines are cut, in the shapes of grudge.py. Clients still reach every node."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Iterable, Mapping, Sequence, Set
+from collections.abc import Awaitable, Collection, Iterable, Mapping, Sequence, Set
 from random import Random
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal, TypeVar, cast
 
 from msgspec import UNSET, UnsetType
 
 from kingslayer.api.nodes import LinkedNode
-from kingslayer.api.protocols import NodeGroup
+from kingslayer.api.protocols import Cluster, NodeGroup
+from kingslayer.api.stores import stores_of
 from kingslayer.history.effects import Effect
 from kingslayer.history.history import FaultWindow
 from kingslayer.nemesis import sentences
 from kingslayer.nemesis.combining import Combining, Neighbour
 from kingslayer.nemesis.family import Family, Wording
-from kingslayer.nemesis.grudge import Grudge, Shape, check_order, grudge, possible_shapes
-from kingslayer.nemesis.measure import PAUSE_S, POLLS_MAX, every, until
+from kingslayer.nemesis.groups import StoreGroup, store_named
+from kingslayer.nemesis.grudge import Grudge, Shape, best_connected, check_order, grudge, possible_shapes, with_zones
+from kingslayer.nemesis.measure import PAUSE_S, POLLS_MAX, every, log_sizes, until
 from kingslayer.nemesis.packet_effects import DELAY_MS_MAX
+from kingslayer.nemesis.services import revive
 from kingslayer.nemesis.targets import NO_LEADER, Params
 from kingslayer.text.short_forms import plain
 
@@ -26,6 +29,8 @@ HINT = "the firewall rules do not work as they should: try --backend netns, and 
 
 SHAPED_POLLS_MAX = POLLS_MAX + int(2 * DELAY_MS_MAX / 1000 / PAUSE_S)
 """Enough polls for the longest delay of packets, with its jitter."""
+
+_NOT_LISTED = ("heal", "unheard", "shares", "zones", "beside")
 
 T = TypeVar("T")
 
@@ -39,15 +44,28 @@ class PartitionParams(Params, frozen=True):
         heal: "quick" also closes the connections between servers, so that they reconnect at once. "natural" leaves the
             connections to TCP, which may take some seconds more to send again.
         shares: ["links"] lets it overlap with other partitions. A link is then cut as long as any of them cuts it.
+        group: the store to whose members the shape is applied, in place of the nodes. `members` come first.
+        zones: the machines of all other groups stand with the best connected side, as when a zone is lost. Otherwise
+            they keep all their links.
+        beside: members of stores that stand with the first node, or with the leader that is isolated.
     """
 
     shape: Shape
     order: tuple[str, ...]
     heal: Literal["quick", "natural"] = "quick"
     shares: tuple[Literal["links"], ...] | UnsetType = UNSET
+    group: str | UnsetType = UNSET
+    members: tuple[str, ...] | UnsetType = UNSET
+    zones: bool | UnsetType = UNSET
+    beside: tuple[str, ...] | UnsetType = UNSET
 
     def __post_init__(self) -> None:
-        check_order(self.shape, self.order)
+        if not self.group:
+            check_order(self.shape, self.order)
+        if self.members and not self.group:
+            raise ValueError("`members` needs the `group` to which they belong")
+        if self.beside and (self.group or self.zones is False):
+            raise ValueError("`beside` puts members of a store into a node's zone, so it needs `zones` and no `group`")
 
     def named(self) -> set[str]:
         return set(self.order)
@@ -62,63 +80,130 @@ def choose(random: Random, nodes: Sequence[str]) -> PartitionParams:
     )
 
 
-class Partition(Combining):
-    """A fault that partitions the network between nodes until the heal. It also works if servers are dead or paused."""
+class Cut(Combining):
+    """Some links are cut until the heal. It also works if servers are dead or paused."""
 
-    def __init__(self, group: NodeGroup[LinkedNode], params: PartitionParams) -> None:
-        self._group = group
-        self._params = params
+    def __init__(self, group: NodeGroup[LinkedNode]) -> None:
         self.cut: Grudge = {}
+        self._group = group
+        self._cluster = cast("Cluster", group)  # only a cluster has stores
+        self._services: Mapping[str, LinkedNode] = getattr(group, "services", {})
+        self._machines = {**group.nodes, **self._services}
+        self._without_store: list[str] = []
+        self._lost_members: dict[StoreGroup, list[str]] = {}
 
-    async def inject(self) -> dict[str, Any]:
-        """Cut the links concurrently, and return for each node the peers whose packets it drops.
+    async def make(self, cut: Grudge, lost_members: Collection[str] = ()) -> dict[str, Any]:
+        """Cut the links concurrently. If nodes may lose their store, return what checkers need to know about that."""
+        self.cut = cut
+        details: dict[str, Any] = {}
+        for store in stores_of(self._cluster.system).values() if lost_members else ():
+            if lost := [member for member in store.members if member in lost_members]:
+                group = StoreGroup(self._cluster, store)
+                self._lost_members[group] = lost
+                details |= {"services": sorted(lost_members), "store": await group.facts(FAMILY.name, lost)}
 
-        If the fault aims at the leader and none is known, the first node of `order` takes its place.
-        """
-        aims_at_leader = self._params.shape == "isolate-leader"
-        leader = await self._group.leader() if aims_at_leader else None
-        self.cut = grudge(self._params.shape, self._params.order, leader)
-        await self._apply(self.cut, "partition")
-        unheard = {name: sorted(cut) for name, cut in sorted(self.cut.items()) if cut}
-        if not aims_at_leader:
-            return {"unheard": unheard}
-        note = {"leader": leader} if leader else {"note": f"{NO_LEADER}, hit {self._params.order[0]}"}
-        return {"unheard": unheard} | note
+        cut_off = [name for name in self._group.nodes if not self._services.keys().isdisjoint(cut.get(name, ()))]
+        # Any node may feel the loss of a member.
+        self._without_store = [*self._group.nodes] if lost_members else cut_off
+        if self._without_store:
+            details |= {"without_store": self._without_store, "effects": [Effect.CUTS_LINKS, Effect.LOSES_SERVICE]}
+            details |= await log_sizes(self._cluster, self._without_store)
+
+        await self._apply(cut, "partition")
+        return details
 
     async def verify(self) -> dict[str, Any]:
         """Send test packets on every directed link. Open links must deliver them, and cut links must count drops."""
-        return await self._measure("the links are not cut as the partition had planned")
+        evidence = await self._measure("the links are not cut as the partition had planned")
+        for group, lost in self._lost_members.items():
+            evidence |= await group.fail_over(lost)
+        return evidence
 
     async def heal(self) -> dict[str, Any]:
-        """Remove the partition's firewall rules, and verify with test packets that its links are open again."""
-        nodes = self._group.nodes
+        """Open the links, verify that with test packets, and start the nodes that have exited without their store."""
         self.cut = {}
-        await self._apply(nodes, "heal of the partition")
-        if self._params.heal == "quick":
-            await every(
-                (node.links.reset_connections() for node in nodes.values()),
-                "could not reset the connections between the servers",
-            )
-        return await self._measure("the partition is not healed")
+        await self._apply(self._machines, "heal of the partition")
+        await self._reconnect()
+        evidence = await self._measure("the partition is not healed")
+
+        for group in self._lost_members:
+            await group.recover()
+        # A node that another fault has killed or paused must stay so.
+        is_alone = not any("servers" in other.family.resources for other in self.neighbours())
+        if self._without_store and is_alone:
+            evidence |= await revive(self._cluster, self._without_store)
+        elif self._without_store:
+            evidence["survivors"] = self._without_store
+        return evidence
+
+    async def _reconnect(self) -> None:
+        """Leave the connections to TCP."""
 
     async def _apply(self, names: Iterable[str], what: str) -> None:
-        """Set these nodes' firewall rules. New rules replace the old ones, so they include all active partitions."""
-        nodes = self._group.nodes
+        """Set the firewall rules of these machines. They replace the old ones, so they include all active cuts."""
+        machines = self._machines
         cut = cut_by(self.neighbours(), self.cut)
-        await every(
-            (nodes[name].links.cut(sorted(nodes[source].ip for source in cut.get(name, ()))) for name in names), what
-        )
+        unheard_ips = {name: sorted(machines[source].ip for source in cut.get(name, ())) for name in names}
+        await every((machines[name].links.cut(ips) for name, ips in unheard_ips.items()), what)
 
     async def _measure(self, what: str) -> dict[str, Any]:
         """Check that exactly the links of the active partitions are cut. Wait longer if a fault delays packets."""
         others = self.neighbours()
         polls_max = SHAPED_POLLS_MAX if any("packets" in other.family.resources for other in others) else POLLS_MAX
-        return await measure_links(self._group.nodes, cut_by(others, self.cut), what, polls_max)
+        return await measure_links(self._machines, cut_by(others, self.cut), what, polls_max)
+
+
+class Partition(Cut):
+    """A cut in one of the shapes of grudge.py."""
+
+    def __init__(self, group: NodeGroup[LinkedNode], params: PartitionParams) -> None:
+        super().__init__(group)
+        self._params = params
+
+    async def inject(self) -> dict[str, Any]:
+        """Cut the links, and return for each node the peers whose packets it drops.
+
+        If the fault aims at the leader and none is known, the first of the order takes its place.
+        """
+        params = self._params
+        divided = self._group
+        order = params.order
+        if params.group:
+            divided = StoreGroup(self._cluster, store_named(self._cluster.system, params.group))
+            order = tuple(dict.fromkeys((*(params.members or ()), *divided.nodes)))
+
+        aims_at_leader = params.shape == "isolate-leader"
+        leader = await divided.leader() if aims_at_leader else None
+        cut = grudge(params.shape, order, leader)
+        first = leader if leader in order else order[0]
+        main = best_connected(cut, first)
+        if params.zones or params.beside:
+            beside = params.beside or ()
+            others = (name for name in self._machines if name not in divided.nodes)
+            cut = with_zones(cut, {name: first if name in beside else main for name in others})
+
+        lost_members = [name for name in self._services if name in cut[main] or main in cut.get(name, ())]
+        details = self._unheard(cut) | await self.make(cut, lost_members)
+        if aims_at_leader:
+            details |= {"leader": leader} if leader else {"note": f"{NO_LEADER}, hit {first}"}
+        return details
+
+    def _unheard(self, cut: Grudge) -> dict[str, Any]:
+        """Return the cut links between nodes, from which checkers find majorities, and apart from them all links."""
+        nodes = self._group.nodes
+        of_all = {name: sorted(sources) for name, sources in sorted(cut.items()) if sources}
+        of_nodes = {name: sorted(cut[name].intersection(nodes)) for name in of_all if name in nodes}
+        return {"unheard": of_nodes} if of_nodes == of_all else {"unheard": of_nodes, "all_unheard": of_all}
+
+    async def _reconnect(self) -> None:
+        if self._params.heal == "quick":
+            resets = (node.links.reset_connections() for node in self._group.nodes.values())
+            await every(resets, "could not reset the connections between the servers")
 
 
 def cut_by(faults: Iterable[Neighbour], own: Grudge | None = None) -> Grudge:
     """Return the links that `own` and the partitions among these faults cut together."""
-    grudges = [own or {}, *(other.fault.cut for other in faults if isinstance(other.fault, Partition))]
+    grudges = [own or {}, *(other.fault.cut for other in faults if isinstance(other.fault, Cut))]
     combined: Grudge = {}
     for cut in grudges:
         for receiver, senders in cut.items():
@@ -188,7 +273,7 @@ def _mismatches(
 def _describe(fault: FaultWindow) -> str:
     """Describe a partition for reports: `into halves: n1 n3 | n2 n4 n5`, or the blocked links if it has no sides."""
     nodes_by_unheard: dict[frozenset[str], list[str]] = {}
-    unheard = fault.links("unheard")
+    unheard = fault.links("all_unheard") or fault.links("unheard")
     for node, sources in sorted(unheard.items()):
         nodes_by_unheard.setdefault(sources, []).append(node)
     # The partition has clean sides if each group is cut off from exactly the nodes outside it.
@@ -200,7 +285,7 @@ def _describe(fault: FaultWindow) -> str:
             for sources, side in nodes_by_unheard.items()
         )
     heal = f"{plain(fault.params['heal'])} heal" if fault.params.get("heal") else ""
-    return sentences.joined(sentences.listing(fault, but=("heal", "unheard", "shares"), where=where or None), heal)
+    return sentences.joined(sentences.listing(fault, but=_NOT_LISTED, where=where or None), heal)
 
 
 def _measured(evidence: Any) -> str:

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from random import Random
-from typing import Annotated, Any, Final
+from typing import Annotated, Any, Final, Literal
 
 import msgspec
 
@@ -31,16 +31,23 @@ PATIENCE_S: Final = 1.0
 """How long to wait for a request that makes a second query, before any query may trigger the pause."""
 
 
+ROUND_S: Final = 2.5
+"""How long to wait for a second query on purpose. A scheduler may send its queries only every second or two."""
+
+
 class QueryPauseParams(TargetParams, frozen=True):
     """Parameters of a fault that pauses a server between two queries to a shared service.
 
     Attributes:
         least_s: the minimum length of the pause, however late it begins. The default outlasts a TTL of 2 s.
         within_s: how long to wait for a query. A schedule sets it to the fault's duration.
+        query: hold the first or the second query of a request that competes for a key, such as a claim. Its client
+            waits for the late answer. By default, the pause comes within any request.
     """
 
     least_s: Annotated[float, msgspec.Meta(ge=0, le=5)] = 2.5
     within_s: Annotated[float, msgspec.Meta(ge=0)] = 3.0
+    query: Literal["any", "first", "second"] = "any"
 
 
 def choose(random: Random, nodes: Sequence[str]) -> QueryPauseParams:
@@ -63,15 +70,33 @@ class QueryPause:
         params = self._params
         # The checkers excuse a panic for the lost service only after these log positions.
         logs = await log_sizes(cluster, self._targets)
-        # Leave at least half of the wait for any query, in case no request makes two.
-        patience_s = min(PATIENCE_S, params.within_s / 2)
-        arming = (cluster.nodes[name].queries.pause(addresses(cluster), SHARE, patience_s) for name in self._targets)
-        await every(arming, "could not intercept the queries")
-        if not await await_hit(cluster, self._targets, params.within_s):
-            # A query may have stopped a server between the last poll and the end of the interception.
-            await signal_servers(cluster.nodes, self._targets, SIGCONT)
-            raise Definite(f"no query to a service came within {params.within_s:g} s")
+        steering = None if params.query == "any" else cluster.traffic.steering
+        try:
+            if steering:
+                await steering.hold_changes(self._targets)
+            await self._arm()
+            if steering:
+                steering.send_changes(2 * params.within_s)  # a wait for a successor may prolong the pause
+            if not await await_hit(cluster, self._targets, params.within_s):
+                # A query may have stopped a server between the last poll and the end of the interception.
+                await signal_servers(cluster.nodes, self._targets, SIGCONT)
+                raise Definite(f"no query to a service came within {params.within_s:g} s")
+            if steering:
+                await self.verify()  # until the pause, the server may take further requests
+        finally:
+            if steering:
+                steering.release()
         return {"nodes": list(self._targets), "effects": [Effect.PAUSES, Effect.LOSES_SERVICE]} | logs
+
+    async def _arm(self) -> None:
+        cluster = self._cluster
+        params = self._params
+        share = SHARE if params.query == "any" else 1.0
+        wanted_s = {"any": PATIENCE_S, "first": 0.0, "second": ROUND_S}[params.query]
+        # Leave at least half of the wait for any query, in case no request makes two.
+        patience_s = min(wanted_s, params.within_s / 2)
+        arming = (cluster.nodes[name].queries.pause(addresses(cluster), share, patience_s) for name in self._targets)
+        await every(arming, "could not intercept the queries")
 
     async def verify(self) -> dict[str, Any]:
         """Check that the servers are paused. One may also have exited, because its held query timed out."""

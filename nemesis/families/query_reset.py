@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Sequence
 from random import Random
-from typing import Annotated, Any
+from typing import Annotated, Any, Final, Literal
 
 import msgspec
 
@@ -17,6 +18,10 @@ from kingslayer.nemesis.measure import every, log_sizes
 from kingslayer.nemesis.services import addresses, await_hit, counts, disarm, is_hit, revive
 from kingslayer.nemesis.targets import TargetParams, pick_nodes
 
+LEARN_S: Final = 2.0
+NEW_QUERIES_MAX: Final = 12
+"""Limits the resets of new queries on one node, because queries with values come in ever new sizes."""
+
 
 class QueryResetParams(TargetParams, frozen=True):
     """Parameters of a fault that replaces responses from a shared service with TCP resets.
@@ -24,10 +29,15 @@ class QueryResetParams(TargetParams, frozen=True):
     Attributes:
         share: the fraction of responses that are lost. If it is high, retries rarely succeed.
         within_s: how long to wait for the first lost answer. A schedule sets it to the fault's duration.
+        lost: "queries" are reset before the service gets them. "new-queries" does that once to each query that a node
+            has not sent in the first LEARN_S, such as each step of a takeover. Queries are told apart by their size.
+        once: each node gets one reset, and is then left alone.
     """
 
     share: Annotated[float, msgspec.Meta(gt=0, le=1)] = 0.15
     within_s: Annotated[float, msgspec.Meta(ge=0)] = 3.0
+    lost: Literal["answers", "queries", "new-queries"] = "answers"
+    once: bool = False
 
 
 def choose(random: Random, nodes: Sequence[str]) -> QueryResetParams:
@@ -52,12 +62,24 @@ class QueryReset:
         cluster = self._cluster
         params = self._params
         logs = await log_sizes(cluster, self._targets)
-        arming = (cluster.nodes[name].queries.reset(addresses(cluster), params.share) for name in self._targets)
+        details = {"nodes": list(self._targets), "effects": [Effect.LOSES_SERVICE]} | logs
+        awaits_new_queries = params.lost == "new-queries"
+        hits_max = NEW_QUERIES_MAX if awaits_new_queries else None
+        if params.once:
+            hits_max = 1
+
+        learn_s = LEARN_S if awaits_new_queries else None
+        arguments = addresses(cluster), params.share, params.lost != "answers", learn_s, hits_max
+        arming = (cluster.nodes[name].queries.reset(*arguments) for name in self._targets)
         await every(arming, "could not intercept the queries")
+        if awaits_new_queries:  # another fault must cause them, so only the heal can count the hits
+            await asyncio.sleep(LEARN_S)
+            return details
+
         await await_hit(cluster, self._targets, params.within_s)
         if not await is_hit(cluster, self._targets):  # ask again: a loss at the last moment counts, too
             raise Definite(f"too few answers of a service came within {params.within_s:g} s to lose one")
-        return {"nodes": list(self._targets), "effects": [Effect.LOSES_SERVICE]} | logs
+        return details
 
     async def verify(self) -> dict[str, Any]:
         """Return the counts of intercepted and lost answers. `inject` has already seen that one was lost."""
@@ -66,7 +88,8 @@ class QueryReset:
     async def heal(self) -> dict[str, Any]:
         """Stop the resets, and restart the servers that have exited because of them. Return the final counts."""
         await disarm(self._cluster, self._targets)
-        return await self.verify() | await revive(self._cluster, self._targets)
+        missed = {} if await is_hit(self._cluster, self._targets) else {"is_missed": True}
+        return missed | await self.verify() | await revive(self._cluster, self._targets)
 
 
 FAMILY = Family(

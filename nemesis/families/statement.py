@@ -21,6 +21,7 @@ from random import Random
 from typing import Annotated, Any, Final, Literal
 
 import msgspec
+from msgspec.structs import replace
 
 from kingslayer.api.capabilities import HasServices
 from kingslayer.api.errors import Definite
@@ -68,12 +69,14 @@ class StatementParams(TargetParams, frozen=True, kw_only=True):
         statements: the names of the statements to hit. Until a replica has sent one of them, all are hit.
         hold_ms: how long a statement is delayed, or a session stays open. The default outlasts a TTL of 2 s.
         within_s: how long statements are hit. A schedule sets it to the fault's duration.
+        once: each target gets one hit, and is then left alone. A statement that this action has never hit is preferred.
     """
 
     action: Action
     statements: tuple[str, ...] = ()
     hold_ms: Annotated[int, msgspec.Meta(ge=0, le=HOLD_MS_MAX)] = 2500
     within_s: Annotated[float, msgspec.Meta(ge=0)] = 3.0
+    once: bool = False
 
 
 def choose(random: Random, nodes: Sequence[str]) -> StatementParams:
@@ -91,7 +94,9 @@ class AtStatements:
         self._clock = asyncio.get_running_loop().time
         info = info_of(cluster.system)
         self._session_limit_s = info.silent_session_s if params.action == "silence" else info.open_session_s
-        self._relays = Relays(cluster, params.hold_ms / 1000, leaves_open=self._session_limit_s is not None)
+        self._relays = Relays(
+            cluster, params.hold_ms / 1000, leaves_open=self._session_limit_s is not None, once=params.once
+        )
         self._sessions_end_s = 0.0
         self._kills = Counter[str]()
         self._starting: set[str] = set()
@@ -117,7 +122,7 @@ class AtStatements:
             details["is_complete"] = starts.is_complete
             report = await self._relays.report()
         elif report.seen or not report.has_unparsed:  # skip the sweep only if all traffic so far was unreadable
-            report = await self._sweep(report, end_s)
+            report = await (self._hit_once if self._params.once else self._sweep)(report, end_s)
 
         if report.has_unparsed and self._action != START:
             kind, fallback = self._query_fault()
@@ -196,6 +201,27 @@ class AtStatements:
             self._sessions_end_s = self._clock() + (self._session_limit_s or 0)
         return report
 
+    async def _hit_once(self, report: StatementReport, end_s: float) -> StatementReport:
+        """Hit one statement of each target. The clients rest meanwhile, so that it is one of a background job."""
+        sources = {self._cluster.nodes[name].ip for name in self._params.nodes}
+        never_hit = [name for name, seen in report.seen.items() if self._action not in seen.actions]
+        any_statement_s = end_s - self._params.within_s / 2
+        self._cluster.traffic.stops.add(FAMILY.name)
+        try:
+            await asyncio.sleep(POLL_S)
+            while self._clock() < end_s and sources != {source for source, _ in report.hits}:
+                preferred = never_hit if self._clock() < any_statement_s else None
+                await self._arm(self._selected(report) or preferred or None)
+                await asyncio.sleep(POLL_S)
+                report = await self._relays.report()
+        finally:
+            self._cluster.traffic.stops.discard(FAMILY.name)
+
+        await self._arm(())
+        report = await self._relays.report()
+        await self._supervise(report)
+        return report
+
     def _fitting(self, report: StatementReport) -> list[str]:
         """Return the statements that the action can hit."""
         return [name for name, seen in report.seen.items() if seen.can_conflict or self._action != "conflict"]
@@ -264,6 +290,8 @@ class AtStatements:
         params = self._params
         if self._action not in ("delay", "vanish"):
             reset = QueryResetParams(params.target, params.nodes, params.otherwise, within_s=params.within_s)
+            if params.once:
+                reset = replace(reset, share=1.0, once=True, lost="queries" if self._action == "refuse" else "answers")
             return "query-reset", QueryReset(self._cluster, reset)
 
         # Leave the last replica running, so that it can overtake the paused ones.

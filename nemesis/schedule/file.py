@@ -83,7 +83,7 @@ def check(step: Step, nodes: Sequence[str]) -> None:
             "check that the times are in seconds",
         )
 
-    waits_for_write = step.write_within_s or step.write_s
+    waits_for_write = step.write_within_s or step.write_s or step.successor
     has_valid_times = 0 < step.write_within_s <= RUN_S_MAX and 0 < step.write_s <= RUN_S_MAX
     if waits_for_write and (step.when or not has_valid_times):
         raise UsageError(

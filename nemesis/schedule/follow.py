@@ -17,7 +17,7 @@ from kingslayer.history.effects import GROW
 from kingslayer.history.op import AWAIT, HEAL, INJECT, Call, EventType
 from kingslayer.nemesis.families import family
 from kingslayer.nemesis.schedule.file import latest_s
-from kingslayer.nemesis.schedule.moments import WRITE
+from kingslayer.nemesis.schedule.moments import SUCCESSOR, WRITE
 from kingslayer.nemesis.schedule.overlap import share_a_resource
 from kingslayer.options.config import Schedule, Step
 from kingslayer.units import SECOND_NS
@@ -169,7 +169,11 @@ class _FaultProgress:
             return Call(HEAL, step.fault, value)
         if self.state == "before_write":
             self.state = "awaiting_write"
-            return Call(AWAIT, step.fault, value | {"moment": WRITE, "within_s": step.write_within_s})
+            return Call(
+                AWAIT,
+                step.fault,
+                value | {"moment": SUCCESSOR if step.successor else WRITE, "within_s": step.write_within_s},
+            )
 
         if step.episode:
             value["episode"] = step.episode

@@ -19,6 +19,7 @@ from msgspec.structs import replace
 
 from kingslayer.api.errors import UsageError
 from kingslayer.nemesis.families import family
+from kingslayer.nemesis.groups import GROUP
 from kingslayer.nemesis.schedule.file import check
 from kingslayer.nemesis.schedule.overlap import check_count, first_conflict
 from kingslayer.nemesis.schedule.plan import Phase, plan, repeated
@@ -64,6 +65,7 @@ class FaultTable(_Table, frozen=True, rename={"start": "from"}):
     # It then goes on as if that had taken `write_after` seconds.
     write_within: float = 0.0
     write_after: float = 0.0
+    successor: bool = False  # that write must come from a new leader
     params: dict[str, Any] = {}
 
 
@@ -297,8 +299,9 @@ def _step(table: FaultTable, nodes: Sequence[str], time_limit_s: float, random: 
     step = Step(
         fault=0, kind=table.kind, start_s=start_s, stop_s=stop_s, params=params, when=when, episode=table.episode
     )
-    waits_for_write = table.write_within or table.write_after
-    return replace(step, write_within_s=table.write_within, write_s=table.write_after) if waits_for_write else step
+    if table.write_within or table.write_after or table.successor:
+        return replace(step, write_within_s=table.write_within, write_s=table.write_after, successor=table.successor)
+    return step
 
 
 def _completed_params(kind: str, explicit: dict[str, Any], nodes: Sequence[str], random: Random) -> dict[str, Any]:
@@ -318,7 +321,7 @@ def _completed_params(kind: str, explicit: dict[str, Any], nodes: Sequence[str],
         params["order"] = drawn.get("order", list(nodes))
 
     # A family with a role, such as kill-worker, finds its target by itself.
-    has_target = fault_family.role is None and {*TargetParams.__struct_fields__} <= {*fields}
+    has_target = fault_family.role is None and GROUP not in params and {*TargetParams.__struct_fields__} <= {*fields}
     if has_target and "target" in params and "nodes" not in params:
         target = params["target"]
         if target == MOMENT:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import re
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -39,6 +39,9 @@ UNSEEN: Final = "unseen"
 WRITE: Final = "write"
 """The event of an acknowledged write, which an active fault may await."""
 
+SUCCESSOR: Final = "successor"
+"""The event of such a write after a takeover."""
+
 FAST_POLL_S: Final = 0.02
 LINE_CHARS_MAX: Final = 300
 RECENT_S: Final = 1.0
@@ -66,6 +69,7 @@ class _WriteWait:
 
     since_s: float
     unserved: set[str]
+    away: Collection[str] = ()
     has_write: asyncio.Event = field(default_factory=asyncio.Event)
     has_all: asyncio.Event = field(default_factory=asyncio.Event)
 
@@ -149,25 +153,35 @@ class MomentWatcher:
             if moment == BECAME_LEADER and not waiter.done():
                 waiter.set_result(Moment(node, {"guessed": True}, asyncio.get_running_loop().time()))
 
-    def acknowledged(self, workload: str, took_s: float) -> None:
+    def acknowledged(self, workload: str, took_s: float, node: str = "") -> None:
         """Note that a write of a workload has succeeded, `took_s` after it was sent.
 
         It counts only for waits that began before it was sent. An older write may have been committed before the fault.
         """
         sent_s = asyncio.get_running_loop().time() - took_s
         for wait in self._write_waits:
-            if sent_s >= wait.since_s:
+            is_of_successor = node not in wait.away and self.may_have_successor(wait.away)
+            if sent_s >= wait.since_s and (is_of_successor or not wait.away):
                 wait.unserved.discard(workload)
                 wait.has_write.set()
                 if not wait.unserved:
                     wait.has_all.set()
 
-    async def write_within(self, seconds: float) -> AwaitedWrites:
+    def leaders(self) -> list[str]:
+        """Return the nodes whose last status said that they lead."""
+        return [node for node, status in self._last_status.items() if status.role == "leader"]
+
+    def may_have_successor(self, away: Collection[str]) -> bool:
+        """Return whether another node than these leads; always True if nodes report no status."""
+        return not self._last_status or any(node not in away for node in self.leaders())
+
+    async def write_within(self, seconds: float, away: Collection[str] = ()) -> AwaitedWrites:
         """Wait until each workload has a write that is sent from now on and acknowledged, or until the time is over.
 
         One workload's write says nothing about another: a successor may store values long before it grants locks.
+        If some nodes are `away`, their writes do not count, and another node must lead.
         """
-        wait = _WriteWait(asyncio.get_running_loop().time(), {*self._workloads})
+        wait = _WriteWait(asyncio.get_running_loop().time(), {*self._workloads}, away)
         deadline_s = wait.since_s + seconds
         self._write_waits.append(wait)
         try:

@@ -25,7 +25,7 @@ def fault_table(step: Step) -> str:
     else:
         keys |= {"at": step.start_s, "lasts": round(step.stop_s - step.start_s, 6)}
     if step.write_within_s:
-        keys |= {"write_within": step.write_within_s, "write_after": step.write_s}
+        keys |= {"write_within": step.write_within_s, "write_after": step.write_s, "successor": step.successor or None}
     return table("[[fault]]", keys | {"episode": step.episode or None, "params": step.params or None})
 
 

@@ -130,8 +130,20 @@ class StatementReport(msgspec.Struct, frozen=True):
 class Queries(Protocol):
     """The queries that the server sends to shared services over TCP, and their answers. `services` are addresses."""
 
-    async def reset(self, services: Sequence[str], share: float) -> None:
-        """Replace this share of the answers by a reset of their connection."""
+    async def reset(
+        self,
+        services: Sequence[str],
+        share: float,
+        of_queries: bool = False,
+        learn_s: float | None = None,
+        hits_max: int | None = None,
+    ) -> None:
+        """Replace this share of the answers by a reset of their connection.
+
+        Args:
+            of_queries: replace queries instead, so that the service never gets them.
+            learn_s: replace nothing for this long, and then only the first query of each new size.
+        """
 
     async def pause(self, services: Sequence[str], share: float, patience_s: float) -> None:
         """Hold back a query, and stop the server with SIGSTOP.
@@ -163,6 +175,7 @@ class Queries(Protocol):
         hold_s: float,
         leaves_open: bool,
         spared: Sequence[str] = (),
+        once: bool = False,
     ) -> None:
         """Hit these statements from these addresses; with None, all statements. A further call changes the aim.
 
@@ -171,6 +184,7 @@ class Queries(Protocol):
             hold_s: how long a statement is delayed, or a session stays silent.
             leaves_open: whether a silent session that was hit stays open even after `release`.
             spared: the statements that the action "start" does not hit.
+            once: hit one statement of each address, and no more.
         """
 
     async def strikes(self) -> Sequence[StatementHit]:

@@ -212,6 +212,22 @@ class NodeGroup(Protocol[N]):
         """Start the process of a dead node again, with its data."""
 
 
+class Steering(Protocol):
+    """Decides which of the clients' requests some nodes get during a fault. It only delays requests, or adds reads."""
+
+    async def only_read(self, nodes: Sequence[str]) -> None:
+        """Let the nodes read some keys, and from then on send them only reads of those keys."""
+
+    async def hold_changes(self, nodes: Sequence[str]) -> None:
+        """Collect requests that compete for a key, such as claims, and then send the nodes nothing."""
+
+    def send_changes(self, patience_s: float) -> None:
+        """Send the nodes only such requests. Some clients wait this long for their answer."""
+
+    def release(self) -> None:
+        """Let the usual load go on."""
+
+
 @dataclass
 class Traffic:
     """The switch that stops the clients of a run.
@@ -227,6 +243,7 @@ class Traffic:
     calls: int = 0
     grow: Callable[[int], Awaitable[int]] | None = None
     writes: Counter[str] = field(default_factory=Counter)
+    steering: Steering | None = None
 
 
 class Cluster(NodeGroup[Node], Protocol):

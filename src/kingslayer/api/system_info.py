@@ -54,6 +54,8 @@ class SystemInfo:
         log_excuses: regular expressions for harmless log lines that look like alarms. A server that exits with such a
             line does not count as crashed.
         leader_lines: regular expressions for the log line of a new leader. Without a status, they aim faults.
+        work_lines: regular expressions for the log lines of work that only the leader may do.
+        fencing: promises that a replaced leader logs no such work, even if it was paused just before its write.
         stops_by_design: whether a server may exit or abort by itself when it notices trouble; or the exit codes with
             which it may.
         clients_ask_all: whether each client sends its requests to all nodes.
@@ -93,6 +95,8 @@ class SystemInfo:
     extends: str | Sequence[str | Primitive] = ()
     outlives_full_disk: bool = False
     no_errors: bool = False
+    work_lines: Sequence[str] = ()
+    fencing: bool = False
 
     def withdrawn(self) -> tuple[str, ...]:
         """Return the entries of `without`, and those of the facets that give the full name of a promise."""
@@ -166,6 +170,8 @@ _ONLY_IN_INFO: Final = (
     "extends",
     "outlives_full_disk",
     "no_errors",
+    "work_lines",
+    "fencing",
 )
 """An older class may use these names for something else, so its attributes of these names only get a warning."""
 _FIELDS: Final = tuple(field.name for field in fields(SystemInfo) if field.name not in _ONLY_IN_INFO)

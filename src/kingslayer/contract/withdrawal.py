@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import Final, NamedTuple
 
-from kingslayer.history.timeline import CRASH, KILL, POWER, TimedFault
+from kingslayer.history.timeline import CRASH, KILL, POWER, SERVICE_CUT, SERVICE_KILL, TimedFault
 from kingslayer.promises import cluster
 
 _ENTRY: Final = re.compile(r"\s*(?P<promise>.*?)(?:\s+under\b(?P<faults>.*))?\s*", re.DOTALL)
@@ -46,7 +46,8 @@ class Withdrawal(NamedTuple):
 
         # Each restart tests one of the two promises of durability. Another family counts as a whole if it is named.
         family = fault.window.kind
-        if not fault.restarts or (family in self.occasions and family not in (KILL, POWER)):
+        whole_families = {family, *fault.occasions.intersection((SERVICE_CUT, SERVICE_KILL))} - {KILL, POWER}
+        if not fault.restarts or not whole_families.isdisjoint(self.occasions):
             return is_named
         tested = cluster.POWER if POWER in fault.occasions else cluster.CRASH
         return self.promise == tested.name

@@ -28,6 +28,7 @@ class Effect(StrEnum):
         CUTS_LINKS: some nodes do not hear others.
         SKEWS_CLOCKS: servers see a wrong time.
         LOSES_SERVICE: servers lose a shared service, such as their database. They may stop, then or at a later query.
+        LOSES_LEASE: a leader may lose its lease in a store, and may stop when it notices. The nemesis adds this effect.
         HOLDS_THREADS: a thread of a server may be held in the middle of a change. No fault records this effect: it
             follows from the family.
     """
@@ -46,6 +47,7 @@ class Effect(StrEnum):
     CUTS_LINKS = "cuts-links"
     SKEWS_CLOCKS = "skews-clocks"
     LOSES_SERVICE = "loses-service"
+    LOSES_LEASE = "loses-lease"
     HOLDS_THREADS = "holds-threads"
 
 

@@ -87,6 +87,8 @@ class FaultWindow:
             return f"the admin action {self.params.get('action')} was not confirmed: {self.healed['unconfirmed']}"
         if self.healed.get("removed") == []:
             return "the cluster refused to remove a member"
+        if self.healed.get("is_missed"):
+            return "no node sent a new query"
         missed_its_failpoints = self.params.get("hits") == {}
         return str(self.params.get("note") or "no failpoint was reached") if missed_its_failpoints else ""
 
@@ -128,6 +130,19 @@ class FaultWindow:
                 lost_peers.setdefault(source, set()).add(node)
         isolated = tuple(node for node in all_nodes if 2 * len(lost_peers[node]) > len(all_nodes) - 1)
         return isolated or tuple(node for node in all_nodes if lost_peers[node])
+
+    def may_affect(self, node: str, effect: Effect) -> bool:
+        """Return whether the fault may have had this effect on a node."""
+        without_store = self.params.get("without_store")
+        if effect in (Effect.LOSES_SERVICE, Effect.LOSES_LEASE) and isinstance(without_store, list | tuple):
+            return self.has(effect) and node in without_store
+        return self.has(effect) and self.may_hit(node)
+
+    @property
+    def store(self) -> Mapping[str, Any]:
+        """What it recorded about the store whose members it hit; empty for a fault of the nodes."""
+        facts = self.params.get("store")
+        return facts if isinstance(facts, Mapping) else {}
 
     def may_hit(self, node: str) -> bool:
         """Return whether the fault may have hit a node: any node, unless it was active and names its nodes."""

@@ -20,6 +20,8 @@ PAUSE: Final = "pause"
 POWER: Final = "power"
 RESTART: Final = "restart"
 FAILOVER: Final = "failover"
+SERVICE_CUT: Final = "service-cut"
+SERVICE_KILL: Final = "service-kill"
 
 _OF_EFFECTS: Final = {Effect.PAUSES: PAUSE, Effect.CUTS_LINKS: PARTITION}
 _OF_FAILPOINTS: Final = {"kill": KILL, "power": POWER, "tear": POWER}
@@ -105,8 +107,10 @@ def _timed(window: FaultWindow, node_count: int | None) -> TimedFault:
 
 def _occasions(window: FaultWindow, *, spares_nodes: bool) -> frozenset[str]:
     """Return a fault's family, and the names of what it has done to the servers themselves."""
-    occasions = {window.kind}
-    hits_database = window.has(Effect.LOSES_SERVICE)
+    occasions = _names_of(window)
+    # A fault that also divides the nodes, or that lasts until a takeover, is more than the loss of a database.
+    hits_nodes = bool(window.links("unheard") or window.healed.get("has_successor"))
+    hits_database = window.has(Effect.LOSES_SERVICE) and not hits_nodes
     if window.has(Effect.RESTARTS) and "services" not in window.params:
         occasions.add(RESTART)
         is_graceful = window.has(Effect.SIGNALS) or window.kind == "rolling-restart"
@@ -125,6 +129,21 @@ def _occasions(window: FaultWindow, *, spares_nodes: bool) -> frozenset[str]:
         if isinstance(hit, Mapping) and hit.get("action") in _OF_FAILPOINTS:
             occasions.add(_OF_FAILPOINTS[hit["action"]])
     return frozenset(occasions)
+
+
+def _names_of(window: FaultWindow) -> set[str]:
+    """Return a fault's family, and the families of the faults at a service that have the same effect."""
+    if not window.has(Effect.LOSES_SERVICE):
+        return {window.kind}
+    if window.kind == KILL:
+        return {SERVICE_KILL}
+
+    names = set() if window.kind == PAUSE else {window.kind}
+    if window.kind in (PARTITION, PAUSE):
+        names.add(SERVICE_CUT)
+        if window.store.get("hits_leader"):  # a failover ends sessions, as a restart does
+            names.add(SERVICE_KILL)
+    return names
 
 
 def _may_depose_leader(window: FaultWindow) -> bool:

@@ -337,6 +337,7 @@ class Step(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
             so long. A schedule with such a fault is followed in lockstep: each injection and heal waits for the earlier
             ones.
         write_s: the time from `start_s` at which the schedule goes on after that wait, however long it took.
+        successor: that wait is for a takeover: another node must lead, and the write must not be the old leader's.
     """
 
     fault: int
@@ -348,6 +349,7 @@ class Step(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     episode: int = 0
     write_within_s: float = 0.0
     write_s: float = 0.0
+    successor: bool = False
 
 
 class Schedule(msgspec.Struct, frozen=True):
@@ -359,6 +361,20 @@ class Schedule(msgspec.Struct, frozen=True):
 
     steps: tuple[Step, ...] = ()
     waits: bool | msgspec.UnsetType = msgspec.UNSET
+
+
+class Orchestrator(msgspec.Struct, frozen=True, kw_only=True):
+    """What checkers must know about nodes that elect their leader through a store.
+
+    Attributes:
+        takeover_s: as measured or declared; 0 if it is unknown.
+        needs_majority: False if the nodes have no data of their own, so that any one of them can take over.
+        leads_by_session: a leader stays in place for as long as its connection to the store is open.
+    """
+
+    takeover_s: float = 0.0
+    needs_majority: bool = True
+    leads_by_session: bool = False
 
 
 class Expected(msgspec.Struct, frozen=True, kw_only=True):
@@ -383,6 +399,7 @@ class Expected(msgspec.Struct, frozen=True, kw_only=True):
         without: the promises that a user's system withdraws by their full names; None for a built-in system.
         no_successor_s: if the system promises failovers, and no node replaced its paused leader before a scenario:
             how long the run waited.
+        orchestrator: set if the nodes elect their leader through a store.
     """
 
     logs: tuple[str, ...] = ()
@@ -404,6 +421,7 @@ class Expected(msgspec.Struct, frozen=True, kw_only=True):
     own_promises: dict[str, str] = {}
     kept_holds: bool = False
     refusable: tuple[str, ...] = ()
+    orchestrator: Orchestrator | None = None
 
 
 class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
