@@ -20,6 +20,7 @@ from kingslayer.history.leaders import Status, statuses
 from kingslayer.history.op import ENDED, Op
 from kingslayer.history.stalls import longest_unstalled_part, stalls
 from kingslayer.history.verdict import Verdict
+from kingslayer.options.config import Orchestrator
 from kingslayer.units import SECOND_NS
 
 SILENCE_NS: Final = 2 * SECOND_NS
@@ -50,10 +51,12 @@ class Succession:
 
     Args:
         failover_s: 0 if it is unknown.
+        orchestrator: its store may need no majority of the nodes, and may keep a paused leader's session.
     """
 
     nodes: Sequence[str]
     failover_s: float = 0.0
+    orchestrator: Orchestrator | None = None
     name = "succession"
 
     def check(self, history: History) -> Verdict:
@@ -66,7 +69,7 @@ class Succession:
         successors = 0
         symptoms = []
         for fault in history.faults:
-            if fault.kind not in _DOWN or not fault.verified:
+            if fault.kind not in _DOWN or not fault.verified or fault.store:
                 continue
             last_before = {status.node: status for status in answers if status.end_ns <= fault.inject_ns}
             leaders = [status for status in last_before.values() if status.role == "leader"]
@@ -82,6 +85,8 @@ class Succession:
             ]
             if any(status.role == "leader" for status in during_fault):
                 successors += 1
+            elif fault.kind == "pause" and self.orchestrator and self.orchestrator.leads_by_session:
+                continue
             elif self._has_majority(survivors, [*last_before.values(), *during_fault]):
                 symptoms += self._symptoms(history, fault, leaders[0], survivors, during_fault)
 
@@ -101,6 +106,8 @@ class Succession:
         Learners do not vote. A learner that the fault has hit still counts in the total, which errs against an
         accusation.
         """
+        if self.orchestrator and not self.orchestrator.needs_majority:
+            return bool(survivors)
         learners = {status.node for status in answers if status.role == "learner"}
         return 2 * len({*survivors} - learners) > len({*self.nodes} - learners.intersection(survivors))
 

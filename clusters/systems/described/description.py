@@ -64,6 +64,7 @@ class ServerTable(msgspec.Struct, kw_only=True):
     log_excuses: list[str] = []
     leader_lines: list[str] = []
     follower_lines: list[str] = []
+    work_lines: list[str] = []
     stops_by_design: bool | list[Annotated[int, msgspec.Meta(ge=0, le=255)]] = False
 
 
@@ -112,6 +113,7 @@ class _File(msgspec.Struct, kw_only=True):
     detects_damage: bool = False
     outlives_full_disk: bool = False
     no_errors: bool = False
+    fencing: bool = False
     available: bool = False
     stateless: bool = False
     not_in_all: dict[str, str] = {}
@@ -225,7 +227,7 @@ class Description:
         has_client = self.requests or self.client.speaks or has_client_program
         if has_client or self.own:
             return False
-        return self.status is not None or bool(self.server.leader_lines)
+        return self.status is not None or bool(self.server.leader_lines or self.server.work_lines)
 
     def where(self, section: str, key: str = "") -> str:
         """Return a prefix for error messages, such as "my.toml: [server] start"."""
@@ -333,7 +335,7 @@ def read_description(file: str) -> Description:
     )
     _check_patterns(description.server.log_patterns.values(), description.where("server", "log_patterns"))
     _check_patterns(description.server.log_excuses, description.where("server", "log_excuses"))
-    for key in ("leader_lines", "follower_lines"):
+    for key in ("leader_lines", "follower_lines", "work_lines"):
         _check_patterns(getattr(description.server, key), description.where("server", key))
     _check_roles(description)
     _check_stateless(description)
@@ -392,6 +394,10 @@ def _check_roles(description: Description) -> None:
         )
         raise UsageError(what, "remove it; it is for servers that only elect a leader, and tell it only in their logs")
 
+    if description.info.fencing and not server.work_lines:
+        hint = "add `work_lines` to [server]; the promises to clients need no such key"
+        raise UsageError(f"{description.file}: fencing needs to know when a node does the leader's work", hint)
+
     if description.info.exclusive_s is not None and not has_roles:
         hint = "add [status]; or, without [client], add `leader_lines` and `follower_lines` to [server]"
         raise UsageError(f"{description.file}: exclusive_s needs to know when a node stops leading", hint)
@@ -417,7 +423,10 @@ def _check_stateless(description: Description) -> None:
 def _without_client_faults(description: Description) -> Description:
     """Exclude the faults that hit only clients from `--nemesis all`, for a system that has no clients."""
     # Each value is the reason that the user sees. A reason from the description takes precedence.
-    skipped = dict.fromkeys(_OF_CLIENTS, "the server has no clients") | dict(description.info.not_in_all)
+    skipped = dict.fromkeys(_OF_CLIENTS, "the server has no clients")
+    if description.server.work_lines and "clock" not in description.info.survives:
+        skipped["clock"] = "a scheduler may rightly wait for the time of day; list it in `survives` if yours does not"
+    skipped |= description.info.not_in_all
     return replace(description, info=replace(description.info, not_in_all=skipped))
 
 
@@ -478,6 +487,8 @@ def _info(document: _File, server: ServerTable, client: ClientTable, register: A
         not_in_all=document.not_in_all,
         log_excuses=server.log_excuses,
         leader_lines=server.leader_lines,
+        work_lines=server.work_lines,
+        fencing=document.fencing,
         stops_by_design=server.stops_by_design,
         is_described=True,
     )

@@ -51,7 +51,8 @@ def idle_keys(description: Description) -> Iterator[str]:
         yield f"{description.file}: detects_damage has no effect without the tables [files] and [members]"
     # A line that names another node as the leader also shows that this one has stepped down.
     names_leaders = any("(?P<leader>" in pattern for pattern in server.leader_lines)
-    if description.only_elects and status is None and not (server.follower_lines or names_leaders):
+    shows_steps_down = server.follower_lines or server.work_lines or names_leaders
+    if description.only_elects and status is None and not shows_steps_down:
         yield (
             f"{description.where('server', 'leader_lines')} does not show that a leader steps down, so a run can miss "
             "a cluster that has no leader; add `follower_lines`"

@@ -3,16 +3,26 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import re
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any
+from itertools import pairwise
+from typing import Any, Final
 
 from kingslayer.api.errors import ClusterError, Definite, NotLeader
 from kingslayer.api.nodes import node_named
 from kingslayer.api.protocols import Node, NodeStatus
 from kingslayer.clusters.systems.described.description import ServerTable
+from kingslayer.clusters.systems.shared.answers import answers
 from kingslayer.clusters.systems.shared.server import LOG
+
+POLL_S: Final = 0.05
+WORK_PERIOD_S_MIN: Final = 0.5
+WORK_PERIOD_S_MAX: Final = 5.5
+"""A leader must log work at least every five seconds. With rarer work, no episode could show two workers."""
+IDLE_PERIODS: Final = 2.5
+"""A node that has skipped two rounds of work does not serve."""
 
 
 @dataclass
@@ -21,13 +31,23 @@ class _Log:
 
     offset: int
     leads: bool = False
+    worked_s: float = -math.inf
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
 
 class LoggedRoles:
-    """Reads a node's role from its log. It leads from a line of `leader_lines` until one of `follower_lines`."""
+    """Reads a node's role from its log. It leads from a line of `leader_lines` until one of `follower_lines`.
+
+    A server with `work_lines`, and without `follower_lines`, leads for as long as it keeps working.
+
+    Attributes:
+        work_period_s: the time between two actions of the first leader.
+    """
 
     def __init__(self, server: ServerTable) -> None:
+        self.work_period_s = WORK_PERIOD_S_MIN
+        self._work_patterns = [*map(re.compile, server.work_lines)]
+        self._leads_by_work = bool(server.work_lines) and not server.follower_lines
         self._patterns = [
             (re.compile(pattern), leads)
             for leads, patterns in ((True, server.leader_lines), (False, server.follower_lines))
@@ -56,13 +76,46 @@ class LoggedRoles:
                 log.offset += len(complete_lines + newline)
                 for line in complete_lines.decode(errors="replace").splitlines():
                     log.leads = self._leads_after(line, node, log.leads)
+                    if any(pattern.search(line) for pattern in self._work_patterns):
+                        log.worked_s = asyncio.get_running_loop().time()
         except ClusterError as error:
             raise OSError(error.message) from None
 
         # `starting` has replaced the entry meanwhile, so these lines are those of the old process.
         if log is not self._logs[node.name]:
             raise OSError("the server has restarted")
-        return NodeStatus("leader", None, node.name) if log.leads else NodeStatus("follower", None, None)
+        leads = self._is_recent(log.worked_s) if self._leads_by_work else log.leads
+        return NodeStatus("leader", None, node.name) if leads else NodeStatus("follower", None, None)
+
+    async def is_working(self, node: Node) -> bool:
+        """Return whether a node has logged work lately. Raises as `ask` does."""
+        await self.ask(node)
+        return self._is_recent(self._logs[node.name].worked_s)
+
+    async def measure_work(self, nodes: Sequence[Node], first_s: float) -> bool:
+        """Measure `work_period_s` on a new cluster. Return False if the work is too rare to be judged.
+
+        Args:
+            first_s: how long the first action may take.
+        """
+        loop = asyncio.get_running_loop()
+        deadline_s = loop.time() + first_s
+        times_s: list[float] = []
+        while loop.time() < deadline_s:
+            await answers(self.ask, nodes)
+            latest_s = max(log.worked_s for log in self._logs.values())
+            if latest_s > max(times_s, default=-math.inf):
+                times_s.append(latest_s)
+                deadline_s = latest_s + WORK_PERIOD_S_MAX
+            # The first line may be old, and one round of work may log several.
+            if len(times_s) > 2 and times_s[-1] - times_s[1] >= WORK_PERIOD_S_MIN:
+                self.work_period_s = max(WORK_PERIOD_S_MIN, *(later - earlier for earlier, later in pairwise(times_s)))
+                return True
+            await asyncio.sleep(POLL_S)
+        return False
+
+    def _is_recent(self, worked_s: float) -> bool:
+        return asyncio.get_running_loop().time() - worked_s < IDLE_PERIODS * self.work_period_s
 
     def _leads_after(self, line: str, node: Node, leads: bool) -> bool:
         """Return whether a node leads after it has logged a line. A line may name another node as the leader.
@@ -77,9 +130,16 @@ class LoggedRoles:
 
 
 class LeaderFinder:
-    """The client of the facet "leadership": asks one node whether it leads."""
+    """The client of the facet "leadership": asks one node whether it leads, and with `work` whether it works."""
 
-    def __init__(self, ask: Callable[[Node], Awaitable[NodeStatus]], node: Node, options: Mapping[str, Any]) -> None:
+    def __init__(
+        self,
+        ask: Callable[[Node], Awaitable[NodeStatus]],
+        node: Node,
+        options: Mapping[str, Any],
+        work: LoggedRoles | None = None,
+    ) -> None:
+        self._work = work
         self._ask = ask
         self._node = node
 
@@ -98,8 +158,11 @@ class LeaderFinder:
         """
         try:
             status = await self._ask(self._node)
+            is_idle = self._work is not None and not await self._work.is_working(self._node)
         except OSError as error:
             raise Definite(str(error) or "no answer") from None
         if status.role != "leader":
             raise NotLeader(leader=status.leader)
+        if is_idle:
+            raise Definite("it leads, but logs no work")
         return status.term

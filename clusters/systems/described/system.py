@@ -135,15 +135,22 @@ class DescribedSystem:
         description = self.description
         self._status: StatusFetcher | None = None
         self._roles: LoggedRoles | None = None
+        if description.server.work_lines or (description.only_elects and description.status is None):
+            self._roles = LoggedRoles(description.server)
         if description.status is not None:
             self._status = StatusFetcher(description, self.values, self._clients.program)
             self.status = self._status.ask
-        elif description.only_elects:
-            self._roles = LoggedRoles(description.server)
+        elif self._roles:
             self.status = self._roles.ask
 
         if description.only_elects:  # the only operation of such a system is to ask who leads
-            self.facets[LEADERSHIP] = partial(LeaderFinder, self.status)
+            work = self._roles if description.server.work_lines else None
+            self.facets[LEADERSHIP] = partial(LeaderFinder, self.status, work=work)
+
+    @property
+    def work_period_s(self) -> float:
+        """How often the leader logs work."""
+        return self._roles.work_period_s if self._roles else 0.0
 
     async def _has_role(self, values: Values) -> Reply:
         """Stand in for a missing `ready` step: a server is ready once it reports its role."""
@@ -363,12 +370,21 @@ class DescribedSystem:
     @property
     def are_nodes_alike(self) -> bool:
         """Whether all nodes start in one way, know no peers, and refer no client to a leader."""
+        return not (self.has_peers or self.refers_to_leader)
+
+    @property
+    def has_peers(self) -> bool:
+        """Whether the nodes may know each other. Different services of a compose file do so by their names."""
+        has_several_services = self.description.server.compose is not None and len(self._compose.services) > 1
+        return has_several_services or self._names_peers
+
+    @property
+    def refers_to_leader(self) -> bool:
+        """Whether a node may tell a client that it does not lead."""
         description = self.description
-        if description.server.compose is not None and len(self._compose.services) > 1:
-            return False
         requests = [request for table in description.requests.values() for request in table.values()]
         request_has_not_leader = any(isinstance(request, dict) and "not_leader" in request for request in requests)
-        return not (self._names_peers or description.client.not_leader or request_has_not_leader)
+        return bool(description.client.not_leader or request_has_not_leader)
 
     def _are_peers(self) -> bool:
         """Return whether the description connects the nodes: by a service, or by telling one about another."""
@@ -535,6 +551,8 @@ class DescribedSystem:
         if status is not None:
             await status.reset(nodes)
             await _concurrently(_require_answer(status.where, status.ask, node, hint=status.hint) for node in nodes)
+        if self.description.server.work_lines:
+            await self._require_work(nodes)
         if self.description.only_elects:
             await self._require_leader(nodes)
         if self._digests is not None:
@@ -563,6 +581,14 @@ class DescribedSystem:
 
         await _concurrently(complete_on(node) for node in nodes)
 
+    async def _require_work(self, nodes: Sequence[Node]) -> None:
+        """Wait until the first leader has logged work a few times."""
+        assert self._roles is not None
+        if not await self._roles.measure_work(nodes, self.description.server.timeout_s):
+            what = f"{self.description.where('server', 'work_lines')}: no node logs such a line at least every 5 s"
+            hint = "correct the pattern, flush the server's output, and give it a job that is due each second"
+            raise ContractError(what, f"{hint}; {await log_tail(nodes[0])}")
+
     async def _require_leader(self, nodes: Sequence[Node]) -> None:
         """Wait for the first election."""
         description = self.description
@@ -574,7 +600,9 @@ class DescribedSystem:
                     what = f"{description.file}: {node.name}: the server process ended{await _exit_code(node)}"
                     raise ClusterError(what, f"the server must stay in the foreground; {await log_tail(node)}")
             if loop.time() >= deadline_s:
-                where = description.where("server", "leader_lines") if self._roles else description.where("status")
+                where = (
+                    description.where("server", "leader_lines") if self._status is None else description.where("status")
+                )
                 what = f"{where}: no node of the new cluster leads within {description.server.timeout_s:g} s"
                 raise ContractError(what, f"correct that key, or the peers; {await log_tail(nodes[0])}")
             await asyncio.sleep(POLL_S)

@@ -11,6 +11,8 @@ MAJORITY: Final = "three nodes"
 FAILS_OVER: Final = "available or failover_s"
 AVAILABLE: Final = "available"
 EXCLUSIVE: Final = "exclusive_s"
+LOGS_WORK: Final = "work_lines"
+FENCES: Final = "fencing"
 WITHOUT_ERRORS: Final = "no_errors"
 DIGESTS: Final = "digests"
 LASTING_STATE: Final = "state that outlasts a connection"
@@ -83,6 +85,24 @@ EXCLUSIVE_LEADER: Final = Promise(
     count="answers_while_another_node_led",
     broken_by=("two nodes lead at once",),
 )
+SINGLE_WORKER: Final = Promise(
+    name="cluster.single_worker",
+    sentence="An old leader does not go on working beside its successor",
+    needs=(REPLICAS, LOGS_WORK),
+    situation="another node takes over the work",
+    checks=("work",),
+    count="handovers",
+    broken_by=("two nodes work at once",),
+)
+FENCING: Final = Promise(
+    name="cluster.fencing",
+    sentence="The store refuses the late work of an old leader",
+    needs=(REPLICAS, FENCES),
+    situation="a leader's query is held back until its successor has worked",
+    checks=("work",),
+    count="late_queries",
+    broken_by=("unfenced work",),
+)
 AGREEMENT: Final = Promise(
     name="cluster.agreement",
     sentence="Replicas have the same data",
@@ -154,6 +174,8 @@ ROWS: Final = (
     AVAILABILITY,
     SINGLE_LEADER,
     EXCLUSIVE_LEADER,
+    SINGLE_WORKER,
+    FENCING,
     AGREEMENT,
     CATCH_UP,
     RECOVERY,
