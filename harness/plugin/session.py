@@ -22,6 +22,7 @@ from kingslayer import workloads
 from kingslayer.api.errors import ClusterError, HarnessError
 from kingslayer.api.protocols import System
 from kingslayer.api.system_info import info_of
+from kingslayer.harness.batch.scratch import scratch_folder
 from kingslayer.harness.batch.suite.catalog import Catalog
 from kingslayer.harness.batch.suite.defaults import RunDefaults
 from kingslayer.harness.batch.suite.entry import Function, SuiteTest
@@ -41,8 +42,10 @@ from kingslayer.harness.run.commits import commit_of, short
 from kingslayer.harness.signals.hooks import is_users
 from kingslayer.harness.subjects.cluster.boot_in_child import try_boot
 from kingslayer.harness.subjects.cluster.configure import configure, left_open
+from kingslayer.harness.subjects.cluster.driving import takeover
 from kingslayer.harness.subjects.cluster.driving.scenario import (
     has_plain_replicas,
+    is_orchestrator,
     is_stateless,
 )
 from kingslayer.harness.subjects.cluster.evidence.recovery import is_virtual
@@ -336,6 +339,8 @@ def open_session(pytest_config: pytest.Config, chosen: Mapping[str, Any]) -> Clu
     sharing = ExitStack()
     sharing.enter_context(shared_with_runs(known))
     pytest_config.add_cleanup(sharing.close)
+    if is_orchestrator(testbed.system):
+        sharing.enter_context(takeover.shared_in(Path(sharing.enter_context(scratch_folder()).path)))
 
     matrix = options.is_on(pytest_config, "--cluster-matrix")
     live = LiveProgress(pytest_config, testbed.system)

@@ -23,6 +23,7 @@ from kingslayer.compat import forwarding
 from kingslayer.nemesis.scenarios.conditions import NODES_FOR_FAILOVER as NODES_FOR_FAILOVER
 from kingslayer.nemesis.scenarios.conditions import Conditions, choices_in
 from kingslayer.nemesis.scenarios.mix import Mix
+from kingslayer.nemesis.scenarios.over_store import PLAYS
 from kingslayer.nemesis.scenarios.traits import ranked, unranked
 from kingslayer.nemesis.scenarios.walk import Walk
 from kingslayer.nemesis.schedule.language import SUFFIX, FaultTable
@@ -55,6 +56,8 @@ class ScenarioSpec(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_o
         suite_rate: its rate in the suite, unless the user sets one.
         earlier_options: what earlier releases played in place of `options`. Their stored runs and cases keep it.
         few_conditions: replaces `conditions` for a general store.
+        plays: its episodes, by their names in over_store.py.
+        both_sides: in these episodes, scripts ask both the old leader and its successor.
     """
 
     mistake: str
@@ -86,6 +89,8 @@ class ScenarioSpec(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_o
     always: str = ""
     conditions: tuple[str, ...] = ()
     few_conditions: tuple[str, ...] = ()
+    plays: tuple[str, ...] = ()
+    both_sides: bool = False
 
     def nodes_near(self, count: int) -> int:
         """Return `count`, or a nearby even node count if the scenario needs one: 3 and 5 both become 4.
@@ -128,7 +133,12 @@ class Scenario(
 
     def __post_init__(self) -> None:
         has_own_faults = self.faults or self.mix
-        if not (self.has_preset or self.facts.conditions):
+        if self.facts.plays:
+            if self.has_preset or self.facts.conditions or not self.facts.services:
+                raise ValueError("`plays` needs `services = true`, and allows no other faults")
+            if unknown := [name for name in self.facts.plays if name not in PLAYS]:
+                raise ValueError(f"`plays` has {unknown[0]!r}, which is not one of {', '.join(PLAYS)}")
+        elif not (self.has_preset or self.facts.conditions):
             raise ValueError("a scenario needs a [[fault]], a [mix], a [walk] or `conditions`")
         if self.walk and (has_own_faults or self.facts.nodes_min < NODES_FOR_FAILOVER):
             raise ValueError("a [walk] needs three nodes, and plans all faults itself: it allows no [[fault]] or [mix]")
@@ -177,6 +187,8 @@ class Scenario(
 
     def families(self) -> list[str]:
         """Return the distinct fault families that the scenario uses. Of drawn conditions, only `always` counts."""
+        if self.facts.plays:  # it needs none of them, but leaves out the episodes that it cannot have
+            return []
         if not self.has_preset:
             return Conditions(**{name: words[0] for name, words in choices_in(self.facts.always).items()}).families()
         mixed = [fault.kind for fault in self.mix.faults] if self.mix else []

@@ -20,6 +20,7 @@ from kingslayer.nemesis.scenarios import HINT, Scenario, ScenarioFault
 from kingslayer.nemesis.scenarios.conditions import draw
 from kingslayer.nemesis.scenarios.drawn import DrawnEpisode, Units
 from kingslayer.nemesis.scenarios.mix import MixedFault, mixed_steps
+from kingslayer.nemesis.scenarios.over_store import Topology, episodes_of, lacking, steps_of
 from kingslayer.nemesis.scenarios.walk import Table, walk_episodes
 from kingslayer.nemesis.schedule.language import checked_step, fixed_steps
 from kingslayer.nemesis.schedule.overlap import check_count
@@ -65,6 +66,7 @@ def plan_scenario(
     hold_s: float = USUAL_HOLD_S,
     missing: Collection[str] = (),
     options: Mapping[str, Any] = {},
+    topology: Topology | None = None,
 ) -> Schedule:
     """Return a schedule that repeats the scenario as often as fits into the time limit, but at least once.
 
@@ -80,6 +82,11 @@ def plan_scenario(
     nodes_min = scenario.facts.nodes_min
     if len(nodes) < nodes_min:
         raise UsageError(f"the scenario {name} needs at least {nodes_min} nodes", "use more nodes")
+
+    if scenario.facts.plays:
+        episodes = episodes_of(scenario.facts.plays, topology or Topology(), nodes)
+        possible = [episode for episode in episodes if not lacking(episode, missing)]
+        return plan((), steps_of(name, possible, nodes, LEAD_S, random), nodes, random)
 
     # A scenario that gives its times in seconds is not scaled.
     failover_s = 1.0 if scenario.facts.in_seconds else failover_s

@@ -16,11 +16,13 @@ from kingslayer.api.protocols import CLIENT_PROCESSES, Backend, Cluster, HasStat
 from kingslayer.api.system_info import info_of
 from kingslayer.history.scripts import given_in
 from kingslayer.nemesis.families import FAMILIES, family
+from kingslayer.nemesis.groups import check_machines
 from kingslayer.nemesis.points import PointParams
 from kingslayer.nemesis.scenarios import FILES as SCENARIOS
 from kingslayer.nemesis.scenarios import scenario_in
 from kingslayer.nemesis.scenarios.drawn import Units
 from kingslayer.nemesis.scenarios.episodes import USUAL_FAILOVER_S, USUAL_HOLD_S, plan_scenario
+from kingslayer.nemesis.scenarios.over_store import Topology
 from kingslayer.nemesis.schedule import file, language
 from kingslayer.nemesis.schedule.moments import BECAME_LEADER, LOG_LINE
 from kingslayer.nemesis.schedule.plan import Phase, plan
@@ -109,17 +111,19 @@ def plan_run(
     style: Style = Style(),  # noqa: B008 - immutable
     failover_s: float = USUAL_FAILOVER_S,
     hold_s: float = USUAL_HOLD_S,
+    topology: Topology | None = None,
 ) -> Schedule:
     """Return the schedule of a run: the file of --schedule, or a plan from the seed.
 
     Args:
         missing: families that groups leave out, see `left_out`; or that the mix of a scenario leaves out.
         failover_s, hold_s: the units of time, if the run has a scenario.
+        topology: the stores and the takeover, if that scenario is for nodes over a store.
 
     Raises:
         UsageError: there is no such family, or a file is wrong.
     """
-    schedule = _planned(config, missing, style, Units(failover_s, hold_s))
+    schedule = _planned(config, missing, style, Units(failover_s, hold_s), topology)
     return _limited_to_points(schedule, config) if config.points else schedule
 
 
@@ -143,7 +147,9 @@ def _limited_to_points(schedule: Schedule, config: RunConfig) -> Schedule:
     return replace(schedule, steps=tuple(steps))
 
 
-def _planned(config: RunConfig, missing: Collection[str], style: Style, units: Units) -> Schedule:
+def _planned(
+    config: RunConfig, missing: Collection[str], style: Style, units: Units, topology: Topology | None
+) -> Schedule:
     """Build the schedule from what the run names: --schedule, a script, a scenario, a TOML file, or fault families."""
     nodes = style.nodes or config.node_names()
     random = Random(style.stream.format(config.seed))  # noqa: S311 - reproducible, not secret
@@ -166,6 +172,7 @@ def _planned(config: RunConfig, missing: Collection[str], style: Style, units: U
             hold_s=units.hold_s,
             missing=missing,
             options=config.options,
+            topology=topology,
         )
 
     # These are added only now, because a scenario names its faults, and so may use them.
@@ -278,6 +285,7 @@ def check_possible(schedule: Schedule, config: RunConfig, backend: Backend, syst
         UsageError: one is not possible; the message says which and why.
     """
     for step in schedule.steps:
+        check_machines(system, step.params)
         # Without statuses, a new leader can still be read from the logs, or be guessed in an episode.
         visible_without_status = (
             (LOG_LINE, BECAME_LEADER) if step.episode or info_of(system).leader_lines else (LOG_LINE,)

@@ -6,6 +6,8 @@ from collections import Counter
 
 from kingslayer.harness.batch.sessions.overview import Overview
 from kingslayer.harness.batch.sessions.record import SessionRecord
+from kingslayer.harness.subjects.cluster.driving.scenario import STATELESS
+from kingslayer.promises import store_situations
 from kingslayer.promises.situations import ROWS, Situation
 from kingslayer.reports.results import SituationRow, Untested
 from kingslayer.reports.words import amount
@@ -18,7 +20,14 @@ def situation_rows(overview: Overview) -> dict[str, list[SituationRow]]:
     records = [
         record for record in overview.records if record.system in systems and aimed_for <= {*record.scope.scenarios}
     ]
-    return {record.system: [_row(situation, record, overview) for situation in ROWS] for record in records}
+    return {record.system: [_row(situation, record, overview) for situation in _of(record)] for record in records}
+
+
+def _of(record: SessionRecord) -> list[Situation]:
+    """Return the situations of a system's store, and those of its replication unless its nodes have no state."""
+    over_store = [row for row in store_situations.ROWS if row.scenario in record.scope.scenarios]
+    is_stateless = record.scope.families.get("power") == STATELESS
+    return over_store if over_store and is_stateless else [*over_store, *ROWS]
 
 
 def unreached(overview: Overview) -> list[Untested]:
@@ -44,6 +53,8 @@ def _row(situation: Situation, record: SessionRecord, overview: Overview) -> Sit
     unfinished = [test for test in record.cases if f"[{situation.scenario}" in test.id and not test.runs and test.why]
     if why := record.scope.families.get(situation.family):
         needs = f"the fault `{situation.family}`: {why}"
+    elif situation in store_situations.ROWS and not unfinished:
+        needs = f"a run of {situation.scenario}, with {situation.needs}"
     elif any(situation.scenario in outcome.config.nemesis for outcome in outcomes):
         needs = f"{situation.needs}; or another seed"
     else:

@@ -15,6 +15,8 @@ from kingslayer.promises.cluster import POWER
 from kingslayer.workloads.scripts.options import CYCLES
 
 BEST_FIRST: Final = (
+    *("quiet-node-loses-store", "leader-loses-store", "leader-writes-late", "leader-hands-over"),
+    *("takeover-meets-errors", "statement-fails-once", "store-fails-over", "store-splits", "store-is-away"),
     *("restarts", "quorum-walk", "leader-under-fire", "statement-fails", "statement-hangs", "commit-answer-lost"),
     *("pause-between-queries", "replica-clock-is-wrong", "leader-stays-dead"),
     *("large-log", "large-snapshot", "disk-recovers", "members-change", "crash-in-rare-write"),
@@ -36,6 +38,7 @@ ALWAYS: Final = ("watch",)
 REPLACES: Final = {
     "statement-fails": ("commit-answer-lost",),
     "statement-hangs": ("pause-between-queries",),
+    "leader-hands-over": ("leader-under-fire",),
     "restarts": ("wrong-clocks", "leases-under-pauses", "function-point"),
 }
 """In the short suite, each of these scenarios takes the place of tests that give less evidence in the same time."""
@@ -63,7 +66,7 @@ def _chosen(tests: Sequence[SuiteTest], seed: int) -> list[SuiteTest]:
     replaced = {name for test in tests for name in REPLACES.get(test.topic, ())}
     ordered = sorted((test for test in tests if test.topic not in replaced), key=priority)
     always = [test for test in ordered if _is_always(test, ordered)]
-    free_places = max(FREE_PLACES_MIN, TESTS - len(always))
+    free_places = max(FREE_PLACES_MIN, TESTS - sum(not _is_over_store(test) for test in always))
 
     # The scenarios of promises take free places, so the suite gets no longer.
     promise_scenarios = {row.scenario for row in promise_table() if row.scenario}
@@ -80,6 +83,11 @@ def _chosen(tests: Sequence[SuiteTest], seed: int) -> list[SuiteTest]:
         chosen.append(max(others, key=lambda test: _novelty(test, chosen)))
         others.remove(chosen[-1])
     return chosen
+
+
+def _is_over_store(test: SuiteTest) -> bool:
+    """Return whether a test plays the situations of a store. These come in addition to the other tests."""
+    return bool(test.scenario and scenarios.shipped(test.scenario).facts.plays)
 
 
 def _novelty(test: SuiteTest, chosen: Sequence[SuiteTest]) -> tuple[bool, bool]:

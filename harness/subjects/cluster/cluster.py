@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
@@ -116,6 +117,7 @@ class Cluster:
         self.mistakes: set[str] = set()
         self.log_ends: dict[tuple[str, str], dict[int, float]] = {}
         self._hosts = Hosts()
+        self._starting: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._receipts: dict[str, Receipts] = {}
         self._first_digests: dict[str, NodeDigest] = {}
 
@@ -347,6 +349,15 @@ class Cluster:
         Raises:
             HarnessError: no server process was started, or the System's own code fails.
         """
+        if not self.services:
+            await self._start(name)
+            return
+        # A server may exit for its store at any time, so a heal and the supervisor may both find it dead.
+        async with self._starting[name]:
+            if await self.machines[name].state() == "dead":
+                await self._start(name)
+
+    async def _start(self, name: str) -> None:
         node = self.machines[name]
         starts_before = node.starts
         for log in self.system.logs:

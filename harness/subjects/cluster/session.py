@@ -48,7 +48,9 @@ from kingslayer.harness.subjects.cluster.driving.conditions import with_drawn_co
 from kingslayer.harness.subjects.cluster.driving.scenario import (
     has_plain_replicas,
     is_store,
+    topology_of,
     unmixed,
+    why_no_episode,
     why_unplayable,
     workloads_of,
 )
@@ -254,11 +256,18 @@ class Session:
         omitted_faults = (
             unmixed(self.system, self.impossible(config), scenario_in(config.nemesis)) if is_scenario else why_left_out
         )
-        schedule = plan_run(config, omitted_faults)
+        self._check_plays(config, omitted_faults)
+        schedule = plan_run(config, omitted_faults, topology=topology_of(self.system))
         self._check_scenario(config, observer)
         check_possible(schedule, config, self.backend, self.system)
         _announce_faults(config, schedule, why_left_out, self.system, observer)
         return schedule
+
+    def _check_plays(self, config: RunConfig, omitted_faults: Mapping[str, str]) -> None:
+        """Refuse a scenario for nodes over a store if none of its episodes can be planned."""
+        scenario = scenario_in(config.nemesis)
+        if scenario and (why := why_no_episode(scenario, self.system, config.nodes, omitted_faults)):
+            raise UsageError(f"the scenario {config.nemesis[0]} cannot run on {self.system.name}: {why}")
 
     def _check_scenario(self, config: RunConfig, observer: Observer) -> None:
         """Refuse a scenario that cannot run here, and warn if the workload may not detect its bug."""

@@ -6,6 +6,7 @@ step a short grace period.
 
 from __future__ import annotations
 
+import math
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager, nullcontext, suppress
 from functools import partial
@@ -23,17 +24,23 @@ from kingslayer.harness.run.worker import Drive
 from kingslayer.harness.signals.hooks import is_users
 from kingslayer.harness.signals.interrupt import Interrupted, unless
 from kingslayer.harness.subjects.cluster.cluster import Cluster
+from kingslayer.harness.subjects.cluster.driving import takeover
 from kingslayer.harness.subjects.cluster.driving.aim import Aim
 from kingslayer.harness.subjects.cluster.driving.barrier import Barrier, Stage
 from kingslayer.harness.subjects.cluster.driving.capacity import CapacityProbe
 from kingslayer.harness.subjects.cluster.driving.scenario import (
     END_MARGIN_S,
+    MARGIN,
     for_each_node,
     has_walked_enough,
+    is_orchestrator,
+    old_holds_s,
     timed,
     with_patience,
 )
 from kingslayer.harness.subjects.cluster.driving.spent_growth import SpentGrowth
+from kingslayer.harness.subjects.cluster.driving.steering import RequestSteering
+from kingslayer.harness.subjects.cluster.driving.takeover import Takeover
 from kingslayer.harness.subjects.cluster.evidence import (
     aftermath,
     antithesis,
@@ -43,6 +50,7 @@ from kingslayer.harness.subjects.cluster.evidence import (
     recovery,
     refused_writes,
     statement_hits,
+    work,
 )
 from kingslayer.harness.subjects.cluster.evidence.certainty import LONG_S
 from kingslayer.harness.subjects.cluster.evidence.reigns import Reigns
@@ -51,12 +59,15 @@ from kingslayer.harness.subjects.cluster.judging.alarms import Alarms
 from kingslayer.harness.subjects.cluster.workload_subject import FinalOperations, WorkloadSubject
 from kingslayer.history.effects import GROW, Effect
 from kingslayer.history.op import DOUBT, RUN, SCRIPT, STATUS
+from kingslayer.history.timeline import SERVICE_CUT
 from kingslayer.nemesis.families.idle import IDLE
 from kingslayer.nemesis.scenarios import NODES_FOR_FAILOVER, Scenario, scenario_of
 from kingslayer.nemesis.scenarios.drawn import Units
+from kingslayer.nemesis.scenarios.episodes import USUAL_FAILOVER_S
+from kingslayer.nemesis.scenarios.over_store import BRIEF_S, Topology
 from kingslayer.nemesis.scenarios.walk import Walk
 from kingslayer.nemesis.schedule.follow import Gates
-from kingslayer.nemesis.schedule.run_plan import check_servers, families_of
+from kingslayer.nemesis.schedule.run_plan import check_servers, families_of, plan_run
 from kingslayer.options.config import RunConfig, Schedule
 from kingslayer.reports.words import amount
 from kingslayer.workloads import Workload
@@ -109,6 +120,7 @@ class ClusterSubject(WorkloadSubject):
         self.riders: list[WorkloadSubject] = []
         self.late_nodes: list[str] | None = None
         self.is_inspected = False
+        self._have_clients_stopped = False
         self._replicas: ReplicaWatch | None = None
         self._limits_s: dict[int, float | None] = {}
         self._length_if_aimed: _Length | None = None
@@ -168,8 +180,13 @@ class ClusterSubject(WorkloadSubject):
         # If the nodes do not report their leader, Aim guesses it, first from their logs.
         self._aim = Aim(run, cluster, scenario, self.schedule)
         await self._aim.look()
+        has_leases = is_orchestrator(cluster.system)
+        if has_leases:
+            await self._find_takeover(run, scenario)
 
-        if scenario:  # also with a stored schedule, so that a replay is exact
+        if scenario and scenario.facts.plays:
+            self._plan_plays(run, scenario)
+        elif scenario:  # also with a stored schedule, so that a replay is exact
             await self._scale_scenario(run, scenario)
             has_scripts = any(player.source.mode in ACROSS_FAULTS for player in self._players)
             if scenario.facts.waits and has_scripts and not self.config.schedule:
@@ -184,9 +201,61 @@ class ClusterSubject(WorkloadSubject):
         await node_checks.warn_of_unseen_sites(cluster, self.schedule, run.observer.warn)
         self.watcher = nemesis.MomentWatcher(cluster.nodes, cluster.system.logs, self.barrier.workloads)
         must_repeat = bool(self.config.schedule) or recovery.is_virtual(self.config)
-        faults = nemesis.Nemesis(cluster, self.watcher, fallback=self._aim, uses_new_defaults=not must_repeat)
+        # Peers may split while all of them reach the store, so their partitions spare it.
+        has_zones = not getattr(cluster.system, "has_peers", True) and SERVICE_CUT not in self._omitted_faults()
+        faults = nemesis.Nemesis(
+            cluster,
+            self.watcher,
+            fallback=self._aim,
+            uses_new_defaults=not must_repeat,
+            has_zones=has_zones,
+            has_leases=has_leases,
+        )
         self.faults = faults if self.schedule.steps else None
         self.gates = Gates.of(self.schedule, self.config.time_limit_s)
+
+    async def _find_takeover(self, run: Run, scenario: Scenario | None) -> None:
+        """Take an orchestrator's declared takeover time, or measure it if the run's faults depend on it."""
+        cluster = self._cluster
+        self.takeover = Takeover(cluster.info.failover_s)
+        awaits_takeover = any(step.successor and step.kind == "kill" for step in self.schedule.steps)
+        if len(cluster.names) == 1 or not (scenario or awaits_takeover):
+            return
+
+        async def measure() -> Takeover:
+            run.observer.phase("measuring how long a takeover takes")
+            return await takeover.measure(cluster, self._aim.guess, run.folder.path, self._omitted_faults())
+
+        if not self.takeover.seconds:
+            self.takeover = await unless(run.stop, takeover.once_in_session(self.config, cluster, measure))
+            if self.takeover.seconds:
+                self.failover_s = max(round(MARGIN * self.takeover.seconds, 2), USUAL_FAILOVER_S)
+        if (run.folder.path / takeover.HISTORY).exists():
+            await self._boot(run)
+            self._aim = Aim(run, cluster, scenario, self.schedule)
+            await self._aim.look()
+        if self.takeover.advice:
+            run.observer.warn(self.takeover.advice)
+
+    def _topology(self) -> Topology:
+        known = self.takeover or Takeover()
+        return takeover.timed_topology(self._cluster.system, known, self.hold_s, old_holds_s(self.workload))
+
+    def _plan_plays(self, run: Run, scenario: Scenario) -> None:
+        """Plan the episodes of a scenario for nodes over a store. Each comes once, whatever the time limit."""
+        run.observer.phase(f"looking for this mistake: {scenario.facts.mistake}")
+        if self.config.schedule:
+            return
+        topology = self._topology()
+        self.schedule = plan_run(self.config, self._omitted_faults(), topology=topology)
+        has_no_old_leader = self.schedule.steps[-1].kind == "kill" or not topology.has_leader
+        self._watch_after_last_heal(BRIEF_S if has_no_old_leader else topology.watch_s)
+
+    def _watch_after_last_heal(self, watch_s: float) -> None:
+        """Extend the run, because its end could hide what an old leader does when it returns."""
+        end_s = round(max(step.stop_s for step in self.schedule.steps) + watch_s, 1)
+        is_open = "time_limit" in self.config.adapts
+        self.config = replace(self.config, time_limit_s=end_s if is_open else max(end_s, self.config.time_limit_s))
 
     async def _collect_from_nodes(self, run: Run, earlier_starts: Mapping[str, int]) -> None:
         """Fetch what only the nodes know, because the checkers see nothing but the history.
@@ -219,14 +288,17 @@ class ClusterSubject(WorkloadSubject):
             scenario.walk if "time_limit" in self.config.adapts and not self.config.schedule else None
         )
         hold_s = max(subject.hold_s for subject in (self, *self.riders))
-        planned = timed(self.config, self.schedule, scenario.facts, self._cluster, self._aim.guess, hold_s)
+        takeover_s = None
+        if self.takeover:
+            takeover_s = math.inf if self.takeover.waited_in_vain_s else self.takeover.seconds
+        planned = timed(self.config, self.schedule, scenario.facts, self._cluster, self._aim.guess, hold_s, takeover_s)
         self.config, self.schedule, failover_s, self.no_successor_s = await unless(run.stop, planned)
         if self._may_exit_after_measurement(scenario):
             await self._boot(run)
             self._aim = Aim(run, self._cluster, scenario, self.schedule)
             await self._aim.look()
 
-        self.failover_s = max(self.failover_s * STATED_SHARE, failover_s)
+        self.failover_s = max(self.failover_s * (1 if self.takeover else STATED_SHARE), failover_s)
         run.observer.phase(f"looking for this mistake, with a failover of {failover_s:g} s: {scenario.facts.mistake}")
         if self.config.schedule:
             return  # a replay keeps its stored faults
@@ -239,6 +311,8 @@ class ClusterSubject(WorkloadSubject):
         # A failover scenario waits for a write while the leader is dead, for long enough to prove an outage.
         if scenario.facts.failover:
             self.schedule = with_patience(self.schedule, self.failover_s, self.workload)
+        if self.takeover and scenario.facts.new_leaders:
+            self._watch_after_last_heal(self._topology().watch_s)
 
     def _may_exit_after_measurement(self, scenario: Scenario) -> bool:
         """Return whether a server may exit because it was paused to measure the failover time.
@@ -246,7 +320,7 @@ class ClusterSubject(WorkloadSubject):
         Many electors exit when they find that they have lost the leadership. The history could not explain that exit.
         """
         cluster = self._cluster
-        was_paused = not scenario.facts.services and len(cluster.names) >= NODES_FOR_FAILOVER
+        was_paused = not (scenario.facts.services or self.takeover) and len(cluster.names) >= NODES_FOR_FAILOVER
         may_exit = self.config.workload == LEADERSHIP or (cluster.info.stops_by_design and is_users(cluster.system))
         return was_paused and bool(may_exit) and not recovery.is_virtual(self.config)
 
@@ -329,6 +403,10 @@ class ClusterSubject(WorkloadSubject):
         jobs = await self._replicas.jobs(has_idle=any(step.kind == IDLE for step in self.schedule.steps))
         self._reigns = Reigns(cluster)
         jobs += [self._poll_status(name, run.recorder) for name in cluster.names if cluster.has_status]
+        if cluster.info.work_lines:
+            jobs += [work.follow(cluster, name, log, run.recorder) for name, log in cluster.log_ends]
+        if self.faults and self.takeover:
+            jobs.append(self.faults.supervise(lambda: self._have_clients_stopped))
         # These jobs end the run with an error if a machine, a shared service or a client process is lost.
         jobs += [node.lost() for node in cluster.nodes.values()]
         jobs += [node_checks.watch_service(cluster, name) for name in cluster.services]
@@ -358,6 +436,14 @@ class ClusterSubject(WorkloadSubject):
             self.watcher.while_serving = self._take_fresh_holds
         jobs = [*await super().connect(run, drive)]
         self._pace.growth = self._growth
+        if self._cluster.services:
+            stores = traits_of(self.workload).stores
+            has_registers = self.config.workload == "register"
+            steering = RequestSteering(
+                drive.node_of, self.watcher.may_have_successor, stores, has_registers=has_registers
+            )
+            self._pace.steering = steering
+            self._cluster.traffic.steering = steering
         # Riders need the remaining faults, whatever this run has found.
         if not (recovery.is_virtual(self.config) or self.riders):
             jobs.append(self._end_faults_when_certain())
@@ -386,6 +472,7 @@ class ClusterSubject(WorkloadSubject):
 
     async def finish(self, run: Run, drive: Drive) -> None:
         """Check that the faults left no trace, wait until the nodes serve, and read their data a last time."""
+        self._have_clients_stopped = True
         # The rate and the timeout have followed the cluster's speed. Store their medians for a replay.
         self.config = self._pace.load.typical(self.config)
         faults = self.faults

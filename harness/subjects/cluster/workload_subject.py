@@ -32,10 +32,12 @@ from kingslayer.harness.subjects.cluster.driving.features import features_of
 from kingslayer.harness.subjects.cluster.driving.kept import KeptPlays
 from kingslayer.harness.subjects.cluster.driving.pace import Pace
 from kingslayer.harness.subjects.cluster.driving.scenario import (
+    is_stateless,
     regrant_s,
     unmixed,
 )
 from kingslayer.harness.subjects.cluster.driving.scripts import HistoryJournal, described_refusals, player_of
+from kingslayer.harness.subjects.cluster.driving.takeover import Takeover
 from kingslayer.harness.subjects.cluster.evidence import (
     answers,
     control_holds,
@@ -52,7 +54,7 @@ from kingslayer.history.op import FINAL, RUN
 from kingslayer.history.verdict import Summary
 from kingslayer.nemesis.scenarios import Scenario, scenario_in, scenario_of
 from kingslayer.nemesis.schedule.run_plan import families_of, impossible
-from kingslayer.options.config import Expected, RunConfig, RunRecord, Schedule
+from kingslayer.options.config import Expected, Orchestrator, RunConfig, RunRecord, Schedule
 from kingslayer.primitives.registry import own_sentences
 from kingslayer.text.quoting import command_line
 from kingslayer.workloads import Workload
@@ -89,6 +91,7 @@ class WorkloadSubject(Subject):
         watcher: tells the faults about the clients' writes.
         boot_s, failover_s: how long the cluster takes to start, and to replace its leader.
         no_successor_s: see Timing.
+        takeover: None unless the system is an orchestrator.
     """
 
     faults: nemesis.Nemesis | None
@@ -105,6 +108,7 @@ class WorkloadSubject(Subject):
         self.player: Player | None = None
         self.failover_s = cluster.info.failover_s
         self.no_successor_s = 0.0
+        self.takeover: Takeover | None = None
         self._cluster = cluster
         self._features: Features | None = None
         self._reach = partial(barrier.reach, config.workload)
@@ -182,6 +186,7 @@ class WorkloadSubject(Subject):
             refusable=described_refusals(system, config.workload) or (),
             own_promises=own_sentences(promises),
             without=self._cluster.info.withdrawn() if is_users(system) else None,
+            orchestrator=self._orchestrator(),
         )
 
     def _left_out(self) -> dict[str, str]:
@@ -189,12 +194,30 @@ class WorkloadSubject(Subject):
         scenario = scenario_in(self.config.nemesis)
         if scenario is None:
             return {}
-        cluster = self._cluster
         planned = families_of(self.schedule)
-        impossible_faults = {**cluster.info.not_in_all, **impossible(self.config, cluster.backend, cluster.system)}
-        # This adds the families that the system does not claim to survive.
-        reasons = unmixed(cluster.system, impossible_faults)
+        reasons = self._omitted_faults()
         return {name: reasons[name] for name in scenario.families() if name in reasons and name not in planned}
+
+    def _omitted_faults(self) -> dict[str, str]:
+        """Return the families that are impossible here, or that the system does not claim to survive."""
+        cluster = self._cluster
+        impossible_faults = {**cluster.info.not_in_all, **impossible(self.config, cluster.backend, cluster.system)}
+        return unmixed(cluster.system, impossible_faults)
+
+    def _orchestrator(self) -> Orchestrator | None:
+        if self.takeover is None:
+            return None
+        system = self._cluster.system
+        return Orchestrator(
+            takeover_s=self.takeover.seconds,
+            needs_majority=not is_stateless(system) or getattr(system, "has_peers", True),
+            leads_by_session=self.takeover.leads_by_session,
+        )
+
+    @property
+    def _lease_s(self) -> float:
+        """How long a healed cluster may have no leader, because the store still has the lease of an earlier one."""
+        return self.failover_s if self.takeover else 0.0
 
     def _may_have(self, effect: Effect) -> bool:
         """Return whether any planned fault can have this effect."""
@@ -244,6 +267,7 @@ class WorkloadSubject(Subject):
             self._is_disturbed,
             self.gates,
             self.barrier,
+            self._lease_s,
         )
         jobs: list[Job] = [kept_plays.run()] if kept_plays else []
         if not recovery.is_virtual(self.config):
@@ -292,6 +316,7 @@ class WorkloadSubject(Subject):
         # A server may hold back an expired lock or task for this long, so operations may rightly fail for longer.
         traits = traits_of(self.workload)
         delay_s = traits.delay_s + (traits.further_delay_s() if traits.further_delay_s else 0.0)
+        delay_s += self._lease_s
         if delay_s:
             value["delay_s"] = delay_s
         run.recorder.record(RUN, "invoke", FINAL, None, None, value)

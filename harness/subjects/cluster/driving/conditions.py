@@ -35,6 +35,8 @@ def with_drawn_conditions(
     Raises:
         UsageError: the option is wrong, or spells out episodes for faults that have none.
     """
+    if _plays_takeovers(config) and not config.schedule:
+        config = _with_roamers(config)
     if not has_conditions(config.options) or config.schedule or SCRIPT in config.options:
         return config
     scenario = scenario_in(config.nemesis)
@@ -63,8 +65,11 @@ def with_drawn_conditions(
         fitted = [episode for episode in dict.fromkeys(fitted) if episode.families()]
     if not fitted:
         return config
-    config = replace(config, options=config.options | {CONDITIONS: SEPARATOR.join(map(str, fitted))})
+    return _with_roamers(replace(config, options=config.options | {CONDITIONS: SEPARATOR.join(map(str, fitted))}))
 
+
+def _with_roamers(config: RunConfig) -> RunConfig:
+    """Add the clients that ask both sides, unless the user has chosen the number of clients."""
     if asks_both_sides(config) and "concurrency" in config.adapts:
         adapts = tuple(name for name in config.adapts if name != "concurrency")
         config = replace(config, concurrency=config.concurrency + EXTRA_CLIENTS, adapts=adapts)
@@ -74,7 +79,13 @@ def with_drawn_conditions(
 def asks_both_sides(config: RunConfig) -> bool:
     """Return whether a run's scripts ask both the old leader and its successor while a fault lasts."""
     hits_leader = any(text.startswith("leader") for text in spelled_episodes(config.options))
-    return hits_leader and config.nodes >= NODES_FOR_FAILOVER and config.options.get(CYCLES) in ACROSS_FAULTS
+    has_two_sides = (hits_leader and config.nodes >= NODES_FOR_FAILOVER) or _plays_takeovers(config)
+    return has_two_sides and config.options.get(CYCLES) in ACROSS_FAULTS
+
+
+def _plays_takeovers(config: RunConfig) -> bool:
+    scenario = scenario_in(config.nemesis)
+    return bool(scenario and scenario.facts.both_sides)
 
 
 def _episodes(config: RunConfig, facts: ScenarioSpec, missing: Collection[str]) -> list[Conditions]:

@@ -36,6 +36,7 @@ from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.driving.barrier import Barrier, Stage
 from kingslayer.harness.subjects.cluster.driving.load import SLOW_S, Load, Meter
 from kingslayer.harness.subjects.cluster.driving.scripts import strike_of
+from kingslayer.harness.subjects.cluster.driving.steering import RequestSteering
 from kingslayer.harness.subjects.cluster.driving.throttle import Throttle
 from kingslayer.harness.subjects.cluster.evidence import recovery
 from kingslayer.harness.subjects.cluster.evidence.certainty import Certainty
@@ -95,8 +96,9 @@ class Pace:
 
     Args:
         boot_s: how long the cluster took to start.
-        acknowledged: called after each successful write, with the seconds that it took.
+        acknowledged: called after each successful write, with the seconds that it took and its node.
         is_disturbed: returns whether a fault is active.
+        lease_s: how long an old leader's lease may keep a healed cluster from serving.
 
     Attributes:
         load: the current rate and timeout.
@@ -114,10 +116,11 @@ class Pace:
         spare: SpareState | None,
         player: Player | None,
         boot_s: float,
-        acknowledged: Callable[[float], None],
+        acknowledged: Callable[[float, str], None],
         is_disturbed: Callable[[], bool],
         gates: Gates,
         barrier: Barrier,
+        lease_s: float = 0.0,
     ) -> None:
         self._barrier = barrier
         self._reach = partial(barrier.reach, config.workload)
@@ -129,6 +132,7 @@ class Pace:
         self.player = player
         self.rests_from_s = math.inf
         self.growth: Growth | None = None
+        self.steering: RequestSteering | None = None
         self._scripts = SharedFaults(player, boot_s) if player and player.source.mode in ACROSS_FAULTS else None
         self.is_holding = bool(self.gates.closed) or "time_limit" in config.adapts or player is not None
 
@@ -147,8 +151,8 @@ class Pace:
         self._is_relaxed = False
         self._is_slowed = False
 
-        # A correct system may refuse operations for both of these times, for example until an old lock has expired.
-        self._patience_s = PATIENCE_S + stuck_after_s(workload) + traits_of(workload).delay_s
+        # A correct system may refuse operations for all of these times, for example until an old lock has expired.
+        self._patience_s = PATIENCE_S + stuck_after_s(workload) + traits_of(workload).delay_s + lease_s
         self._starts = {name: node.starts for name, node in cluster.nodes.items() if run.subject.injects_faults}
         self._has_given_up = False
         self._may_be_stuck = False
@@ -298,6 +302,8 @@ class Pace:
         if outcome != "ok":
             return
 
+        if self.steering:
+            self.steering.note_success(call)
         took_s = self._now_s() - began_ns / SECOND_NS
         if self.player and self.player.sides:
             if call.f in self.player.source.takes:
@@ -306,7 +312,7 @@ class Pace:
                 return  # a cut-off leader may rightly renew for a while, so this shows no successor
         if self._is_write(call):
             self.traffic.writes[node] += 1
-            self._acknowledged(took_s)
+            self._acknowledged(took_s, node)
 
     def _apply_load(self) -> None:
         """Give the clients the current timeout, and say once that the rate has fallen.
@@ -604,7 +610,12 @@ class _PacedSource(Source):
         source = self._throttle if self._is_always_throttled or rate < config.rate else self._at_full_rate
         if pace.growth and pace.growth.is_on:
             source = Growing(pace.growth, source)
-        action = pace.player.next(context, source) if pace.player else source.next(context)
+        if pace.player:
+            action = pace.player.next(context, source)
+        elif pace.steering:
+            action = pace.steering.next(context, source.next)
+        else:
+            action = source.next(context)
         if type(action) is Call:
             pace.traffic.calls += 1
         elif type(action) is Wait and action.until_ns > end_ns:

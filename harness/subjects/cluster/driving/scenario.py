@@ -21,6 +21,7 @@ from msgspec.structs import replace
 from kingslayer.api.capabilities import actions_of, services_of
 from kingslayer.api.features import Features
 from kingslayer.api.protocols import HasStatus, System
+from kingslayer.api.stores import stores_of
 from kingslayer.api.system_info import info_of
 from kingslayer.checkers.every_run.availability import outage_bound_s
 from kingslayer.harness.signals.hooks import is_users
@@ -32,6 +33,7 @@ from kingslayer.nemesis import FAMILIES, family
 from kingslayer.nemesis.scenarios import NODES_FOR_FAILOVER, Scenario, ScenarioSpec, scenario_in
 from kingslayer.nemesis.scenarios.drawn import Units
 from kingslayer.nemesis.scenarios.episodes import LEAD_S, USUAL_FAILOVER_S, USUAL_HOLD_S
+from kingslayer.nemesis.scenarios.over_store import Topology, episodes_of, lacking
 from kingslayer.nemesis.scenarios.traits import ranked, unranked
 from kingslayer.nemesis.scenarios.walk import Walk
 from kingslayer.nemesis.schedule.moments import FAST_POLL_S, MomentWatcher
@@ -64,6 +66,7 @@ BLIND_EPISODES: Final = 3
 OF_STORES: Final = frozenset(("watch", "keyspace", "txn-append"))
 """The workloads whose support marks a system as a general-purpose key-value store; see `is_store`."""
 DISK_FAULTS: Final = frozenset(("disk", "power"))
+NO_SERVICE: Final = "it needs a service that the nodes share, such as a database"
 STATELESS: Final = "the description says that the nodes are `stateless`"
 
 
@@ -103,6 +106,40 @@ def has_plain_replicas(system: System) -> bool:
     return bool(services_of(system)) and are_alike and not reports_leader
 
 
+def meet_only_in_store(system: System) -> bool:
+    """Return whether the nodes share a service, and have either no state or no peers of their own."""
+    has_peers = getattr(system, "has_peers", True)
+    return is_stateless(system) or (bool(services_of(system)) and not has_peers)
+
+
+def is_orchestrator(system: System) -> bool:
+    """Return whether one node is active, and the others wait for its lease in a store."""
+    refers_to_leader = getattr(system, "refers_to_leader", False)
+    return meet_only_in_store(system) and (refers_to_leader or not has_plain_replicas(system))
+
+
+def topology_of(system: System) -> Topology:
+    """Return a system's groups, with the times that hold until its takeover is measured."""
+    return Topology([*stores_of(system).values()], has_leader=is_orchestrator(system))
+
+
+def why_no_episode(scenario: Scenario, system: System, nodes: int, omitted: Mapping[str, str]) -> str:
+    """Return why a system can have none of the episodes in a scenario's `plays`; "" if it can have one."""
+    plays = scenario.facts.plays
+    if not plays:
+        return ""
+    if not services_of(system):
+        return NO_SERVICE
+    names = [f"n{number}" for number in range(1, max(nodes, scenario.facts.nodes_min) + 1)]
+    topology = topology_of(system)
+    needs = [lacking(episode, omitted) for episode in episodes_of(plays, topology, names)]
+    if needs:
+        return f"it needs the fault `{needs[0][0]}`: {omitted[needs[0][0]]}" if all(needs) else ""
+    if episodes_of(plays, topology._replace(has_leader=True), names):
+        return "it needs nodes that elect a leader through their store, and show it in [status] or their logs"
+    return "it needs a store with several `nodes` that keeps its promises under this fault"
+
+
 def workloads_of(scenario: Scenario, system: System, fitting: Collection[str]) -> list[str]:
     """Return the workloads with which the suite runs a scenario, chosen from the supported ones in `fitting`."""
     facts = scenario.facts
@@ -110,7 +147,8 @@ def workloads_of(scenario: Scenario, system: System, fitting: Collection[str]) -
     if LEADERSHIP in fitting:
         needs_writes = any(fault.write_within for fault in scenario.faults)
         is_about_leaders = facts.failover or (facts.new_leaders and not needs_writes)
-        return [LEADERSHIP] if is_about_leaders or facts.services else []
+        is_about_store = facts.services and facts.workloads != ("register",)
+        return [LEADERSHIP] if is_about_leaders or is_about_store else []
 
     if facts.own_primitives:
         return [name for name in unranked() if name in fitting]
@@ -187,7 +225,7 @@ def unmixed(system: System, impossible: Mapping[str, str], scenario: Scenario | 
 def why_unplayable(scenario: Scenario, system: System, nodes: int, impossible: Mapping[str, str]) -> str:
     """Return why a scenario cannot run on this cluster at all, or "" if it can. `why_unfit` is stricter."""
     if not concerns(scenario, system):
-        return "it needs a service that the nodes share, such as a database"
+        return NO_SERVICE
     if nodes < scenario.facts.nodes_min:
         return f"it needs at least {scenario.facts.nodes_min} nodes"
     if scenario.facts.even and nodes % 2:
@@ -238,6 +276,8 @@ def why_unfit(
             return f"it needs the fault `{name}`, which is not in the system's `survives`"
 
     reasons = [why_unplayable(scenario, system, nodes, impossible)]
+    if not any(reasons):
+        reasons.append(why_no_episode(scenario, system, nodes, unmixed(system, impossible)))
     damages_data = any(Effect.DAMAGES_DATA in family(name).effects for name in scenario.families())
     if damages_data and not info.detects_damage:
         reasons.append(
@@ -283,7 +323,7 @@ async def measure_failover(cluster: Cluster, guess: LeaderGuess | None = None) -
         await pause.inject()
         start_s = loop.time()
         async with asyncio.timeout(_failover_timeout_s(cluster)):
-            await _until_one_leads(cluster, [name for name in cluster.names if name != leader], guess)
+            await until_one_leads(cluster, [name for name in cluster.names if name != leader], guess)
         return loop.time() - start_s
     except TimeoutError:
         return math.inf
@@ -297,7 +337,7 @@ def _failover_timeout_s(cluster: Cluster) -> float:
     return outage_bound_s(declared_s) if declared_s else PATIENCE_S
 
 
-async def _until_one_leads(cluster: Cluster, names: Collection[str], guess: LeaderGuess | None) -> None:
+async def until_one_leads(cluster: Cluster, names: Collection[str], guess: LeaderGuess | None) -> None:
     """Wait until one of these nodes leads: by the logs if there is a `guess`, and otherwise by its status."""
     while True:
         if guess:
@@ -330,15 +370,19 @@ async def timed(
     cluster: Cluster,
     guess: LeaderGuess | None = None,
     hold_s: float = USUAL_HOLD_S,
+    takeover_s: float | None = None,
 ) -> Timing:
     """Measure the failover time and scale a scenario to it.
 
     Args:
         draft: the schedule planned before the boot. Only its fault families can be used, as the nodes are set up for
             them.
+        takeover_s: what an orchestrator has in place of a measurement; 0 if it is unknown, and infinite if none came.
     """
-    # A scenario about a shared service does not depend on elections.
-    measured_s = None if facts.services else await measure_failover(cluster, guess)
+    # A fixed scenario about a shared service aims at the clients' holds, and not at the leader's lease.
+    measured_s = None
+    if not facts.services:
+        measured_s = await measure_failover(cluster, guess) if takeover_s is None else takeover_s
     no_successor_s = 0.0
     if measured_s == math.inf:  # no other node took over
         measured_s = None

@@ -92,11 +92,12 @@ def strike_of(steps: Sequence[Step], *, is_last: bool) -> Strike:
     first = steps[0]
     restarting = [step for step in steps if Effect.RESTARTS in FAMILIES[step.kind].effects]
     waits_for_trigger = bool(first.when) or FAMILIES[first.kind].waits
+    ends_with_election = bool(steps[-1].write_within_s and steps[-1].params.get("shares"))
     return Strike(
         name=first.kind,
         lasts_s=max(step.stop_s for step in steps) - first.start_s,
         restarts=bool(restarting),
         is_crash=first in restarting and not waits_for_trigger,
         is_last=is_last,
-        changes_leader_again=bool(steps[-1].write_within_s and steps[-1].params.get("shares")),
+        changes_leader_again=ends_with_election or sum(step.successor for step in steps) > 1,
     )

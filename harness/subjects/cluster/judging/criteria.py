@@ -17,6 +17,7 @@ from kingslayer.api.protocols import Checker
 from kingslayer.checkers import of_every_run
 from kingslayer.checkers.elections.exclusive import ExclusiveLeader
 from kingslayer.checkers.elections.succession import Succession
+from kingslayer.checkers.elections.work import SingleWorker
 from kingslayer.checkers.every_run.availability import Availability
 from kingslayer.checkers.every_run.errors import NoErrors
 from kingslayer.checkers.every_run.progress import RunProgressed
@@ -35,7 +36,7 @@ from kingslayer.history.scripts import given_in
 from kingslayer.nemesis.scenarios import ScenarioSpec, scenario_in
 from kingslayer.options.config import DESCRIPTION, RunRecord
 from kingslayer.primitives.registry import LOADED, OWN, own_sentences
-from kingslayer.promises.cluster import NO_ERRORS
+from kingslayer.promises.cluster import FAILOVER, FENCING, NO_ERRORS, SINGLE_WORKER
 from kingslayer.workloads.holds import leadership
 from kingslayer.workloads.holds.kept import kept_script_of
 from kingslayer.workloads.workload import traits_of
@@ -126,7 +127,8 @@ def _availability(record: RunRecord, workload: workloads.Workload) -> list[Check
     holds_s = old_holds_s(workload)
     if expected.features and not expected.features.expires:
         holds_s = math.inf  # a hold whose answer was lost may block the others for ever
-    return [Availability([*record.nodes], traits_of(workload).stores, expected.failover_s, expected.available, holds_s)]
+    stores = traits_of(workload).stores
+    return [Availability([*record.nodes], stores, expected.failover_s, expected.available, holds_s)]
 
 
 def _of_leaders(record: RunRecord, workload: workloads.Workload) -> list[Checker]:
@@ -139,9 +141,14 @@ def _of_leaders(record: RunRecord, workload: workloads.Workload) -> list[Checker
     if expected is None:
         return []
     checkers: list[Checker] = [] if expected.exclusive_s is None else [ExclusiveLeader(expected.exclusive_s)]
-    tests_failover = expected.statuses and (expected.scenario or {}).get("failover")
-    if tests_failover or workload.name == leadership.NAME:
-        checkers.append(Succession([*record.nodes], expected.failover_s))
+    if SINGLE_WORKER.name in expected.promises:
+        checkers.append(SingleWorker(expected.exclusive_s, is_fenced=FENCING.name in expected.promises))
+
+    awaits_successor = any(step.successor and step.kind == "kill" for step in record.schedule.steps)
+    promises_successor = expected.promises.get(FAILOVER.name) == ""
+    tests_failover = (expected.scenario or {}).get("failover") or (awaits_successor and promises_successor)
+    if (expected.statuses and tests_failover) or workload.name == leadership.NAME:
+        checkers.append(Succession([*record.nodes], expected.failover_s, expected.orchestrator))
     return checkers
 
 
@@ -176,6 +183,7 @@ def _of_scenario(record: RunRecord, workload: workloads.Workload) -> list[Checke
             names=[*record.nodes],
             stores=traits_of(workload).stores,
             workload=record.config.workload,
+            orchestrator=record.expected.orchestrator,
         )
         return [reached]
     with suppress(UsageError):  # before 0.4.0, a run did not store its scenario

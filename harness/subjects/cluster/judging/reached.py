@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from kingslayer.checkers.evidence.situations import SituationReader
+from kingslayer.checkers.evidence.store_situations import StoreSituationReader
 from kingslayer.checkers.evidence.takeovers import SEEN_WITHIN_NS, reigns_in
 from kingslayer.checkers.findings import verdict_of
 from kingslayer.history import checks
@@ -19,7 +20,7 @@ from kingslayer.history.verdict import Verdict
 from kingslayer.nemesis.scenarios import NODES_FOR_FAILOVER, ScenarioSpec
 from kingslayer.nemesis.schedule.moments import UNSEEN
 from kingslayer.nemesis.targets import NO_LEADER
-from kingslayer.options.config import Schedule
+from kingslayer.options.config import Orchestrator, Schedule
 
 SITUATION: Final = "scenario's situation"
 """The name of the check that a scenario produced its intended cluster state.
@@ -66,6 +67,7 @@ class Reached:
     names: Sequence[str] = ()
     stores: Collection[str] = ()
     workload: str = ""
+    orchestrator: Orchestrator | None = None
 
     def check(self, history: History) -> Verdict:
         """Return valid if the fault sequence ran in full with its intended effect at least once, or else unknown.
@@ -80,6 +82,10 @@ class Reached:
         elections = [reign.since_ns for reign in reigns_in(history)[1:]]
         counts = {NEW_LEADERS: len(elections)} if elections else {}
         counts |= SituationReader(history, self.names, self.stores, self.workload).counts()
+        if self.facts.plays:
+            takeover_s = (self.orchestrator.takeover_s or None) if self.orchestrator else 0.0
+            counts |= StoreSituationReader(history, self.names, self.stores, takeover_s).counts()
+            return self._of_plays(history, self.facts, counts)
 
         # Some steps wait for an acknowledged write. A failover scenario needs all these writes. Others need half.
         planned_waits = sum(bool(step.write_within_s) for step in self.schedule.steps)
@@ -104,6 +110,18 @@ class Reached:
             return self._valid(counts, reached.number, reached.doubt)
         reason = f"the scenario tested nothing, because the situation that it needs did not occur: {self.facts.reaches}"
         return self._missed(reason, elections)
+
+    def _of_plays(self, history: History, facts: ScenarioSpec, counts: Mapping[str, int]) -> Verdict:
+        """Return the verdict on episodes over a store. One that met no takeover is shown, and fails no run."""
+        complete = self._complete(history)
+        if not complete:
+            return self._missed(f"the scenario tested nothing, because this did not occur: {facts.reaches}", ())
+
+        served = {op.key for op, writes in awaited_writes_in(history) if writes.served}
+        unanswered = [step for step in self.schedule.steps if step.write_within_s and step.fault not in served]
+        kinds = ", ".join(dict.fromkeys(step.kind for step in unanswered))
+        doubt = f"no successor served during these faults, so they tested no takeover: {kinds}" if kinds else ""
+        return self._valid(counts, len(complete), doubt)
 
     @property
     def _is_drawn(self) -> bool:

@@ -1,0 +1,190 @@
+"""Finds out how long the takeover of an orchestrator takes. The runs of one session measure that once.
+
+The measurement has a boot and a history of its own. So its fault is recorded, and no anomaly of the run depends on it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import os
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterator
+from contextlib import asynccontextmanager, closing, contextmanager, suppress
+from pathlib import Path
+from typing import IO, Final
+
+import msgspec
+
+from kingslayer.api.protocols import System
+from kingslayer.api.system_info import info_of
+from kingslayer.checkers.elections.work import SESSION_NOTICE_NS, TURNS
+from kingslayer.checkers.every_run.availability import outage_bound_s
+from kingslayer.harness.run.recorder import Recorder
+from kingslayer.harness.subjects.cluster.cluster import Cluster
+from kingslayer.harness.subjects.cluster.driving.leader_guess import LeaderGuess
+from kingslayer.harness.subjects.cluster.driving.scenario import (
+    MARGIN,
+    PATIENCE_S,
+    promises_failover,
+    topology_of,
+    until_one_leads,
+)
+from kingslayer.harness.subjects.cluster.evidence.reigns import REIGN_S_MAX
+from kingslayer.history.op import HEAL, INJECT, NEMESIS, Call
+from kingslayer.nemesis import Nemesis
+from kingslayer.nemesis.scenarios.episodes import USUAL_FAILOVER_S, USUAL_HOLD_S
+from kingslayer.nemesis.scenarios.over_store import Topology
+from kingslayer.options.config import RunConfig
+from kingslayer.platforms.files import lock
+from kingslayer.units import SECOND_NS
+
+HISTORY: Final = "takeover.jsonl"
+SESSION_FOLDER: Final = "KINGSLAYER_TAKEOVERS"
+"""The environment variable with the folder in which the runs of a session share their measurement."""
+POLL_S: Final = 0.1
+PAUSE_S_MAX: Final = PATIENCE_S + 5
+"""Outlasts a lease of 30 s, which is a common default."""
+SESSION_S_MAX: Final = 10.0
+"""How long to wait after the paused leader was killed. A lock that ends with its connection is free at once."""
+HOLD_S_MAX: Final = 10.0
+"""An episode does not wait for longer holds of the clients."""
+SLACK_S: Final = 2.0
+"""An overlap is proved only by answers on both of its sides."""
+TAKEOVERS_WAITED: Final = 4
+"""An error may cost a successor its first lease, or its second."""
+LONG_S: Final = 8.0
+"""From this takeover time on, the user is told how to shorten it."""
+
+
+class Takeover(msgspec.Struct, frozen=True):
+    """How long the other nodes need to replace a leader; 0 if that is unknown.
+
+    Attributes:
+        leads_by_session: they did so only when the leader was dead, and not while it was paused.
+        waited_in_vain_s: if they never did, how long the leader was away.
+    """
+
+    seconds: float = 0.0
+    leads_by_session: bool = False
+    waited_in_vain_s: float = 0.0
+
+    @property
+    def advice(self) -> str:
+        """What the user can do to test more takeovers; empty if nothing is needed."""
+        if self.waited_in_vain_s:
+            return (
+                f"no other node led within {self.waited_in_vain_s:g} s: "
+                "shorten the lease for the test, or declare its length as `failover_s`"
+            )
+        if self.seconds >= LONG_S:
+            return f"a takeover takes {self.seconds:g} s: with a lease of about 3 s, the test has time for more of them"
+        return ""
+
+
+def timed_topology(system: System, takeover: Takeover, hold_s: float, old_holds_s: float) -> Topology:
+    """Return a system's groups, with the times of their episodes.
+
+    Args:
+        hold_s: how long a successor needs to grant an abandoned hold again.
+        old_holds_s: how long it may grant nothing at all.
+    """
+    info = info_of(system)
+    takeover_s = max(takeover.seconds, USUAL_FAILOVER_S)
+    needs_s = [USUAL_HOLD_S, min(hold_s, HOLD_S_MAX)]
+    if info.exclusive_s is not None:
+        needs_s.append(min(info.exclusive_s, REIGN_S_MAX) + SLACK_S)
+    if info.work_lines:
+        turns_s = TURNS / 2 * getattr(system, "work_period_s", 1.0)
+        needs_s.append(max(needs_s[-1], SESSION_NOTICE_NS / SECOND_NS) + turns_s)
+
+    patience_s = TAKEOVERS_WAITED * takeover_s + hold_s if takeover.seconds else PATIENCE_S
+    proof_s = MARGIN * outage_bound_s(MARGIN * takeover_s) + old_holds_s + max(needs_s)
+    return topology_of(system)._replace(
+        leads_by_session=takeover.leads_by_session,
+        takeover_s=takeover_s,
+        overlap_s=round(max(needs_s), 1),
+        patience_s=round(patience_s, 1),
+        proof_s=round(proof_s if promises_failover(system) else patience_s, 1),
+    )
+
+
+@contextmanager
+def shared_in(folder: Path) -> Iterator[None]:
+    """Let the runs that start in this block share their measurement, in an empty folder."""
+    before = os.environ.get(SESSION_FOLDER, "")
+    os.environ[SESSION_FOLDER] = str(folder)
+    try:
+        yield
+    finally:
+        os.environ[SESSION_FOLDER] = before
+
+
+async def once_in_session(config: RunConfig, cluster: Cluster, measure: Callable[[], Awaitable[Takeover]]) -> Takeover:
+    """Return what another run of the session has measured with the same options, or else measure."""
+    options = {name: config.options.get(name) for name in cluster.info.options}
+    key = msgspec.json.encode([config.system, config.version, options])
+    async with _locked(hashlib.sha256(key).hexdigest()) as file:
+        if file and (stored := file.read()):
+            return msgspec.json.decode(stored, type=Takeover)
+        takeover = await measure()
+        if file and takeover != Takeover():
+            file.write(msgspec.json.encode(takeover))
+        return takeover
+
+
+@asynccontextmanager
+async def _locked(name: str) -> AsyncIterator[IO[bytes] | None]:
+    """Wait for a file in the session's folder. Give None outside a session, or on another machine."""
+    folder = os.environ.get(SESSION_FOLDER)
+    if not (folder and os.access(folder, os.W_OK)):
+        yield None
+        return
+
+    with Path(folder, name).open("a+b") as file:
+        while True:
+            with suppress(BlockingIOError):
+                lock(file, wait=False)
+                break
+            await asyncio.sleep(POLL_S)
+        file.seek(0)
+        yield file
+
+
+async def measure(cluster: Cluster, guess: LeaderGuess | None, folder: Path, missing: Collection[str]) -> Takeover:
+    """Pause the leader until another node leads. If none does, kill it. `missing` are the faults to do without."""
+    leader = await _first_leader(cluster)
+    limits_s = {"pause": PAUSE_S_MAX, "kill": PAUSE_S_MAX if "pause" in missing else SESSION_S_MAX}
+    limits_s = {kind: limit_s for kind, limit_s in limits_s.items() if kind not in missing}
+    if leader is None or not limits_s:
+        return Takeover()
+
+    loop = asyncio.get_running_loop()
+    others = [name for name in cluster.names if name != leader]
+    faults = Nemesis(cluster)
+    with closing(Recorder(folder / HISTORY)) as recorder:
+
+        async def perform(call: Call) -> None:
+            recorder.record(NEMESIS, "invoke", call.f, None, call.key, call.value)
+            recorder.record(NEMESIS, "ok", call.f, None, call.key, await faults.invoke(call))
+
+        for number, (kind, limit_s) in enumerate(limits_s.items()):
+            try:
+                await perform(Call(INJECT, number, {"kind": kind, "target": "one", "nodes": [leader]}))
+                start_s = loop.time()
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(limit_s):
+                        await until_one_leads(cluster, others, guess)
+                    return Takeover(max(POLL_S, round(loop.time() - start_s, 1)), leads_by_session=number > 0)
+            finally:
+                await perform(Call(HEAL, number, {"kind": kind}))
+    return Takeover(waited_in_vain_s=PAUSE_S_MAX)
+
+
+async def _first_leader(cluster: Cluster) -> str | None:
+    """Return the leader of a new cluster. Its nodes may be ready before one of them has the lease."""
+    for _ in range(round(SESSION_S_MAX / POLL_S)):
+        leader = await cluster.leader()
+        if leader or not cluster.has_status:
+            break
+        await asyncio.sleep(POLL_S)
+    return leader

@@ -1,0 +1,239 @@
+"""The episodes for nodes over a store. A scenario names them in `plays`.
+
+Each fault lasts until its question is answered: a successor has served, and the old leader has had time to contradict
+it. Times are in seconds, and nodes are ranks: the first one leads when the episode begins.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from random import Random
+from typing import Any, Final, NamedTuple
+
+from msgspec.structs import replace
+
+from kingslayer.api.errors import UsageError
+from kingslayer.api.stores import Store
+from kingslayer.nemesis.families.query_reset import LEARN_S
+from kingslayer.nemesis.schedule.language import FaultTable, fixed_steps
+from kingslayer.options.config import Step
+from kingslayer.options.limits import RUN_S_MAX
+
+BRIEF_S: Final = 1.0
+"""How long a successor serves beside a dead leader, which cannot contradict it."""
+GAP_S: Final = 0.1
+"""Separates two calls that must come in order."""
+HOUR_MS: Final = 3_600_000
+RUN_BUDGET_S: Final = 150.0
+"""No further episode begins after this planned time, so that a long lease gets few takeovers."""
+_ANY_STORE: Final = Store(name="db", members=("db1", "db2", "db3"), tolerates=("kill", "partition"))
+
+
+class Topology(NamedTuple):
+    """What the episodes must know about a system. The defaults allow every episode.
+
+    Attributes:
+        leads_by_session: a leader stays in place while its connection is open, so no pause leads to a takeover.
+        takeover_s: how long the other nodes need to replace a silent leader.
+        overlap_s: how long an old leader needs to contradict its successor.
+        patience_s: how long to wait for a successor.
+        proof_s: the same, where the lack of one is an anomaly.
+    """
+
+    stores: Sequence[Store] = (_ANY_STORE,)
+    has_leader: bool = True
+    leads_by_session: bool = False
+    takeover_s: float = 2.0
+    overlap_s: float = 3.0
+    patience_s: float = 30.0
+    proof_s: float = 30.0
+
+    @property
+    def watch_s(self) -> float:
+        """How long a run watches the nodes after a heal. The next fault could cure a bug."""
+        return round(self.takeover_s + self.overlap_s, 2)
+
+
+class Episode(NamedTuple):
+    """Some faults, and the quiet time after them. `like` names further families that have the same effect."""
+
+    faults: Sequence[FaultTable]
+    watch_s: float
+    like: Sequence[str] = ()
+
+
+class _Episodes:
+    """Each public method yields the episodes of one situation, or none if the system cannot have it."""
+
+    def __init__(self, topology: Topology, nodes: Sequence[str]) -> None:
+        self._topology = topology
+        self._watch_s = topology.watch_s
+        self._nodes = [*nodes]
+        self._all = {"target": "all", "nodes": [*nodes]}
+        self._leader = {"target": "one", "nodes": [nodes[0]]}
+        self._standbys = {"target": "majority", "nodes": [*nodes[1:]]}
+        self._has_standbys = topology.has_leader and len(nodes) > 1
+
+    def cut_off_leader(self) -> Iterator[Episode]:
+        if self._has_standbys:
+            yield Episode([self._until_successor("service-cut", self._leader)], self._watch_s)
+
+    def quiet_cut_off_leader(self) -> Iterator[Episode]:
+        cut = self._leader | {"quiet": True}
+        if self._has_standbys:
+            yield Episode([self._until_successor("service-cut", cut)], BRIEF_S)
+        elif len(self._nodes) > 1:
+            yield Episode([_fault("service-cut", cut, self._topology.overlap_s)], BRIEF_S)
+
+    def leads_again(self) -> Iterator[Episode]:
+        """The leader is alone until it is replaced. After its return, all other nodes die."""
+        if not self._has_standbys:
+            return
+        away = self._until_successor("partition", {"shape": "one", "order": self._nodes, "zones": True})
+        if self._topology.leads_by_session:  # only the end of its session deposes it
+            away = self._until_successor("query-reset", self._leader | {"lost": "queries", "share": 1})
+        back = self._kill(self._standbys, at_s=away.lasts + self._topology.overlap_s)
+        yield Episode([away, replace(back, lasts=away.lasts)], BRIEF_S, like=["service-cut"])
+
+    def late_write(self) -> Iterator[Episode]:
+        yield from self._pause_at("first")
+
+    def late_second_query(self) -> Iterator[Episode]:
+        yield from self._pause_at("second")
+
+    def paused_leader(self) -> Iterator[Episode]:
+        if self._has_standbys and not self._topology.leads_by_session:
+            yield Episode([self._until_successor("pause", self._leader)], self._watch_s)
+
+    def killed_leader(self) -> Iterator[Episode]:
+        """A successor loads the store, and so shows what earlier faults have left there."""
+        if self._has_standbys:
+            yield Episode([self._kill(self._leader)], BRIEF_S)
+
+    def stopped_leader(self) -> Iterator[Episode]:
+        if self._has_standbys:
+            # The action "stop" would end only with the server, and so after the takeover.
+            stop = self._until_successor("process", self._leader | {"action": "signal", "signal": "SIGTERM"})
+            yield Episode([stop], BRIEF_S)
+
+    def skewed_successor(self) -> Iterator[Episode]:
+        for offset_ms in (HOUR_MS, -HOUR_MS) if self._has_standbys else ():
+            kill = self._until_successor("kill", self._leader, at_s=GAP_S)
+            skew = self._standbys | {"shape": "offset", "offset_ms": offset_ms}
+            yield Episode([_fault("clock", skew, kill.lasts + 2 * GAP_S), kill], BRIEF_S)
+
+    def one_error(self) -> Iterator[Episode]:
+        """A standby may send several statements while it waits, so it gets a second refusal."""
+        hits = [(self._standbys, "refuse"), (self._standbys, "lose"), (self._leader, "refuse")]
+        for target, action in (*hits, hits[0]) if self._has_standbys else ():
+            error = _fault("statement", target | {"action": action, "once": True}, self._topology.overlap_s)
+            yield Episode([error], self._watch_s if target is self._leader else self._topology.overlap_s)
+
+    def failed_write(self) -> Iterator[Episode]:
+        for lost in ("queries", "answers") if self._has_standbys else ():
+            errors = _fault("query-reset", self._leader | {"lost": lost}, self._topology.overlap_s)
+            # The errors may have deposed the first leader.
+            leader = {"target": "leader"}
+            yield Episode([errors, self._kill(leader, at_s=errors.lasts + GAP_S)], BRIEF_S)
+
+    def troubled_takeover(self) -> Iterator[Episode]:
+        if self._has_standbys:
+            kill = replace(self._kill(self._leader, at_s=LEARN_S), write_within=self._topology.patience_s)
+            errors = self._standbys | {"lost": "new-queries", "share": 1}
+            yield Episode([_fault("query-reset", errors, LEARN_S + kill.lasts + GAP_S), kill], self._watch_s)
+
+    def store_away(self) -> Iterator[Episode]:
+        lasts_s = self._watch_s + self._topology.takeover_s / 2
+        yield Episode([_fault("service-cut", self._all, lasts_s)], self._watch_s if self._has_standbys else BRIEF_S)
+
+    def dead_members(self) -> Iterator[Episode]:
+        for store in self._stores_that_tolerate("kill"):
+            targets: list[dict[str, Any]] = [{"members": [member]} for member in store.members]
+            if store.front:  # nodes talk only to the primary. The race for a vanished lock may go either way
+                targets = [{"target": "leader"}] * 2
+            for target in targets:
+                # A leader may serve from its memory until its lease ends, so an early write shows nothing.
+                kill = _fault("service-kill", {"group": store.name} | target, self._watch_s + BRIEF_S)
+                yield Episode([replace(kill, write_within=self._topology.proof_s, write_after=BRIEF_S)], BRIEF_S)
+
+    def silent_store_leader(self) -> Iterator[Episode]:
+        for store in self._stores_that_tolerate("partition"):
+            alone = {"group": store.name, "shape": "isolate-leader", "zones": True}
+            cut = _fault("partition", alone, self._watch_s + self._topology.overlap_s)
+            yield Episode([cut], self._watch_s, like=["service-cut", "service-kill"])
+
+    def lost_zone(self) -> Iterator[Episode]:
+        """The first node reaches only a member that has lost its peers."""
+        for store in self._stores_that_tolerate("partition"):
+            if store.front:
+                continue
+            zone = {"shape": "one", "order": self._nodes, "beside": [store.members[0]]}
+            cut = self._until_successor("partition", zone)
+            if not self._has_standbys:
+                cut = _fault("partition", zone, self._watch_s)
+            yield Episode([cut], self._watch_s, like=["service-cut"])
+
+    def cut_off_members(self) -> Iterator[Episode]:
+        """Each member loses its peers in turn, because nobody knows to which one a node is connected."""
+        for store in self._stores_that_tolerate("partition"):
+            for member in () if store.front else store.members:
+                alone = {"group": store.name, "shape": "one", "members": [member], "zones": False}
+                cut = _fault("partition", alone, self._watch_s + self._topology.overlap_s)
+                yield Episode([cut], BRIEF_S, like=["service-cut"])
+
+    def _stores_that_tolerate(self, family: str) -> list[Store]:
+        return [store for store in self._topology.stores if family in store.tolerates]
+
+    def _pause_at(self, query: str) -> Iterator[Episode]:
+        if self._has_standbys and not self._topology.leads_by_session:
+            pause = self._until_successor("query-pause", self._leader | {"query": query})
+            yield Episode([pause], self._topology.overlap_s, like=["pause"])
+
+    def _until_successor(self, kind: str, params: Mapping[str, Any], at_s: float = 0.0) -> FaultTable:
+        topology = self._topology
+        fault = _fault(kind, params, topology.takeover_s + topology.overlap_s, at_s)
+        return replace(fault, successor=True, write_within=topology.patience_s, write_after=topology.takeover_s)
+
+    def _kill(self, target: Mapping[str, Any], at_s: float = 0.0) -> FaultTable:
+        kill = self._until_successor("kill", target, at_s)
+        return replace(kill, lasts=kill.write_after + BRIEF_S, write_within=self._topology.proof_s)
+
+
+def _fault(kind: str, params: Mapping[str, Any], lasts_s: float, at_s: float = 0.0) -> FaultTable:
+    # Nothing in production resets the connections to a store when a partition ends.
+    heal = {"heal": "natural"} if kind == "partition" else {}
+    return FaultTable(kind=kind, at=at_s, lasts=lasts_s, params={**params, **heal})
+
+
+PLAYS: Final[Mapping[str, Callable[[_Episodes], Iterator[Episode]]]] = {
+    name.replace("_", "-"): method for name, method in vars(_Episodes).items() if not name.startswith("_")
+}
+
+
+def episodes_of(plays: Sequence[str], topology: Topology, nodes: Sequence[str]) -> list[Episode]:
+    """Return the episodes that a system of this shape can have."""
+    maker = _Episodes(topology, nodes)
+    return [episode for name in plays for episode in PLAYS[name](maker)]
+
+
+def lacking(episode: Episode, missing: Collection[str]) -> list[str]:
+    """Return the families that an episode needs, and that a run must do without."""
+    return [name for name in (*(fault.kind for fault in episode.faults), *episode.like) if name in missing]
+
+
+def steps_of(
+    name: str, episodes: Sequence[Episode], nodes: Sequence[str], start_s: float, random: Random
+) -> list[Step]:
+    """Return the faults of these episodes, one episode after the other. Raise UsageError if there are none."""
+    if not episodes:
+        raise UsageError(f"the scenario {name} has no episode that is possible here", "see `kingslayer docs scenarios`")
+
+    steps = []
+    for number, episode in enumerate(episodes, 1):
+        for step in fixed_steps(name, episode.faults, nodes, RUN_S_MAX, random):
+            times = {"start_s": round(start_s + step.start_s, 3), "stop_s": round(start_s + step.stop_s, 3)}
+            steps.append(replace(step, episode=number, **times))
+        start_s = max(step.stop_s for step in steps) + episode.watch_s
+        if start_s > RUN_BUDGET_S:
+            break
+    return steps
