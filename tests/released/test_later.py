@@ -37,7 +37,7 @@ def test_each_stored_file_says_its_format():
     Path("known.toml").unlink()
     edit("night.toml", "seeds = 3", "seeds = 1")
     assert kingslayer("campaign night.toml") == 1
-    assert kingslayer("triage --yes") == kingslayer("triage --yes --known known.toml") == 0
+    assert kingslayer("triage --yes") == kingslayer("triage --yes --known known.toml --to no-cases") == 0
     files = [*Path("store").glob("[mn]*/**/*.json"), Path("store/latest-night/runs.jsonl")]
     assert {path.name for path in files} >= {"run.json", "verdict.json", "schedule.json", "results.json"}
     assert {json.loads(path.read_text())["format"] for path in files} == {FORMAT}

@@ -480,7 +480,8 @@ class Pace:
         config = self.config
         is_scripted = config.schedule or config.exact or SCRIPT in config.options
         could_suffice = config.rate * config.time_limit_s >= OK_MIN
-        is_short = 0 < self._run.recorder.clients["ok"] < OK_MIN
+        # If many requests have failed, the server is the cause.
+        is_short = 0 < self._run.recorder.clients["ok"] < OK_MIN and self.traffic.calls < OK_WANTED
         return is_short and could_suffice and overtime_s < PATIENCE_S and not (is_scripted or self._has_given_up)
 
     async def _finish_scripts(self, player: Player, begin_s: float) -> None:
