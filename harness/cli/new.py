@@ -7,12 +7,20 @@ import re
 from importlib import resources
 from pathlib import Path
 from string import Template
+from typing import Final
 
 import click
 
 from kingslayer.api.errors import UsageError
 from kingslayer.primitives.catalog import BUILT_IN
 from kingslayer.text.terminal import say
+
+ORCHESTRATOR: Final = "orchestrator"
+_TEMPLATES: Final = {
+    **{name: primitive.template for name, primitive in BUILT_IN.items() if primitive.template},
+    ORCHESTRATOR: ORCHESTRATOR,
+}
+"""The folder of each kind's templates."""
 
 
 @click.group("new")
@@ -25,7 +33,7 @@ def new() -> None:
 @click.option("--toml", is_flag=True, help="Write kingslayer.toml, which describes the system without Python.")
 @click.option(
     "--kind",
-    type=click.Choice([name for name, primitive in BUILT_IN.items() if primitive.template]),
+    type=click.Choice([*_TEMPLATES]),
     help="Write kingslayer.toml for this kind of server.",
 )
 @click.option("--program", is_flag=True, help="With --kind lock or tasks: write a client program, not HTTP requests.")
@@ -41,7 +49,7 @@ def system(name: str, toml: bool, kind: str | None = None, program: bool = False
         )
     substitutions = {"name": name, "module": module, "Name": module.title().replace("_", "")}
     toml = toml or kind is not None
-    folder = BUILT_IN[kind or "register"].template if toml else "python_system"
+    folder = _TEMPLATES[kind or "register"] if toml else "python_system"
     if program and kind not in ("lock", "tasks"):
         raise UsageError(
             "--program needs --kind lock or --kind tasks",
@@ -61,7 +69,7 @@ def system(name: str, toml: bool, kind: str | None = None, program: bool = False
     except OSError as error:
         raise UsageError(f"cannot create {name}: {error.strerror}", "choose another name or folder") from error
 
-    nodes = 3 if kind in (None, "register") else 1
+    nodes = 3 if kind in (None, "register", ORCHESTRATOR) else 1
     say(
         f"\nTry it, and then read {'kingslayer.toml' if toml else 'README.md'}:\n  cd {name}\n  pytest "
         f"--cluster={nodes}"

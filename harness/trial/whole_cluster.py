@@ -1,4 +1,4 @@
-"""Tries what a run needs besides the clients: status, shared state, each action, a restart, and a new member."""
+"""Tries what a run needs besides the clients: status, shared state, actions, a restart, a new member, a takeover."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ from kingslayer.harness.signals.watchdog import Blocked
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.evidence.recovery import silent_nodes
 from kingslayer.harness.trial.calls import TrialCalls
+from kingslayer.harness.trial.takeover import try_takeover
 from kingslayer.nemesis.families import membership
 from kingslayer.platforms.signals import SIGKILL
 
@@ -42,6 +43,7 @@ async def try_cluster(cluster: Cluster, options: Mapping[str, Any], serving: str
     await _try_restart(calls, cluster, cluster.names[-1])
     if cluster.info.is_described and cluster.membership:
         await _try_members(calls, cluster)
+    await try_takeover(calls, cluster)
     return calls
 
 
