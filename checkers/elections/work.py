@@ -106,10 +106,15 @@ class SingleWorker:
 
         begin_ns = turns[1][0].end_ns
         recent_ns = begin_ns - TURN_NS_MAX
-        needs_ns = [stall.end_ns - stall.begin_ns for stall in stalls(history) if recent_ns < stall.end_ns <= begin_ns]
+        needs_ns = []
         for fault in history.faults:
             if fault.inject_ns < begin_ns and recent_ns < (fault.end_ns or NEVER_COMPLETES):
                 needs_ns.append(_notice_ns(fault, work))
+
+        # A stall acts as a pause of that length.
+        for stall in stalls(history):
+            if recent_ns < stall.end_ns <= begin_ns:
+                needs_ns.append(max(NOTICE_NS, stall.end_ns - stall.begin_ns))
         return max(needs_ns, default=NOTICE_NS)
 
 

@@ -92,16 +92,20 @@ class LoggedRoles:
         await self.ask(node)
         return self._is_recent(self._logs[node.name].worked_s)
 
-    async def measure_work(self, nodes: Sequence[Node], first_s: float) -> bool:
+    async def measure_work(
+        self, nodes: Sequence[Node], first_s: float, require_running: Callable[[], Awaitable[None]]
+    ) -> bool:
         """Measure `work_period_s` on a new cluster. Return False if the work is too rare to be judged.
 
         Args:
             first_s: how long the first action may take.
+            require_running: raises if a server has exited.
         """
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + first_s
         times_s: list[float] = []
         while loop.time() < deadline_s:
+            await require_running()
             await answers(self.ask, nodes)
             latest_s = max(log.worked_s for log in self._logs.values())
             if latest_s > max(times_s, default=-math.inf):

@@ -584,10 +584,17 @@ class DescribedSystem:
     async def _require_work(self, nodes: Sequence[Node]) -> None:
         """Wait until the first leader has logged work a few times."""
         assert self._roles is not None
-        if not await self._roles.measure_work(nodes, self.description.server.timeout_s):
+        require_running = partial(self._require_running, nodes)
+        if not await self._roles.measure_work(nodes, self.description.server.timeout_s, require_running):
             what = f"{self.description.where('server', 'work_lines')}: no node logs such a line at least every 5 s"
             hint = "correct the pattern, flush the server's output, and give it a job that is due each second"
             raise ContractError(what, f"{hint}; {await log_tail(nodes[0])}")
+
+    async def _require_running(self, nodes: Sequence[Node]) -> None:
+        for node in nodes:
+            if await node.state() == "dead":
+                what = f"{self.description.file}: {node.name}: the server process ended{await _exit_code(node)}"
+                raise ClusterError(what, f"the server must stay in the foreground; {await log_tail(node)}")
 
     async def _require_leader(self, nodes: Sequence[Node]) -> None:
         """Wait for the first election."""
@@ -595,10 +602,7 @@ class DescribedSystem:
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + description.server.timeout_s
         while not any(status.role == "leader" for status in (await answers(self.status, nodes)).values()):
-            for node in nodes:
-                if await node.state() == "dead":
-                    what = f"{description.file}: {node.name}: the server process ended{await _exit_code(node)}"
-                    raise ClusterError(what, f"the server must stay in the foreground; {await log_tail(node)}")
+            await self._require_running(nodes)
             if loop.time() >= deadline_s:
                 where = (
                     description.where("server", "leader_lines") if self._status is None else description.where("status")

@@ -16,9 +16,9 @@ from tests.unit.checkers.histories import SECOND_NS, Did, fault, history
 
 STOPS = "fails-calls damages-data fails-disk limits-memory signals"
 SAME_PROCESS = {
-    SymptomKind.EXIT: f"{STOPS} loses-service",
-    SymptomKind.ABORT: f"{STOPS} loses-service",
-    SymptomKind.PANIC: f"{STOPS} loses-service",
+    SymptomKind.EXIT: f"{STOPS} loses-service loses-lease",
+    SymptomKind.ABORT: f"{STOPS} loses-service loses-lease",
+    SymptomKind.PANIC: f"{STOPS} loses-service loses-lease",
     SymptomKind.SEGFAULT: STOPS,
     SymptomKind.LAG: "fails-calls limits-memory loses-service",
     SymptomKind.NO_DIGEST: "fails-calls limits-memory loses-service",

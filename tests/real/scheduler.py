@@ -1,0 +1,75 @@
+"""A scheduler with a lease in Redis, and the typical mistakes of such programs: `scheduler.py REDIS_IP MISTAKE`."""
+
+import os
+import signal
+import socket
+import sys
+import time
+
+ADDRESS, MISTAKE = sys.argv[1:]
+ME = os.urandom(4).hex()
+LEASE_MS = 2000
+IS_MINE = "redis.call('get','lock')==ARGV[1]"
+RENEW = f"return {IS_MINE} and redis.call('pexpire','lock',{LEASE_MS}) or 0"
+FENCED_JOB = f"return {IS_MINE} and redis.call('incr','jobs') or 0"
+RESIGN = f"return {IS_MINE} and redis.call('del','lock') or 0"
+
+
+def ask(command):
+    with socket.create_connection((ADDRESS, 6379), timeout=0.5) as link:
+        link.sendall(f"{command}\r\n".encode())
+        answer = link.recv(200).decode()
+    if answer[:1] in ("-", ""):
+        raise OSError(answer)
+    return answer.strip()
+
+
+def if_mine(script):
+    return ask(f'EVAL "{script}" 0 {ME}') != ":0"
+
+
+def campaign():
+    try:
+        return ask(f"SET lock {ME} NX PX {LEASE_MS}") == "+OK"
+    except OSError:
+        return MISTAKE == "error-is-grant"
+
+
+def do_job():
+    """Renew the lease and do one job. Return False if another node has the lease."""
+    if MISTAKE == "blind-renewal":
+        ask(f"PEXPIRE lock {LEASE_MS}")
+    elif not if_mine(RENEW) and MISTAKE != "error-is-grant":
+        return False
+    if MISTAKE in ("no-fencing", "blind-renewal", "error-is-grant"):
+        return bool(ask("INCR jobs"))
+    return if_mine(FENCED_JOB)
+
+
+def lead():
+    while True:
+        try:
+            if not do_job():
+                return
+            print("working", flush=True)
+        except OSError:
+            if MISTAKE == "never-steps-down":
+                print("working", flush=True)
+        time.sleep(0.25)
+
+
+def resign(*_):
+    if_mine(RESIGN)
+    for _ in range(40 if MISTAKE == "resigns-early" else 0):
+        print("working", flush=True)
+        time.sleep(0.25)
+    sys.exit()
+
+
+signal.signal(signal.SIGTERM, resign)
+while True:
+    if campaign():
+        lead()
+        if MISTAKE == "exits":  # this is no mistake
+            sys.exit("lost the lease")
+    time.sleep(0.25)

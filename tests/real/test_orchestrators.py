@@ -1,0 +1,86 @@
+"""One active node with standbys over a store. Each scenario finds its mistake, and accuses no correct node."""
+
+import json
+import shutil
+from pathlib import Path
+
+import pytest
+
+from kingslayer.promises import store_situations as situations
+from tests.real.judged import judged
+from tests.real.test_described import kingslayer, write
+from tests.wording import gives
+
+pytestmark = pytest.mark.netns
+SOAK = pytest.mark.soak
+
+SMALL = ("--backend=netns", "--nodes=2", "--rate=20", "--concurrency=4", "--seed=1")
+TWO_WORKERS = "two nodes work at once"
+SCHEDULER = """
+stateless = true
+{top}
+[services.db]
+system = "redis"
+[server]
+start = "python3 ./scheduler.py {{db}} {mistake}"
+work_lines = ["working"]
+"""
+
+
+def scheduler(folder, mistake, top="failover_s = 2"):
+    shutil.copy(Path(__file__).with_name("scheduler.py"), folder)
+    return write(folder, SCHEDULER.format(mistake=mistake, top=top))
+
+
+def reached(run):
+    return next(check["counts"] for check in run.summary["checks"] if check["name"] == "scenario")
+
+
+@pytest.mark.parametrize(
+    ("mistake", "scenario", "kind"),
+    [
+        ("never-steps-down", "leader-loses-store", TWO_WORKERS),
+        ("error-is-grant", "statement-fails-once", TWO_WORKERS),
+        ("blind-renewal", "leader-hands-over", TWO_WORKERS),
+        pytest.param("blind-renewal", "leases-under-pauses", TWO_WORKERS, marks=SOAK),
+        pytest.param("resigns-early", "leader-hands-over", TWO_WORKERS, marks=SOAK),
+        pytest.param("no-fencing", "leader-writes-late", "unfenced work", marks=SOAK),
+    ],
+)
+def test_a_scenario_finds_its_mistake(mistake, scenario, kind, tmp_path):
+    file = scheduler(tmp_path, mistake, f"failover_s = 2\nfencing = {json.dumps(mistake == 'no-fencing')}")
+    run = judged(tmp_path, file, *SMALL, f"--nemesis={scenario}", limit_s=1, verdicts=["invalid"])
+    assert kind in {anomaly["kind"] for anomaly in run.summary["anomalies"]}
+
+
+def test_a_leader_may_exit_when_it_loses_its_lease(tmp_path):
+    """The takeover is measured under a recorded pause, and each leader that exits is started again."""
+    run = judged(tmp_path, scheduler(tmp_path, "exits", top=""), *SMALL, "--nemesis=leader-hands-over", limit_s=1)
+    assert {situations.LEADER_WAKES.name, situations.STOPPED_LEADER.name} <= reached(run).keys()
+    assert '"kind":"pause"' in (tmp_path / "store/latest/takeover.jsonl").read_text()
+
+
+@SOAK
+@pytest.mark.parametrize(
+    "scenario", sorted({row.scenario for row in situations.ROWS} - {"store-splits", "store-fails-over"})
+)
+def test_a_correct_scheduler_meets_each_situation(scenario, tmp_path):
+    file = scheduler(tmp_path, "none", "failover_s = 2\nfencing = true")
+    run = judged(tmp_path, file, *SMALL, f"--nemesis={scenario}", limit_s=1)
+    assert {row.name for row in situations.ROWS if row.scenario == scenario} <= reached(run).keys()
+
+
+def test_try_says_what_a_takeover_lacks(tmp_path):
+    file = Path(scheduler(tmp_path, "none"))
+    file.write_text(file.read_text().replace("work_lines", "leader_lines"))
+    done = kingslayer(tmp_path, "try", "--backend=netns", "--nodes=2")
+    assert done.returncode == 0, done.stderr
+    assert gives(" ".join(done.stdout.split()), "`work_lines`", "[services.db]"), done.stdout
+
+
+def test_the_template_passes_its_trial(tmp_path):
+    """`try` measures a takeover, and misses nothing in the description."""
+    assert kingslayer(tmp_path, "new", "system", "mine", "--kind=orchestrator").returncode == 0
+    done = kingslayer(tmp_path / "mine", "try", "--backend=netns", "--nodes=2")
+    assert done.returncode == 0, done.stderr
+    assert ("takeover" in done.stdout, "takeover:" in done.stdout) == (True, False), done.stdout
