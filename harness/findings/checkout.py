@@ -7,6 +7,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path, PurePath
 from typing import Any
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from kingslayer.api.errors import ClusterError
@@ -40,6 +41,8 @@ def on_build(config: RunConfig, fields: Mapping[str, Any]) -> RunConfig:
     """Return `config` with `fields` changed. A new version, binary or image replaces the run's whole build."""
     if fields.keys() & {"version", "binary", "image"}:
         config = replace(config, binary="", image="")
+    if "backend" in fields:  # only a backend that kingslayer has chosen may show the user's files
+        config = replace(config, has_open_view=UNSET)
     return replace(config, **fields)
 
 
