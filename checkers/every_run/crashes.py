@@ -56,10 +56,10 @@ class Crash(NamedTuple):
             return True
 
         # Each edit above a crash moves its line, but not its column. So the line counts only without frames, and the
-        # column tells apart two crashes in one function.
+        # column tells apart two crashes in one function. Node.js gives the functions of two files the same name.
         mine, theirs = (crash.position.rpartition("/")[2].split(":") for crash in (self, other))
         have_frames = self.trace and other.trace
-        return mine[2:] == theirs[2:] if have_frames else mine == theirs
+        return (mine[0], mine[2:]) == (theirs[0], theirs[2:]) if have_frames else mine == theirs
 
 
 def cause_in(line: str) -> str:

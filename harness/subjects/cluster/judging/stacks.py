@@ -74,6 +74,8 @@ _GO_FUNCTION: Final = r"(?P<place>[\w./-]+\.[\w.()*\[\]-]+)"
 _SANITIZER_PLACE: Final = r"^(?=\s+#\d+ (?:0x\w+ in )?(?P<place>[\w:~]+)|)"
 _RUST_NUMBER: Final = r"^ +\d+: +(?:0x[0-9a-f]+ - )?"
 _NODE_POSITION: Final = r"(?P<position>[^()]+:\d+:\d+)"
+_NODE_FUNCTION: Final = r"(?:\S*<anonymous>|\S+\._on[A-Z]\w+|(?P<place>(?:[gs]et )?[^\s(]+))(?: \[as \S+\])?"
+"""A function without a name of its own gets none here, so its line identifies the crash."""
 
 FORMATS: Final = {
     # ./server(apply+0x1d)[0x55d0], or ./server(+0x11a9)[0x55d0] without a symbol. Redis prints these, too.
@@ -108,14 +110,20 @@ FORMATS: Final = {
     ),
     "Node.js": Format(
         _patterns(
-            # A function without a name gets none here, so its line identifies the crash.
-            rf"^\s+at (?:async )?(?:\S*<anonymous>|\S+\._on[A-Z]\w+) \({_NODE_POSITION}\)",
-            rf"^\s+at (?:async |new )?(?P<place>[^\s(]+)(?: \[as \S+\])? \({_NODE_POSITION}\)",
+            rf"^\s+at (?:async |new )?{_NODE_FUNCTION} \({_NODE_POSITION}\)",
             rf"^\s+at (?:async )?{_NODE_POSITION}(?: \{{)?$",
             r"^\s+\[cause\]: (?P<cause>.*)",
         ),
         filler=re.compile(r"\s+(at |\.\.\. \d+ lines matching|\w+: .*,$)"),
         system=re.compile(r"[ (](node:|internal/)|-wrapper:"),
+    ),
+    # Loggers such as pino and winston print the stack as one string.
+    "Node.js in JSON": Format(
+        _patterns(
+            rf"\\n {{4}}at (?:async |new )?(?:{_NODE_FUNCTION} \()?"
+            r"(?!node:|internal/)(?P<position>[^\s()\\]+:\d+:\d+)"
+        ),
+        is_one_line=True,
     ),
     "Python": Format(_patterns(r'File "(?:.*/)?(?P<file>.+)", line \d+, in (?P<function>\S+)')),
     "Python's faulthandler": Format(_patterns(r'^ +File "(?:.*/)?(?P<file>.+)", line \d+ in (?P<function>\S+)')),
