@@ -58,8 +58,13 @@ class Crash(NamedTuple):
         # Each edit above a crash moves its line, but not its column. So the line counts only without frames, and the
         # column tells apart two crashes in one function. Node.js gives the functions of two files the same name.
         mine, theirs = (crash.position.rpartition("/")[2].split(":") for crash in (self, other))
-        have_frames = self.trace and other.trace
+        have_frames = self._names_function and other._names_function
         return (mine[0], mine[2:]) == (theirs[0], theirs[2:]) if have_frames else mine == theirs
+
+    @property
+    def _names_function(self) -> bool:
+        """Whether the trace says where it happened. An optimized build may have inlined all functions into `main`."""
+        return any(not name.endswith("::main") for name in self.trace)
 
 
 def cause_in(line: str) -> str:

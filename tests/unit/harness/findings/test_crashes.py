@@ -152,6 +152,7 @@ SPOTS = {
     "rust": (UNWRAP + RUST_FRAMES, MOVED, {"what": "snapshot"}),
     "rust, one function": (UNWRAP + RUST_FRAMES, MOVED, {"column": 9}),
     "rust without frames": (UNWRAP, {}, MOVED),
+    "rust, inlined": (UNWRAP + "stack backtrace:\n   0: core::option::unwrap_failed\n   1: db::main\n", {}, MOVED),
     "node": (NODE, MOVED, {"what": "snapshot"}),
     "node, one function": (NODE, MOVED, {"column": 9}),
     "node, two files": (NODE.replace("db.js", "{error}.js"), MOVED, {"error": "kv"}),
