@@ -86,14 +86,16 @@ class _Episodes:
             yield Episode([_fault("service-cut", cut, self._topology.overlap_s)], BRIEF_S)
 
     def leads_again(self) -> Iterator[Episode]:
-        """The leader is alone until it is replaced. After its return, all other nodes die."""
+        """The leader is away until it is replaced. After its return, all other nodes die."""
         if not self._has_standbys:
             return
-        away = self._until_successor("partition", {"shape": "one", "order": self._nodes, "zones": True})
         if self._topology.leads_by_session:  # only the end of its session deposes it
-            away = self._until_successor("query-reset", self._leader | {"lost": "queries", "share": 1})
-        back = self._kill(self._standbys, at_s=away.lasts + self._topology.overlap_s)
-        yield Episode([away, replace(back, lasts=away.lasts)], BRIEF_S, like=["service-cut"])
+            yield self._return_from("query-reset", self._leader | {"lost": "queries", "share": 1}, like=["service-cut"])
+            return
+
+        # A node that is cut off sees its writes fail, and may drop its cache for that. A paused one does not.
+        yield self._return_from("pause", self._leader)
+        yield self._return_from("partition", {"shape": "one", "order": self._nodes, "zones": True}, ["service-cut"])
 
     def late_write(self) -> Iterator[Episode]:
         yield from self._pause_at("first")
@@ -183,6 +185,11 @@ class _Episodes:
 
     def _stores_that_tolerate(self, family: str) -> list[Store]:
         return [store for store in self._topology.stores if family in store.tolerates]
+
+    def _return_from(self, kind: str, params: Mapping[str, Any], like: Sequence[str] = ()) -> Episode:
+        away = self._until_successor(kind, params)
+        back = self._kill(self._standbys, at_s=away.lasts + self._topology.overlap_s)
+        return Episode([away, replace(back, lasts=away.lasts)], BRIEF_S, like)
 
     def _pause_at(self, query: str) -> Iterator[Episode]:
         if self._has_standbys and not self._topology.leads_by_session:

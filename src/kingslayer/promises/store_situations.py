@@ -37,7 +37,7 @@ LEADS_AGAIN: Final = Situation(
     "second_terms",
     "A former leader leads again without a restart",
     "leader-loses-store",
-    "partition",
+    "kill",
     f"a leader that outlives its term, and {_LEADER}",
 )
 FAILED_WRITE: Final = Situation(
