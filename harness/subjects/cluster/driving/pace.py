@@ -482,7 +482,8 @@ class Pace:
         could_suffice = config.rate * config.time_limit_s >= OK_MIN
         # If many requests have failed, the server is the cause.
         is_short = 0 < self._run.recorder.clients["ok"] < OK_MIN and self.traffic.calls < OK_WANTED
-        return is_short and could_suffice and overtime_s < PATIENCE_S and not (is_scripted or self._has_given_up)
+        has_time = overtime_s < min(PATIENCE_S, config.time_limit_s)
+        return is_short and could_suffice and has_time and not (is_scripted or self._has_given_up)
 
     async def _finish_scripts(self, player: Player, begin_s: float) -> None:
         """Let the scripts play until the time limit. A run without faults may go on until each has been played."""

@@ -157,7 +157,7 @@ def test_inconclusive_fails_the_test(pytester: pytest.Pytester) -> None:
     """A run in which hardly any operation succeeded fails the test."""
     pytester.makepyfile("""
         def test_few(run_workload):
-            run_workload("lock", time_limit=0.1, rate=50, concurrency=1, nemesis="none", options={"keys": "1"})
+            run_workload("lock", time_limit=0.1, concurrency=1, nemesis="none", options={"keys": "1"})
     """)
     result = pytester.runpytest(*MEMORY)
     result.assert_outcomes(failed=1)
