@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from random import Random
 from typing import Any, Final, Literal, NamedTuple
 
 import msgspec
 
 from kingslayer.api.nodes import BasicNode
-from kingslayer.api.protocols import NodeGroup, NodeStatus
+from kingslayer.api.protocols import NodeGroup
 
 Target = Literal["one", "minority", "majority", "all", "leader", "all-but-leader"]
 
@@ -99,20 +98,6 @@ def pick_nodes(random: Random, nodes: Sequence[str], target: Target) -> Picked:
     if target == "all-but-leader":
         return Picked(target, tuple(nodes), otherwise=next(node for node in nodes if node not in chosen))
     return Picked(target, tuple(sorted(chosen, key=nodes.index)))
-
-
-def leader_in(answers: Iterable[object]) -> str | None:
-    """Return the leader that most statuses name in the newest term; None if no status names one.
-
-    A node that is cut off may still name the leader of an old term. Answers that are errors are ignored.
-    """
-    with_leader = [status for status in answers if isinstance(status, NodeStatus) and status.leader]
-    if not with_leader:
-        return None
-    newest_term = max(status.term or 0 for status in with_leader)
-    votes = Counter(status.leader for status in with_leader if (status.term or 0) == newest_term)
-    [(leader, _)] = votes.most_common(1)
-    return leader
 
 
 def resolve(nodes: Sequence[str], leader: str | None, otherwise: str) -> tuple[tuple[str, ...], str]:

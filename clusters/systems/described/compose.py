@@ -76,6 +76,7 @@ class ComposeFile:
         self.content = content
         self._definitions = defined
         self.replaced = [name for name, table in description.services.items() if not table.is_of_compose]
+        self._of_replaced = {member for name in self.replaced for member in description.services[name].members(name)}
         self._check_service_tables(description)
 
         # Unless the description names the nodes, they are the replicated services, or else all long-running ones.
@@ -264,7 +265,7 @@ class ComposeFile:
 
     def assignments(self, machines: Sequence[Node]) -> dict[str, tuple[str, int]]:
         """Map each machine's name to the (service, replica number) that runs on it."""
-        nodes = [node.name for node in machines if node.name not in (*self.helpers, *self.replaced)]
+        nodes = [node.name for node in machines if node.name not in (*self.helpers, *self.replaced, *self._of_replaced)]
         counts = {name: len(nodes) if self.scales else self.replicas(name) for name in self.services}
         replicas = [(name, number) for name, count in counts.items() for number in range(1, count + 1)]
         # Only now is the number of replicas known, and with it whether several of them would write to one volume.

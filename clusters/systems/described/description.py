@@ -72,6 +72,7 @@ class ServiceTable(msgspec.Struct, kw_only=True):
     """[services.NAME]: a database or another server that the nodes share."""
 
     system: str | None = None
+    nodes: Annotated[int, msgspec.Meta(ge=1, le=9)] = 1
     options: dict[str, str | bool | int | float] = {}
     image: str | None = None
     init: Words | None = None
@@ -88,6 +89,21 @@ class ServiceTable(msgspec.Struct, kw_only=True):
     def is_of_compose(self) -> bool:
         """Whether the compose file, rather than this table, defines how the service starts."""
         return self.system is None and self.start is None and self.image is None
+
+    def members(self, name: str) -> tuple[str, ...]:
+        """Return the machines of its servers: db1, db2 and so on, or only db."""
+        return (name,) if self.nodes == 1 else tuple(f"{name}{number + 1}" for number in range(self.nodes))
+
+    @property
+    def has_several_addresses(self) -> bool:
+        """Whether the nodes talk to each member. PostgreSQL's members are behind one address."""
+        return self.nodes > 1 and self.system != "postgres"
+
+    def placeholders(self, name: str) -> list[str]:
+        """Return the names of the placeholders for its addresses. Only a built-in system has a known port."""
+        endpoints = [f"{name}.endpoints"] if self.system else []
+        members = self.members(name) if self.has_several_addresses else ()
+        return [name, *endpoints, *members]
 
 
 class ClientTable(HttpDefaults, kw_only=True):
@@ -190,7 +206,8 @@ class Description:
     @property
     def placeholders(self) -> Sequence[str]:
         """The names of the template placeholders, such as {ip}, that any string in the TOML file may use."""
-        return (*OF_ONE_NODE, *OF_THE_CLUSTER, "version", *self.options, *self.services, *self.secrets)
+        addresses = (word for name, service in self.services.items() for word in service.placeholders(name))
+        return (*OF_ONE_NODE, *OF_THE_CLUSTER, "version", *self.options, *addresses, *self.secrets)
 
     def read_secrets(self) -> dict[str, str]:
         """Return the value of each secret placeholder, and mask these values from now on.
@@ -437,7 +454,21 @@ def _services(document: _File, file: str) -> dict[str, ServiceTable]:
         if not re.fullmatch(r"(?!n\d+\Z)[A-Za-z][\w-]{0,39}", name, re.ASCII) or name in taken:
             hint = f"choose a word such as db. These names are taken: n1, n2, …, {', '.join(taken)}"
             raise UsageError(f"{file}: [services] has an invalid name {name!r}", hint)
-    return {name: table(raw, ServiceTable, f"{file}: [services.{name}]") for name, raw in document.services.items()}
+
+    services = {name: table(raw, ServiceTable, f"{file}: [services.{name}]") for name, raw in document.services.items()}
+    names = {*taken, *document.secrets, *services}
+    for name, service in services.items():
+        for member in service.members(name) if service.nodes > 1 else ():
+            if member in names or re.fullmatch(r"n\d+", member):
+                what = f"{file}: [services.{name}] nodes: its member would be named {member}, but that name is taken"
+                raise UsageError(what, "rename the service")
+            names.add(member)
+        if service.has_several_addresses and templates.has_port(name, [document.server, document.services]):
+            what = f"{file}: a port follows {{{name}}}, which stands for {service.nodes} addresses"
+            raise UsageError(
+                what, f"write {{{name}.endpoints}} for all members with their ports, or {{{name}1}} for one"
+            )
+    return services
 
 
 def _secrets(document: _File, file: str) -> dict[str, str]:

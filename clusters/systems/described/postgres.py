@@ -15,6 +15,7 @@ from kingslayer.clusters.systems.described.description import ServiceTable
 
 NAME: Final = "postgres"
 SURVIVES: Final = ("kill",)
+CONFIG: Final = {"hba.conf": "host all all samenet trust\nhost replication all samenet trust\n"}
 _OFF_THE_PATH: Final = ("usr/lib/postgresql/*/bin/initdb", "usr/pgsql-*/bin/initdb")
 _SETTINGS: Final = {
     "listen_addresses": "{ip}",
@@ -34,17 +35,26 @@ def spelled_out(service: ServiceTable, where: str) -> ServiceTable:
     folder = programs()
     if folder is None:
         raise UsageError(f"{where}: PostgreSQL is not installed", "install it, and put its `initdb` on the PATH")
-    overrides = {name.lower().replace("-", "_"): _setting_text(value) for name, value in service.options.items()}
-    settings = [f"--{name}={value}" for name, value in (_SETTINGS | overrides).items()]
-    port = overrides.get("port", "5432")
+    settings = [f"--{name}={value}" for name, value in (_SETTINGS | settings_of(service)).items()]
+    port = port_of(service)
     return replace(
         service,
         system=None,
         init=[f"{folder}/initdb", "--pgdata=data", "--username=postgres", "--auth=trust", "--no-sync"],
         start=[f"{folder}/postgres", "-D", "data", *settings],
-        config={"hba.conf": "host all all samenet trust\n"},
+        config=dict(CONFIG),
         ready=service.ready or [f"{folder}/pg_isready", "--host={ip}", f"--port={port}", "--username=postgres"],
     )
+
+
+def settings_of(service: ServiceTable) -> dict[str, str]:
+    """Return a table's `options` as PostgreSQL spells them."""
+    return {name.lower().replace("-", "_"): _setting_text(value) for name, value in service.options.items()}
+
+
+def port_of(service: ServiceTable) -> str:
+    """Return the port on which the server listens."""
+    return settings_of(service).get("port", "5432")
 
 
 def _setting_text(value: object) -> str:

@@ -1,4 +1,4 @@
-"""The tables [services.NAME]: databases and other servers that the nodes share, each on its own machine.
+"""The tables [services.NAME]: databases and other servers that the nodes share, on machines of their own.
 
 Placeholders are filled from `chosen`, the run's version and options.
 """
@@ -8,33 +8,28 @@ from __future__ import annotations
 import asyncio
 import dataclasses
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from functools import cached_property, partial
 from pathlib import Path
-from pkgutil import resolve_name
-from typing import TYPE_CHECKING, Final, cast
+from typing import TYPE_CHECKING, Any, Final
 
-from kingslayer.api.errors import ClusterError, UsageError
+from kingslayer.api.errors import ClusterError
 from kingslayer.api.nodes import Node
+from kingslayer.api.stores import Store
 from kingslayer.clusters.relay.addresses import ports_of
-from kingslayer.clusters.systems import SYSTEMS
-from kingslayer.clusters.systems.described import postgres, templates
+from kingslayer.clusters.systems.described import templates
 from kingslayer.clusters.systems.described.description import Description, ServerTable, ServiceTable
 from kingslayer.clusters.systems.described.health_checks import HealthCheck
 from kingslayer.clusters.systems.described.servers import ImageServers, Launch, ProgramServers, Servers, commands_of
 from kingslayer.clusters.systems.described.starter import Starter
 from kingslayer.clusters.systems.described.steps import step_of
-from kingslayer.clusters.systems.described.tables import require_known
 from kingslayer.clusters.systems.described.templates import Values
-from kingslayer.clusters.systems.shared.server import ServerSystem, log_tail, write_files
+from kingslayer.clusters.systems.shared.server import log_tail, write_files
 
 if TYPE_CHECKING:
-    from kingslayer.api.protocols import System
     from kingslayer.clusters.systems.described.compose_servers import ComposeServers
-    from kingslayer.clusters.systems.redis.system import Redis
 
-BUILT_IN: Final = (postgres.NAME, "redis", "etcd", "zookeeper", "consul", "nats")
 POLL_S: Final = 0.1
 READY_S: Final = 5.0
 """The timeout of one readiness check."""
@@ -45,19 +40,16 @@ LOOK_S: Final = 0.3
 
 
 class Service(ABC):
-    """A server that the nodes share, such as a database. It runs on its own machine.
-
-    Attributes:
-        survives: the faults after which it still has its data.
+    """A server that the nodes share, such as a database. It runs on its own machines.
 
     Raises:
         UsageError: its table is wrong.
     """
 
     def __init__(self, description: Description, name: str, table: ServiceTable) -> None:
+        self._name = name
         self._table = table
         self._where = description.where(f"services.{name}")
-        self.survives: Sequence[str] = table.survives or ()
         self._ready, self._migrate = (
             None if raw is None else step_of(raw, description, f"{self._where} {key}")
             for key, raw in (("ready", table.ready), ("migrate", table.migrate))
@@ -73,19 +65,42 @@ class Service(ABC):
     async def start(self, node: Node, values: Values, machines: Sequence[Node]) -> None:
         """Start the service on its existing data."""
 
-    async def boot(self, node: Node, values: Values, machines: Sequence[Node]) -> None:
-        """Start the service on an empty machine, wait until it is ready, and run its migration.
+    @property
+    def store(self) -> Store:
+        """Its machines, and the faults that it can take."""
+        return Store(name=self._name, members=(self._name,), survives=tuple(self._table.survives or ()))
+
+    def addresses(self, ips: Mapping[str, str]) -> dict[str, str]:
+        """Return the values of its placeholders, such as {db}, from the address of each machine."""
+        return {self._name: ips[self._name]}
+
+    async def leader(self) -> str | None:
+        """Return the member that leads; None if that is unknown."""
+        return self.store.members[0]
+
+    async def fail_over(self, lost: Collection[str]) -> dict[str, Any]:
+        """See HasStores. Most services have no operator."""
+        return {}
+
+    async def rejoin(self, *, keeps_silent: bool) -> None:  # noqa: B027 (most services have no operator)
+        """See HasStores."""
+
+    async def boot(self, nodes: Sequence[Node], values_of: Callable[[Node], Values], machines: Sequence[Node]) -> None:
+        """Start the service on its empty `nodes`, wait until it is ready, and run its migration.
 
         Raises:
             ClusterError: the service exits, is not ready in time, or fails its migration.
         """
-        await self._start_on_empty_machine(node, values, machines)
+        await self._start_on_empty_machines(nodes, values_of, machines)
         limit_s = self._table.timeout_s
-        await until_ready(node, partial(self.why_not_ready, node, values), self._where, limit_s, self._timed_check())
+        for node in nodes:
+            why_not = partial(self.why_not_ready, node, values_of(node))
+            await until_ready(node, why_not, self._where, limit_s, self._timed_check())
+
         if self._migrate is not None:
             try:
                 async with asyncio.timeout(limit_s):
-                    await self._migrate(values)
+                    await self._migrate(values_of(nodes[0]))
             except OSError as error:
                 what = f"{self._where} migrate: {str(error) or f'it did not finish within {limit_s:g} s'}"
                 raise ClusterError(what, "correct the step; it runs once, as soon as `ready` succeeds") from None
@@ -110,9 +125,12 @@ class Service(ABC):
         """Return the health check whose intervals the boot follows, if there is one."""
         return None
 
-    async def _start_on_empty_machine(self, node: Node, values: Values, machines: Sequence[Node]) -> None:
-        """Start the service on an empty machine. Subclasses also create its files here."""
-        await self.start(node, values, machines)
+    async def _start_on_empty_machines(
+        self, nodes: Sequence[Node], values_of: Callable[[Node], Values], machines: Sequence[Node]
+    ) -> None:
+        """Start the service on its empty machines. Subclasses also create its files here."""
+        (node,) = nodes
+        await self.start(node, values_of(node), machines)
 
     async def _require_health(self, node: Node) -> None:
         """Raise OSError if the service is unhealthy. This is the default when `ready` is not set."""
@@ -162,8 +180,12 @@ class CommandService(Service):
         launch = self._with_env(self._servers["start"].launch(values, machines), values)
         await _start(self._starter, node, launch, self._where)
 
-    async def _start_on_empty_machine(self, node: Node, values: Values, machines: Sequence[Node]) -> None:
+    async def _start_on_empty_machines(
+        self, nodes: Sequence[Node], values_of: Callable[[Node], Values], machines: Sequence[Node]
+    ) -> None:
         """Write the configuration files, run `init` to its end, and start the service."""
+        (node,) = nodes
+        values = values_of(node)
         if config := self._table.config:
             await write_files(node, {name: templates.fill(text, values) for name, text in config.items()})
         if init := self._servers.get("init"):
@@ -172,60 +194,21 @@ class CommandService(Service):
         await self.start(node, values, machines)
 
 
-class BuiltInService(Service):
-    """A service that is a single node of a built-in system, such as etcd."""
-
-    def __init__(self, description: Description, name: str, table: ServiceTable) -> None:
-        super().__init__(description, name, table)
-        system, _, version = (table.system or "").partition(":")
-        system_class = resolve_name(SYSTEMS[system])
-        options = {key: str(value) for key, value in table.options.items() if key in system_class.options}
-        self._settings = {key: value for key, value in table.options.items() if key not in options}
-        if system != "redis":  # Redis takes all other options as settings of its server
-            for option in self._settings:
-                require_known(option, system_class.options, f"{self._where} options: {system} has no option {option!r}")
-
-        # A service that must keep its data through a fault has to write it to the disk.
-        durable = {"fsync": "on"} if self.survives and "on" in system_class.options.get("fsync", ()) else {}
-        try:
-            self._wanted: ServerSystem = system_class(version, durable | options)
-        except UsageError as error:
-            raise UsageError(f"{self._where}: {error.message}", error.hint) from None
-
-    @cached_property
-    def _system(self) -> ServerSystem:
-        """The built-in system, in a version that this host can obtain. Only Redis has further settings."""
-        system = self._wanted.obtainable()
-        if self._settings:
-            cast("Redis", system).own_settings = self._settings
-        return system
-
-    def install(self) -> Sequence[Path]:
-        return self._system.installed.paths
-
-    async def start(self, node: Node, values: Values, machines: Sequence[Node]) -> None:
-        await self._system.start(node)
-
-    async def _start_on_empty_machine(self, node: Node, values: Values, machines: Sequence[Node]) -> None:
-        """Boot the built-in system as a cluster of one node. It writes its own configuration."""
-        system = cast("System", self._system)  # only the subclasses of ServerSystem define `boot`
-        await system.boot([node])
-
-    async def _require_health(self, node: Node) -> None:
-        if not await self._system.ready(node):
-            raise OSError("no answer")
-
-
 class ComposeService(Service):
     """A server that the nodes share, such as a database, started as the Compose file defines it."""
 
     def __init__(
-        self, description: Description, name: str, servers: Callable[[], ComposeServers], starter: Starter
+        self, description: Description, name: str, machine: str, servers: Callable[[], ComposeServers], starter: Starter
     ) -> None:
         super().__init__(description, name, description.services.get(name, ServiceTable()))
-        self._name = name
+        self._machine = machine
         self._servers = servers
         self._starter = starter
+
+    @property
+    def store(self) -> Store:
+        """Each replica of a Compose service is a store of its own."""
+        return dataclasses.replace(super().store, name=self._machine, members=(self._machine,))
 
     def install(self) -> Sequence[Path]:
         return self._servers().paths
@@ -302,52 +285,6 @@ async def _pause_before_check(node: Node, pause_s: float) -> None:
         await asyncio.sleep(min(LOOK_S, due_s - clock()))
         if await node.state() == "dead" or await ports_of(node):
             return
-
-
-def services_in(description: Description, chosen: Values, starter: Starter) -> dict[str, Service]:
-    """Validate all [services.NAME] tables, and return the services that do not come from the compose file.
-
-    Raises:
-        UsageError: a table is wrong.
-    """
-    services: dict[str, Service] = {}
-    for name, table in description.services.items():
-        where = description.where(f"services.{name}")
-        _check(table, where, has_compose=description.server.compose is not None)
-        if table.system == postgres.NAME:
-            services[name] = CommandService(description, name, postgres.spelled_out(table, where), chosen, starter)
-            # PostgreSQL is durable by default, so its table need not say that it survives a kill.
-            services[name].survives = postgres.SURVIVES if table.survives is None else table.survives
-        elif table.system:
-            services[name] = BuiltInService(description, name, table)
-        elif not table.is_of_compose:
-            services[name] = CommandService(description, name, table, chosen, starter)
-    return services
-
-
-def _check(table: ServiceTable, where: str, *, has_compose: bool) -> None:
-    """Raise UsageError if a [services.NAME] table lacks a key, or has one that its kind of service does not use."""
-    if table.system is not None:
-        system, _, version = table.system.partition(":")
-        require_known(system, BUILT_IN, f"{where} system: {system!r} cannot be a service")
-        if system == postgres.NAME and table.system != system:
-            raise UsageError(f"{where} system: the installed PostgreSQL is used", f"remove `:{version}`")
-        kind = "a built-in system"
-        unused_keys = ["start", "image", "init", "files", "config", "env"]
-    elif not table.is_of_compose:
-        if table.ready is None:
-            raise UsageError(f"{where} lacks the key `ready`", "add its port, as in ready = 5432, or a command")
-        kind = "a command or an image"
-        unused_keys = ["options"]
-    elif has_compose:
-        kind = "a service of the compose file"
-        unused_keys = ["init", "files", "config", "options"]
-    else:
-        raise UsageError(f"{where} needs one of the keys `system`, `start` or `image`", 'add system = "postgres"')
-
-    for key in unused_keys:
-        if getattr(table, key):
-            raise UsageError(f"{where} has `{key}`, which does not apply to {kind}", f"remove `{key}`")
 
 
 async def run_to_end(starter: Starter, node: Node, launch: Launch, where: str, limit_s: float) -> None:

@@ -1,6 +1,6 @@
 """Builds a System class from a TOML description file.
 
-A run has one machine for each node, and one more for each shared service.
+A run has one machine for each node, and further ones for the shared services.
 
 An image first starts as under Docker, with its own user. If that boot fails, it is repeated unprivileged, with the
 node's user.
@@ -18,10 +18,12 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final, cast
 
 from kingslayer.api.errors import ClusterError, ContractError, OpError, UsageError, first_of_group
 from kingslayer.api.protocols import Node
+from kingslayer.api.stores import Store
 from kingslayer.api.system_info import SystemInfo
 from kingslayer.clusters.packages.project import Project
 from kingslayer.clusters.systems.described import postgres, templates
 from kingslayer.clusters.systems.described.actions import actions_of
+from kingslayer.clusters.systems.described.built_in_services import services_in
 from kingslayer.clusters.systems.described.clients import DescribedClients
 from kingslayer.clusters.systems.described.description import (
     LEADERSHIP,
@@ -44,7 +46,7 @@ from kingslayer.clusters.systems.described.servers import (
     Servers,
     commands_of,
 )
-from kingslayer.clusters.systems.described.services import ComposeService, Service, services_in
+from kingslayer.clusters.systems.described.services import ComposeService, Service
 from kingslayer.clusters.systems.described.shared_state import facet_to_probe, knows_of, why_unrelated
 from kingslayer.clusters.systems.described.starter import Starter
 from kingslayer.clusters.systems.described.status import StatusFetcher
@@ -205,8 +207,24 @@ class DescribedSystem:
             self._clients.spoken.nodes = self._nodes
 
     def shared_services(self) -> Mapping[str, Sequence[str]]:
-        """Return the faults that each shared service survives, by service name."""
-        return {name: service.survives for name, service in self._services.items()}
+        """Return the faults that each shared service survives, by the name of each of its machines."""
+        return {name: service.store.survives for name, service in self._services.items()}
+
+    def stores(self) -> Sequence[Store]:
+        """See HasStores."""
+        return [service.store for service in self._stores.values()]
+
+    async def store_leader(self, store: str) -> str | None:
+        """See HasStores."""
+        return await self._stores[store].leader()
+
+    async def fail_over(self, store: str, lost: Collection[str]) -> dict[str, Any]:
+        """See HasStores."""
+        return await self._stores[store].fail_over(lost)
+
+    async def rejoin(self, store: str, *, keeps_silent: bool) -> None:
+        """See HasStores."""
+        await self._stores[store].rejoin(keeps_silent=keeps_silent)
 
     @property
     def node_count(self) -> int | None:
@@ -440,8 +458,9 @@ class DescribedSystem:
         machines = {node.name: node for node in self._machines}
         compose = self._compose_boot()
         for name in names:
-            if name in self._services:
-                await self._services[name].boot(machines[name], self.values(machines[name]), self._machines)
+            if service := self._stores.get(name):
+                own_machines = [machines[machine] for machine in service.store.machines]
+                await service.boot(own_machines, self.values, self._machines)
             elif compose:
                 limit_s = self.description.services.get(name, ServiceTable()).timeout_s
                 await compose.run_once(name, self._nodes[0], limit_s)
@@ -677,10 +696,15 @@ class DescribedSystem:
 
     @cached_property
     def _services(self) -> Mapping[str, Service]:
-        """The shared services, such as a database, by the name of the machine that each runs on."""
+        """The shared services, by the name of each machine that they run on."""
+        return {machine: service for service in self._stores.values() for machine in service.store.machines}
+
+    @cached_property
+    def _stores(self) -> Mapping[str, Service]:
+        """The shared services, such as a database, by name."""
         helpers = {} if self.description.server.compose is None else self._compose.helpers
         return self._own_services | {
-            machine: ComposeService(self.description, name, lambda: self._compose_servers, self._starter)
+            machine: ComposeService(self.description, name, machine, lambda: self._compose_servers, self._starter)
             for machine, (name, _) in helpers.items()
         }
 
@@ -721,7 +745,11 @@ class DescribedSystem:
         """Return a node's values for the TOML file's placeholders, such as {ip} and {peers}."""
         chosen = self._chosen | {"version": self.next_version} if node.name in self.upgraded else self._chosen
         values = self.description.values(node, self._nodes, chosen) | self._secrets
-        values |= {machine.name: machine.ip for machine in self._machines if machine.name in self.description.services}
+        ips = {machine.name: machine.ip for machine in self._machines}
+        for name in self.description.services:
+            service = self._stores.get(name)
+            if service and ips.keys() >= {*service.store.machines}:
+                values |= service.addresses(ips)
         # Through kingslayer's agent on the node, a command on this host can reach a disk that only the node mounts.
         if agent := getattr(node, "agent", None):
             values[MACHINE_PID] = agent.program.pid

@@ -36,6 +36,11 @@ def names_in(template: Any) -> set[str]:
     return {match["name"] for text in _texts(template) for match in _PLACEHOLDER.finditer(text) if match["name"]}
 
 
+def has_port(name: str, template: Any) -> bool:
+    """Return whether a port follows this placeholder in any string of a template, as in {db}:2379."""
+    return any(re.search(rf"\{{{re.escape(name)}\}}:\d", text) for text in _texts(template))
+
+
 def check(template: Any, known: Collection[str], where: str) -> None:
     """Validate the placeholders in a string, or in all strings of a list or table.
 

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 import msgspec
 
-from kingslayer.api.capabilities import PreparesReplacement, ProbesFacets, services_of
+from kingslayer.api.capabilities import PreparesReplacement, ProbesFacets, leader_in, services_of
 from kingslayer.api.errors import (
     ClusterError,
     ContractError,
@@ -65,7 +65,6 @@ from kingslayer.harness.subjects.cluster.clients.separate_keys import with_separ
 from kingslayer.harness.subjects.cluster.clients.team_facets import facet_factory
 from kingslayer.harness.subjects.cluster.reach import unreachable
 from kingslayer.history.doubts import Doubt
-from kingslayer.nemesis.targets import leader_in
 from kingslayer.options.config import RunConfig
 
 if TYPE_CHECKING:

@@ -120,8 +120,9 @@ class Postgres(CommandServer):
     """The PostgreSQL of this machine, as a description's service runs it."""
 
     def __init__(self, version: str, options: Mapping[str, Any]) -> None:
-        self._service = cast(Any, postgres.spelled_out(ServiceTable(options=dict(self.server.options)), "Server"))
-        self.port = int(self.server.options.get("port", 5432))
+        table = ServiceTable(options=dict(self.server.options))
+        self._service = cast(Any, postgres.spelled_out(table, "Server"))
+        self.port = int(postgres.port_of(table))
         self._here = Path.cwd()
         self._init = self._service.init
         self._start = self._service.start

@@ -18,13 +18,14 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final
 from kingslayer.api.errors import ClusterError, UsageError
 from kingslayer.api.protocols import Node
 from kingslayer.clusters.systems.described import postgres
+from kingslayer.clusters.systems.store_cluster import StoreCluster
 from kingslayer.harness.subjects.library.instance import WorkerRecipe
 from kingslayer.harness.subjects.library.run import Workers, name_of, recipe_of
 from kingslayer.harness.subjects.recipes.client import InstanceFacet
 from kingslayer.harness.subjects.recipes.single import CommandServer, IdleNode, Postgres
 from kingslayer.harness.subjects.recipes.switches import ThreadSwitches
 from kingslayer.harness.subjects.shared.server import Address, Addresses, Server
-from kingslayer.harness.subjects.shared.server_cluster import built_in_system
+from kingslayer.harness.subjects.shared.server_cluster import local_backends
 from kingslayer.harness.subjects.shared.server_nodes import set_up
 from kingslayer.nemesis import FAMILIES
 from kingslayer.primitives.primitive import Primitive, Trait
@@ -111,11 +112,13 @@ def system_class(workers: Workers, primitives: Sequence[Primitive], module_name:
 
     base: Any
     if server and server.system not in ("", postgres.NAME):
-        built_in = built_in_system(server, seed=0)
+        cluster = StoreCluster(server.system, server.nodes, server.options, seed=0)
         with suppress(ClusterError):  # the run reports it
-            built_in = built_in.obtainable()
+            cluster.obtain()
+        built_in = cluster.system
         base = type(built_in)
-        members |= {"node_count": server.nodes, "server_version": built_in.version, "backends": built_in.backends}
+        backends = local_backends(built_in)
+        members |= {"node_count": server.nodes, "server_version": built_in.version, "backends": backends}
         if not built_in.boots_with_client:
             members["extra"] = ""
     else:

@@ -6,7 +6,8 @@ refused.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from collections import Counter
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol, runtime_checkable
 
@@ -34,6 +35,20 @@ class NodeStatus(msgspec.Struct, frozen=True, omit_defaults=True):
     leader: str | None = None
     revision: int | None = None
     atomic: bool = False
+
+
+def leader_in(answers: Iterable[object]) -> str | None:
+    """Return the leader that most statuses name in the newest term; None if no status names one.
+
+    A node that is cut off may still name the leader of an old term. Answers that are errors are ignored.
+    """
+    with_leader = [status for status in answers if isinstance(status, NodeStatus) and status.leader]
+    if not with_leader:
+        return None
+    newest_term = max(status.term or 0 for status in with_leader)
+    votes = Counter(status.leader for status in with_leader if (status.term or 0) == newest_term)
+    [(leader, _)] = votes.most_common(1)
+    return leader
 
 
 @runtime_checkable

@@ -29,6 +29,11 @@ class Store:
     system: str = ""
     version: str = ""
 
+    @property
+    def machines(self) -> tuple[str, ...]:
+        """All its machines. The front comes first."""
+        return (self.front, *self.members) if self.front else self.members
+
 
 @runtime_checkable
 class HasStores(Protocol):
@@ -47,7 +52,7 @@ class HasStores(Protocol):
         """
 
     async def rejoin(self, store: str, *, keeps_silent: bool) -> None:
-        """Prepare the return of a store's lost members. The caller then starts the dead ones, and waits for all.
+        """Do what a store's operator does when lost members return. The caller then starts those that are still dead.
 
         Args:
             keeps_silent: connections that a failover has silenced stay silent. Otherwise they are reset now.
