@@ -32,6 +32,7 @@ from kingslayer.harness.run.doubts import with_doubts
 from kingslayer.harness.run.evidence import evidence_of
 from kingslayer.harness.run.problems import all_faults_missed, end_event, has_completed, problems_of
 from kingslayer.harness.run.remarks import early_end_remarks, missed_remarks, remarks_of
+from kingslayer.harness.run.store_notes import with_store_notes
 from kingslayer.harness.signals.computing import interruptible
 from kingslayer.history import checks
 from kingslayer.history.causes import Cause, Problem, gravest
@@ -272,7 +273,8 @@ def _anomalies(verdict: Verdict, history: History, checkers: Sequence[Checker]) 
     """
     if any(check.cause in _UNFINISHED for check in verdict.checks):
         checkers = ()  # that reading may be what crashed, or what took too long
-    return with_ttl_limit(with_circumstances(verdict, history, checkers), history, checkers)
+    anomalies = with_ttl_limit(with_circumstances(verdict, history, checkers), history, checkers)
+    return with_store_notes(anomalies, history)
 
 
 def _check_all(
