@@ -12,6 +12,7 @@ from kingslayer.api.errors import UsageError
 from kingslayer.api.nodes import Node
 from kingslayer.api.protocols import HasStatus, System
 from kingslayer.clusters.systems import SYSTEMS
+from kingslayer.clusters.systems.described.tables import require_known
 from kingslayer.clusters.systems.shared.server import ServerSystem
 
 RECOVER_S: Final = 90.0
@@ -48,8 +49,8 @@ class StoreCluster:
         system_class = store_class(wanted)
         name, _, version = wanted.partition(":")
         info = system_class.info
-        if unknown := [option for option in options if option not in info.options]:
-            raise UsageError(f"{name} has no option {unknown[0]!r}: choose from {', '.join(info.options)}")
+        for option in options:
+            require_known(option, info.options, f"{name} has no option {option!r}")
         if size < info.nodes_min:
             raise UsageError(f"{name} needs at least {info.nodes_min} nodes, but the server has nodes={size}")
 

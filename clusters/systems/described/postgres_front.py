@@ -71,8 +71,9 @@ class Session:
         try:
             await asyncio.get_running_loop().sock_connect(self._server, primary)
             async with asyncio.TaskGroup() as directions:
-                directions.create_task(_copy(self._client, self._server))
-                directions.create_task(_copy(self._server, self._client))
+                requests = directions.create_task(_copy(self._client, self._server))
+                await _copy(self._server, self._client)
+                requests.cancel()  # the primary has closed the session, or has died
         except* OSError:
             self.reset()
         self._client.close()

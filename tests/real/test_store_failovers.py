@@ -1,0 +1,53 @@
+"""Whole runs over stores with several members."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+from tests.real.judged import judged, latest, scheduled, verified
+from tests.real.test_described import write
+from tests.real.test_shared_services import POSTGRES, WITH_POSTGRES, over
+
+pytestmark = pytest.mark.netns
+
+SMALL = ("--backend", "netns", "--nodes", "2", "--rate", "30", "--seed", "1")
+LEADER = {"group": "db", "target": "leader"}
+FAULTS = {
+    "kill": LEADER,
+    "pause": LEADER,
+    "partition": {"group": "db", "shape": "isolate-leader", "order": ["n1", "n2"], "zones": True},
+}
+
+
+def of_leader(folder: Path, *kinds: str, lasts_s: float = 1.5) -> tuple[str, str]:
+    """Return the option for these faults of the store's leader, one after the other."""
+    starts_s = (1 + number * (lasts_s + 1) for number in range(len(kinds)))
+    steps = (
+        {"kind": kind, "params": FAULTS[kind], "start_s": start_s, "stop_s": start_s + lasts_s}
+        for kind, start_s in zip(kinds, starts_s, strict=True)
+    )
+    return scheduled(folder, *steps, waits=True)
+
+
+@WITH_POSTGRES
+def test_postgres_fails_over_again_and_again_and_loses_no_commit(tmp_path):
+    """The members take turns. A kill closes the connections, and the other faults silence them."""
+    shutil.copy(Path(__file__).with_name("replica.py"), tmp_path)
+    file = over(tmp_path, f"{POSTGRES}\nnodes = 2")
+    words = (file, *SMALL, "--workload", "register", "--concurrency", "4", *of_leader(tmp_path, *FAULTS))
+    judged(tmp_path, *words, limit_s=10, shows=verified(3))
+
+    evidence = [fault.params["evidence"] for fault in latest(tmp_path).history().faults]
+    assert [found["promoted"] for found in evidence] == ["db2", "db1", "db2"]
+    assert [bool(found["silenced"]) for found in evidence] == [False, True, True]
+
+
+@WITH_POSTGRES
+def test_a_leader_that_trusts_its_advisory_lock_is_invalid_after_a_failover(tmp_path):
+    shutil.copy(Path(__file__).with_name("lock_leader.py"), tmp_path)
+    server = '[server]\nstart = "python3 ./lock_leader.py {db} trusts"\nwork_lines = ["^working"]'
+    file = write(tmp_path, f'[services.db]\nsystem = "postgres"\nnodes = 2\n{server}')
+    judged(tmp_path, file, *SMALL, *of_leader(tmp_path, "kill", lasts_s=9), limit_s=10.5, verdicts=["invalid"])
