@@ -26,6 +26,7 @@ NEED_LINUX = (
     "clusters/backends/namespaces.py",
     "clusters/backends/netns.py",
     "clusters/backends/ssh/*",
+    "clusters/systems/described/postgres_front.py",  # it runs only on a node
     "harness/batch/headroom.py",  # only behind its can_look()
     "harness/exact/*",
     "harness/subjects/cluster/sandboxed/container.py",

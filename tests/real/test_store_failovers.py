@@ -45,6 +45,23 @@ def test_postgres_fails_over_again_and_again_and_loses_no_commit(tmp_path):
     assert [bool(found["silenced"]) for found in evidence] == [False, True, True]
 
 
+@pytest.mark.soak
+@WITH_POSTGRES
+def test_the_keepalives_of_postgres_pass_its_front(tmp_path):
+    """The primary ends the session of a leader that is cut off, so the other node gets the advisory lock."""
+    shutil.copy(Path(__file__).with_name("lock_leader.py"), tmp_path)
+    options = "options = { tcp_keepalives_idle = 1, tcp_keepalives_interval = 1, tcp_user_timeout = 3000 }"
+    server = '[server]\nstart = "python3 ./lock_leader.py {db} checks"\nwork_lines = ["^working"]'
+    file = write(tmp_path, f'[services.db]\nsystem = "postgres"\nnodes = 2\n{options}\n{server}')
+    leader = {"target": "leader", "nodes": ["leader"], "otherwise": "n1"}
+    cut = scheduled(tmp_path, {"kind": "service-cut", "start_s": 1, "stop_s": 10, "params": leader})
+    judged(tmp_path, file, *SMALL, *cut, limit_s=11, shows=verified(1))
+
+    history = latest(tmp_path).history()
+    (fault,) = history.faults
+    assert len({op.node for op in history.non_client_events if op.f == "work" and op.time < fault.heal_ns}) == 2
+
+
 @WITH_POSTGRES
 def test_a_leader_that_trusts_its_advisory_lock_is_invalid_after_a_failover(tmp_path):
     shutil.copy(Path(__file__).with_name("lock_leader.py"), tmp_path)

@@ -7,7 +7,6 @@ effect, the file `routed` has its serial number and the number of silent connect
 
 from __future__ import annotations
 
-import array
 import asyncio
 import socket
 import struct
@@ -20,8 +19,8 @@ ROUTED = "routed"
 NOWHERE = "-"
 POLL_S = 0.05
 PIECE_BYTES = 1 << 16
-SO_ATTACH_FILTER = 26
-SO_DETACH_FILTER = 27
+IP_MINTTL = 21
+TTL_MAX = 255
 
 
 class Session:
@@ -30,7 +29,6 @@ class Session:
     def __init__(self, client: socket.socket, primary: tuple[str, int]) -> None:
         self._client = client
         self._server = socket.socket()
-        self._is_client_away = False
         for end in (client, self._server):
             end.setblocking(False)
             end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -45,20 +43,17 @@ class Session:
         Otherwise the front would answer the primary's keepalives, and a node that is cut off would keep its locks.
         """
         _, _, retransmits, unanswered_probes = self._client.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 4)
-        is_away = bool(retransmits or unanswered_probes)
-        if is_away and not self._is_client_away:
-            _deafen(self._server)
-        elif self._is_client_away and not is_away:
-            self._server.setsockopt(socket.SOL_SOCKET, SO_DETACH_FILTER, 0)
-        self._is_client_away = is_away
+        _set_deaf(self._server, is_deaf=bool(retransmits or unanswered_probes))
 
     async def silence(self) -> None:
         """Forward nothing more, and let the node hear nothing, as if the machine behind the address had vanished."""
         self.forwarding.cancel()
         await asyncio.wait([self.forwarding])
-        with suppress(OSError):  # the session may just have ended
-            _deafen(self._client)
         self._server.close()
+        is_open = self._client.fileno() >= 0  # the session may just have ended
+        if is_open:
+            self._client.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 0)
+            _set_deaf(self._client, is_deaf=True)
 
     def reset(self) -> None:
         """End both connections with a TCP reset."""
@@ -87,11 +82,12 @@ async def _copy(source: socket.socket, target: socket.socket) -> None:
     target.shutdown(socket.SHUT_WR)
 
 
-def _deafen(end: socket.socket) -> None:
-    """Drop all packets to a socket, so that it answers no keepalive."""
-    end.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 0)
-    drop_all = array.array("B", struct.pack("HBBI", 0x06, 0, 0, 0))  # BPF: return 0
-    end.setsockopt(socket.SOL_SOCKET, SO_ATTACH_FILTER, struct.pack("HP", 1, drop_all.buffer_info()[0]))
+def _set_deaf(end: socket.socket, *, is_deaf: bool) -> None:
+    """Make a socket drop all packets, so that it answers no keepalive; or undo that.
+
+    It demands a time to live that no packet has. A packet filter would need a capability on newer kernels.
+    """
+    end.setsockopt(socket.IPPROTO_IP, IP_MINTTL, TTL_MAX if is_deaf else 0)
 
 
 class Front:

@@ -8,7 +8,6 @@ leaves it before the promotion, and it returns as a new copy of its successor.
 from __future__ import annotations
 
 import asyncio
-import signal
 import sys
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from itertools import count
@@ -24,6 +23,7 @@ from kingslayer.clusters.systems.described.services import POLL_S, CommandServic
 from kingslayer.clusters.systems.described.starter import Starter
 from kingslayer.clusters.systems.described.templates import Values
 from kingslayer.clusters.systems.shared.server import log_tail, write_files
+from kingslayer.platforms.signals import SIGKILL
 
 _OF_THE_OPERATOR: Final = ("synchronous_standby_names", "primary_conninfo", "hot_standby", "max_wal_senders")
 _SETTINGS: Final = {
@@ -157,7 +157,7 @@ class PostgresPair(Service):
     async def _copy_primary(self) -> None:
         """Replace the standby's data. A former primary may have commits that nobody has acknowledged."""
         standby = self._standby
-        await standby.signal(signal.SIGKILL)
+        await standby.signal(SIGKILL)
 
         async def is_dead() -> bool:
             return await standby.state() == "dead"
