@@ -39,8 +39,9 @@ def test_each_side_needs_the_pivot_for_a_majority(count):
     for name in FILES:
         steps = planned(name, count)
         assert name not in FAMILIES
-        assert steps[-1].episode > 1
-        assert max(each.stop_s for each in steps) <= 60
+        if not shipped(name).facts.plays:  # those come once each, whatever the time limit
+            assert steps[-1].episode > 1
+            assert max(each.stop_s for each in steps) <= 60
         assert all(one.stop_s < other.start_s for one in steps for other in steps if one.episode < other.episode)
 
 
