@@ -10,6 +10,7 @@ from __future__ import annotations
 import functools
 import hashlib
 import re
+import shlex
 from collections.abc import Callable
 from typing import NamedTuple
 
@@ -20,6 +21,9 @@ INVALID = b"kingslayer_refuses_this"
 MESSAGE_BYTES_MAX = 1 << 26
 SQL_BYTES_MAX = 1 << 14
 NAME_CHARS_MAX = 240
+REDIS_PORT = 6379
+INLINE_BYTES_MAX = 1 << 16
+"""Redis refuses a longer inline command."""
 
 
 class DatabaseRequest(NamedTuple):
@@ -99,12 +103,14 @@ class Dialect:
         return statement
 
 
-def dialect_of(first: bytes) -> Dialect:
-    """Return the parser for a connection on which the replica has sent these bytes first."""
+def dialect_of(first: bytes, port: int = 0) -> Dialect:
+    """Return the parser for a connection to a port, on which the replica has sent these bytes first."""
     # A length, followed by PostgreSQL's protocol version 3 or by the code of a special request, such as SSLRequest.
     if re.match(rb"\0\0..(\0\x03\0|\x04\xd2\x16).", first, re.DOTALL):
         return Postgres()
-    return RedisDialect() if re.match(rb"\*\d+\r\n", first) else Dialect()
+    # An inline command is a line of words. HTTP and memcached have such lines, too, so only the port tells them apart.
+    is_inline = port == REDIS_PORT and first[:1].isalpha()
+    return RedisDialect() if is_inline or re.match(rb"\*\d+\r\n", first) else Dialect()
 
 
 def _take(buffer: bytearray, size: int) -> bytes:
@@ -438,7 +444,7 @@ def _note_script(words: list[bytes]) -> None:
 
 
 class RedisDialect(Dialect):
-    """Redis's commands, in RESP2 and RESP3.
+    """Redis's commands, in RESP2 and RESP3, or inline.
 
     A refused command gets BUSY, as while another client's script runs. Unlike OOM, that can also hit reads and deletes.
     """
@@ -450,6 +456,8 @@ class RedisDialect(Dialect):
         self._words_end = 0
 
     def _next_request(self) -> DatabaseRequest | None:
+        if self.unsent[:1].isalpha():
+            return self._next_inline()
         header = self._size_at(0, b"*")
         if header is None:
             return None
@@ -468,7 +476,19 @@ class RedisDialect(Dialect):
             words.append(bytes(self.unsent[start : start + size]))
             self._words_end = end
         self._words = []
+        return self._request(words, end)
 
+    def _next_inline(self) -> DatabaseRequest | None:
+        end = self.unsent.find(b"\n", 0, INLINE_BYTES_MAX) + 1
+        if end:
+            words = shlex.split(self.unsent[:end].decode("latin-1"))
+            return self._request([word.encode("latin-1") for word in words], end)
+        if len(self.unsent) >= INLINE_BYTES_MAX:
+            raise ValueError("no inline command")
+        return None
+
+    def _request(self, words: list[bytes], end: int) -> DatabaseRequest:
+        """Return the request that ends at `end` of the unsent bytes."""
         _note_script(words)
         setup = words[0].decode().upper() if words and _SETUP_COMMAND.fullmatch(words[0]) else ""
         statement = command_name(words) if words else ""

@@ -177,6 +177,7 @@ class DatabaseSession:
         self.is_silent = False
         self._relay = relay
         self._has_fatal_refusal = False
+        self._port = target[1]
         self._dialect: Dialect | None = None
         self._held = bytearray()
         self._replica = SessionSocket(client, relay.selector, self._take_requests)
@@ -244,7 +245,7 @@ class DatabaseSession:
         if self.is_silent:
             return
         if data := self._replica.receive():
-            self._dialect = self._dialect or dialect_of(data)
+            self._dialect = self._dialect or dialect_of(data, self._port)
             for request in _with_preambles(self._dialect.requests(data)):
                 self._forward(request, self._dialect)
             self._relay.has_unparsed |= not self._dialect.is_parsed

@@ -118,7 +118,7 @@ def test_an_open_session_accuses_only_with_a_bound(bound, timeout_ms, verdict, t
 
 
 def test_an_unknown_protocol_gets_the_query_faults(tmp_path):
-    """The relay does not parse Redis's inline commands, and the verdict says which faults came instead."""
+    """The relay does not parse a command whose name is in quotes, and the verdict says which faults came instead."""
     faults = at_statements(tmp_path, "lose", "delay")
     run = judged(tmp_path, over(tmp_path, REDIS), "--nodes", "2", *SMALL, *faults, limit_s=5, shows=verified(2))
     (why,) = (check["why"] for check in run.summary["checks"] if check["name"] == "each statement")

@@ -135,3 +135,11 @@ def test_a_long_command_in_many_pieces_is_parsed_once():
     requests = [request for at in range(0, len(command), 500) for request in parser.requests(command[at : at + 500])]
     assert [request.data for request in requests] == [command]
     assert parser.steps < 7000
+
+
+def test_an_inline_command_is_read_only_on_the_port_of_redis():
+    line = b'SET "lock:a" me NX PX 3000\r\n'
+    dialect = dialect_of(line, 6379)
+    assert dialect.requests(line[:9]) == []
+    assert [(request.data, request.statement) for request in dialect.requests(line[9:])] == [(line, "SET lock:? NX PX")]
+    assert [request.statement for request in dialect_of(line, 11211).requests(line)] == [""]
