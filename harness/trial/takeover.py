@@ -11,7 +11,7 @@ from kingslayer.api.system_info import info_of
 from kingslayer.harness.batch.scratch import scratch_folder
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.driving import takeover
-from kingslayer.harness.subjects.cluster.driving.scenario import is_orchestrator, promises_failover, unmixed
+from kingslayer.harness.subjects.cluster.driving.scenario import is_orchestrator, unmixed
 from kingslayer.harness.trial.calls import TrialCalls
 from kingslayer.workloads.holds.leadership import NAME as LEADERSHIP
 
@@ -45,8 +45,8 @@ def lacks(system: System) -> Iterator[str]:
 
     if LEADERSHIP in system.facets and not info.work_lines and info.exclusive_s is None:
         yield "two leaders would go unnoticed. Add `work_lines` to [server], with the log line of the leader's work"
-    if not promises_failover(system):
-        yield "it is no anomaly if no node takes over. If one must, add `available = true`"
+    if not info.available:
+        yield "an outage that ends with its fault is no anomaly. If some node must keep serving, add `available = true`"
     for store in stores_of(system).values():
         if len(store.members) == 1:
             yield f"{store.name} is a single server, so it cannot fail over. See `nodes` in [services.{store.name}]"

@@ -156,7 +156,7 @@ class _Episodes:
             for target in targets:
                 # A leader may serve from its memory until its lease ends, so an early write shows nothing.
                 kill = _fault("service-kill", {"group": store.name} | target, self._watch_s + BRIEF_S)
-                yield Episode([replace(kill, write_within=self._topology.proof_s, write_after=BRIEF_S)], BRIEF_S)
+                yield Episode([replace(kill, write_within=self._topology.proof_s, write_after=self._watch_s)], BRIEF_S)
 
     def silent_store_leader(self) -> Iterator[Episode]:
         for store in self._stores_that_tolerate("partition"):

@@ -34,6 +34,13 @@ def test_a_cut_outlasts_the_takeover_and_is_watched_as_long_again(takeover_s):
     assert cut.stop_s - cut.start_s == following.start_s - cut.stop_s == takeover_s + 4
 
 
+def test_a_dead_member_waits_for_a_write_from_after_the_lease():
+    """A leader that knows only this member still works on what is left of its lease."""
+    kill, *_ = steps("store-fails-over", takeover_s=3)
+    assert kill.write_within_s > 0
+    assert kill.write_s > 3
+
+
 def test_a_long_lease_gets_few_takeovers():
     planned = steps("leader-writes-late", takeover_s=RUN_BUDGET_S / 2)
     assert {step.episode for step in planned} == {1, 2}
