@@ -207,6 +207,8 @@ class Nemesis:
             )
 
         within_s = value["within_s"]
+        if "after_s" in value:
+            await asyncio.sleep(value["after_s"])
         if value["moment"] == WRITE:
             writes: dict[str, Any] = msgspec.to_builtins(await self._watcher.write_within(within_s))
             return value | writes

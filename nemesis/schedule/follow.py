@@ -16,6 +16,7 @@ from kingslayer.generator.base import Context, Generator, Source, Wait
 from kingslayer.history.effects import GROW
 from kingslayer.history.op import AWAIT, HEAL, INJECT, Call, EventType
 from kingslayer.nemesis.families import family
+from kingslayer.nemesis.groups import GROUP
 from kingslayer.nemesis.schedule.file import latest_s
 from kingslayer.nemesis.schedule.moments import SUCCESSOR, WRITE
 from kingslayer.nemesis.schedule.overlap import share_a_resource
@@ -169,11 +170,10 @@ class _FaultProgress:
             return Call(HEAL, step.fault, value)
         if self.state == "before_write":
             self.state = "awaiting_write"
-            return Call(
-                AWAIT,
-                step.fault,
-                value | {"moment": SUCCESSOR if step.successor else WRITE, "within_s": step.write_within_s},
-            )
+            value |= {"moment": SUCCESSOR if step.successor else WRITE, "within_s": step.write_within_s}
+            if GROUP in step.params:  # a leader may serve without its store until its lease ends
+                value["after_s"] = step.write_s
+            return Call(AWAIT, step.fault, value)
 
         if step.episode:
             value["episode"] = step.episode

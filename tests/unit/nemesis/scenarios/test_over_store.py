@@ -8,6 +8,7 @@ from kingslayer.history.timeline import Timeline
 from kingslayer.nemesis.grudge import best_connected, grudge, with_zones
 from kingslayer.nemesis.scenarios import FILES, shipped
 from kingslayer.nemesis.scenarios.over_store import PLAYS, RUN_BUDGET_S, Topology
+from kingslayer.nemesis.schedule.follow import _FaultProgress
 from kingslayer.nemesis.schedule.run_plan import plan_run
 from kingslayer.options.config import RunConfig
 from kingslayer.promises.store_situations import ROWS
@@ -37,8 +38,10 @@ def test_a_cut_outlasts_the_takeover_and_is_watched_as_long_again(takeover_s):
 def test_a_dead_member_waits_for_a_write_from_after_the_lease():
     """A leader that knows only this member still works on what is left of its lease."""
     kill, *_ = steps("store-fails-over", takeover_s=3)
-    assert kill.write_within_s > 0
-    assert kill.write_s > 3
+    progress = _FaultProgress(kill, ())
+    progress.call(now_s=0)
+    progress.ended("ok")
+    assert progress.call(now_s=0).value["after_s"] > 3
 
 
 def test_a_long_lease_gets_few_takeovers():
