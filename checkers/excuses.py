@@ -199,12 +199,22 @@ def excuse_for(history: History, symptom: Symptom) -> tuple[Excuse, FaultWindow 
                 is_hit = is_hit or any(node in fault.healed.get("crashed", ()) for node in symptom.nodes)
             if not (is_hit and _is_within(excuse.window, fault, symptom)):
                 continue
+            if Effect.LOSES_LEASE in excuse.effects and _is_crash_with_lease(fault, symptom):
+                continue
             if SymptomKind.EXIT in excuse.kinds and fault.params.get("must_stay_up"):
                 continue
             if excuse.ends_with_recovery and _has_recovered(history, fault, symptom):
                 continue
             return excuse, fault
     return None
+
+
+def _is_crash_with_lease(fault: FaultWindow, symptom: Symptom) -> bool:
+    """Return whether a leader has panicked or aborted under a wrong clock or a brief pause, which may end no lease."""
+    if fault.has(Effect.LOSES_SERVICE) or SymptomKind.EXIT in symptom.kinds:
+        return False
+    is_brief = (fault.heal_ns or NEVER_COMPLETES) - fault.inject_ns < SECOND_NS  # no store has shorter leases
+    return is_brief or fault.has(Effect.SKEWS_CLOCKS)
 
 
 def must_outlive(history: History, node: str | None, shortage: str) -> bool:

@@ -248,3 +248,19 @@ def test_a_fault_that_excuses_nothing_hides_no_later_one(first_node):
     assert not excuse_for(history(earlier), late)
     _, excusing = excuse_for(history([*earlier, signalled(17, "n1", 1)]), late)
     assert excusing.fault == 1
+
+
+@pytest.mark.parametrize(
+    ("effect", "heal_s", "kind", "is_excused"),
+    [
+        ("pauses", 4, SymptomKind.PANIC, True),
+        ("pauses", 2.7, SymptomKind.PANIC, False),
+        ("pauses", 2.7, SymptomKind.EXIT, True),
+        ("skews-clocks", 4, SymptomKind.ABORT, False),
+    ],
+)
+def test_a_leader_may_crash_only_after_a_pause_that_can_end_a_lease(effect, heal_s, kind, is_excused):
+    inject, heal = fault("some", 2, heal_s, ["n1"])
+    value = inject.value | {"effects": [effect, "loses-lease"]}
+    faulty = history([inject._replace(value=value, answer=value), heal])
+    assert bool(excuse_for(faulty, symptom(kind))) == is_excused
