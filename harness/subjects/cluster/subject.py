@@ -34,6 +34,7 @@ from kingslayer.harness.subjects.cluster.driving.scenario import (
     for_each_node,
     has_walked_enough,
     is_orchestrator,
+    is_stateless,
     old_holds_s,
     timed,
     with_patience,
@@ -201,18 +202,25 @@ class ClusterSubject(WorkloadSubject):
         await node_checks.warn_of_unseen_sites(cluster, self.schedule, run.observer.warn)
         self.watcher = nemesis.MomentWatcher(cluster.nodes, cluster.system.logs, self.barrier.workloads)
         must_repeat = bool(self.config.schedule) or recovery.is_virtual(self.config)
-        # Peers may split while all of them reach the store, so their partitions spare it.
-        has_zones = not getattr(cluster.system, "has_peers", True) and SERVICE_CUT not in self._omitted_faults()
         faults = nemesis.Nemesis(
             cluster,
             self.watcher,
             fallback=self._aim,
             uses_new_defaults=not must_repeat,
-            has_zones=has_zones,
+            zones=self._zones(),
             has_leases=has_leases,
         )
         self.faults = faults if self.schedule.steps else None
         self.gates = Gates.of(self.schedule, self.config.time_limit_s)
+
+    def _zones(self) -> tuple[bool, ...]:
+        """Return, for the partitions in turn, whether each also cuts the links to the stores."""
+        system = self._cluster.system
+        # Peers may split while all of them reach the store, so their partitions spare it.
+        if getattr(system, "has_peers", True) or SERVICE_CUT in self._omitted_faults():
+            return (False,)
+        # Nodes that are not known to be stateless may still find each other through the store.
+        return (True,) if is_stateless(system) else (True, False)
 
     async def _find_takeover(self, run: Run, scenario: Scenario | None) -> None:
         """Take an orchestrator's declared takeover time, or measure it if the run's faults depend on it."""
