@@ -47,7 +47,7 @@ class StoreSituationReader:
             rows.FAILED_WRITE: sum(
                 _fails_any_query(errors) and following in deposing for errors, following in pairwise(self._faults)
             ),
-            rows.TROUBLED_TAKEOVER: sum(fault.params.get("lost") == "new-queries" for fault in self._faults),
+            rows.TROUBLED_TAKEOVER: sum(map(self._fails_takeover, self._faults)),
             rows.CUT_OFF_MEMBER: sum(map(_leaves_member_reachable, self._faults)),
             rows.STORE_FAILOVER: sum(bool(fault.store.get("hits_leader")) for fault in self._faults),
             rows.STORE_AWAY: sum(map(self._outlasts_all_leases, self._faults)),
@@ -62,6 +62,13 @@ class StoreSituationReader:
         served_ns = takeover.changes[0].end_ns
         questions = (op for op in self._requests if op.invocation.node == takeover.old_leader)
         return any(served_ns < op.begin_ns < (fault.heal_ns or 0) for op in questions)
+
+    def _fails_takeover(self, fault: FaultWindow) -> bool:
+        """Return whether a standby's new queries were reset while the leader was dead."""
+        if fault.params.get("lost") != "new-queries":
+            return False
+        kills = (other for other in self._faults if other.kind == "kill")
+        return any(fault.inject_ns < kill.inject_ns < (fault.heal_ns or 0) for kill in kills)
 
     def _is_one_error_of_standby(self, fault: FaultWindow) -> bool:
         leaders = [reign.node for reign in self._reigns if reign.since_ns < fault.inject_ns]

@@ -108,9 +108,8 @@ def _timed(window: FaultWindow, node_count: int | None) -> TimedFault:
 def _occasions(window: FaultWindow, *, spares_nodes: bool) -> frozenset[str]:
     """Return a fault's family, and the names of what it has done to the servers themselves."""
     occasions = _names_of(window)
-    # A fault that also divides the nodes, or that lasts until a takeover, is more than the loss of a database.
-    hits_nodes = bool(window.links("unheard") or window.healed.get("has_successor"))
-    hits_database = window.has(Effect.LOSES_SERVICE) and not hits_nodes
+    # A fault that also divides the nodes is more than the loss of a database.
+    hits_database = window.has(Effect.LOSES_SERVICE) and not window.links("unheard")
     if window.has(Effect.RESTARTS) and "services" not in window.params:
         occasions.add(RESTART)
         is_graceful = window.has(Effect.SIGNALS) or window.kind == "rolling-restart"
@@ -121,7 +120,7 @@ def _occasions(window: FaultWindow, *, spares_nodes: bool) -> frozenset[str]:
 
     if window.has(Effect.SKEWS_CLOCKS):
         occasions.add(CLOCK)
-    elif spares_nodes and not hits_database and _may_depose_leader(window):
+    elif window.healed.get("has_successor") or (spares_nodes and not hits_database and _may_depose_leader(window)):
         occasions.add(FAILOVER)
 
     hits = window.params.get("hits")

@@ -112,12 +112,13 @@ class Reached:
         return self._missed(reason, elections)
 
     def _of_plays(self, history: History, facts: ScenarioSpec, counts: Mapping[str, int]) -> Verdict:
-        """Return the verdict on episodes over a store. One that met no takeover is shown, and fails no run."""
+        """Return the verdict on episodes over a store. One without a takeover is only noted, if another had one."""
         complete = self._complete(history)
-        if not complete:
+        served = {op.key for op, writes in awaited_writes_in(history) if writes.served}
+        takeovers = {step.fault for step in self.schedule.steps if step.successor}
+        if not complete or (takeovers and takeovers.isdisjoint(served)):
             return self._missed(f"the scenario tested nothing, because this did not occur: {facts.reaches}", ())
 
-        served = {op.key for op, writes in awaited_writes_in(history) if writes.served}
         unanswered = [step for step in self.schedule.steps if step.write_within_s and step.fault not in served]
         kinds = ", ".join(dict.fromkeys(step.kind for step in unanswered))
         doubt = f"no successor served during these faults, so they tested no takeover: {kinds}" if kinds else ""
