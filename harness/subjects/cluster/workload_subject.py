@@ -16,7 +16,9 @@ from kingslayer import nemesis, workloads
 from kingslayer.api.capabilities import DrawsSettings, HasBuilds
 from kingslayer.api.features import Features
 from kingslayer.api.protocols import Client
+from kingslayer.api.stores import stores_of
 from kingslayer.checkers.every_run.recovery import BOUND_S
+from kingslayer.clusters.systems.described.postgres import NAME as POSTGRES
 from kingslayer.generator import Generator, clients
 from kingslayer.harness.run.judge import Criteria
 from kingslayer.harness.run.recorder import Recorder
@@ -208,10 +210,13 @@ class WorkloadSubject(Subject):
         if self.takeover is None:
             return None
         system = self._cluster.system
+        # A declared takeover is not measured, so the leader's lock may be one that only its connection holds.
+        may_have_session_locks = any(store.system in ("", POSTGRES) for store in stores_of(system).values())
+        is_declared = bool(self._cluster.info.failover_s)
         return Orchestrator(
             takeover_s=self.takeover.seconds,
             needs_majority=not is_stateless(system) or getattr(system, "has_peers", True),
-            leads_by_session=self.takeover.leads_by_session,
+            leads_by_session=self.takeover.leads_by_session or (is_declared and may_have_session_locks),
         )
 
     @property

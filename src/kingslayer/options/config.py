@@ -369,7 +369,7 @@ class Orchestrator(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         takeover_s: as measured or declared; 0 if it is unknown.
         needs_majority: False if the nodes have no data of their own, so that any one of them can take over.
-        leads_by_session: a leader stays in place for as long as its connection to the store is open.
+        leads_by_session: a leader may stay in place for as long as its connection to the store is open.
     """
 
     takeover_s: float = 0.0
