@@ -38,7 +38,6 @@ ALWAYS: Final = ("watch",)
 REPLACES: Final = {
     "statement-fails": ("commit-answer-lost",),
     "statement-hangs": ("pause-between-queries",),
-    "leader-hands-over": ("leader-under-fire",),
     "restarts": ("wrong-clocks", "leases-under-pauses", "function-point"),
 }
 """In the short suite, each of these scenarios takes the place of tests that give less evidence in the same time."""

@@ -88,3 +88,11 @@ def test_a_withdrawal_follows_the_effect_of_a_fault_at_a_store(occasion, kind, r
     value = inject.value | recorded
     (timed,) = Timeline(history([[inject._replace(value=value, answer=value), heal]])).faults
     assert Withdrawal("lock.exclusion", (occasion,)).applies_at(timed) == applies
+
+
+def test_a_takeover_makes_a_cut_of_the_store_a_failover_but_no_partition():
+    inject, heal = fault("service-cut", 1, 2, ["n1"])
+    value = inject.value | {"effects": ["cuts-links", "loses-service"]}
+    heal = heal._replace(answer={"evidence": {"has_successor": True}})
+    (timed,) = Timeline(history([[inject._replace(value=value, answer=value), heal]])).faults
+    assert timed.occasions == {"service-cut", "failover"}
