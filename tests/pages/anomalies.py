@@ -18,6 +18,7 @@ from kingslayer.api.protocols import Checker
 from kingslayer.checkers import of_every_run
 from kingslayer.checkers.elections.exclusive import ExclusiveLeader
 from kingslayer.checkers.elections.succession import Succession
+from kingslayer.checkers.elections.work import SingleWorker
 from kingslayer.checkers.every_run.availability import Availability
 from kingslayer.checkers.every_run.errors import NoErrors
 from kingslayer.checkers.facet_rule import FacetRule
@@ -46,6 +47,7 @@ CHECKERS = {
     "library": [Renewal(1, checks_owner=True), AtMostHolders(2)],
     "available": [Availability(["n1", "n2", "n3"], failover_s=0.5, is_promised=True)],
     "leadership": [ExclusiveLeader(1), Succession(["n1", "n2", "n3"], failover_s=0.5)],
+    "work": [SingleWorker(is_fenced=True)],
     "no errors": [NoErrors()],
     "life cycles": workloads.make("lock", {"cycles": "some"}).checkers(),
     "read-write": [ReadersOrWriter()],
