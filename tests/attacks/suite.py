@@ -26,6 +26,7 @@ ABOUT = """## The suite
 
 A cell names a test of `pytest --cluster=5 --cluster-system=coordinator --cluster-option=bug=NAME` that found the bug.
 The short suite was tuned on these bugs, but with other seeds. `python -m tests.attacks.suite` measures it.
+This table is of 0.7.0.
 It counts [the three bugs that no whole run finds](#coordinator) as missed, without trying them.
 
 """
