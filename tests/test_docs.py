@@ -77,6 +77,8 @@ def read_described(path: Path) -> object:
     text = path.read_text()
     if "[client." in text:
         usual["client"] = "port = 1"
+    if "work_lines" in text:  # such nodes need no clients
+        del usual["client"]
     path.write_text(text + "".join(f"\n[{name}]\n{keys}" for name, keys in usual.items() if f"[{name}]" not in text))
     return find_system(str(path))()
 
