@@ -98,6 +98,7 @@ class Queries(Part):
         self.pause_s: float | None = None
         self.asked: set[tuple[str, int]] = set()
         self.answered_s: dict[tuple[str, int], float] = {}
+        self.gather_s = GATHER_S
         self.struck: set[tuple[str, int]] = set()
         self.counts: dict[str, int] = {}
         self.resets_queries = False
@@ -116,13 +117,14 @@ class Queries(Part):
         self.learned_s = None if learn_s is None else time.monotonic() + learn_s
         self.hits_max = hits_max
 
-    def do_pause(self, services: list[str], share: float, patience_s: float) -> None:
+    def do_pause(self, services: list[str], share: float, patience_s: float, at_once: bool = False) -> None:
         """Hold back a query to the services, and then stop the server with SIGSTOP.
 
         A query that closely follows an answer, and so is probably in the middle of a client's request, is held with
         probability `share`. After `patience_s`, any query is held.
         """
         self._arm(services, share, time.monotonic() + patience_s)
+        self.gather_s = 0.0 if at_once else GATHER_S
 
     def do_counts(self) -> dict[str, int]:
         return self.counts
@@ -296,7 +298,7 @@ class Queries(Part):
             return False
 
         if not self.struck:
-            self.pause_s = now_s + GATHER_S
+            self.pause_s = now_s + self.gather_s
         self.answered_s.clear()
         self.struck.add(connection)
         self.counts["hits"] += 1

@@ -95,7 +95,10 @@ class QueryPause:
         wanted_s = {"any": PATIENCE_S, "first": 0.0, "second": ROUND_S}[params.query]
         # Leave at least half of the wait for any query, in case no request makes two.
         patience_s = min(wanted_s, params.within_s / 2)
-        arming = (cluster.nodes[name].queries.pause(addresses(cluster), share, patience_s) for name in self._targets)
+        # Without clients, there are no further requests to catch, and a wait could let the held query time out.
+        at_once = params.query != "any" and cluster.traffic.steering is None
+        services = addresses(cluster)
+        arming = (cluster.nodes[name].queries.pause(services, share, patience_s, at_once) for name in self._targets)
         await every(arming, "could not intercept the queries")
 
     async def verify(self) -> dict[str, Any]:

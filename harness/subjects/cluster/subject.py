@@ -444,7 +444,7 @@ class ClusterSubject(WorkloadSubject):
             self.watcher.while_serving = self._take_fresh_holds
         jobs = [*await super().connect(run, drive)]
         self._pace.growth = self._growth
-        if self._cluster.services:
+        if self._cluster.services and self.config.workload != LEADERSHIP:
             stores = traits_of(self.workload).stores
             has_registers = self.config.workload == "register"
             steering = RequestSteering(

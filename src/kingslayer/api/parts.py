@@ -145,11 +145,12 @@ class Queries(Protocol):
             learn_s: replace nothing for this long, and then only the first query of each new size.
         """
 
-    async def pause(self, services: Sequence[str], share: float, patience_s: float) -> None:
+    async def pause(self, services: Sequence[str], share: float, patience_s: float, at_once: bool = False) -> None:
         """Hold back a query, and stop the server with SIGSTOP.
 
         The aim is to stop the server between two queries that it makes for one client's request. So a query that
         directly follows a service's answer is held with the probability `share`. After `patience_s`, any query is held.
+        Unless `at_once` is set, the server runs for another moment, in which further requests are caught.
         """
 
     async def counts(self) -> Mapping[str, int]:
