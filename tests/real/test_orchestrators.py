@@ -1,12 +1,15 @@
 """One active node with standbys over a store. Each scenario finds its mistake, and accuses no correct node."""
 
-import json
 import shutil
 from pathlib import Path
 
+import msgspec
 import pytest
 
+from kingslayer.history.verdict import Summary
+from kingslayer.promises import cluster
 from kingslayer.promises import store_situations as situations
+from kingslayer.promises.standing import PromiseRun, PromiseState, standings
 from tests.real.judged import judged
 from tests.real.test_described import kingslayer, write
 from tests.wording import gives
@@ -25,6 +28,11 @@ system = "redis"
 start = "python3 ./scheduler.py {{db}} {mistake}"
 work_lines = ["working"]
 """
+WORK_PROMISES = {
+    cluster.SINGLE_WORKER: ("never-steps-down", "leader-loses-store"),
+    cluster.FENCING: ("no-fencing", "leader-writes-late"),
+}
+"""By promise: a mistake that breaks it, and the scenario."""
 
 
 def scheduler(folder, mistake, top="failover_s = 2"):
@@ -44,13 +52,23 @@ def reached(run):
         ("blind-renewal", "leader-hands-over", TWO_WORKERS),
         pytest.param("blind-renewal", "leases-under-pauses", TWO_WORKERS, marks=SOAK),
         pytest.param("resigns-early", "leader-hands-over", TWO_WORKERS, marks=SOAK),
-        pytest.param("no-fencing", "leader-writes-late", "unfenced work", marks=SOAK),
     ],
 )
 def test_a_scenario_finds_its_mistake(mistake, scenario, kind, tmp_path):
-    file = scheduler(tmp_path, mistake, f"failover_s = 2\nfencing = {json.dumps(mistake == 'no-fencing')}")
+    file = scheduler(tmp_path, mistake)
     run = judged(tmp_path, file, *SMALL, f"--nemesis={scenario}", limit_s=1, verdicts=["invalid"])
     assert kind in {anomaly["kind"] for anomaly in run.summary["anomalies"]}
+
+
+@SOAK
+@pytest.mark.parametrize("promise", WORK_PROMISES, ids=lambda promise: promise.name)
+@pytest.mark.parametrize(("verdict", "state"), [("valid", PromiseState.HELD), ("invalid", PromiseState.BROKEN)])
+def test_a_promise_tells_a_broken_scheduler_from_a_correct_one(promise, verdict, state, tmp_path):
+    mistake, scenario = WORK_PROMISES[promise]
+    file = scheduler(tmp_path, mistake if verdict == "invalid" else "none", "failover_s = 2\nfencing = true")
+    run = judged(tmp_path, file, *SMALL, f"--nemesis={scenario}", limit_s=1, verdicts=[verdict])
+    found = standings([PromiseRun("leadership", msgspec.convert(run.summary, Summary))], {})
+    assert {standing.promise: standing.state for standing in found}[promise] is state
 
 
 def test_a_leader_may_exit_when_it_loses_its_lease(tmp_path):

@@ -22,6 +22,7 @@ from kingslayer.primitives.transactions import ISOLATION
 from kingslayer.primitives.watch import WATCH_DELIVERY
 from kingslayer.promises import cluster
 from kingslayer.promises.standing import PromiseRun, PromiseState, standings
+from tests.real.test_orchestrators import WORK_PROMISES
 from tests.unit.harness.silent import Silent
 
 
@@ -151,7 +152,7 @@ def test_a_promise_tells_a_broken_server_from_a_correct_one(promise, tmp_path):
 
 
 def test_no_promise_lacks_a_broken_server():
-    """The wrong servers of holds and tasks are in tests/generated."""
-    assert {*promise_table()} - SERVERS.keys() == {
+    """The wrong servers of holds and tasks are in tests/generated, and those that log work in tests/real."""
+    assert {*promise_table()} - SERVERS.keys() - WORK_PROMISES.keys() == {
         row for facet in facets_with(Trait.EXPIRING) & BUILT_IN.keys() for row in BUILT_IN[facet].promises
     }
