@@ -18,6 +18,7 @@ from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History
 from kingslayer.history.op import ENDED, WORK, Op
 from kingslayer.history.stalls import stalls, unstalled_parts
 from kingslayer.history.verdict import Verdict
+from kingslayer.promises.cluster import FENCING
 from kingslayer.units import SECOND_NS
 
 TURNS: Final = 6
@@ -200,4 +201,4 @@ def _unfenced(history: History, fault: FaultWindow, before: Work, work: Sequence
         f"{late.node} was paused as it sent a query. It did the leader's work at {seconds(late.end_ns)[0]}, "
         f"although {before.node} had taken over"
     )
-    return Finding("unfenced work", summary, [before.event, late.event, after.event])
+    return Finding("unfenced work", summary, [before.event, late.event, after.event], promise=FENCING)
