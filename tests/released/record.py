@@ -262,6 +262,41 @@ kind = "service-kill"
 at = 2.5
 lasts = 0.5
 """
+GROUP_FAULTS = """\
+[[fault]]
+kind = "kill"
+at = 1
+lasts = 2
+params = { group = "db", target = "leader" }
+
+[[fault]]
+kind = "pause"
+at = 4
+lasts = 1
+params = { group = "db", members = ["db2"] }
+
+[[fault]]
+kind = "partition"
+at = 6
+lasts = 2
+params = { group = "db", shape = "isolate-leader" }
+
+[[fault]]
+kind = "partition"
+at = 9
+lasts = 6
+params = { shape = "isolate-leader", zones = true }
+
+[[fault]]
+kind = "partition"
+at = 16
+lasts = 1
+params = { shape = "isolate-leader", zones = false }
+"""
+OVER_A_CLUSTER = "run --nodes 3 --time-limit 18 --seed 1 --backend netns"
+BESIDE = "run coordinator --backend netns --nodes 3 --workload register --beside lock --nemesis kill --interval 2"
+FEW = "--nemesis leader-under-fire --option conditions=few-17"
+AT_EACH_SITE = "--nemesis crash-in-rare-write --option conditions=each-site --rate 5"
 PORT = 17400
 NODE = ("-m", "kingslayer.clusters.systems.coordinator.node", "--node=1", "--entries=20")
 
@@ -706,6 +741,55 @@ def store_faults():
     keep("services-valid")
 
 
+def store_clusters():
+    """Write a scheduler over three members of etcd, a schedule with `group` and `zones`, and their run."""
+    Path("services").mkdir(exist_ok=True)
+    subprocess.run([KINGSLAYER, "new", "system", "scheduler", "--kind", "orchestrator"], cwd="services", check=True)
+    Path("services/groups.toml").write_text(GROUP_FAULTS)
+    argv = [KINGSLAYER, *OVER_A_CLUSTER.split(), "services/scheduler/kingslayer.toml", "--nemesis=services/groups.toml"]
+    subprocess.run(argv, check=True)
+    keep("groups-valid")
+
+
+def beside():
+    """Write a run with a second workload on its cluster."""
+    words = f"{BESIDE} --concurrency 4 --rate 10 --time-limit 4 --seed 1"
+    subprocess.run([KINGSLAYER, *words.split()], check=True)
+    keep("beside-valid")
+
+
+def few_conditions():
+    """Write a run with drawn conditions, and the episodes that `conditions=few-N` stands for in each scenario."""
+    sys.path.insert(0, str(CHECKOUT))
+    assert kingslayer(f"{SIMULATED} --rate 5 {FEW}") == 0
+    keep("conditions-few-valid")
+
+    asked = [f"--nemesis {name} --seed 1 --option conditions=few-{number}" for name in DRAWN for number in range(10)]
+    Path("series.json").write_text(json.dumps({words: drawn_episodes(words) for words in asked}, indent=0))
+
+
+def crash_sites():
+    """Write a lock service, and a run that kills it at each of its crash sites."""
+    Path("services").mkdir(exist_ok=True)
+    subprocess.run([KINGSLAYER, "new", "system", "sites", "--kind", "lock"], cwd="services", check=True)
+    words = f"run services/sites/kingslayer.toml {ON_ONE_NODE} {AT_EACH_SITE}"
+    subprocess.run([KINGSLAYER, *words.split()], check=True)
+    keep("sites-valid")
+
+
+def tickets():
+    """Write a run whose known.json has the ticket of its anomaly."""
+    assert kingslayer(f"{WITHOUT_FAULTS} --workload txn-register --option bug=txn-own-writes-unseen --rate 20") == 1
+    Path("tickets").mkdir()
+    assert kingslayer("triage --yes --ticket=T-1 --to tickets/regressions store/latest") == 0
+    with chdir("tickets"):
+        argv = [sys.executable, "-Bm", "pytest", "-qpno:cacheprovider", "--rootdir=.", "-c", os.devnull, "regressions"]
+        subprocess.run(argv, check=True)
+        (known,) = Path("store").glob("memory-*/2*/known.json")
+    shutil.copytree(Path("tickets", known.parent), "runs/tickets-invalid/1")
+    shutil.rmtree("tickets/store")
+
+
 def exact():
     """Write the folder of an exact run. It names the cache folder, so set XDG_CACHE_HOME to a neutral path."""
     words = "run etcd:3.5.16 --exact --nodes 1 --nemesis none --time-limit 1 --rate 30 --concurrency 3 --seed 7"
@@ -738,6 +822,7 @@ if __name__ == "__main__":
     parts = "runs maelstrom points descriptions libraries seeds night hunt coordinator team shrunk"
     parts += " scenarios episodes programs events services session triaged cycles promises"
     parts += " races cases statements standings scripts withdrawals primitives budgeted"
-    parts += " conditions situations riders scoped recipes store_faults exact seal"
+    parts += " conditions situations riders scoped recipes store_faults"
+    parts += " store_clusters beside few_conditions crash_sites tickets exact seal"
     for part in sys.argv[2:] or parts.split():
         globals()[part]()

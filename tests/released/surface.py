@@ -91,20 +91,6 @@ def python_names(checkout):
     return found
 
 
-def modules(checkout):
-    """Return the names of all modules."""
-    paths = (
-        path.relative_to(checkout).with_suffix("")
-        for name in (*OURS, "team")
-        for path in checkout.glob(f"{name}/**/*.py")
-    )
-    kernel = (
-        path.relative_to(checkout / "src/kingslayer").with_suffix("")
-        for path in checkout.glob("src/kingslayer/**/*.py")
-    )
-    return sorted({".".join(("kingslayer", *path.parts)).removesuffix(".__init__") for path in (*paths, *kernel)})
-
-
 def commands(command, path="kingslayer"):
     """Yield each command, and each of its flags."""
     yield path
@@ -182,8 +168,4 @@ def words():
 
 
 if __name__ == "__main__":
-    root = Path(sys.argv[1])
-    surface = {"python": python_names(root)}
-    if hasattr(kingslayer, "__path__"):  # the first release had six packages, and only its names are pinned
-        surface |= {"modules": modules(root), "words": words()}
-    print(json.dumps(surface, indent=0))
+    print(json.dumps({"python": python_names(Path(sys.argv[1])), "words": words()}, indent=0))

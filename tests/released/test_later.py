@@ -106,7 +106,7 @@ def test_a_format_that_is_no_version_is_a_mistake(value):
         kingslayer(f"{RUN} --nemesis faults.toml")
 
 
-@pytest.mark.parametrize(("version", "later"), [("0.1.0", False), ("0.10.0", True), ("99.0.0rc1", True), ("", False)])
+@pytest.mark.parametrize(("version", "later"), [("0.9.0", False), ("0.100.0", True), ("99.0.0rc1", True), ("", False)])
 def test_versions_are_compared_by_their_numbers(version, later):
-    """0.10 comes after 0.2."""
+    """0.10 comes after 0.9."""
     assert is_later(version) == later

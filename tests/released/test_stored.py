@@ -28,6 +28,7 @@ from kingslayer.harness.batch.journal import open_journal
 from kingslayer.harness.batch.sessions.overview import Overview
 from kingslayer.harness.batch.sessions.record import SessionRecord, read_record
 from kingslayer.harness.batch.sessions.situations import situation_rows
+from kingslayer.harness.check import report_text
 from kingslayer.harness.findings.cases import open_cases, read_case
 from kingslayer.harness.findings.sightings import sightings_of
 from kingslayer.harness.plugin.nightly import _Identity
@@ -52,6 +53,7 @@ V0_5 = HERE / "1ca0d290"
 V0_6 = HERE / "48dc91f9"
 V0_7 = HERE / "1729b09b"
 V0_8 = HERE / "8f856f12"
+V0_9 = HERE / "e1477b72"
 SEEDS = json.loads((V0_1 / "seeds.json").read_text())
 RUNS = {f"{path.parts[-4]}-{path.parts[-2]}": path for path in sorted(HERE.glob("*/runs/*/1"))}
 RENAMED = {"b1d8bbb-register-invalid": {"lost update"}}
@@ -138,7 +140,7 @@ def test_a_run_without_an_end_was_killed_only_if_it_has_no_verdict(gone, tmp_pat
         for name in RUNS
         if re.search(
             "invalid|maelstrom|coord|points|server|own|programs|exact|parts|walk|cycles|races|statem|scripts|withdr"
-            "|conditions-named|8f856f12-services",
+            "|conditions-named|8f856f12-services|groups|sites|beside",
             name,
         )
     ],
@@ -345,8 +347,9 @@ def test_the_journal_of_an_interrupted_session_opens(tmp_path, monkeypatch):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("scenario", record.DRAWN)
-def test_a_number_stands_for_the_same_conditions(scenario):
-    series = json.loads((V0_8 / "series.json").read_text())
+@pytest.mark.parametrize("release", [V0_8, V0_9], ids=lambda folder: folder.name)
+def test_a_number_stands_for_the_same_conditions(release, scenario):
+    series = json.loads((release / "series.json").read_text())
     stored = {words: episodes for words, episodes in series.items() if scenario in words.split()}
     assert {words: record.drawn_episodes(words) for words in stored} == stored != {}
 
@@ -358,6 +361,13 @@ def test_conditions_play_the_same_run(name, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     assert kingslayer(f"{record.SIMULATED} --rate 5 {record.CONDITIONS[name]}") == 0
     assert holds(record.course("store/latest"), record.course(RUNS[f"{V0_8.name}-{name}"]))
+
+
+@pytest.mark.slow
+def test_drawn_conditions_play_the_same_run(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    assert kingslayer(f"{record.SIMULATED} --rate 5 {record.FEW}") == 0
+    assert holds(record.course("store/latest"), record.course(RUNS[f"{V0_9.name}-conditions-few-valid"]))
 
 
 @pytest.mark.parametrize("name", ["situations", "riders"])
@@ -426,6 +436,55 @@ def test_a_schedule_cuts_and_kills_a_service_as_it_did(tmp_path):
     assert faults(folder / "store/latest") == faults(stored)
 
 
+def test_faults_keep_their_group_and_their_zones(monkeypatch):
+    """A replay has the steps of the stored run. The file in TOML plans them, too, but leaves some values to the run."""
+
+    def steps(faults):
+        words = f"{record.OVER_A_CLUSTER} services/scheduler/kingslayer.toml --backend docker {faults}"
+        return as_json(planned(partial(kingslayer, words))[1].steps)
+
+    monkeypatch.chdir(V0_9)
+    stored = stored_json(RUNS[f"{V0_9.name}-groups-valid"] / "schedule.json")["steps"]
+    assert [step["params"].get("group") for step in stored] == ["db", "db", "db", None, None]
+    assert [step["params"]["zones"] for step in stored[-2:]] == [True, False]
+    assert holds(steps("--schedule runs/groups-valid/1/schedule.json"), stored)
+    assert holds(stored, steps("--nemesis services/groups.toml"))
+
+
+def test_the_work_of_a_scheduler_shows_the_same_handovers():
+    folder = RUNS[f"{V0_9.name}-groups-valid"]
+    summaries = (RunFolder(folder).summary(), check(folder, "", None, pytest.fail)[0])
+    stored, now = ([row.counts["handovers"] for row in each.checks if row.name == "work"] for each in summaries)
+    assert now == stored != []
+
+
+def test_a_run_keeps_the_workloads_beside_it():
+    config = RunFolder(RUNS[f"{V0_9.name}-beside-valid"]).record().config
+    assert "--beside lock" in config.command()
+
+
+def test_a_sweep_replays_the_crash_sites_that_it_has_hit(monkeypatch):
+    monkeypatch.chdir(V0_9)
+    folder = RUNS[f"{V0_9.name}-sites-valid"]
+    hit = {name for name, site in stored_json(folder / "sites.json").items() if site["hits"]}
+    stored = stored_json(folder / "schedule.json")["steps"]
+    assert hit & {step["params"].get("site") for step in stored}
+
+    words = "run services/sites/kingslayer.toml --nodes 1 --backend docker --schedule runs/sites-valid/1/schedule.json"
+    _, schedule = planned(partial(kingslayer, words))
+    assert holds(as_json(schedule.steps), stored)
+
+
+def test_a_run_keeps_its_tickets(tmp_path):
+    """Each field of known.json is read, a new report names the ticket, and the case still covers the anomalies."""
+    run = RunFolder(shutil.copytree(RUNS[f"{V0_9.name}-tickets-invalid"], tmp_path / "run"))
+    assert holds(as_json(run.tickets()), stored_json(run.path / "known.json")["tickets"])
+    assert "Known bug: T-1" in report_text(run.path, pytest.fail)
+
+    (mark,) = open_cases([V0_9 / "tickets/regressions"])
+    assert {sighting.known is mark for sighting in sightings_of(run.record().config, run.summary(), [mark])} == {True}
+
+
 @pytest.mark.slow
 def test_a_sessions_known_findings_stay_known(tmp_path):
     """The test that failed in the stored session is an expected failure with the known.toml of its triage."""
@@ -440,7 +499,7 @@ def test_the_stored_runs_have_each_event_about_a_cluster():
     """A change of any such event must keep the stored ones readable."""
     lines = (line for path in RUNS.values() for line in (path / "history.jsonl").read_text().splitlines())
     kinds = {op.GUESS, op.TURN, op.WAIT, op.CANARY, op.SEARCHED, op.COMPARED, op.APPLIED, op.CATCH_UP, op.ELECTED}
-    assert kinds | {op.ENDED, op.DIGEST, op.READY} <= {json.loads(line)["f"] for line in lines}
+    assert kinds | {op.ENDED, op.DIGEST, op.READY, op.WORK} <= {json.loads(line)["f"] for line in lines}
 
 
 @pytest.mark.netns
@@ -501,7 +560,7 @@ def test_an_interrupted_night_resumes(release, tmp_path, monkeypatch):
     assert len(list(Path("nights").glob("memory-*/*"))) == seeds
 
 
-@pytest.mark.parametrize("release", [V0_2, V0_8], ids=lambda folder: folder.name)
+@pytest.mark.parametrize("release", [V0_2, V0_8, V0_9], ids=lambda folder: folder.name)
 @pytest.mark.slow
 def test_an_interrupted_hunt_resumes(release, tmp_path, monkeypatch):
     """The hunt goes on in its own folder with new seeds. At its end, it writes a test for the stored finding."""

@@ -13,8 +13,10 @@ from tests.released import surface
 pytestmark = pytest.mark.filterwarnings("ignore:.* is deprecated. use :DeprecationWarning")
 
 SURFACES = {path.parent.name: json.loads(path.read_text()) for path in Path(__file__).parent.glob("*/surface.json")}
-PACKAGED = [release for release, each in SURFACES.items() if "modules" in each]
+PACKAGED = [release for release, each in SURFACES.items() if "words" in each]
 """The releases that are one package. Of the first release, only the names are pinned."""
+WITH_MODULES = [release for release, each in SURFACES.items() if "modules" in each]
+"""The releases whose internal modules are pinned, too. Of later ones, only the documented names are."""
 HINT = "a release had these: keep them, or add them to src/kingslayer/compat/old_names.py"
 
 
@@ -77,7 +79,7 @@ def test_no_capability_asks_for_more(release):
             assert surface.members(kind) <= known, path
 
 
-@pytest.mark.parametrize("release", PACKAGED)
+@pytest.mark.parametrize("release", WITH_MODULES)
 def test_each_module_imports(release):
     """Each module of the release can be imported under the name that it had."""
     gone = []

@@ -12,7 +12,7 @@ from tests.source import ROOT
 
 pytestmark = [pytest.mark.docker, pytest.mark.netns]
 
-RELEASES = {"0.7.0": "1729b09b", "0.8.0": "8f856f12"}
+RELEASES = {"0.8.0": "8f856f12", "0.9.0": "e1477b72"}
 TRIAGES_MAX = 5
 
 
