@@ -33,10 +33,11 @@ class SymptomKind(Enum):
     EXIT = "server ends", "an exit"
     ABORT = "server ends", "an abort"
     SEGFAULT = "server ends", "a segmentation fault"
+    MISTAKE = "server ends, log patterns", "a programming error, such as a nil pointer, or a failed assertion"
     KILLED_CHILD = "server ends", "a start script that reports a signal, such as exit code 137"
     DECLARED_END = "server ends", "an end that `stops_by_design` or `log_excuses` allows"
     BUSY_PORT = "server ends, log patterns", "a busy port, if the server has not served since its start"
-    PANIC = "log patterns", "a panic or a failed assertion"
+    PANIC = "log patterns", "a panic that the server has asked for, or an error that it has not caught"
     OWN_PATTERN = "log patterns", "a line that matches the system's `log_patterns`"
     DECLARED_LINE = "log patterns", "a line that matches `log_excuses`"
     LOWER_TERM = "single leader", "a node that reports a lower term than before"
@@ -73,25 +74,28 @@ class Excuse(NamedTuple):
     ends_with_recovery: bool = False
 
 
+_DELIBERATE_STOPS: Final = (SymptomKind.EXIT, SymptomKind.ABORT, SymptomKind.PANIC)
+_ANY_STOP: Final = (*_DELIBERATE_STOPS, SymptomKind.SEGFAULT, SymptomKind.MISTAKE)
+
 EXCUSES: Final = (
     Excuse(
         (Effect.FAILS_CALLS, Effect.DAMAGES_DATA),
         Window.SAME_PROCESS,
-        (SymptomKind.EXIT, SymptomKind.ABORT, SymptomKind.SEGFAULT, SymptomKind.PANIC, SymptomKind.OWN_PATTERN),
+        (*_ANY_STOP, SymptomKind.OWN_PATTERN),
         "a server may stop in any way after an I/O error, or on damaged files",
     ),
     Excuse(
         (Effect.FAILS_DISK, Effect.LIMITS_MEMORY, Effect.SIGNALS),
         Window.SAME_PROCESS,
-        (SymptomKind.EXIT, SymptomKind.ABORT, SymptomKind.SEGFAULT, SymptomKind.PANIC),
+        _ANY_STOP,
         "a server may stop in any way after a failed disk, a memory limit or a signal",
         ends_with_recovery=True,
     ),
     Excuse(
         (Effect.LOSES_SERVICE, Effect.LOSES_LEASE),
         Window.SAME_PROCESS,
-        (SymptomKind.EXIT, SymptomKind.ABORT, SymptomKind.PANIC),
-        "a server may stop after it has lost a shared service, or its lease there",
+        _DELIBERATE_STOPS,
+        "a server may stop on purpose after it has lost a shared service, or its lease there",
         ends_with_recovery=True,
     ),
     Excuse(

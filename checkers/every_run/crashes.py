@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import re
+import zlib
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 CAUSED_BY: Final = "caused by "
 """In a trace, this precedes the root cause of a wrapped exception."""
+LINE_END_CHARS: Final = 120
+"""A longer line of a crash's report is known by its two ends, and a checksum."""
 
 _CONDITION: Final = re.compile(
     r"""[Aa]ssert(?:ion)?\ [`'"](?P<glibc>.*)[`'"]\ failed
@@ -37,11 +40,13 @@ class Crash(NamedTuple):
         cause: its assertion or its error, as `cause_in` returns it. For a plain exit, it begins with the exit code.
         trace: its innermost frames, or Python's `assert` statement. Empty if the log has neither.
         position: FILE:LINE:COLUMN of the code that failed, if the runtime names all three, as Rust and Node.js do.
+        last_lines: without any frames, its last log lines as `report_in` returns them, and then its exit code.
     """
 
     cause: str = ""
     trace: tuple[str, ...] = ()
     position: str = ""
+    last_lines: tuple[str, ...] = ()
 
     @classmethod
     def of_line(cls, line: str, trace: Sequence[str] = (), position: str = "") -> Crash:
@@ -77,6 +82,29 @@ def cause_in(line: str) -> str:
     else:
         cause = _blanked(message)
     return " ".join(cause.split()).removeprefix("# ")
+
+
+def without_numbers(line: str) -> str:
+    """Return a log line with "#" in place of its times and numbers. Quoted names stay: they may be functions."""
+    text = _VARYING.sub("#", _FOLDERS.sub("", line))
+    return " ".join(_SEVERAL_BLANKS.sub("#", text).split())
+
+
+def report_in(lines: Sequence[str]) -> tuple[str, ...]:
+    """Return the last lines of a crash in the form that stays the same in another run."""
+    return tuple(_shortened(without_numbers(line)) for line in lines)
+
+
+def report_text(lines: Sequence[str]) -> str:
+    """Return the last lines of a crash for a message. Of many, the first or the last one has the error."""
+    shown = [_shortened(line).strip("|+│ ") for line in lines]
+    return " / ".join(shown) if len(shown) <= 3 else f"{shown[0]} … {shown[-1]}"
+
+
+def _shortened(line: str) -> str:
+    if len(line) <= 3 * LINE_END_CHARS:
+        return line
+    return f"{line[:LINE_END_CHARS]} [{zlib.crc32(line.encode(errors='replace')):08x}] {line[-LINE_END_CHARS:]}"
 
 
 def trace_text(trace: Sequence[str]) -> str:

@@ -11,25 +11,28 @@ from typing import Final
 
 import msgspec
 
-from kingslayer.checkers.every_run.crashes import Crash, cause_in, trace_text
+from kingslayer.checkers.every_run.crashes import Crash, cause_in, report_in, trace_text
 from kingslayer.checkers.every_run.log_notes import LogNote
-from kingslayer.checkers.every_run.server_ends import EndedEvent, is_busy_port
+from kingslayer.checkers.every_run.mistakes import is_mistake
+from kingslayer.checkers.every_run.server_ends import ends_in, is_accused, is_busy_port, kind_of_code
 from kingslayer.checkers.excuses import Symptom, SymptomKind, must_outlive
 from kingslayer.checkers.findings import Finding
 from kingslayer.checkers.symptoms import judged
+from kingslayer.checkers.words import how_ended
 from kingslayer.history import checks
 from kingslayer.history.causes import Cause
 from kingslayer.history.effects import Effect
 from kingslayer.history.history import History
-from kingslayer.history.op import ENDED, LOG, SEARCHED, Op
+from kingslayer.history.op import LOG, SEARCHED, Op
 from kingslayer.history.verdict import Verdict
+from kingslayer.units import SECOND_NS
 
 UNMET_MAX: Final = 20
 """The most assertions that a remark lists."""
 DATA_RACE: Final = "data race"
 
 
-class _Line(msgspec.Struct):
+class LoggedLine(msgspec.Struct):
     """The value of an event `log`. It is one line that matches a pattern, at the byte offset `at`.
 
     `born_ns` is when the server that wrote the line was started, or earlier.
@@ -38,7 +41,7 @@ class _Line(msgspec.Struct):
 
     `is_own` says that the system has supplied the pattern, and `is_excused` that it declares the line harmless.
     `shortage` is an error of the machine that the line names, such as "no space left". `place` is the function that
-    failed, and `trace` and `position` are as in Crash.
+    failed, and `trace` and `position` are as in Crash. `signal` is the fatal signal that the line reports.
     """
 
     log: str
@@ -53,10 +56,15 @@ class _Line(msgspec.Struct):
     is_excused: bool = False
     is_bare: bool = False
     born_ns: int = 0
+    time_ns: int | None = None
+    signal: int = 0
     unless: tuple[str, ...] = (Effect.FAILS_CALLS,)
 
     @property
     def crash(self) -> Crash:
+        """What identifies it. A fatal signal is the same crash as the end that would have followed."""
+        if self.signal:
+            return Crash(how_ended(-self.signal), self.trace, last_lines=() if self.trace else report_in([self.line]))
         return Crash.of_line(self.line, self.trace, self.position)
 
     @property
@@ -69,8 +77,10 @@ class _Line(msgspec.Struct):
         kinds = []
         if is_own:
             kinds.append(SymptomKind.OWN_PATTERN)
+        elif self.signal:
+            kinds.append(kind_of_code(-self.signal))
         elif self.pattern != DATA_RACE:
-            kinds.append(SymptomKind.PANIC)
+            kinds.append(SymptomKind.MISTAKE if is_mistake(self.line) else SymptomKind.PANIC)
         if is_busy_port(self.shortage):
             kinds.append(SymptomKind.BUSY_PORT)
         if self.is_excused:
@@ -102,9 +112,9 @@ def notes_in(history: History) -> list[tuple[Op, LogNote]]:
 class LogPatterns:
     """No node logs a line that its system never writes while it is healthy, whatever the faults.
 
-    Detects: panics, failed assertions, the reports of sanitizers and race detectors, and the lines that the system's
-    log_patterns match. The anomaly's kind is the pattern's name. Assertions of Antithesis' SDK that never held are
-    listed in a remark, and so are the messages of log_notes.py.
+    Detects: panics, failed assertions, fatal signals, the reports of sanitizers and race detectors, and the lines that
+    the system's log_patterns match. The anomaly's kind is the pattern's name. Assertions of Antithesis' SDK that never
+    held are listed in a remark, and so are the messages of log_notes.py.
 
     Cannot detect: what the server does not log; a true bug that shows only where a line is excused.
 
@@ -129,31 +139,32 @@ class LogPatterns:
         Raises:
             HistoryError: an event is not a line of a log.
         """
-        events = [op for op in history.non_client_events if op.f == LOG]
         # An event of the type "info" is no line: it lists the assertions that never held.
-        unmet = [message for op in events if op.type == "info" for message in history.value(op, list[str])]
+        lists = (op for op in history.non_client_events if (op.f, op.type) == (LOG, "info"))
+        unmet = [message for op in lists for message in history.value(op, list[str])]
+        remarks = [*_never_held(unmet), *_quoted(history)]
+        return judged(self.name, history, self.symptoms(history), others=self._searched(history), reasons=remarks)
 
+    def symptoms(self, history: History) -> list[Symptom]:
+        """Return the lines that this checker judges, whether or not something excuses them."""
         # A line without a stack trace (`is_bare`) is a proof only if its server then ended by itself.
-        ends = [
-            (op.node, history.value(op, EndedEvent))
-            for op in history.non_client_events
-            if (op.f, op.type) == (ENDED, "ok")
-        ]
-        last_words = {
-            (node, line) for node, end in ends if not (end.is_excused or end.is_from_outside) for line in end.log
-        }
+        own_ends = [(op.node, end) for op, end in ends_in(history) if not (end.is_excused or end.is_from_outside)]
+        last_words = {(node, line) for node, end in own_ends for line in end.log}
+
         symptoms = []
-        first_of_process: dict[object, _Line] = {}
-        for op in (op for op in events if op.type != "info"):
-            line = history.value(op, _Line)
+        first_of_process: dict[object, LoggedLine] = {}
+        for op in (op for op in history.non_client_events if op.f == LOG and op.type != "info"):
+            line = history.value(op, LoggedLine)
+            if line.signal and _has_died_of(history, op, line):
+                continue
+
             source = (op.node, line.pattern, line.place, str(op.key))
             # A system's own pattern may match several lines of one crash, or one that the runtime then repeats.
             first = first_of_process.setdefault((source, line.born_ns), line)
             is_repeated = SymptomKind.OWN_PATTERN in (*first.kinds, *line.kinds) or op.key is not None
             crash = first.crash if is_repeated else line.crash
             symptoms.append(_symptom(history, op, line, (source, crash), has_ended=(op.node, line.line) in last_words))
-        remarks = [*_never_held(unmet), *_quoted(history)]
-        return judged(self.name, history, symptoms, others=self._searched(history), reasons=remarks)
+        return symptoms
 
     def _searched(self, history: History) -> list[checks.Check]:
         """Return the checks that say whether each log was searched to its end. Only then does silence mean anything."""
@@ -182,7 +193,18 @@ class LogPatterns:
         return results or [checks.not_applicable(self.name, "the system has no logs")]
 
 
-def _symptom(history: History, op: Op, line: _Line, bug: tuple[object, Crash], *, has_ended: bool) -> Symptom:
+def _has_died_of(history: History, op: Op, line: LoggedLine) -> bool:
+    """Return whether the process that logged a fatal signal has an end that is an anomaly. That end says more."""
+    logged_ns = line.born_ns if line.time_ns is None else line.time_ns
+    for end_op, end in ends_in(history):
+        # A line may arrive after the end of its process is noticed.
+        has_written = end_op.node == op.node and (end.born_ns or 0) <= logged_ns <= end.time_ns + SECOND_NS
+        if has_written and is_accused(history, end_op, end):
+            return True
+    return False
+
+
+def _symptom(history: History, op: Op, line: LoggedLine, bug: tuple[object, Crash], *, has_ended: bool) -> Symptom:
     """Return a matching line as a symptom. `has_ended` says that it was among the last lines of a server that ended."""
     frames = line.trace if line.place in ("", *line.trace) else (*line.trace, line.place)
     seen = f"{line.log} of {op.node} says: {line.line}" + (f" (in {trace_text(frames)})" if frames else "")

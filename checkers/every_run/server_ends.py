@@ -14,8 +14,9 @@ from typing import Final
 
 import msgspec
 
-from kingslayer.checkers.every_run.crashes import Crash, cause_in, trace_text
-from kingslayer.checkers.excuses import Symptom, SymptomKind, must_outlive
+from kingslayer.checkers.every_run.crashes import Crash, cause_in, report_in, report_text, trace_text
+from kingslayer.checkers.every_run.mistakes import is_mistake
+from kingslayer.checkers.excuses import Symptom, SymptomKind, excuse_for, must_outlive
 from kingslayer.checkers.findings import Finding
 from kingslayer.checkers.symptoms import judged
 from kingslayer.checkers.words import how_ended, seconds
@@ -27,6 +28,7 @@ from kingslayer.history.stalls import stalls, unstalled_parts
 from kingslayer.history.verdict import Verdict
 from kingslayer.platforms.signals import SIGHUP, SIGKILL, SIGQUIT, Signals
 
+CRASH: Final = "server crashed"
 FROM_OUTSIDE: Final = frozenset((SIGHUP, signal.SIGINT, SIGQUIT, SIGKILL, signal.SIGTERM))
 """Signals that a server does not send itself. The kernel sends SIGKILL when the machine has no memory left."""
 LOOP_ENDS: Final = 3
@@ -52,6 +54,8 @@ class EndedEvent(msgspec.Struct, frozen=True, omit_defaults=True):
         trace: its native frames, or the trace of its alarm; see Crash.
         error_trace: the frames of that error, in a language that has no native frames.
         position: as in Crash.
+        report: without any frames, its last lines that are no routine messages.
+        has_outlived_error: it logged another message after its last error, so it may have handled that.
     """
 
     time_ns: int
@@ -67,6 +71,8 @@ class EndedEvent(msgspec.Struct, frozen=True, omit_defaults=True):
     trace: tuple[str, ...] = ()
     error_trace: tuple[str, ...] = ()
     position: str = ""
+    report: tuple[str, ...] = ()
+    has_outlived_error: bool = False
 
     @property
     def crash(self) -> Crash:
@@ -79,7 +85,18 @@ class EndedEvent(msgspec.Struct, frozen=True, omit_defaults=True):
             return Crash(how_ended(self.code), self.trace)
         cause = f"{how_ended(self.code)}: {cause_in(self.error) or 'no error was logged'}"
         place_alone = (self.place,) if self.place and not self.position else ()
-        return Crash(cause, self.error_trace or place_alone, self.position)
+        if self.error_trace or self.place or self.position:
+            return Crash(cause, self.error_trace or place_alone, self.position)
+        return Crash(cause, last_lines=(*report_in(self.report), how_ended(self.code)))
+
+    @property
+    def is_by_mistake(self) -> bool:
+        """Whether a programming error or a failed assertion has ended the server."""
+        lines = [self.exception, self.alarm]
+        if not self.has_outlived_error:
+            # The lines between the two ends of a report are frames, which may quote any source code.
+            lines += [self.report[0], self.report[-1]] if self.report else [self.error or "", *self.error_trace]
+        return any(map(is_mistake, lines))
 
     @property
     def is_from_outside(self) -> bool:
@@ -111,14 +128,27 @@ class ServerEnds:
         Raises:
             HistoryError: an event is not about the end of a server.
         """
-        ends = (
-            (op, history.value(op, EndedEvent)) for op in history.non_client_events if (op.f, op.type) == (ENDED, "ok")
-        )
-        symptoms = [_symptom(history, op, end) for op, end in ends if _is_symptom(history, op, end)]
+        symptoms = self.symptoms(history)
         server_count = len({op.node for op in history.non_client_events if op.node})
         coverage_checks = [] if server_count else [checks.not_applicable(self.name, "no servers")]
         situations = {"servers": server_count} if server_count else None
         return judged(self.name, history, symptoms, situations, found=_loops(history), others=coverage_checks)
+
+    def symptoms(self, history: History) -> list[Symptom]:
+        """Return the ends that this checker judges, whether or not something excuses them."""
+        return [_symptom(history, op, end) for op, end in ends_in(history) if _is_symptom(history, op, end)]
+
+
+def ends_in(history: History) -> list[tuple[Op, EndedEvent]]:
+    """Return each end of a server that the harness did not cause, with its event."""
+    events = (op for op in history.non_client_events if (op.f, op.type) == (ENDED, "ok"))
+    return [(op, history.value(op, EndedEvent)) for op in events]
+
+
+def is_accused(history: History, op: Op, end: EndedEvent) -> bool:
+    """Return whether an end is an anomaly, or follows an alarm that is judged in its place."""
+    symptom = _symptom(history, op, end)
+    return bool(end.code) and not (end.is_from_outside or symptom.doubt or excuse_for(history, symptom))
 
 
 def is_busy_port(shortage: str) -> bool:
@@ -146,11 +176,11 @@ def _is_symptom(history: History, op: Op, end: EndedEvent) -> bool:
     return not _has_answered(history, op.node, end.time_ns, first_fault_ns)
 
 
-def _kind_of(end: EndedEvent) -> SymptomKind:
+def kind_of_code(code: int) -> SymptomKind:
     """Return what the table of excuses calls an end with this exit code."""
-    if end.code >= 0:
-        return SymptomKind.EXIT
-    return SymptomKind.SEGFAULT if -end.code in CRASH_SIGNALS else SymptomKind.ABORT
+    if -code in CRASH_SIGNALS or code - BY_SIGNAL in CRASH_SIGNALS:
+        return SymptomKind.SEGFAULT
+    return SymptomKind.EXIT if code >= 0 else SymptomKind.ABORT
 
 
 def _is_machines_fault(history: History, node: str | None, end: EndedEvent) -> bool:
@@ -158,7 +188,8 @@ def _is_machines_fault(history: History, node: str | None, end: EndedEvent) -> b
     if not is_busy_port(end.shortage):
         return bool(end.shortage) and not must_outlive(history, node, end.shortage)
     # A busy port keeps a server from starting. It explains no segmentation fault, and no end after it has served.
-    return _kind_of(end) is not SymptomKind.SEGFAULT and not _has_served(history, node, end.born_ns or 0, end.time_ns)
+    is_segfault = kind_of_code(end.code) is SymptomKind.SEGFAULT
+    return not is_segfault and not _has_served(history, node, end.born_ns or 0, end.time_ns)
 
 
 def _symptom(history: History, op: Op, end: EndedEvent) -> Symptom:
@@ -167,7 +198,7 @@ def _symptom(history: History, op: Op, end: EndedEvent) -> Symptom:
         f"the server of {op.node} {how_ended(end.code)} at {seconds(end.time_ns)[0]}, and kingslayer had not ended it"
     )
     seen += _last_words(end)
-    kinds = [_kind_of(end)]
+    kinds = [SymptomKind.MISTAKE if end.is_by_mistake else kind_of_code(end.code)]
     if end.is_excused:
         kinds.append(SymptomKind.DECLARED_END)
 
@@ -189,8 +220,8 @@ def _symptom(history: History, op: Op, end: EndedEvent) -> Symptom:
 
     # The ends of one node by the same crash are reported as one.
     crash = end.crash if end.crash.cause else Crash(cause_in("".join(end.log[-1:])))
-    bug = op.node, end.code, crash
-    finding = Finding("server crashed", seen, (op,), logged=end.exception or end.alarm)
+    bug = op.node, end.code, crash.last_lines or crash
+    finding = Finding(CRASH, seen, (op,), logged=end.exception or end.alarm)
     return Symptom(
         seen,
         finding,
@@ -211,7 +242,7 @@ def _last_words(end: EndedEvent) -> str:
         last_error = f"; its last error was: {end.error}" if end.error else ""
         return f": it crashed in {trace_text(end.trace)}{last_error}"
 
-    line = end.exception or end.alarm or end.error or " / ".join(end.log[-2:])
+    line = end.exception or end.alarm or report_text(end.report) or end.error or " / ".join(end.log[-2:])
     where = trace_text(end.trace or end.error_trace) or end.position or end.place
     if where:
         line += f" (in {where})"

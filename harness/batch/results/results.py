@@ -230,7 +230,7 @@ def _shrunk_case(finding: FoundBug, tried: Sequence[Tried]) -> str:
     for result in tried:
         if not (result.test and result.bug and finding.bug and result.store in finding.stores):
             continue
-        crash_of = attrgetter("place", "cause", "trace", "position")
+        crash_of = attrgetter("place", "cause", "trace", "position", "last_lines")
         is_same_crash = crash_of(result.bug) == crash_of(finding.bug)
         if is_same_crash and {*result.bug.promises} & {*finding.bug.promises}:
             return result.test

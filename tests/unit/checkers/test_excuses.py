@@ -20,6 +20,7 @@ SAME_PROCESS = {
     SymptomKind.ABORT: f"{STOPS} loses-service loses-lease",
     SymptomKind.PANIC: f"{STOPS} loses-service loses-lease",
     SymptomKind.SEGFAULT: STOPS,
+    SymptomKind.MISTAKE: STOPS,
     SymptomKind.LAG: "fails-calls limits-memory loses-service",
     SymptomKind.NO_DIGEST: "fails-calls limits-memory loses-service",
     SymptomKind.OWN_PATTERN: "fails-calls damages-data",

@@ -1,4 +1,4 @@
-"""Finds signs of bugs ("alarms") in server logs: panics, failed assertions, and sanitizer or race reports.
+"""Finds signs of bugs ("alarms") in server logs: panics, failed assertions, fatal signals and sanitizer reports.
 
 A stack trace alone is not an alarm. Servers log handled exceptions, Go and Java print all stacks on SIGQUIT,
 and Python prints a traceback on SIGINT. So each default pattern is a message that a runtime reserves for a bug.
@@ -16,7 +16,8 @@ from kingslayer.api.nodes import ServerEnd
 from kingslayer.api.protocols import HasLogPatterns
 from kingslayer.api.system_info import info_of
 from kingslayer.checkers.every_run.log_patterns import DATA_RACE
-from kingslayer.checkers.every_run.server_ends import BY_SIGNAL, CRASH_SIGNALS, EndedEvent
+from kingslayer.checkers.every_run.server_ends import BY_SIGNAL, CRASH, CRASH_SIGNALS, EndedEvent
+from kingslayer.harness.subjects.cluster.judging.fatal_signals import signals_in
 from kingslayer.harness.subjects.cluster.judging.last_error import LastError, last_error
 from kingslayer.harness.subjects.cluster.judging.python_alarms import bugs_in
 from kingslayer.harness.subjects.cluster.judging.stacks import (
@@ -106,6 +107,7 @@ class Alarm(NamedTuple):
         place: the function that panicked or failed its assertion; "" if the log has no stack trace.
         is_bare: whether the pattern needs a stack trace as a second sign, and none follows.
         trace, position: as in Crash.
+        signal: the fatal signal that the line reports; 0 for any other alarm.
     """
 
     pattern: str
@@ -118,11 +120,12 @@ class Alarm(NamedTuple):
     is_bare: bool = False
     trace: tuple[str, ...] = ()
     position: str = ""
+    signal: int = 0
 
     def value(self, log: str, offset: int = 0) -> dict[str, object]:
         """Return this log message as the value of a history event. `offset` is added to its position in the log."""
         value = self._asdict() | {"log": log, "at": offset + self.at}
-        for optional in ("trace", "position"):
+        for optional in ("trace", "position", "signal"):
             if not value[optional]:
                 del value[optional]
         return value
@@ -155,7 +158,7 @@ class Alarms:
 
     def find(self, log: bytes) -> list[Alarm]:
         """Return the panics, failed assertions and other signs of bugs in a log, in order, at most one per line."""
-        by_offset = {alarm.at: alarm for alarm in self._default_alarms(log)}
+        by_offset = {alarm.at: alarm for alarm in (*self._signal_alarms(log), *self._default_alarms(log))}
         by_offset |= {alarm.at: alarm for alarm in self._own_alarms(log)}  # on the same line, the system's pattern wins
         alarms = [by_offset[offset] for offset in sorted(by_offset)]
         return [_located(alarm, log) for alarm in alarms]
@@ -163,7 +166,9 @@ class Alarms:
     def explain(self, end: ServerEnd, time_ns: int) -> EndedEvent:
         """Describe a server's exit: its last log lines, its last alarm or error, and whether it was by design."""
         lines = last_lines(end.output)
-        alarm = next(reversed(self.find(end.output.encode())), None)
+        # The exit code says more than a line about a signal does.
+        alarms = [alarm for alarm in self.find(end.output.encode()) if not alarm.signal]
+        alarm = alarms[-1] if alarms else None
 
         # `stops_by_design` is True if the server may always stop itself, or else lists the allowed exit codes.
         is_listed = not isinstance(self._by_design, bool) and end.code in self._by_design
@@ -176,7 +181,10 @@ class Alarms:
         is_excused = is_by_design or self.excuses("\n".join(lines)) or (alarm is not None and alarm.is_excused)
         may_be_deliberate = code >= 0 or code == -signal.SIGABRT  # nobody plans a SIGSEGV
 
-        error = LastError() if alarm else last_error(_cut_lines(end.output), is_by_signal=not 0 <= code < BY_SIGNAL)
+        has_cause = alarm or end.exception
+        error = LastError()
+        if not alarm:
+            error = last_error(COLOUR.sub("", end.output).splitlines(), is_by_signal=not 0 <= code < BY_SIGNAL)
         return EndedEvent(
             time_ns=time_ns,
             code=end.code,
@@ -186,12 +194,18 @@ class Alarms:
             alarm=alarm.line if alarm else "",
             shortage=shortage("\n".join((*lines, alarm.line if alarm else ""))),
             is_excused=is_excused and may_be_deliberate,
-            error=None if alarm or end.exception else error.line,
+            error=None if has_cause else error.line,
             place=error.origin.place,
             error_trace=error.origin.trace,
             position=alarm.position if alarm else error.origin.position,
             trace=alarm.trace if alarm else error.frames,
+            report=() if has_cause else error.report,
+            has_outlived_error=error.is_outlived and not has_cause,
         )
+
+    def _signal_alarms(self, log: bytes) -> Iterator[Alarm]:
+        for at, line, number in signals_in(log):
+            yield Alarm(CRASH, line, at, is_own=False, shortage="", is_excused=self.excuses(line), signal=number)
 
     def _default_alarms(self, log: bytes) -> Iterator[Alarm]:
         """Yield the alarms that any server can have: the matches of DEFAULTS, and Python's tracebacks of bugs."""
@@ -264,11 +278,6 @@ def _located(alarm: Alarm, log: bytes) -> Alarm:
     origin = origin_after(COLOUR.sub("", text).splitlines(), 1 if is_assertion else FRAMES_MAX)
     trace = tuple(name for name in origin.trace if not (is_assertion and "0x" in name))
     return alarm._replace(place=origin.place, trace=trace, position=origin.position)
-
-
-def _cut_lines(log: str) -> list[str]:
-    """Return the lines of a log, without colours, and at most LINE_CHARS_MAX long."""
-    return [line[:LINE_CHARS_MAX] for line in COLOUR.sub("", log).splitlines()]
 
 
 def last_lines(log: str) -> tuple[str, ...]:

@@ -1,19 +1,32 @@
-"""Finds why a server ended without an alarm: its native frames, or else its last error line."""
+"""Finds why a server ended without an alarm: its frames and its last error line, or else its last lines."""
 
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Sequence
 from itertools import takewhile
 from typing import Final, NamedTuple
 
+from kingslayer.checkers.every_run.crashes import without_numbers
 from kingslayer.harness.subjects.cluster.judging.python_alarms import last_place
-from kingslayer.harness.subjects.cluster.judging.stacks import Origin, is_native_frame, last_native_stack, origin_after
+from kingslayer.harness.subjects.cluster.judging.stacks import (
+    LINE_CHARS_MAX,
+    Origin,
+    is_frame,
+    last_native_stack,
+    origin_after,
+)
 
 PLAIN_LINES: Final = 5
 """A line that does not look like an error counts only among this many last lines."""
 ROUTINE_LINES_MAX: Final = 15
 """A server that logs more routine lines between an error and such a line has survived the error."""
+REPORT_HEAD_LINES: Final = 4
+REPORT_TAIL_LINES: Final = 6
+"""A long report of a crash is kept by its two ends, because runtimes print the innermost frame first or last."""
+REPORT_LINE_CHARS_MAX: Final = 8000
+"""A line of JSON may hold a whole traceback."""
 
 _LEVEL_NAMES: Final = (
     "trace|debug|dbg|info|inf|notice|note|warn|warning|wrn|error|erro|err|fatal|fatl|crit|critical|severe"
@@ -49,6 +62,10 @@ _CLAUSE_END: Final = re.compile(r"[.;,!(] ?")
 _REPORT_BORDER: Final = re.compile("BUG REPORT (START|END)")
 """Redis and its forks put these around the report of a crash."""
 _REDIS_PANIC: Final = "Guru Meditation: "
+_MESSAGE_START: Final = re.compile(r"""[\w\[{<("'=*#!]""")
+"""A line that begins otherwise is indented or framed, and so a part of a longer message."""
+_BORDER: Final = re.compile(r"\s*[|│] ")
+_PYTHON_MAIN: Final = ", in <module>"
 
 
 class LastError(NamedTuple):
@@ -58,30 +75,120 @@ class LastError(NamedTuple):
         line: the last error line; empty if there is none.
         frames: the innermost native frames.
         origin: where the error was raised, in a language that has no native frames.
+        report: without any frames, the last lines that are no routine messages.
+        is_outlived: the server logged something else after the error, so it may have handled it.
     """
 
     line: str = ""
     frames: tuple[str, ...] = ()
     origin: Origin = Origin()
+    report: tuple[str, ...] = ()
+    is_outlived: bool = False
 
 
-def last_error(lines: Sequence[str], *, is_by_signal: bool) -> LastError:
+def last_error(whole_lines: Sequence[str], *, is_by_signal: bool) -> LastError:
     """Return why a server has ended, from the lines that it logged since its start."""
-    number = _error_number(_before_report(lines))
-    line = "" if number is None else lines[number].strip()
+    lines = [line[:LINE_CHARS_MAX] for line in whole_lines]
+    own_lines = _before_report(lines)
+    number = _error_number(own_lines)
 
     if stack := last_native_stack(lines):
         # A server may log a trace, go on, and later exit for another reason.
         is_outdated = not is_by_signal and number is not None and number > stack.last + PLAIN_LINES
         if stack.innermost() and not is_outdated:
-            return LastError(line, frames=stack.innermost())
-    if number is None:
-        return LastError()
+            line = "" if number is None else _with_message(own_lines[number : max(number + 1, stack.first)])
+            return LastError(line, frames=stack.innermost(), is_outlived=_is_outlived(own_lines, number))
 
-    up_to_error = "\n".join(["", *lines[: number + 1], ""]).encode()
-    if place := last_place(up_to_error):
-        return LastError(line, origin=Origin(place))
-    return LastError(line, origin=origin_after(lines[number:]))
+    line = ""
+    origin = Origin()
+    if number is not None:
+        line = lines[number].strip()
+        place = last_place("\n".join(["", *lines[: number + 1], ""]).encode())
+        origin = Origin(place) if place else origin_after(lines[number:])
+
+    if any(origin) and not _ends_with_framed_error(own_lines, number):
+        return LastError(line, origin=origin, is_outlived=_is_outlived(own_lines, number))
+
+    reported = _report_numbers(own_lines, number)
+    report = tuple(whole_lines[position].strip()[:REPORT_LINE_CHARS_MAX] for position in reported)
+    if reported and number not in reported:
+        number = reported[-1]
+    return LastError(line, report=report, is_outlived=_is_outlived(own_lines, number))
+
+
+def _with_message(lines: Sequence[str]) -> str:
+    """Return an error line. A banner such as "PANIC" gets the message that follows it."""
+    error, *following = (line.strip() for line in lines if _has_text(line))
+    is_banner = error.isupper() and following
+    return f"{error}: {following[0]}" if is_banner else error
+
+
+def _is_outlived(lines: Sequence[str], error_number: int | None) -> bool:
+    """Return whether another message follows an error that may have been handled."""
+    if error_number is None:
+        return False
+    # A traceback of Python that reaches the main module was not caught, whatever other threads log afterwards.
+    if any(line.endswith(_PYTHON_MAIN) for line in lines[_message_start(lines, error_number) : error_number]):
+        return False
+
+    following = range(error_number + 1, len(lines))
+    return any(
+        _begins_message(lines[number])
+        and not _is_footer(lines[number])
+        and not is_frame(lines[number], "".join(lines[number + 1 : number + 2]))
+        for number in following
+    )
+
+
+def _report_numbers(lines: Sequence[str], error_number: int | None) -> list[int]:
+    """Return the positions of the lines by which a crash without frames is known: those from its last error on.
+
+    Earlier lines would differ each time that the crash happens.
+    """
+    numbers = [number for number, line in enumerate(lines) if _has_text(line) and not _is_routine(line)]
+    recent = [number for number in numbers if number >= len(lines) - REPORT_HEAD_LINES - REPORT_TAIL_LINES]
+
+    if _ends_with_framed_error(lines, error_number):
+        start = _message_start(lines, max(number for number, line in enumerate(lines) if _BORDER.match(line)))
+        chosen = [number for number in numbers if number >= start]
+    elif error_number is not None and _is_error(lines[error_number]):
+        start = _message_start(lines, error_number)
+        chosen = [number for number in numbers if number >= start]
+    else:
+        # The server has outlived each line that it has logged more than once.
+        counts = Counter(without_numbers(lines[number]) for number in numbers)
+        chosen = [number for number in recent if counts[without_numbers(lines[number])] == 1]
+
+    return chosen[:REPORT_HEAD_LINES] + chosen[REPORT_HEAD_LINES:][-REPORT_TAIL_LINES:]
+
+
+def _ends_with_framed_error(lines: Sequence[str], error_number: int | None) -> bool:
+    """Return whether a block with a border follows the last error line, and has an error of its own."""
+    following = lines if error_number is None else lines[error_number + 1 :]
+    return any(_BORDER.match(line) and _ERROR_WORD.search(line) for line in following)
+
+
+def _message_start(lines: Sequence[str], number: int) -> int:
+    """Return where the indented or framed lines begin that lead up to a line."""
+    while number and lines[number - 1].strip() and not _begins_message(lines[number - 1]):
+        number -= 1
+    return number
+
+
+def _begins_message(line: str) -> bool:
+    return bool(_MESSAGE_START.match(line))
+
+
+def _has_text(line: str) -> bool:
+    return any(map(str.isalpha, line))
+
+
+def _is_routine(line: str) -> bool:
+    return _level_initial(line) not in ("", "w", *_ERROR_INITIALS)
+
+
+def _is_error(line: str) -> bool:
+    return _level_initial(line) in _ERROR_INITIALS or bool(_ERROR_WORD.search(line))
 
 
 def _before_report(lines: Sequence[str]) -> Sequence[str]:
@@ -99,7 +206,7 @@ def _error_number(lines: Sequence[str]) -> int | None:
     for number in reversed(range(len(lines))):
         line = lines[number]
         level = _level_initial(line)
-        is_routine = level not in ("", "w", *_ERROR_INITIALS)
+        is_routine = _is_routine(line)
         is_continuation = line[:1].isspace() and not level
         if is_routine and fallback is not None:
             routine_count += 1
@@ -107,7 +214,7 @@ def _error_number(lines: Sequence[str]) -> int | None:
                 break
         if is_routine or is_continuation:
             continue
-        if is_native_frame(line) or _is_footer(line):
+        if is_frame(line, "".join(lines[number + 1 : number + 2])) or _is_footer(line):
             continue
 
         has_error_word = bool(_ERROR_WORD.search(line))

@@ -37,6 +37,7 @@ _SYSTEM_LIBRARY: Final = re.compile(
 )
 _CRASHED_THREAD: Final = re.compile(r"\d+ \S+ \*\s*$")
 """Redis prints the stack of each thread, and marks the one that has crashed."""
+_GOROUTINE: Final = re.compile(r"goroutine \d+ .*\[.*\]:$|created by \S+\.\S+( in goroutine \d+)?$")
 
 
 class Format(NamedTuple):
@@ -224,9 +225,9 @@ def python_place(traceback: str) -> str:
     return frames[-1].name if frames else ""
 
 
-def is_native_frame(line: str) -> bool:
-    """Return whether a line is a frame of native code."""
-    return any(_frames_in(line, "", row) for row in _NATIVE)
+def is_frame(line: str, next_line: str) -> bool:
+    """Return whether a line is a part of a trace that need not be indented: of native code, or of Go."""
+    return bool(_GOROUTINE.match(line)) or any(_frames_in(line, next_line, row) for row in (*_NATIVE, FORMATS["Go"]))
 
 
 def without_frames(lines: Sequence[str], *formats: str) -> list[str]:

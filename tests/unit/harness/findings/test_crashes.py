@@ -223,3 +223,50 @@ def test_a_failed_boot_is_one_bug_which_excuses_no_other_failure_to_recover():
     assert {seen.traits.kind for seen in group.sightings} == {"server crashed", "never recovered"}
     assert not any(group.bug.explains(seen.traits) for seen in failed_boot("cannot read the snapshot"))
     assert len(grouped(failed_boot(error, state="running"))) == 2
+
+
+WITHOUT_FRAMES = {
+    "python's group": (
+        '  + Exception Group Traceback (most recent call last):\n  |   File "/a.py", line {n}, in <module>\n'
+        + "  |     run()\n" * 12
+        + '  +-+------- 1 -------\n    |   File "/a.py", line {n}, in {what}\n    | KeyError: 1\n    +--------'
+    ),
+    "json": '{{"level":"error","time":{n},"msg":"crashed","exc":"' + "File a.py " * 99 + 'in {what} KeyError"}}',
+    "ruby": "db.rb:{n}:in '{what}': undefined method 'x' for nil (NoMethodError)\n"
+    + "\tfrom db.rb:{n}:in 'run'\n" * 20,
+    "erlang": "Kernel pid terminated ({{{what},badarg}})\n\nCrash dump is being written to: erl_crash.dump...done",
+    "rich": "╭─ Traceback (most recent call last) ─╮\n│ /a.py:{n} in {what} │\n│ ❱ {n} fail() │\n╰──╯\nKeyError: 'k'",
+    ".net": "Unhandled exception. System.Exception: bad\n   at Db.Log.{what}[T](T entry) in /Log.cs:line {n}",
+    "a banner": "!!!!!!!!\nREDIS RAFT PANIC\n!!!!!!!!\n\nthe log lacks {what} {n}",
+}
+
+
+@pytest.mark.parametrize("log", WITHOUT_FRAMES.values(), ids=WITHOUT_FRAMES)
+def test_a_crash_without_frames_is_known_by_its_last_lines(log):
+    (group,) = grouped(sightings("GET /a\nGET /a\n" + log.format(what="compact", n=210)))
+    assert group.bug.explains(sightings("INFO elected\nPUT /b\nPUT /b\n" + log.format(what="compact", n=7))[0].traits)
+    assert not group.bug.explains(sightings(log.format(what="restore", n=210))[0].traits)
+
+    without_last_lines = msgspec.structs.replace(group.bug, last_lines=())
+    assert without_last_lines.explains(group.example.traits)
+
+
+def test_an_earlier_traceback_does_not_name_the_crash_of_a_task_group():
+    handled = PYTHON.format(n=1) + "read\n    wait()\nasyncio.CancelledError\n"
+    (seen,) = sightings(handled + WITHOUT_FRAMES["python's group"].format(what="compact", n=1))
+    assert "KeyError" in seen.anomaly.summary
+    assert "CancelledError" not in seen.anomaly.summary
+
+
+@pytest.mark.parametrize(
+    "log",
+    [
+        WITHOUT_FRAMES["a banner"] + "\n" + START + FRAMES + FOOTER,
+        "F0104 12:00:00.{n} 1 db.go:9] the log lacks {what}\ngoroutine 1 [running]:\n"
+        "k8s.io/klog/v2.Fatalf(...)\n\t/klog.go:9\nmain.run()\n\t/db.go:9 +0x1d",
+    ],
+    ids=["banner", "klog"],
+)
+def test_a_crash_keeps_its_message_beside_its_frames(log):
+    (seen,) = sightings(log.format(what="compact", n=1))
+    assert "the log lacks compact" in seen.anomaly.summary
