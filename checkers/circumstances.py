@@ -50,12 +50,14 @@ class CircumstanceReader:
         premise = anomaly.premise or whole_proof
 
         faults = self._timeline.within(premise)
+        earlier_faults = self._timeline.before(last_ns)
         circumstances = Circumstances(
             life_cycles=self._life_cycles(anomaly, first_ns, last_ns),
             faults=_distinct(fault.window.kind for fault in reversed(faults)),
-            earlier_faults=_distinct(fault.window.kind for fault in reversed(self._timeline.before(last_ns))),
+            earlier_faults=_distinct(fault.window.kind for fault in reversed(earlier_faults)),
             requests=self._requests(anomaly, first_ns, last_ns),
             occasions=tuple(sorted({name for fault in faults for name in fault.occasions})),
+            earlier_occasions=tuple(sorted({name for fault in earlier_faults for name in fault.occasions})),
         )
         return replace(anomaly, circumstances=circumstances, premise=premise)
 

@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from kingslayer.checkers.every_run.crashes import CAUSED_BY, Crash
+from kingslayer.checkers.every_run.crashes import CAUSED_BY, Crash, report_text
 from kingslayer.history.effects import Effect
 from kingslayer.history.verdict import LATE, Circumstances
 from kingslayer.nemesis import FAMILIES
@@ -42,6 +42,7 @@ class AnomalyTraits(NamedTuple):
         also_breaks: for a lost kept hold, the promises under which a script would report its end.
         released_loss: for a lost canary or kept hold, the promise that releases before 0.8.0 blamed.
         last_crash: for a server that never recovered and is dead, the crash that ended its last start.
+        withdrawal: the advice under which it would be by design, if the system is a user's and its fault is certain.
     """
 
     promise: str
@@ -56,6 +57,7 @@ class AnomalyTraits(NamedTuple):
     also_breaks: tuple[str, ...] = ()
     released_loss: str = ""
     last_crash: Crash = Crash()
+    withdrawal: str = ""
 
     @property
     def is_hold_lost_at_restart(self) -> bool:
@@ -72,10 +74,11 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
         promises: what it breaks.
         kinds: the kinds of its anomalies, the main one first. With `any_kind`, they only name the bug.
         requests: what the holders in its shrunk script send, such as "late release".
-        faults: the fault families of its shrunk case.
+        faults: what the faults of its shrunk case have done, in the words of `without`.
         under: the occasion on which the service takes a freedom, such as "clock". It means the same as in `without`.
         life_cycle: the late call that a case of release 0.6.0 names, such as "release when finished".
         cause, trace, position, place: as in Crash and AnomalyTraits. They identify a crash, whatever has led to it.
+        last_lines: as in Crash. They identify a crash without frames, in place of its cause.
         message: stands for `cause` in a mark or a run from before 0.8.0.
         published: the name of a published bug. That bug's signature then decides which anomalies belong to it.
     """
@@ -90,6 +93,7 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
     cause: str = ""
     trace: tuple[str, ...] = ()
     position: str = ""
+    last_lines: tuple[str, ...] = ()
     message: str = ""
     place: str = ""
     published: str = ""
@@ -104,6 +108,7 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
             cause=anomaly.crash.cause,
             trace=anomaly.crash.trace,
             position=anomaly.crash.position,
+            last_lines=anomaly.crash.last_lines,
             message="" if anomaly.crash.cause else anomaly.message,
             place=anomaly.place,
             published=anomaly.published,
@@ -118,6 +123,11 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
         return next(iter(self.kinds + self.promises), "any anomaly")
 
     @property
+    def is_crash(self) -> bool:
+        """Whether it is one crash or alarm, whatever has led to it."""
+        return bool(self.cause or self.message or self.place)
+
+    @property
     def trigger(self) -> str:
         """A phrase such as "after partition" or "in store.defrag"; empty if nothing narrows the bug."""
         if root_cause := next((entry for entry in self.trace if entry.startswith(CAUSED_BY)), ""):
@@ -128,6 +138,8 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
             return f"in {self.place} ({self.trace[0]})"
         if self.place or self.trace:
             return f"in {self.place or self.trace[0]}"
+        if len(self.last_lines) > 2:  # the cause may be an earlier line, or only a banner
+            return f"({shorten(report_text(self.last_lines[:-1]), MESSAGE_CHARS_MAX, placeholder=' …')})"
         if self.cause or self.message:
             return f"({shorten(self.cause or self.message, MESSAGE_CHARS_MAX, placeholder=' …')})"
         causes = [*filter(None, (*self.requests, *self.faults, self.life_cycle))]
@@ -148,15 +160,14 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
 
     def narrowed(self, reproductions: Sequence[AnomalyTraits]) -> Bug:
         """Return the bug with the requests and the faults that came before each reproduction of its shrunk case."""
-        is_crash = self.cause or self.message or self.place
-        if is_crash or not reproductions:
+        if self.is_crash or not reproductions:
             return self
         first = reproductions[0].circumstances
         requests = _with_plain_requests(first.requests)
-        faults = with_plain_families(first.earlier_faults)
+        faults = _earlier_words(first) & FAMILIES.keys()
         for anomaly in reproductions:
             requests &= _with_plain_requests(anomaly.circumstances.requests)
-            faults &= with_plain_families(anomaly.circumstances.earlier_faults)
+            faults &= _earlier_words(anomaly.circumstances)
 
         # If there are late requests, only they count. The other requests are just one of several ways to end the hold.
         late_requests = [name for name in requests if name.startswith(LATE)]
@@ -188,7 +199,7 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
             and self.under in ("", *seen.occasions)
             and self.life_cycle in ("", *seen.life_cycles)
             and _with_plain_requests(seen.requests).issuperset(self.requests)
-            and with_plain_families(seen.earlier_faults).issuperset(self.faults)
+            and _earlier_words(seen).issuperset(self.faults)
         )
 
     @property
@@ -219,7 +230,8 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
     def _meets_released_conditions(self, anomaly: AnomalyTraits) -> bool:
         """Apply the further conditions of a case of release 0.6.0, so that the case excuses no more than it did."""
         seen = anomaly.circumstances
-        if self.faults and with_plain_families(seen.faults or seen.earlier_faults).isdisjoint(self.faults):
+        recent_words = with_plain_families(seen.occasions or seen.faults) or _earlier_words(seen)
+        if self.faults and recent_words.isdisjoint(self.faults):
             return False
         if self.is_known_by_trigger and self._is_same_loss(anomaly):
             return True
@@ -230,6 +242,8 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
 
     def _is_same_crash(self, anomaly: AnomalyTraits) -> bool:
         """Compare the causes and the places. If a stack trace was cut off, the cause alone decides."""
+        if self.last_lines:
+            return self.last_lines == anomaly.crash.last_lines
         if self.cause not in ("", anomaly.crash.cause):
             return False
         if not Crash(self.cause, self.trace, self.position).may_be_at_same_spot(anomaly.crash):
@@ -255,6 +269,11 @@ def _may_be_same(mine: str, theirs: str) -> bool:
 def _with_plain_requests(requests: Sequence[str]) -> set[str]:
     """Return these requests, and their names without the prefix: "late release" adds "release"."""
     return {*requests, *(name.removeprefix(LATE) for name in requests)}
+
+
+def _earlier_words(seen: Circumstances) -> set[str]:
+    """Return each word by which a mark may name a fault before an anomaly."""
+    return with_plain_families(seen.earlier_occasions or seen.earlier_faults)
 
 
 def with_plain_families(families: Iterable[str]) -> set[str]:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from msgspec import UNSET
 from msgspec.structs import replace
 
@@ -47,7 +49,7 @@ def tests(bug: Bug, config: RunConfig, summary: Summary) -> bool:
     run = PromiseRun(config.workload, summary)
     if bug.under and not bug.faults:
         bug = replace(bug, faults=(KILL if bug.under in (RESTART, FAILOVER) else bug.under,))
-    if not with_plain_families(run.faults).issuperset(bug.faults):
+    if not _words_of(run.faults, summary).issuperset(bug.faults):
         return False
 
     # Without the scripts, late calls come by chance, and no check counts them. The bug's rate includes that chance.
@@ -68,12 +70,21 @@ def tests(bug: Bug, config: RunConfig, summary: Summary) -> bool:
     return not _is_counted_by_fault(promise, summary) or set(bug.faults) <= _families_with_evidence(promise, summary)
 
 
+def _words_of(families: Iterable[str], summary: Summary) -> set[str]:
+    """Return the words by which a mark may name what a run's faults of these families have done."""
+    words = set()
+    for family in families:
+        names = [name for fault in summary.faults if fault.kind == family for name in fault.acts_as or [family]]
+        words |= with_plain_families(names or [family])
+    return words
+
+
 def _is_withdrawn(promise: Promise, bug: Bug, run: PromiseRun) -> bool:
     """Return whether `without` would hide a bug: it names a fault that the bug needs, or every fault of the run."""
     withdrawn_families = run.faults.keys() & (run.summary.withdrawn or {}).get(promise.name, ())
     if not withdrawn_families:
         return False
-    remaining_families = with_plain_families(run.faults.keys() - withdrawn_families - {*OF_LOAD})
+    remaining_families = _words_of(run.faults.keys() - withdrawn_families - {*OF_LOAD}, run.summary)
     return not (remaining_families and remaining_families.issuperset(bug.faults))
 
 
@@ -104,7 +115,7 @@ def _is_counted_by_fault(promise: Promise, summary: Summary) -> bool:
 
 
 def _families_with_evidence(row: Promise, summary: Summary) -> set[str]:
-    return with_plain_families((summary.evidence or {}).get(row.name, ())) | _left_to_liveness(row, summary)
+    return _words_of((summary.evidence or {}).get(row.name, ()), summary) | _left_to_liveness(row, summary)
 
 
 def _left_to_liveness(row: Promise, summary: Summary) -> set[str]:

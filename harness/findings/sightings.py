@@ -13,13 +13,14 @@ from msgspec.structs import replace
 from kingslayer.api.errors import HarnessError, HistoryError
 from kingslayer.checkers.circumstances import CircumstanceReader
 from kingslayer.checkers.every_run.crashes import Crash, cause_in
+from kingslayer.checkers.every_run.log_patterns import LoggedLine
 from kingslayer.checkers.every_run.nodes import is_of_nodes
 from kingslayer.checkers.every_run.recovery import Recovery, Silence
 from kingslayer.checkers.every_run.server_ends import EndedEvent
 from kingslayer.checkers.life_cycles import is_of_cycle
 from kingslayer.checkers.locks.kept import is_kept
 from kingslayer.checkers.words import how_ended
-from kingslayer.contract.blame import Charge, Explanation, explanations
+from kingslayer.contract.blame import Charge, Explanation, advice, explanations
 from kingslayer.contract.terms import Contract
 from kingslayer.harness.findings import published
 from kingslayer.harness.findings.bug import LOST_STATE, AnomalyTraits, Bug, released_message
@@ -152,8 +153,10 @@ def sightings_in(
         alarm_line = anomaly.logged or _quoted_line(anomaly, history)
         alarm = released_message(alarm_line)
         last_words = "" if alarm else _last_words(anomaly, history)
+        promise = promise_broken_by(anomaly, PromiseRun(tested_config.workload, summary)).name
+        contract = Contract(tested_config.workload, summary.promises or ())
         traits = AnomalyTraits(
-            promise=promise_broken_by(anomaly, PromiseRun(tested_config.workload, summary)).name,
+            promise=promise,
             kind=anomaly.kind,
             circumstances=anomaly.circumstances,
             crash=_crash(anomaly, alarm_line, history),
@@ -161,10 +164,11 @@ def sightings_in(
             message=alarm or last_words,
             is_plain_exit=bool(last_words),
             is_of_script=is_of_cycle(anomaly.key) or is_kept(anomaly.key),
-            also_breaks=_also_broken(anomaly, Contract(tested_config.workload, summary.promises or ())),
+            also_breaks=_also_broken(anomaly, contract),
             released_loss=_released_loss(anomaly, PromiseRun(tested_config.workload, summary)),
             place=anomaly.place or "",
             published=published_bug.name if published_bug else "",
+            withdrawal="" if summary.withdrawn is UNSET else _withdrawal(Charge(promise, anomaly, contract)),
         )
         suspects = _suspects(config, neighbours)
         excuses = (entry for entry in entries for run in suspects if entry.excuses(traits, anomaly, run, history))
@@ -180,6 +184,11 @@ def sightings_in(
 def _suspects(config: RunConfig, neighbours: Sequence[str]) -> list[RunConfig]:
     """Return a run, and the runs of these workloads on its cluster."""
     return [config, *(replace(config, workload=workload) for workload in neighbours)]
+
+
+def _withdrawal(charge: Charge) -> str:
+    is_certain = not any(found.suspects for found in explanations([charge]))
+    return advice([charge]) if is_certain else ""
 
 
 def _also_broken(anomaly: Anomaly, contract: Contract) -> tuple[str, ...]:
@@ -320,7 +329,7 @@ def _crash(anomaly: Anomaly, alarm_line: str, history: History) -> Crash:
         if (op.f, op.type) == (ENDED, "ok"):
             return history.value(op, EndedEvent).crash
         if op.f == LOG and isinstance(op.value, dict):
-            return Crash.of_line(alarm_line, op.value.get("trace", ()), op.value.get("position", ""))
+            return history.value(op, LoggedLine).crash
     return Crash(cause_in(alarm_line))
 
 

@@ -81,6 +81,27 @@ class FaultWindow:
         return effect in effects and not is_ruled_out(effect, self.kind, self.params)
 
     @property
+    def names(self) -> tuple[str, ...]:
+        """The families that name it in a mark and in `without`. A fault at a store is named by what the nodes lose."""
+        if not self.has(Effect.LOSES_SERVICE):
+            return (self.kind,)
+        if self.kind == "kill":
+            return ("service-kill",)
+
+        names = [] if self.kind == "pause" else [self.kind]
+        if self.kind in ("partition", "pause"):
+            names.append("service-cut")
+            if self.store.get("hits_leader"):  # a failover ends sessions, as a restart does
+                names.append("service-kill")
+        return tuple(names)
+
+    @property
+    def outcome(self) -> FaultOutcome:
+        """What a verdict says about it."""
+        acts_as = msgspec.UNSET if self.names == (self.kind,) else self.names
+        return FaultOutcome(self.kind, self.verified and not self.why_harmless, acts_as)
+
+    @property
     def why_harmless(self) -> str:
         """Why the fault had no effect: no server reached its failpoint, or did what it asked for. Otherwise ""."""
         if "unconfirmed" in self.healed:
@@ -421,7 +442,7 @@ class History:
 
     def fault_outcomes(self) -> tuple[FaultOutcome, ...]:
         """Whether each fault was verified."""
-        return tuple(FaultOutcome(fault.kind, fault.verified and not fault.why_harmless) for fault in self.faults)
+        return tuple(fault.outcome for fault in self.faults)
 
 
 def _in_order(events: Sequence[Op], path: Path) -> Sequence[Op]:

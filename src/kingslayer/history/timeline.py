@@ -131,7 +131,7 @@ def _timed(window: FaultWindow, node_count: int | None) -> TimedFault:
 
 def _occasions(window: FaultWindow, *, spares_nodes: bool) -> frozenset[str]:
     """Return a fault's family, and the names of what it has done to the servers themselves."""
-    occasions = _names_of(window)
+    occasions = set(window.names)
     # A fault that also divides the nodes is more than the loss of a database.
     hits_database = window.has(Effect.LOSES_SERVICE) and not window.links("unheard")
     if window.has(Effect.RESTARTS) and "services" not in window.params:
@@ -152,21 +152,6 @@ def _occasions(window: FaultWindow, *, spares_nodes: bool) -> frozenset[str]:
         if isinstance(hit, Mapping) and hit.get("action") in _OF_FAILPOINTS:
             occasions.add(_OF_FAILPOINTS[hit["action"]])
     return frozenset(occasions)
-
-
-def _names_of(window: FaultWindow) -> set[str]:
-    """Return a fault's family, and the families of the faults at a service that have the same effect."""
-    if not window.has(Effect.LOSES_SERVICE):
-        return {window.kind}
-    if window.kind == KILL:
-        return {SERVICE_KILL}
-
-    names = set() if window.kind == PAUSE else {window.kind}
-    if window.kind in (PARTITION, PAUSE):
-        names.add(SERVICE_CUT)
-        if window.store.get("hits_leader"):  # a failover ends sessions, as a restart does
-            names.add(SERVICE_KILL)
-    return names
 
 
 def _may_depose_leader(window: FaultWindow) -> bool:

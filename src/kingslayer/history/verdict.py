@@ -92,6 +92,7 @@ class Circumstances(msgspec.Struct, frozen=True, omit_defaults=True):
         requests: what the holders of its key sent, such as "extend" and "late release". From 0.7.0 on.
         blamed: the numbers of the faults at which a freedom would explain it. From 0.8.0 on.
         occasions: the words that mean any of its `faults` after `under`. From 0.8.0 on.
+        earlier_occasions: the same for its `earlier_faults`.
     """
 
     life_cycles: tuple[str, ...] = ()
@@ -100,6 +101,7 @@ class Circumstances(msgspec.Struct, frozen=True, omit_defaults=True):
     requests: tuple[str, ...] = ()
     blamed: tuple[int, ...] = ()
     occasions: tuple[str, ...] = ()
+    earlier_occasions: tuple[str, ...] = ()
 
 
 class Anomaly(msgspec.Struct, frozen=True, kw_only=True):
@@ -208,10 +210,14 @@ class OpCounts(msgspec.Struct, frozen=True):
 
 
 class FaultOutcome(msgspec.Struct, frozen=True):
-    """A fault that was injected. It is verified if it was measured to strike, and to end after its heal."""
+    """A fault that was injected. It is verified if it was measured to strike, and to end after its heal.
+
+    `acts_as` has the families that name what it did, if those are not just its own; see `FaultWindow.names`.
+    """
 
     kind: str
     verified: bool
+    acts_as: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
 
 
 class Coverage(msgspec.Struct, frozen=True, kw_only=True):
