@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from kingslayer.api.features import FINAL_EXPIRY
 from kingslayer.checkers.given_scripts import GivenScripts
 from kingslayer.harness.batch.builds import fingerprint
+from kingslayer.harness.batch.case_crashes import with_crash_of
 from kingslayer.harness.batch.driver import drive
 from kingslayer.harness.batch.journal import RunJournal
 from kingslayer.harness.batch.outcome import Outcome
@@ -169,9 +170,10 @@ class Repetition:
         self.running.append(config)
         return config
 
-    def add(self, outcome: Outcome) -> None:
-        """Count a run that has ended."""
+    def add(self, outcome: Outcome) -> Outcome:
+        """Count a run that has ended, and return its outcome as the case sees it."""
         self.running.remove(outcome.config)
+        outcome = with_crash_of(self.case.bug, outcome)
         self.outcomes.append(outcome)
         sightings = sightings_of(outcome.config, outcome.summary, self.known, with_published=True)
         hits = self._hits_among(sightings, outcome)
@@ -185,6 +187,7 @@ class Repetition:
             self.unjudged.append(outcome)
         else:
             self.rate = self.rate.plus(Rate(0, self._clean_tries(outcome)))
+        return outcome
 
     def _hits_among(self, sightings: Sequence[BugSighting], outcome: Outcome) -> list[BugSighting]:
         """Return the sightings of the case's bug.
@@ -214,12 +217,13 @@ class Repetition:
         history = _history_of(outcome)
         without_evidence = chances.faults_without_evidence(self.case.bug, outcome.config, outcome.summary, history)
         # Unless shrinking has confirmed which families the bug needs, it may need any.
-        needed = set(self._tested_bug.faults if self.case.found.shrunk else (fault.kind for fault in history.faults))
+        history_words = {name for fault in history.faults for name in fault.names}
+        needed = set(self._tested_bug.faults if self.case.found.shrunk else history_words)
 
         tested_families: dict[int, set[str]] = defaultdict(set)
         for fault in history.faults:
             attempt = fault.params.get("episode", 0) if self.case.found.unit == "episode" else 0
-            tested_families[attempt].update(() if fault in without_evidence else with_plain_families([fault.kind]))
+            tested_families[attempt].update(() if fault in without_evidence else with_plain_families(fault.names))
         if self.case.found.unit == "episode":
             for episode in _episodes_without_line(history):
                 tested_families.pop(episode, None)
@@ -339,5 +343,4 @@ def repeat(
             journal.add(outcome, case=journal_keys[id(case_of(outcome))])
 
     for outcome in drive(pool, _Wanted(repetitions), record, until_s=until_s, yields_unrecorded=True):
-        case_of(outcome).add(outcome)
-        yield outcome
+        yield case_of(outcome).add(outcome)
