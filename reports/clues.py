@@ -93,7 +93,12 @@ def _blamed(faults: Sequence[FaultWindow], clock: TimeUnit) -> tuple[str, ...]:
     title = "The fault that matters" if len(faults) == 1 else f"The faults that {verb}"
     if len(faults) > SUSPECTS_MAX:
         title = f"The first of {len(faults)} faults that {verb}"
-    return tuple(_named(title, faults[:SUSPECTS_MAX], clock))
+    if is_one_family or len(faults) <= SUSPECTS_MAX:
+        return tuple(_named(title, faults[:SUSPECTS_MAX], clock))
+
+    latest_of_family = {fault.kind: fault for fault in faults}
+    latest = sorted(latest_of_family.values(), key=lambda fault: fault.inject_ns)
+    return tuple(_named(f"Of {len(faults)} faults that may matter, the last of each kind", latest, clock))
 
 
 def _by_time(

@@ -53,10 +53,11 @@ def with_contract(summary: Summary, freedoms: Freedoms) -> Summary:
 def _with_blame(anomaly: Anomaly, found: Explanation, timeline: Timeline) -> Anomaly:
     if anomaly.ttl_limit_s or not (anomaly.premise and anomaly.circumstances):
         return anomaly
-    faults = timeline.within(anomaly.premise)
     if found.suspects:
+        faults = timeline.before(anomaly.premise.seen_ns)
         blamed = tuple(fault.window.fault for fault in faults if fault.window.kind in found.suspects)
     else:
+        faults = timeline.within(anomaly.premise)
         blamed = tuple(fault.window.fault for fault in faults if found.occasion in fault.occasions)
     return replace(anomaly, circumstances=replace(anomaly.circumstances, blamed=blamed))
 

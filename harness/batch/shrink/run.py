@@ -142,6 +142,7 @@ def shrink(
     new_case = RegressionCase(file, bug, lasting(case, tally).config, measured(case, tally, _commit(failure)))
     new_case = _in_place_of_unshrunk(new_case, failure, earlier)
     test = cases.write_case(new_case, case.schedule(), [f"{failure.record.name}: {bug}.", *lines])
+    lines += _withdrawal(shrinker.tally(case).anomalies)
     return Shrunk(lines, test, is_stopped and not pool.is_overdue, [*map(case.name_of, case.steps)], bug)
 
 
@@ -258,7 +259,15 @@ def _write_script(failure: FailedRun, bug: Bug, result: Measured, to: Path, *, i
 
     title = f"The trigger is a script of {amount(len(result.lines), 'step')}:"
     steps = [f"- {line}" for line in result.lines]
-    return Shrunk([title, *steps, *remarks], test, faults=faults_in(result.lines), bug=bug)
+    return Shrunk(
+        [title, *steps, *remarks, *_withdrawal(result.reproductions)], test, faults=faults_in(result.lines), bug=bug
+    )
+
+
+def _withdrawal(reproductions: Sequence[AnomalyTraits]) -> list[str]:
+    """Return the line that a run withholds while several faults fit. Other advice was already given by that run."""
+    after_faults = [seen for seen in reproductions if seen.withdrawal and seen.circumstances.earlier_faults]
+    return [seen.withdrawal for seen in after_faults[:1]]
 
 
 def _in_place_of_unshrunk(new: RegressionCase, failure: FailedRun, earlier: Sequence[RegressionCase]) -> RegressionCase:

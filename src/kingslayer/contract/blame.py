@@ -46,11 +46,14 @@ class Charge(NamedTuple):
 
     @property
     def faults(self) -> set[str]:
-        """The fault families that it met. Crash points of both kinds count as two, a kill and a power cut."""
+        """The fault families that came before it. Crash points of both kinds count as two, a kill and a power cut."""
         seen = self.anomaly.circumstances
-        if seen and _CRASH_POINT in seen.faults and {KILL, POWER} <= {*seen.occasions}:
-            return {*seen.faults, KILL, POWER} - {_CRASH_POINT}
-        return {*seen.faults} if seen else set()
+        if not seen:
+            return set()
+        families = {*seen.faults, *seen.earlier_faults}
+        if _CRASH_POINT in families and {KILL, POWER} <= {*seen.occasions, *seen.earlier_occasions}:
+            return (families | {KILL, POWER}) - {_CRASH_POINT}
+        return families
 
     @property
     def occasions(self) -> set[str]:
@@ -73,11 +76,19 @@ class Explanation(NamedTuple):
 
     @property
     def suspects(self) -> list[str]:
-        """The fault families that each explain all its charges, if there are several. Only a rerun can tell."""
+        """The fault families that may be its cause, if there are several. Only a rerun can tell.
+
+        A fault may leave damage that only a later one shows. So the cause is certain only if some charge has followed
+        no other kind of fault.
+        """
         met = [charge.faults for charge in self.charges if charge.anomaly.circumstances]
-        common = set.intersection(*met) if met and self.occasion else set()
-        are_all_restarts = self.occasion == RESTART and common <= _RESTARTS
-        return sorted(common) if len(common) > 1 and not are_all_restarts else []
+        if not met or any(self._is_one_kind(families) for families in met):
+            return []
+        common = set.intersection(*met)
+        return sorted(set.union(*met) if self._is_one_kind(common) else common)
+
+    def _is_one_kind(self, families: set[str]) -> bool:
+        return len(families) <= 1 or (self.occasion == RESTART and families <= _RESTARTS)
 
     def withdrawals(self) -> Iterator[Withdrawal]:
         """Yield the entries that declare it, also for the symptoms that no run has shown yet."""

@@ -47,7 +47,18 @@ def token_reset(fault, **details):
     ],
 )
 def test_the_advice_names_only_the_faults_that_matter(frees_at, without):
-    assert advised("lock", played("lock", FAULTS, frees_at)) == without
+    """Each run has one kind of fault, as after `shrink`."""
+    runs = [sightings(played("lock", [fault], frees_at)) for fault in FAULTS]
+    assert entries_in(advice(seen.charge for run in runs for seen in run)) == without
+
+
+def test_an_earlier_fault_is_a_suspect_too():
+    """It may have broken the server, which only the later fault shows."""
+    done = [struck("admin", 1), take("lock", 1, 10), struck("partition", 12), take("lock", 2, 18)]
+    summary = judged("lock", done)
+    assert "several faults fit (admin, partition)" in summary.reasons[-1]
+    assert "without" not in summary.reasons[-1]
+    assert {anomaly.circumstances.blamed for anomaly in summary.anomalies} == {(1, 12)}
 
 
 @pytest.mark.parametrize("seen", [seen_by_rival, seen_by_holder, seen_by_kept_hold])
@@ -78,7 +89,7 @@ def test_crash_points_with_a_kill_and_a_power_cut_are_two_suspects():
 def test_a_line_covers_only_the_anomalies_whose_fault_is_certain():
     done = [*seen_by_rival(struck("pause", 2)), *token_reset("clock"), struck("power", 103)]
     assert advised("lock", done) == early_ends("lock", "pause")
-    assert gives(judged("lock", done).reasons[-1], "other anomalies", "(clock, power)")
+    assert gives(judged("lock", done).reasons[-1], "other anomalies", "(clock, pause, power)")
 
 
 @pytest.mark.parametrize(
@@ -96,7 +107,7 @@ def test_a_line_covers_only_the_anomalies_whose_fault_is_certain():
         ([*seen_by_rival(struck("kill", 2)), *token_reset("kill")], ["durability.crash", "durability.power"]),
         (
             [*seen_by_rival(struck("kill", 2)), *token_reset("power")],
-            ["durability.power", *early_ends("lock", "restart")],
+            early_ends("lock", "restart"),  # the kill may have caused what the power cut shows
         ),
         (
             [*seen_by_rival(struck("power", 2)), *token_reset("kill")],
