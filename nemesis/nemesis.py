@@ -6,7 +6,6 @@ Within an episode, the nemesis resolves ranks to nodes.
 from __future__ import annotations
 
 import asyncio
-import itertools
 import math
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
@@ -78,7 +77,6 @@ class Nemesis:
         watcher: detects trigger events, such as elections. Without it, faults cannot wait for events.
         roles: the nodes of each role, in a run that has several.
         uses_new_defaults: whether `Family.new_defaults` apply.
-        zones: with the new defaults, whether a partition also cuts the links to the stores. They are taken in turn.
         has_leases: whether the nodes elect their leader through a store. A leader may then exit when it loses its
             lease, and is started again.
 
@@ -96,10 +94,8 @@ class Nemesis:
         fallback: Fallback | None = None,
         *,
         uses_new_defaults: bool = False,
-        zones: Sequence[bool] = (False,),
         has_leases: bool = False,
     ) -> None:
-        self._zones = itertools.cycle(zones)
         self._has_leases = has_leases
         self._uses_new_defaults = uses_new_defaults
         self._survivors: set[str] = set()
@@ -311,7 +307,7 @@ class Nemesis:
         if not self._uses_new_defaults:
             return {}
         defaults = dict(fault_family.new_defaults(params))
-        if fault_family.name == "partition" and (GROUP in params or next(self._zones)):
+        if fault_family.name == "partition" and GROUP in params:
             defaults["zones"] = True
         return {name: item for name, item in defaults.items() if name not in params}
 

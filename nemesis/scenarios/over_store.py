@@ -78,6 +78,12 @@ class _Episodes:
         if self._has_standbys:
             yield Episode([self._until_successor("service-cut", self._leader)], self._watch_s)
 
+    def unreachable_leader(self) -> Iterator[Episode]:
+        """The leader keeps its lease, but the other nodes cannot forward requests to it."""
+        if self._has_standbys:
+            alone = {"shape": "one", "order": self._nodes, "zones": False}
+            yield Episode([_fault("partition", alone, self._watch_s)], BRIEF_S)
+
     def quiet_cut_off_leader(self) -> Iterator[Episode]:
         cut = self._leader | {"quiet": True}
         if self._has_standbys:

@@ -1,5 +1,6 @@
 """One active node with standbys over a store. Each scenario finds its mistake, and accuses no correct node."""
 
+import json
 import shutil
 from pathlib import Path
 
@@ -79,6 +80,35 @@ def test_a_leader_may_exit_when_it_loses_its_lease(tmp_path):
     run = judged(tmp_path, scheduler(tmp_path, "exits", top=""), *SMALL, "--nemesis=leader-hands-over", limit_s=1)
     assert {situations.leaders_woken.name, situations.stopped_leaders.name} <= reached(run).keys()
     assert '"kind":"pause"' in (tmp_path / "store/latest/takeover.jsonl").read_text()
+
+
+PAUSED_LEADER = '[[fault]]\nkind = "pause"\nat = 1\nlasts = 4\nparams = { target = "leader" }\n'
+
+
+def test_a_step_down_with_a_programming_error_is_a_crash(tmp_path):
+    (tmp_path / "faults.toml").write_text(PAUSED_LEADER)
+    file = scheduler(tmp_path, "steps-down-wrongly")
+    run = judged(tmp_path, file, *SMALL, "--nemesis=faults.toml", limit_s=8, verdicts=["invalid"])
+    assert gives(run.summary["anomalies"][0]["summary"], "AttributeError")
+
+
+def test_no_excuse_hides_the_crash_that_a_case_is_about(tmp_path):
+    scheduler(tmp_path, "exits")
+    bug = '[bug]\npromises = ["cluster.no_crash"]\ncause = "ended with code 1: lost the lease"\n'
+    run = '[run]\nsystem = "kingslayer.toml"\nnodes = 2\nbackend = "netns"\nworkload = "leadership"\ntime_limit = 8\n'
+    (tmp_path / "exit.case.toml").write_text(bug + run + PAUSED_LEADER)
+    done = kingslayer(tmp_path, "replay", "exit.case.toml")
+    assert done.returncode == 1, done.stdout + done.stderr
+    assert json.loads((tmp_path / "store/latest/verdict.json").read_text())["verdict"] == "invalid"
+
+
+def test_an_open_partition_is_played_both_ways(tmp_path):
+    partition = PAUSED_LEADER.replace("pause", "partition").replace('target = "leader"', 'shape = "isolate-leader"')
+    (tmp_path / "faults.toml").write_text(partition)
+    file = scheduler(tmp_path, "never-steps-down")
+    run = judged(tmp_path, file, *SMALL, "--nodes=3", "--nemesis=faults.toml", limit_s=6, verdicts=["valid", "invalid"])
+    assert [fault.get("acts_as") for fault in run.summary["faults"]] == [None, ["partition", "service-cut"]]
+    assert gives(run.done.stderr, "zones = false", "zones = true")
 
 
 @SOAK

@@ -34,7 +34,6 @@ from kingslayer.harness.subjects.cluster.driving.scenario import (
     for_each_node,
     has_walked_enough,
     is_orchestrator,
-    is_stateless,
     old_holds_s,
     timed,
     with_patience,
@@ -67,6 +66,7 @@ from kingslayer.nemesis.scenarios.drawn import Units
 from kingslayer.nemesis.scenarios.episodes import USUAL_FAILOVER_S
 from kingslayer.nemesis.scenarios.over_store import BRIEF_S, Topology
 from kingslayer.nemesis.scenarios.walk import Walk
+from kingslayer.nemesis.schedule import language, zones
 from kingslayer.nemesis.schedule.follow import Gates
 from kingslayer.nemesis.schedule.run_plan import check_servers, families_of, plan_run
 from kingslayer.options.config import RunConfig, Schedule
@@ -195,6 +195,7 @@ class ClusterSubject(WorkloadSubject):
         elif self.schedule.steps and (SCRIPT in self.config.options or _has_spaced_random_faults(self.config)):
             # Each fault will wait until the cluster has recovered from the one before.
             self.schedule = replace(self.schedule, waits=True)
+        self._play_partitions_both_ways(run)
         if recovery.is_virtual(self.config):  # from here on, options adapt only to the speed of a real machine
             self.config = replace(self.config, adapts=())
 
@@ -207,20 +208,29 @@ class ClusterSubject(WorkloadSubject):
             self.watcher,
             fallback=self._aim,
             uses_new_defaults=not must_repeat,
-            zones=self._zones(),
             has_leases=has_leases,
         )
         self.faults = faults if self.schedule.steps else None
         self.gates = Gates.of(self.schedule, self.config.time_limit_s)
 
-    def _zones(self) -> tuple[bool, ...]:
-        """Return, for the partitions in turn, whether each also cuts the links to the stores."""
+    def _play_partitions_both_ways(self, run: Run) -> None:
+        """Give nodes without peers partitions that spare their links to the store, and others that cut them."""
+        config = self.config
         system = self._cluster.system
         # Peers may split while all of them reach the store, so their partitions spare it.
-        if getattr(system, "has_peers", True) or SERVICE_CUT in self._omitted_faults():
-            return (False,)
-        # Nodes that are not known to be stateless may still find each other through the store.
-        return (True,) if is_stateless(system) else (True, False)
+        spares_store = getattr(system, "has_peers", True) or SERVICE_CUT in self._omitted_faults()
+        if spares_store or config.schedule or recovery.is_virtual(config) or not zones.open_partitions(self.schedule):
+            return
+
+        run.observer.phase(zones.HOW_TO_CHOOSE)
+        last_heal_s = max(step.stop_s for step in self.schedule.steps)
+        is_users_file = any(name.endswith(language.SUFFIX) for name in config.nemesis)
+        play = zones.played_twice if is_users_file else zones.played_in_turn
+        self.schedule = play(self.schedule, config.time_limit_s)
+        added_s = max(step.stop_s for step in self.schedule.steps) - last_heal_s
+        if added_s:
+            time_limit_s = round(config.time_limit_s + added_s, 3)
+            self.config = replace(config, time_limit_s=time_limit_s, first_pass_s=config.time_limit_s)
 
     async def _find_takeover(self, run: Run, scenario: Scenario | None) -> None:
         """Take an orchestrator's declared takeover time, or measure it if the run's faults depend on it."""

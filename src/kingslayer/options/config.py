@@ -40,6 +40,7 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
         burst_s: the clients start the operations of each period of this length together; see generator.stagger.
         adapts: the keys among ADAPTABLE that the user has left open. The run fits their values to the cluster.
         trial_facets: before its own boot, the run boots once more and makes the first calls of these facets.
+        first_pass_s: the time limit from which the faults were planned, if the run went on to repeat its partitions.
         has_open_view: kingslayer has chosen Docker, and shows the server the user's files, without which it does not
             boot. No option asks for that, so commands and cases leave the backend to be chosen again.
     """
@@ -223,6 +224,7 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
     adapts: tuple[str, ...] = ()
     trial_facets: tuple[str, ...] = ()
     has_open_view: bool | msgspec.UnsetType = msgspec.UNSET
+    first_pass_s: float | msgspec.UnsetType = msgspec.UNSET
 
     def __post_init__(self) -> None:
         """Reject negative or infinite times and rates, and split `nemesis` if it is a comma-separated string.
@@ -270,6 +272,8 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
             del values["nemesis"]
         if self.has_open_view:
             del values["backend"]
+        if self.first_pass_s and not self.schedule:
+            values["time_limit"] = self.first_pass_s
         return {key: value for key, value in values.items() if not OPTIONS[key].is_implied(value)}
 
     def words(self) -> list[str]:

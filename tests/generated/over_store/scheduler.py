@@ -82,4 +82,6 @@ while True:
         lead()
         if MISTAKE == "exits":  # this is no mistake
             sys.exit("lost the lease")
+        if MISTAKE == "steps-down-wrongly":
+            None.clear()
     time.sleep(0.25)
