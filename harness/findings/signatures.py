@@ -44,7 +44,8 @@ class Signature(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
             `on_node`, it must match on the blamed node. Snapshots that were logged before the match do not count.
         spreads: the damage can reach other nodes, so any node that matches `in_log` stands in for the blamed one.
         of_leader: a fault with a tag that matches this regular expression hit the leader, lasted for `least_s`, and was
-            active at most `within_s` before the wrong answer.
+            active at most `within_s` before the wrong answer. That leader must also match `in_log`.
+        delay_s: the wrong answer came at least this long after that fault began.
         late_renewal: the witness has a renewal of a lock that returned after the time to live was over.
     """
 
@@ -63,6 +64,7 @@ class Signature(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
     of_leader: str = ""
     least_s: float = 0.0
     within_s: float = 0.0
+    delay_s: float = 0.0
     late_renewal: bool = False
 
     def are_possible(self, config: RunConfig, tags: Collection[str]) -> bool:
@@ -132,11 +134,17 @@ class Signature(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
     def _follows_fault_of_leader(self, anomaly: Anomaly, history: History) -> bool:
         """Return whether a fault that matches `of_leader` hit the leader long enough, shortly before the anomaly."""
         answer = onset(anomaly, history)
+        matching_nodes = _logs_before(self.in_log, history).keys() if self.in_log else None
         for fault in (fault for fault in history.faults if has_tag(self.of_leader, _tags(fault))):
             end_ns = fault.end_ns or answer.wrong_ns
             is_long_enough = fault.inject_ns + self.least_s * 1e9 <= min(end_ns, answer.wrong_ns)
-            is_recent = answer.wrong_ns <= end_ns + self.within_s * 1e9
-            if is_long_enough and is_recent and _leaders_hit(fault, end_ns, history):
+            is_in_time = fault.inject_ns + self.delay_s * 1e9 <= answer.wrong_ns <= end_ns + self.within_s * 1e9
+            if not (is_long_enough and is_in_time):
+                continue
+            leaders = _leaders_hit(fault, end_ns, history)
+            if matching_nodes is not None:
+                leaders &= matching_nodes
+            if leaders:
                 return True
         return False
 

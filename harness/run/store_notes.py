@@ -30,7 +30,7 @@ _FELT_BY_STORE: Final = {
 
 
 class _StoreFinding(msgspec.Struct, frozen=True):
-    """The keys of an entry of published.toml that can be checked without the store's own history."""
+    """The keys of an entry of published.toml that say whether a fault of a store is enough to trigger it."""
 
     system: str
     note: str
@@ -39,9 +39,13 @@ class _StoreFinding(msgspec.Struct, frozen=True):
     after: tuple[str, ...] = ()
     of_leader: str = ""
     within_s: float = 0.0
+    in_log: str = ""
 
     def is_triggered_by(self, fault: FaultWindow) -> bool:
         """Return whether the store has this bug or limit, and the fault is all that it takes."""
+        if self.in_log:  # it also takes something that only the store's log shows
+            return False
+
         store = fault.store
         has_it = self.system == store.get("system") and (not self.versions or store.get("version") in self.versions)
         triggers = (self.of_leader,) if self.of_leader else self.after
