@@ -69,14 +69,20 @@ def name_user() -> None:
     number = server_user()
     if _has_name():
         return
-    with contextlib.suppress(OSError):  # most servers need no name
-        call("mount", b"tmpfs", SHARED_MEMORY.encode(), b"tmpfs", 0, None)  # for a file that the host never sees
-        try:
-            with open("/etc/passwd", "rb") as known, open(f"{SHARED_MEMORY}/passwd", "wb") as copy:
-                copy.write(known.read().rstrip(b"\n") + f"\n{USER}:x:{number}:{number}::/:/bin/sh\n".encode())
-            bind(copy.name, "/etc/passwd")
-        finally:
-            call("umount2", SHARED_MEMORY.encode(), 0)
+    entry = f"\n{USER}:x:{number}:{number}::/:/bin/sh\n".encode()
+    with contextlib.suppress(OSError), open("/etc/passwd", "rb") as known:  # most servers need no name
+        cover_file("/etc/passwd", known.read().rstrip(b"\n") + entry)
+
+
+def cover_file(path: str, content: bytes) -> None:
+    """Give a file of the host another content on this node. The node must have mounts of its own."""
+    call("mount", b"tmpfs", SHARED_MEMORY.encode(), b"tmpfs", 0, None)  # for a file that the host never sees
+    try:
+        with open(f"{SHARED_MEMORY}/{os.path.basename(path)}", "wb") as copy:
+            copy.write(content)
+        bind(copy.name, path)
+    finally:
+        call("umount2", SHARED_MEMORY.encode(), 0)
 
 
 def _has_name() -> bool:

@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from kingslayer.clusters.agent.host_files import BIND_ALL, bind, name_user, show
+from kingslayer.clusters.agent.identity import MACHINE_ID_FILES
 from kingslayer.clusters.agent.image_root import NEW_MOUNTS, OF_THE_NODE, PRIVATE_ALL
 from kingslayer.clusters.agent.layers import make_read_only
 from kingslayer.clusters.agent.processes import AgentRefusal
@@ -22,7 +23,11 @@ if TYPE_CHECKING:
 
 HOST = "/host"
 _SCRATCH = ("/tmp", "/var/tmp")  # noqa: S108 (each node has its own)
-_OF_THE_NETWORK = ("/etc/hosts", "/etc/hostname", "/etc/resolv.conf")
+_OF_THE_CONTAINER = {
+    **{path: path for path in ("/etc/hosts", "/etc/hostname", "/etc/resolv.conf")},
+    **dict.fromkeys(MACHINE_ID_FILES, "/etc/machine-id"),
+}
+"""The container's files that the server gets, by the path at which it gets them."""
 
 
 def prepare(inodes: dict[str, int], links: dict[str, str], writable: Sequence[str] = ()) -> None:
@@ -73,11 +78,11 @@ def enter(machine: Machine, wanted: list[str]) -> None:
     call("mount", None, b"/", None, PRIVATE_ALL, None)
     for path in sorted({*OF_THE_NODE, machine.folder, machine.logs}):
         bind(path, HOST + path)
-    network_files = {path: os.open(path, os.O_PATH) for path in _OF_THE_NETWORK}
+    container_files = {path: os.open(source, os.O_PATH) for path, source in _OF_THE_CONTAINER.items()}
 
     os.chroot(HOST)
     os.chdir(machine.folder)
-    for path, descriptor in network_files.items():
+    for path, descriptor in container_files.items():
         with contextlib.suppress(OSError):  # the user's machine may lack the file
             call("mount", f"/proc/self/fd/{descriptor}".encode(), path.encode(), None, BIND_ALL, None)
     name_user()

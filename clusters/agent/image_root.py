@@ -14,6 +14,7 @@ import subprocess
 from typing import TYPE_CHECKING, Any
 
 from kingslayer.clusters.agent.host_files import BIND_ALL
+from kingslayer.clusters.agent.identity import machine_id, set_host_name
 from kingslayer.clusters.agent.image_users import Users
 from kingslayer.clusters.agent.layers import (
     make_read_only,
@@ -34,7 +35,6 @@ if TYPE_CHECKING:
 CHANGES = ".kingslayer-image"
 """In the node's folder: what the server has changed in its image and in its mounts."""
 NEW_MOUNTS = 0x00020000  # CLONE_NEWNS
-NEW_HOSTNAME = 0x04000000  # CLONE_NEWUTS
 PRIVATE_ALL = 1 << 18 | 16384  # MS_PRIVATE, MS_REC
 OF_THE_NODE = ("/dev", "/proc", "/sys")
 READ_ONLY = frozenset(
@@ -85,10 +85,10 @@ def spawn_in(
 
 def enter(root: dict[str, Any], users: Users, machine: Machine) -> None:
     """In a child with the agent's privileges: make the image its root, with the node's folder at its usual path."""
-    call("unshare", NEW_MOUNTS | NEW_HOSTNAME)
+    call("unshare", NEW_MOUNTS)
     call("mount", None, b"/", None, PRIVATE_ALL, None)
     if root["hostname"]:
-        socket.sethostname(root["hostname"])
+        set_host_name(root["hostname"])
     folder = machine.folder
     workdir = root["workdir"] or machine.folder
     changes = own_folder(folder, CHANGES)
@@ -109,8 +109,10 @@ def enter(root: dict[str, Any], users: Users, machine: Machine) -> None:
     os.chdir(view_of_image(root["folder"], changes, f"{folder}.layers", users))
     os.chroot(".")  # from here on, no link of the image leads out of it
     _prepare_files(root, users, workdir)
-    write_hosts({"localhost": "127.0.0.1", socket.gethostname(): machine.ip, **root["hosts"]})
+    write_hosts({"localhost": "127.0.0.1", **machine.hosts, socket.gethostname(): machine.ip, **root["hosts"]})
     _write_unless_equal("/etc/hostname", f"{socket.gethostname()}\n")
+    with contextlib.suppress(OSError):  # in some images it is a link that leads nowhere
+        _write_unless_equal("/etc/machine-id", f"{machine_id(machine.name or machine.ip)}\n")
     if not users.has_account:
         name_user(folder)
     for path in (*root["volumes"], *root["tmpfs"]):

@@ -32,6 +32,8 @@ class Machine:
         reply: sends a message to the harness.
 
     Attributes:
+        name: the node's host name; "" on a machine of the user's, which keeps its own.
+        hosts: the addresses of all nodes, by their host names.
         ip: the node's address.
         peers: the addresses of the other nodes.
         probe_ports: the port for test packets of each address that does not listen on the usual port.
@@ -57,6 +59,8 @@ class Machine:
         self.selector = selectors.PollSelector()  # unlike epoll, it lets a held call hand its CPU straight to us
         self.select: Callable[[float], list[tuple[selectors.SelectorKey, int]]] = self.selector.select
         self.jobs = Jobs(self.selector)
+        self.name = ""
+        self.hosts: dict[str, str] = {}
         self.ip = ""
         self.peers: list[str] = []
         self.probe_ports: dict[str, int] = {}

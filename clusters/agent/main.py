@@ -26,7 +26,7 @@ import time
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
-from kingslayer.clusters.agent import condition, host_root
+from kingslayer.clusters.agent import condition, host_root, identity
 from kingslayer.clusters.agent.data_files import data_files
 from kingslayer.clusters.agent.firewall import address
 from kingslayer.clusters.agent.host_files import name_user, own_shared_memory, show
@@ -198,8 +198,22 @@ class NodeAgent:
         self.enter_host = functools.partial(host_root.enter, self.machine, wanted)
         self.search_path = search_path
 
+    def do_name_on_host(self, name: str, hosts: dict[str, str]) -> None:
+        """Give a node that uses its host's files its identity, and the nodes' addresses by name; see identity.py."""
+        self.machine.name = name
+        self.machine.hosts = hosts
+        if name:
+            identity.set_host_name(name)
+        identity.cover_on_host(name, hosts)
+
+    def do_name_container(self, name: str, hosts: dict[str, str]) -> None:
+        """Do what `name_on_host` does, for a node that is a container."""
+        self.machine.name = name
+        self.machine.hosts = hosts
+        identity.write_in_container(name, hosts)
+
     def do_setup(self, ip: str, folder: str, peers: list[str], parts: list[str]) -> None:
-        """Prepare the node; no request but `show` or `use_host` may come before.
+        """Prepare the node. Only the requests above may come before.
 
         Args:
             ip: the node's address.
@@ -285,8 +299,9 @@ class NodeAgent:
             raise AgentRefusal(f"the server is running already, as process {machine.server.pid}")
         machine.kill(machine.strays)  # they may still use the ports of this server
         machine.sent.clear()
-        if self.has_host_files:
-            name_user()  # again, because the host may have replaced its /etc/passwd
+        if self.has_host_files:  # again, because the host may have replaced its files in /etc
+            name_user()
+            identity.cover_on_host(machine.name, machine.hosts)
 
         default_env = {"PATH": os.environ["PATH"], "HOME": machine.folder, "LANG": "C.UTF-8"}
         if self.search_path and root is None:

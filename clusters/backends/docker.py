@@ -106,6 +106,7 @@ class DockerBackend(RemoteBackend):
 
         async def start(name: str, ip: str) -> RemoteNode:
             agent = await self._uncancellable(self.open_agent(self._run_container(name, ip, options)))
+            await agent.call("name_container", name=name, hosts=dict(zip(names, addresses, strict=True)))
             if view:
                 await view.enter(agent)
             return await RemoteNode(name, ip, f"{FOLDER}/node", agent).setup(addresses, parts)

@@ -209,7 +209,7 @@ def attempt() -> None:
         "link add kl0 type bridge\nlink add kl1 type veth peer name kl2\nlink set kl1 master kl0\n",
     )
     tool(["iptables", "--version"])  # below `unshare`, its absence would look like a refusal of the kernel
-    tool([*UNSHARE, "iptables", "-S"])
+    tool([*UNSHARE, "--uts", "iptables", "-S"])  # the agent gives its node a host name
 
 
 if __name__ == "__main__":

@@ -104,6 +104,7 @@ class NetnsBackend(RemoteBackend):
             node_commands = f"link set lo up\naddress add {ip}/24 dev eth0\nlink set eth0 up\n"
             link(node_commands, "nsenter", f"--net=/proc/{pid}/ns/net")
             await agent.call("show", sources=sources, wanted=wanted, search_path=search_path)
+            await agent.call("name_on_host", name=name, hosts=dict(zip(names, addresses, strict=True)))
             return await RemoteNode(name, ip, str(folder / name), agent).setup(addresses, parts)
 
         bridge = self._bridge

@@ -105,6 +105,8 @@ def system() -> str:
         "/etc/passwd": b"root:x:0:0::/root:/bin/sh\n",
         "/etc/group": b"root:x:0:\n",
         "/etc/hosts": b"127.0.0.1 localhost guest\n",
+        "/etc/hostname": b"guest\n",
+        "/etc/machine-id": b"",  # each node covers these three files with its own
         "/etc/debian_version": find(debian, "etc/debian_version"),
         "/usr/bin/awk": SymbolicLink("mawk"),
         **{f"/usr/sbin/iptables{end}": SymbolicLink("xtables-nft-multi") for end in ("", "-restore", "-save")},

@@ -23,6 +23,7 @@ from kingslayer.clusters.backends.in_process import MemoryBackend, MemoryNode, N
 from kingslayer.clusters.backends.simulated.clock import Clock
 from kingslayer.clusters.backends.simulated.disk import Disk, Files
 from kingslayer.clusters.backends.simulated.loop import SimulatedLoop
+from kingslayer.clusters.backends.simulated.names import Host, importing_on
 from kingslayer.clusters.backends.simulated.packets import CLIENTS, Interface, PacketLink
 from kingslayer.clusters.backends.simulated.process import SimulatedProcess
 from kingslayer.clusters.backends.simulated.programs import program_of
@@ -44,6 +45,7 @@ class SimulatedNetwork(Network):
         self.ports: Iterator[int] = count(FIRST_PORT)
         self.links: defaultdict[tuple[str, str], PacketLink] = defaultdict(lambda: PacketLink(loop.random))
         self.processes: dict[str, SimulatedProcess] = {}
+        self.addresses: dict[str, str] = {}  # by host name
         self._calls: list[Callable[[], None]] = []
 
     def when_changed(self, call: Callable[[], None]) -> None:
@@ -63,6 +65,9 @@ class SimulatedNode(MemoryNode):
     def __init__(self, network: SimulatedNetwork, name: str, ip: str, folder: Path) -> None:
         super().__init__(network, name, ip)
         self.folder = str(folder)
+        network.addresses[name] = ip
+        self.host = Host(name, network.addresses, folder.with_name(f"{name}.etc"))
+        self.host.write_files()
         self._loop = network.loop
         self._processes = network.processes
         self._ends: list[tuple[float, ServerEnd]] = []
@@ -99,7 +104,8 @@ class SimulatedNode(MemoryNode):
         root: Root | None = None,
         beside: Sequence[str] = (),
     ) -> int:
-        program, arguments, modules = program_of(argv)
+        with importing_on(self.host):
+            program, arguments, modules = program_of(argv)
         Path(self.folder).mkdir(exist_ok=True)  # first, because a node whose start fails must not count as running
         command_without_arguments = argv[: len(argv) - len(arguments)]
         await super().start(command_without_arguments, env=env, log=log, root=root, beside=beside)

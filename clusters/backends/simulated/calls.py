@@ -1,4 +1,4 @@
-"""What simulated processes get from the operating system in place of time, random bytes and files."""
+"""What simulated processes get from the operating system in place of time, random bytes, files and names."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from threading import Condition, Thread, get_ident
 from typing import Any, Final
 
 from kingslayer.clusters._kernels.events import Agenda
-from kingslayer.clusters.backends.simulated import files, tcp
+from kingslayer.clusters.backends.simulated import files, names, tcp
 from kingslayer.clusters.backends.simulated.clock import EPOCH_S
 from kingslayer.clusters.backends.simulated.files import Replacement
 from kingslayer.clusters.backends.simulated.process import PROCESS, SimulatedProcess
@@ -107,6 +107,17 @@ def _in_processes(real: Callable[..., Any], replacement: Replacement) -> Callabl
     return call
 
 
+def _on_machines(real: Callable[..., Any], replacement: Replacement) -> Callable[..., Any]:
+    """Return a function that calls `replacement` in a simulated process or its imports, and `real` everywhere else."""
+
+    def call(*args: Any, **options: Any) -> Any:
+        process = PROCESS.get()
+        host = names.IMPORTING.get() if process is None else process.host
+        return real(*args, **options) if host is None else replacement(host, real, *args, **options)
+
+    return call
+
+
 def _clock(name: str, real: Callable[..., Any], harness_clock: Callable[[], float] | None) -> Callable[..., float]:
     """Return what replaces a clock of the module `time`. The harness's other threads keep the real one."""
     harness_thread = get_ident()
@@ -172,6 +183,8 @@ def simulated_calls(loop: Agenda, zero_s: float, seed: object) -> Iterator[None]
             replace(time, name, partial(_clock, name), of_harness.get(name))
         for module, name, replacement in _OF_PROCESSES:
             replace(module, name, _in_processes, replacement)
+        for module, name, replacement in names.REPLACEMENTS:
+            replace(module, name, _on_machines, replacement)
         for name in ("stdout", "stderr"):
             replace(sys, name, _Output)
         stack.callback(gc.set_threshold, *gc.get_threshold())

@@ -21,6 +21,7 @@ from kingslayer.api.errors import describe, place_of_frame
 from kingslayer.clusters._kernels.events import OWNER, Agenda, DueCall, Gate, call_guard
 from kingslayer.clusters.backends.simulated.clock import Clock
 from kingslayer.clusters.backends.simulated.modules import OwnModules
+from kingslayer.clusters.backends.simulated.names import Host
 from kingslayer.clusters.backends.simulated.storage import File, Storage
 
 PROCESS: Final[ContextVar[SimulatedProcess | None]] = OWNER
@@ -56,6 +57,7 @@ class SimulatedMachine(Protocol):
 
     ip: str
     folder: str
+    host: Host
 
     def log(self, line: str) -> None:
         """Log a line that the program has printed."""
@@ -94,6 +96,7 @@ class SimulatedProcess(Gate):
     def __init__(self, loop: Agenda, machine: SimulatedMachine, clock: Clock, storage: Storage, seed: object) -> None:
         super().__init__(loop)
         self.ip = machine.ip
+        self.host = machine.host
         self.clock = clock
         self.storage = storage
         self.folder = Path(machine.folder).resolve()

@@ -326,6 +326,8 @@ async def connect(
     """
     process = PROCESS.get()
     source_ip = CLIENTS if process is None else process.ip
+    if process is not None:
+        ip = process.host.addresses.get(ip, ip)
     ip = source_ip if ip in LOOPBACK else ip
 
     # The handshake takes a moment, and waits while either direction is cut.

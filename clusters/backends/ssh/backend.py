@@ -96,6 +96,7 @@ class SshBackend(RemoteBackend):
                 raise
             agent = await self.open_agent(machine.open(name, paths))
             await agent.call("show", sources={machine.base: machine.base, **sources})
+            await agent.call("name_on_host", name="", hosts=_addresses_by_name(machines))
             node = RemoteNode(name, machine.ip, f"{machine.base}/node", agent)
             await node.setup(addresses, {"guest", *parts})
             # If the host can have firewall faults, exempt the harness's own SSH connection from them.
@@ -121,6 +122,16 @@ class SshBackend(RemoteBackend):
         await asyncio.gather(*self._renewals, return_exceptions=True)
         self._renewals = []
         await super().down()
+
+
+def _addresses_by_name(machines: Sequence[ProbedHost]) -> dict[str, str]:
+    """Return the address of each machine by its host name, except for names that stand for no single machine."""
+    names = [machine.can.host_name for machine in machines]
+    return {
+        name: machine.ip
+        for name, machine in zip(names, machines, strict=True)
+        if name not in ("", "localhost") and names.count(name) == 1
+    }
 
 
 def _build_of(project: Project, named: Sequence[Path]) -> list[Path]:

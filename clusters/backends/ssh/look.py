@@ -18,6 +18,7 @@ LOOK: Final = (
 echo "connection $SSH_CONNECTION"
 echo "machine $(uname -m)"
 echo "home $HOME"
+echo "name $(uname -n)"
 echo "python $(python3 -c 'import sys; print(*sys.version_info[:2])' 2>/dev/null)"
 if test "$(id -u)" = 0; then echo root yes; elif sudo -n true 2>/dev/null; then echo root sudo; else echo root no; fi
 for tool in unshare tar flock iptables mkfs.ext4; do command -v $tool >/dev/null && echo "$tool yes"; done
@@ -55,6 +56,7 @@ class Abilities(NamedTuple):
         home: the user's folder.
         rights: root, sudo or user.
         lacks: why a part of a node is not possible, by the part's name.
+        host_name: what it calls itself.
     """
 
     ip: str
@@ -63,6 +65,7 @@ class Abilities(NamedTuple):
     home: str
     rights: str
     lacks: Mapping[str, str]
+    host_name: str = ""
 
 
 def abilities(name: str, output: str) -> Abilities:
@@ -105,4 +108,5 @@ def abilities(name: str, output: str) -> Abilities:
         if (missing := next((need for need in needs if need not in usable), ""))
     }
     client, client_port, ip, port = facts["connection"].split()
-    return Abilities(ip, (client, int(client_port), int(port)), facts["machine"], facts["home"], rights, lacks)
+    spared = (client, int(client_port), int(port))
+    return Abilities(ip, spared, facts["machine"], facts["home"], rights, lacks, facts.get("name", ""))

@@ -64,6 +64,7 @@ class SiblingBackend(RemoteBackend):
 
         async def start(name: str) -> RemoteNode:
             agent = await self.open_agent(AgentConnection.open([], name, start=partial(_run_on_node, name)))
+            await agent.call("name_container", name=name, hosts=dict(addresses))
             return await RemoteNode(name, addresses[name], f"{FOLDER}/node", agent).setup([*addresses.values()], parts)
 
         self.harness = HarnessEndpoint(node.own_address())

@@ -7,7 +7,9 @@ import atexit
 import gc
 import logging
 import os
+import platform
 import signal
+import socket
 import sys
 import time
 from collections.abc import Awaitable, Callable
@@ -17,6 +19,7 @@ from typing import Any
 import pytest
 
 from kingslayer.api.errors import ContractError
+from kingslayer.clusters.agent.identity import machine_id
 from kingslayer.clusters.backends.simulated import process
 from kingslayer.clusters.backends.simulated.backend import SimulatedBackend, SimulatedNode
 from kingslayer.clusters.backends.simulated.loop import SimulatedLoop
@@ -403,3 +406,35 @@ def test_a_slow_reader_gets_everything_in_order(tmp_path: Path) -> None:
         writer.close()
 
     on_nodes(tmp_path, work)
+
+
+IDENTITY = """
+import asyncio, pathlib, platform, socket
+
+AT_IMPORT = socket.gethostname(), pathlib.Path("/etc/machine-id").read_text().strip()
+
+async def simulated(arguments, environment):
+    reader, writer = await asyncio.open_connection("n1", 80)
+    writer.write(b"echo\\n")
+    await reader.readline()
+    found = await asyncio.get_running_loop().getaddrinfo("n1", 80)
+    with open("/etc/machine-id") as file:
+        print(*AT_IMPORT, platform.node(), socket.getfqdn(), file.read().strip(), found[0][4][0])
+"""
+
+
+def test_a_node_has_its_own_name_and_id_and_reaches_others_by_name(tmp_path: Path) -> None:
+    """Both are the same while the program is imported, and after a restart. The harness keeps its own name."""
+    (program := tmp_path / "identity.py").write_text(IDENTITY)
+    own_name = socket.gethostname()
+
+    async def work(nodes: list[SimulatedNode]) -> list[str]:
+        for _ in range(2):
+            await nodes[1].start(["python3", str(program)])
+            await asyncio.sleep(1)
+        assert (socket.gethostname(), platform.node()) == (own_name, own_name)
+        return (await nodes[1].read("server.log")).decode().splitlines()
+
+    lines = on_nodes(tmp_path, work)
+    assert machine_id("n1") != machine_id("n2")
+    assert lines.count(f"n2 {machine_id('n2')} n2 n2 {machine_id('n2')} 192.0.2.1") == 2, lines

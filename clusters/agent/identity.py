@@ -1,0 +1,91 @@
+"""A node's host name and machine id, and the names of the other nodes. Many servers use the first two as their id."""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import os
+import re
+import socket
+from collections.abc import Mapping
+
+from kingslayer.clusters.agent.host_files import cover_file
+from kingslayer.clusters.agent.volume import call
+
+NEW_HOSTNAME = 0x04000000  # CLONE_NEWUTS
+HOST_NAME_CHARS_MAX = 64  # Linux takes no more
+MACHINE_ID_FILES = ("/etc/machine-id", "/var/lib/dbus/machine-id")
+_NAME_CACHE = "/var/run/nscd/socket"
+
+
+def machine_id(name: str) -> str:
+    """Return the machine id of a node. It follows from the name alone, so that a run replays exactly."""
+    return hashlib.sha256(f"kingslayer node {name}".encode()).hexdigest()[:32]
+
+
+def own_files(name: str) -> dict[str, str]:
+    """Return the text of each file that says which machine this is, by its path."""
+    return {"/etc/hostname": f"{name}\n", **dict.fromkeys(MACHINE_ID_FILES, f"{machine_id(name)}\n")}
+
+
+def set_host_name(name: str) -> None:
+    """Give this process and its later children a host name, in a new namespace. The host keeps its own."""
+    call("unshare", NEW_HOSTNAME)
+    socket.sethostname(name[:HOST_NAME_CHARS_MAX])
+
+
+def write_in_container(name: str, hosts: Mapping[str, str]) -> None:
+    """Write the files of a node that is a container. The engine has set its host name."""
+    for path, text in {**own_files(name), "/etc/hosts": with_hosts(_read("/etc/hosts"), hosts)}.items():
+        if os.path.isdir(os.path.dirname(path)) and _read(path) != text:
+            with open(path, "w") as file:
+                file.write(text)
+
+
+def cover_on_host(name: str, hosts: Mapping[str, str]) -> None:
+    """Cover the host's files with those of the node, unless they are covered. The node must have mounts of its own.
+
+    The kernel undoes this when the host replaces such a file. With the `name` "", the node keeps the host's identity.
+    """
+    _cover("/etc/hosts", with_hosts(_read("/etc/hosts"), hosts))
+    if not name:
+        return
+
+    for path, text in own_files(name).items():
+        _cover(path, text)
+
+    # The host's daemons, systemd-resolved and nscd, would answer from the host's /etc/hosts.
+    _cover("/etc/nsswitch.conf", with_files_first(_read("/etc/nsswitch.conf")))
+    if os.path.exists(_NAME_CACHE) and not os.path.isfile(_NAME_CACHE):
+        cover_file(_NAME_CACHE, b"")
+
+
+def with_hosts(text: str, hosts: Mapping[str, str]) -> str:
+    """Return the text of a hosts file in which these names have these addresses, and no others."""
+    lines = []
+    for line in text.splitlines():
+        words = line.partition("#")[0].split()
+        kept_words = [word for word in words if word not in hosts]
+        if kept_words == words:
+            lines.append(line)
+        elif len(kept_words) > 1:  # the address has further names
+            lines.append(" ".join(kept_words))
+    lines += [f"{ip} {name}" for name, ip in hosts.items()]
+    return "".join(f"{line}\n" for line in lines)
+
+
+def with_files_first(text: str) -> str:
+    """Return the text of an nsswitch.conf that looks for a host in /etc/hosts first."""
+    return re.sub(r"(?m)^hosts:(?![ \t]*files\b)", "hosts: files ", text)
+
+
+def _cover(path: str, text: str) -> None:
+    """Cover a file that has another text. A file that the host lacks stays missing, because /etc is the host's."""
+    if os.path.exists(path) and _read(path) != text:
+        cover_file(path, os.fsencode(text))
+
+
+def _read(path: str) -> str:
+    with contextlib.suppress(OSError), open(path, "rb") as file:
+        return os.fsdecode(file.read())
+    return ""
