@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 from pathlib import Path
 
@@ -10,7 +11,7 @@ import pytest
 from tests.generated.controls import OVER_STORE
 from tests.real.judged import judged, latest, scheduled, verified
 from tests.real.test_described import write
-from tests.real.test_shared_services import POSTGRES, WITH_POSTGRES, over
+from tests.real.test_shared_services import POSTGRES, PROGRAMS, WITH_POSTGRES, over
 
 pytestmark = pytest.mark.netns
 
@@ -44,6 +45,32 @@ def test_postgres_fails_over_again_and_again_and_loses_no_commit(tmp_path):
     evidence = [fault.params["evidence"] for fault in latest(tmp_path).history().faults]
     assert [found["promoted"] for found in evidence] == ["db2", "db1", "db2"]
     assert [bool(found["silenced"]) for found in evidence] == [False, True, True]
+
+
+@WITH_POSTGRES
+def test_the_failover_shares_no_setting_and_no_standby_with_the_application(tmp_path, monkeypatch):
+    """The application follows the primary's log without flushing it, and has defaults that would stop our own SQL."""
+    defaults = ["default_transaction_isolation = serializable", "default_transaction_read_only = on"]
+    defaults += ["statement_timeout = 1", "search_path = app, pg_catalog", "role = pg_read_all_stats"]
+    (tmp_path / "migrate.sql").write_text(
+        "create schema app; create function app.pg_is_in_recovery() returns bool as 'select true' language sql;\n"
+        + "".join(f"alter role postgres set {default};\n" for default in defaults)
+    )
+    (tmp_path / "follower.sh").write_text(
+        f"mkdir -p wal; while :; do env -i {PROGRAMS}/pg_receivewal -h $1 -U postgres -D wal -n; sleep 0.1; done &\n"
+        'while [ "$2" = n1 ]; do echo working; sleep 0.3; done; wait\n'
+    )
+    migrate = f"env -i {PROGRAMS}/psql -h {{db}} -U postgres -v ON_ERROR_STOP=1 -f migrate.sql"
+    server = '[server]\nstart = "sh ./follower.sh {db} {name}"\nwork_lines = ["^working"]'
+    file = write(tmp_path, f'[services.db]\nsystem = "postgres"\nnodes = 2\nmigrate = "{migrate}"\n{server}')
+    monkeypatch.setenv("PGSSLMODE", "require")
+    monkeypatch.setenv("PGDATABASE", "shop")
+    judged(tmp_path, file, *SMALL, *of_leader(tmp_path, "kill", "kill"), limit_s=8, shows=verified(2))
+
+    logs = "".join(path.read_text() for path in latest(tmp_path).path.glob("nodes/db[12]/server.log"))
+    synchronous = re.findall(r'standby "(\w+)" is now a synchronous', logs)
+    assert synchronous
+    assert "pg_receivewal" not in synchronous
 
 
 @pytest.mark.soak

@@ -16,6 +16,8 @@ from kingslayer.clusters.systems.described.description import ServiceTable
 NAME: Final = "postgres"
 SURVIVES: Final = ("kill",)
 CONFIG: Final = {"hba.conf": "host all all samenet trust\nhost replication all samenet trust\n"}
+WITHOUT_ENVIRONMENT: Final = ("env", "-i")
+"""Starts our clients. The user's shell may have variables such as PGDATABASE and PGSSLMODE for the application."""
 _OFF_THE_PATH: Final = ("usr/lib/postgresql/*/bin/initdb", "usr/pgsql-*/bin/initdb")
 _SETTINGS: Final = {
     "listen_addresses": "{ip}",
@@ -36,14 +38,14 @@ def spelled_out(service: ServiceTable, where: str) -> ServiceTable:
     if folder is None:
         raise UsageError(f"{where}: PostgreSQL is not installed", "install it, and put its `initdb` on the PATH")
     settings = [f"--{name}={value}" for name, value in (_SETTINGS | settings_of(service)).items()]
-    port = port_of(service)
+    is_ready = [f"{folder}/pg_isready", "--host={ip}", f"--port={port_of(service)}", "--username=postgres"]
     return replace(
         service,
         system=None,
         init=[f"{folder}/initdb", "--pgdata=data", "--username=postgres", "--auth=trust", "--no-sync"],
         start=[f"{folder}/postgres", "-D", "data", *settings],
         config=dict(CONFIG),
-        ready=service.ready or [f"{folder}/pg_isready", "--host={ip}", f"--port={port}", "--username=postgres"],
+        ready=service.ready or [*WITHOUT_ENVIRONMENT, *is_ready],
     )
 
 

@@ -29,10 +29,21 @@ _OF_THE_OPERATOR: Final = ("synchronous_standby_names", "primary_conninfo", "hot
 _SETTINGS: Final = {
     "wal_keep_size": "256MB",  # a standby that was away must still find its place in the log
     "wal_retrieve_retry_interval": "200ms",  # a standby reconnects after this long, instead of 5 s
+    "max_wal_senders": "64",  # the application's followers could take all 10 that PostgreSQL has by default
 }
 _WAITS_FOR_STANDBY: Final = ("on", "true", "yes", "1", "remote_write", "remote_apply")
 """The values of `synchronous_commit` with which a failover loses no commit."""
 _FRONT: Final = "front.py"
+_OWN_SESSION: Final = (
+    r"-c default_transaction_isolation=read\\ committed -c default_transaction_read_only=off -c role=none"
+    " -c search_path=pg_catalog -c statement_timeout=0 -c lock_timeout=0 -c client_min_messages=error"
+)
+"""The options of our connections. They override the application's defaults for the server, a database or a role."""
+_NO_TIMEOUTS: Final = (
+    "select count(set_config(name, '0', false)) from pg_settings"
+    " where name in ('idle_session_timeout', 'idle_in_transaction_session_timeout', 'transaction_timeout')"
+)
+"""Older versions lack some of these settings, and would refuse a connection that names one."""
 
 
 class PostgresPair(Service):
@@ -59,6 +70,7 @@ class PostgresPair(Service):
         self._values: Mapping[str, Values] = {}
         self._nodes: Mapping[str, Node] = {}
         self._primary_name, self._standby_name = table.members(name)
+        self._standby_label = ""  # its application_name, which tells it from the application's own followers
         self._is_in_sync = False
         self._needs_copy = False
         self._serials = count(1)
@@ -166,26 +178,31 @@ class PostgresPair(Service):
         await self._until_true(self._primary, "select true", "start")
         data = f"{standby.folder}/data"
         await self._run(standby, ["rm", "-rf", data])
-        flags = [f"--pgdata={data}", "--write-recovery-conf", "--checkpoint=fast", "--no-sync"]
-        await self._run(standby, [*self._client("pg_basebackup", self._primary), *flags])
+
+        # Each copy has a new label, because an application's backup of a member includes that member's label.
+        self._standby_label = f"kingslayer_standby_{next(self._serials)}"
+        client = self._client("pg_basebackup", self._primary, f"application_name={self._standby_label}")
+        flags = [f"--pgdata={data}", "--write-recovery-conf", "--checkpoint=fast", "--no-sync", "--no-slot"]
+        await self._run(standby, [*client, *flags])
         self._needs_copy = False
 
     async def _synchronize(self) -> None:
         """Wait until the standby has every acknowledged commit, and each further commit waits for it."""
         primary = self._primary
         await self._until_true(self._standby, "select pg_is_in_recovery()", "start as a standby")
-        standbys = "select count(*) > 0 from pg_stat_replication where state = 'streaming'"
+        is_ours = f"application_name = '{self._standby_label}'"
+        standbys = f"select count(*) > 0 from pg_stat_replication where {is_ours} and state = 'streaming'"  # noqa: S608
         await self._until_true(primary, standbys, "stream its log to the standby")
 
-        await self._require_standby(primary, "*")
+        await self._require_standby(primary, self._standby_label)
         await self._until_true(primary, f"{standbys} and sync_state = 'sync'", "get a synchronous standby")
         # This commit returns when the standby has the log up to here, and so all that the primary committed alone.
         await self._sql(primary, "set synchronous_commit = on", "select pg_logical_emit_message(true, 'sync', '')")
         self._is_in_sync = True
 
-    async def _require_standby(self, member: Node, names: str) -> None:
-        """Set for which standbys a member's commits wait: "*" for any one, and "" for none."""
-        await self._sql(member, f"alter system set synchronous_standby_names = '{names}'", "select pg_reload_conf()")
+    async def _require_standby(self, member: Node, label: str) -> None:
+        """Set for which standby a member's commits wait; "" for none."""
+        await self._sql(member, f"alter system set synchronous_standby_names = '{label}'", "select pg_reload_conf()")
 
     async def _route(self, primary_ip: str, *, keeps_silent: bool = True) -> int:
         """Point the front at an address, and wait until it has followed. Return how many connections are silent."""
@@ -200,18 +217,21 @@ class PostgresPair(Service):
         await self._until(front, has_followed, "move the database's address")
         return int((await front.read(postgres_front.ROUTED)).split()[1])
 
-    def _client(self, program: str, member: Node) -> list[str]:
-        """Return the command of a client program that connects to a member."""
+    def _client(self, program: str, member: Node, parameters: str) -> list[str]:
+        """Return the command of a client program that connects to a member, with further connection parameters."""
         return [
+            *postgres.WITHOUT_ENVIRONMENT,
             f"{postgres.programs()}/{program}",
             f"--host={member.ip}",
             f"--port={self._port}",
             "--username=postgres",
+            f"--dbname={parameters}",
         ]
 
     def _psql(self, member: Node, *statements: str) -> list[str]:
-        commands = (f"--command={statement}" for statement in statements)
-        return [*self._client("psql", member), "-XAtq", "--set=ON_ERROR_STOP=1", *commands]
+        commands = (f"--command={statement}" for statement in (_NO_TIMEOUTS, *statements))
+        client = self._client("psql", member, f"dbname=postgres options='{_OWN_SESSION}'")
+        return [*client, "-XAtq", "--set=ON_ERROR_STOP=1", *commands]
 
     async def _sql(self, member: Node, *statements: str) -> None:
         """Run statements on a member, from its own machine, which no partition separates from it."""
@@ -220,7 +240,8 @@ class PostgresPair(Service):
     async def _run(self, node: Node, argv: Sequence[str]) -> None:
         code, output = await node.run(argv, timeout_s=self._table.timeout_s)
         if code:
-            what = f"{self._where}: {Path(argv[0]).name} failed on {node.name}: {output.strip()}"
+            program = next(word for word in argv if word not in postgres.WITHOUT_ENVIRONMENT)
+            what = f"{self._where}: {Path(program).name} failed on {node.name}: {output.strip()}"
             raise ClusterError(what, await log_tail(node))
 
     async def _until_true(self, member: Node, query: str, what: str) -> None:
