@@ -34,6 +34,10 @@ TOLERATED: Final[Mapping[str, tuple[str, ...]]] = {
 }
 """The faults of one member under which a cluster of each system keeps its promises."""
 BUILT_IN: Final = (postgres.NAME, *TOLERATED)
+_CLUSTER_WITHOUT_COMPOSE: Final = (
+    "for a store that fails over, replace `compose` in [server] with `start` or `image`, and give this table `nodes` "
+    "and a built-in `system`, such as etcd. With `compose`, each service is one server"
+)
 MEMBERS_FOR_FAILOVER: Final = 3
 """With fewer members, the others are no majority."""
 
@@ -178,9 +182,12 @@ def _check(table: ServiceTable, where: str, *, has_compose: bool) -> None:
             raise UsageError(f"{where} nodes: PostgreSQL has a primary and one standby", "write nodes = 2")
         if has_compose and table.nodes > 1 and system != postgres.NAME:
             what = f"{where} nodes: the services of a compose file know only one address for {system}"
-            raise UsageError(what, "remove `nodes`, or start the servers with `start` or `image` in [server]")
+            raise UsageError(what, _CLUSTER_WITHOUT_COMPOSE)
         kind = "a built-in system"
         unused_keys = ["start", "image", "init", "files", "config", "env"]
+    elif table.nodes > 1 and has_compose:
+        what = f'{where} nodes: with a compose file, only `system = "postgres"` can have several'
+        raise UsageError(what, _CLUSTER_WITHOUT_COMPOSE)
     elif table.nodes > 1:
         raise UsageError(f"{where} has `nodes`, which needs a built-in `system`", 'add system = "etcd", or remove it')
     elif not table.is_of_compose:

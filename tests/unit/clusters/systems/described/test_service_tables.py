@@ -84,3 +84,11 @@ def test_a_mistake_is_named(text, facts, tmp_path, wording):
     """The message has the file, the key and the cause."""
     with wording.raises(UsageError, "kingslayer.toml", *facts):
         described(tmp_path, text + CLIENT)
+
+
+@pytest.mark.parametrize("system", ["", 'system = "etcd"'])
+def test_a_cluster_beside_a_compose_file_gets_one_advice(system, tmp_path, wording):
+    """With or without `system`, the hint names the way to a store that fails over."""
+    (tmp_path / "c.yaml").touch()
+    with wording.raises(UsageError, "kingslayer.toml", "nodes", "compose", "start", "system"):
+        described(tmp_path, f'[services.db]\nnodes = 3\n{system}\n[server]\ncompose = "c.yaml"\nready = 1{CLIENT}')
