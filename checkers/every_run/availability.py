@@ -10,8 +10,11 @@ from functools import cached_property
 from itertools import pairwise
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
 from kingslayer.checkers.every_run import serving
-from kingslayer.checkers.every_run.serving import Answers, Period, has_seen_state, outage_bound_s
+from kingslayer.checkers.every_run.partial_service import why_partial
+from kingslayer.checkers.every_run.serving import Answers, Period, has_seen_state, is_redirected, outage_bound_s
 from kingslayer.checkers.excuses import Symptom
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.premises import premise_for
@@ -27,7 +30,7 @@ from kingslayer.history.leaders import statuses
 from kingslayer.history.op import FINAL, RUN
 from kingslayer.history.stalls import longest_unstalled_part, stalls
 from kingslayer.history.verdict import Verdict
-from kingslayer.promises.cluster import LIVENESS
+from kingslayer.promises.cluster import LIVENESS, PARTLY_SERVED
 from kingslayer.units import SECOND_NS
 
 BASELINE_FACTOR: Final = 10
@@ -57,9 +60,9 @@ class Availability:
     still fails when the history ends, after the bound for a recovery. In a last phase, Liveness judges that.
 
     Cannot detect: outages under other faults than crashes and clean partitions, or across a change of the faults; an
-    operation that fails only on some keys.
+    outage of only some keys, or one with rare successes. Under a fault, these two leave the run without evidence.
 
-    Cost: nothing unless the faults stay the same for a whole bound; then one pass for each operation and node.
+    Cost: one pass for each crash or partition. After a calm time of a whole bound, one for each operation and node.
 
     Why it is sound: it judges by the clock of serving.py. The bound is many failovers, and many times what the healthy
     cluster needed here. Clients tried every node in each half of the outage, and each node reported its status or
@@ -100,6 +103,8 @@ class Availability:
             check = checks.not_applicable(self.name, "the system does not promise that a majority serves")
         elif notes:
             check = checks.gap(self.name, "an outage proves nothing, because old holds or the machine may explain it")
+        elif why := audit.why_no_evidence():
+            check = replace(checks.gap(self.name, why), counts={PARTLY_SERVED: 1})
         elif audit.tested:
             return judged(self.name, history, (), {"periods": audit.tested})
         elif audit.has_untried_period:
@@ -147,6 +152,7 @@ class _Audit:
         self.notes: list[str] = []
         self.tested = 0
         self.has_untried_period = False
+        self._why_partial = ""
 
     def judge_periods(self) -> None:
         """Fill the attributes."""
@@ -162,14 +168,59 @@ class _Audit:
             elif self._changes and period.length_ns >= self._changes.bound_ns:
                 gaps = serving.gaps(period, self._changes.served_ns, self._changes.bound_ns)
                 if not gaps:
-                    self.tested += 1
+                    self._count_if_served(period, self._changes)
                 for gap in gaps:
                     self._judge_under_fault(gap, self._changes)
+
+    def why_no_evidence(self) -> str:
+        """Return why the successes of a majority under the faults do not show that it serves; empty if they do."""
+        if not self._checker.is_promised:
+            return ""
+        why = self._why_partial
+        if not (why or self.tested):
+            # A scenario counts one acknowledged write as evidence, however soon its fault is healed.
+            why = next(filter(None, map(self._partial_service, self._periods_under_faults())), "")
+        return why
+
+    def _periods_under_faults(self) -> Iterator[Period]:
+        """Yield the periods of any length in which a majority was alone, and no fault was being injected or healed."""
+        faults = self._history.faults
+        in_transition = {ns for fault in faults for ns in (fault.inject_ns, fault.heal_ns)}
+        settled = {fault.active_ns for fault in faults}
+        for period in serving.healthy_periods(self._history, self._checker.nodes, self._checker.boot_s, least_s=0):
+            if not period.is_calm and period.begin_ns not in in_transition - settled:
+                yield period
+
+    def _count_if_served(self, period: Period, duty: _Duty) -> None:
+        """Count a period without an outage as evidence, unless the majority has served only in part."""
+        tries = [op for op in duty.tries if period.has(op) and not is_redirected(op)]
+        served = sum(map(self._answers.may_be_served, tries))
+        if served < TRIES_MIN <= len(tries) - served:
+            why = _partial_sentence(period, f"only {served} of {len(tries):,} changes succeeded")
+        else:
+            why = self._partial_service(period)
+
+        if why:
+            self._why_partial = self._why_partial or why
+        else:
+            self.tested += 1
+
+    def _partial_service(self, period: Period) -> str:
+        why = why_partial(period, self._tried_changes, self._answers)
+        return _partial_sentence(period, why) if why else ""
+
+    @cached_property
+    def _tried_changes(self) -> list[RecordedOperation]:
+        return [op for op in self._history.operations(self._checker.stores or None) if op.completion]
+
+    @cached_property
+    def _answers(self) -> Answers:
+        return Answers(self._tried_changes, self._checker.waiting)
 
     @cached_property
     def _changes(self) -> _Duty | None:
         """The one duty of a majority while a fault is active."""
-        tries = [op for op in self._history.operations(self._checker.stores or None) if op.completion]
+        tries = self._tried_changes
         return self._duty("changes", tries, sorted(op.end_ns for op in tries if has_seen_state(op)))
 
     @cached_property
@@ -181,7 +232,7 @@ class _Audit:
         answers = Answers(requests, checker.waiting)
 
         def duty_of(what: str, tries: Sequence[RecordedOperation], node: str = "") -> _Duty | None:
-            served = [op for op in tries if answers.may_be_served(op) or (node and _is_redirected(op))]
+            served = [op for op in tries if answers.may_be_served(op) or (node and is_redirected(op))]
             return self._duty(what, tries, sorted(op.events[-1].time for op in served), node)
 
         duties = [
@@ -302,12 +353,17 @@ class _Audit:
         return any((op.process, op.f, op.type) == (RUN, FINAL, "ok") for op in self._history.non_client_events)
 
 
-def _is_redirected(op: RecordedOperation) -> bool:
-    return failure_of(op.events[-1]) is Failure.NOT_LEADER
-
-
 def _may_leave_damage(fault: FaultWindow) -> bool:
     return any(map(fault.has, _LASTING)) and not serving.is_tolerated_death(fault)
+
+
+def _partial_sentence(period: Period, what_failed: str) -> str:
+    """Describe a majority that has served only in part."""
+    begin, end = seconds(period.begin_ns, period.end_ns)
+    return (
+        f"{' '.join(period.majority)} were a connected majority from {begin} to {end}, but {what_failed}; if the "
+        "service needs more time, let the fault last longer"
+    )
 
 
 def _sentence(gap: Period, duty: _Duty, failed: Sequence[RecordedOperation]) -> str:

@@ -90,14 +90,16 @@ class Period(NamedTuple):
         return is_during and op.invocation.node in self.majority
 
 
-def healthy_periods(history: History, nodes: Sequence[str], boot_s: float = 0.0) -> Iterator[Period]:
+def healthy_periods(
+    history: History, nodes: Sequence[str], boot_s: float = 0.0, least_s: float = OUTAGE_MIN_S
+) -> Iterator[Period]:
     """Yield the times after the first fault in which no fault began or ended, and a majority was healthy."""
     faults = history.faults
     if not faults:
         return
     edges_ns = {ns for fault in faults for ns in (fault.inject_ns, fault.active_ns, fault.heal_ns, fault.end_ns) if ns}
     for begin_ns, end_ns in pairwise(sorted({*edges_ns, history.events[-1].time})):
-        if end_ns - begin_ns < OUTAGE_MIN_S * SECOND_NS:
+        if end_ns - begin_ns < least_s * SECOND_NS:
             continue
         begun = [fault for fault in faults if fault.inject_ns <= begin_ns]
         active = [fault for fault in begun if (fault.end_ns or end_ns) > begin_ns]
@@ -235,6 +237,11 @@ def calm_clock(election_ns: int) -> Clock:
 def has_seen_state(op: RecordedOperation) -> bool:
     """Return whether an operation succeeded, or was refused with what it observed, such as the holder of a lock."""
     return bool(op.answer) or op.events[-1].observed is not UNSET
+
+
+def is_redirected(op: RecordedOperation) -> bool:
+    """Return whether a node has answered an operation with "not the leader"."""
+    return failure_of(op.events[-1]) is Failure.NOT_LEADER
 
 
 class Answers:

@@ -20,6 +20,8 @@ SURVIVES_KILL: Final = "kill in survives"
 SURVIVES_POWER: Final = "power in survives"
 TAKEOVERS: Final = "takeovers"
 """The count of the successors that served while a fault kept the old leader away."""
+PARTLY_SERVED: Final = "partly_served"
+"""The count of a check that has seen a majority serve only some keys or requests. Its run is no evidence."""
 
 _THREE_NODES: Final = Condition(MAJORITY, "use three nodes or more")
 

@@ -158,6 +158,8 @@ class Standing:
         """What the runs have left untested of a promise, however often it held."""
         if doubtful := sum(_lacks_information(self.promise, run.summary) for run in self.tried):
             return [f"in {doubtful} of its runs, tasks are missing that claims of unknown outcome may have used up"]
+        if partial := [*filter(None, (_why_partly_served(self.promise, run.summary) for run in self.tried))]:
+            return [f"in {len(partial)} of its runs, the majority served only in part: {partial[0]}"]
 
         of_runs = [run.summary.checks for run in self.tried if run.summary.verdict in ("valid", "invalid")]
         if not (self.promise.is_own and of_runs):
@@ -262,7 +264,7 @@ def times_held(promise: Promise, run: PromiseRun) -> int:
     if summary.verdict not in ("valid", "invalid") or (promise.is_about_faults and not run.faults):
         return 0
     is_withdrawn = (summary.withdrawn or {}).get(promise.name) == ()
-    if is_withdrawn or _lacks_information(promise, summary):
+    if is_withdrawn or _lacks_information(promise, summary) or _why_partly_served(promise, summary):
         return 0
     # Any checker may be the one that sees a loss, so only a valid run is evidence of durability.
     if promise.fault and summary.verdict != "valid":
@@ -283,6 +285,13 @@ def _lacks_information(promise: Promise, summary: Summary) -> bool:
     """Return whether a run has excused missing tasks only because it could not see what some claims did."""
     excuses = (check for check in summary.checks if check.result is CheckResult.EXCUSED and not check.faults)
     return promise in _OF_DELIVERY and any(check.name == "delivery" for check in excuses)
+
+
+def _why_partly_served(promise: Promise, summary: Summary) -> str:
+    """Return why a run's successes are no evidence of availability; empty if they are, or for any other promise."""
+    if promise is not cluster.AVAILABILITY:
+        return ""
+    return next((check.why for check in summary.checks if cluster.PARTLY_SERVED in check.counts), "")
 
 
 def own_situations(promise: Promise, summary: Summary) -> int:
@@ -319,6 +328,12 @@ def _breaches(runs: Sequence[PromiseRun]) -> Iterator[tuple[Promise, Breach]]:
     for run in runs:
         for anomaly in run.summary.anomalies:
             yield promise_broken_by(anomaly, run), Breach(run, anomaly)
+
+    # A node that keeps crashing after the faults does not serve again, even if it was ready for a moment.
+    for run in runs:
+        is_promised = run.faults and cluster.RECOVERY.name not in (run.summary.withdrawn or {})
+        loops = [anomaly for anomaly in run.summary.anomalies if anomaly.kind == "restart loop"]
+        yield from ((cluster.RECOVERY, Breach(run, loop)) for loop in loops if is_promised)
 
     # A loss breaks durability, too, if restarts are its only possible cause.
     for loss in _losses(runs):

@@ -231,3 +231,21 @@ def test_the_manual_lists_each_promise(request):
     if request.config.getoption("--snapshot-update", False):
         page.write_text(wanted)
     assert page.read_text() == wanted
+
+
+def test_a_failover_with_partial_service_is_no_evidence_of_availability():
+    failover = checks.passed("scenario", failovers=1)
+    partial = replace(checks.gap("availability", "k1 failed"), counts={cluster.PARTLY_SERVED: 1})
+    assert standing(cluster.AVAILABILITY, run(failover)).state is PromiseState.HELD
+    assert standing(cluster.FAILOVER, run(failover, partial)).state is PromiseState.HELD
+
+    found = standing(cluster.AVAILABILITY, run(failover, partial))
+    assert found.state is PromiseState.NOT_TESTED
+    assert "k1 failed" in found.reservations[0]
+
+
+def test_a_restart_loop_after_faults_breaks_recovery():
+    served = run(checks.passed("recovery", nodes=3), faults=["kill"])
+    assert standing(cluster.RECOVERY, served, run(kind="restart loop", faults=["kill"])).state is PromiseState.BROKEN
+    assert standing(cluster.RECOVERY, served, run(kind="restart loop")).state is PromiseState.HELD
+    assert standing(cluster.RECOVERY, served, run(kind="panic", faults=["kill"])).state is PromiseState.HELD
