@@ -15,8 +15,8 @@ from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
 
-from kingslayer.api.errors import Indefinite, NotLeader
-from kingslayer.history.op import UNANSWERED, Call
+from kingslayer.api.errors import Indefinite, NotLeader, OpError
+from kingslayer.history.op import UNANSWERED, Call, freeze
 from kingslayer.primitives import roles
 
 UNANSWERED_MAX: Final = 3
@@ -25,8 +25,8 @@ ERRORS_MAX: Final = 6
 """A node that has served nobody, and has replied with this many errors of unknown outcome, is taken for a follower."""
 SKIPS_MAX: Final = 3
 """A worker has given up a failing call if it has only sent others for the recovery time limit, and more than this."""
-FAILED_READS_MAX: Final = 3
-"""Each probe of a node repeats this many of the reads that each node has failed."""
+UNSERVED_KEYS_MAX: Final = 1000
+"""Limits the memory of a long run: each node keeps only the keys of its latest failures."""
 EARLY_GRANTS_MAX: Final = 2000
 """Limits the memory of a long run without faults."""
 
@@ -49,7 +49,8 @@ class Routes:
         is_disturbed: whether the first fault has begun.
         early: by node, how many calls of each name it answered before the first fault. NotLeader is an answer.
         read: one of those calls that is a plain read.
-        failed_reads: by node, the first few reads that it has failed in the last phase.
+        unserved: by node, a read of each key on which it has failed, and has served no read since, the latest last.
+        fails_reads_early: the nodes that failed a plain read before the first fault, as a shard may for others' keys.
         done, done_early: by node, the operations that succeeded, and those that did before the first fault.
         erred_early: by node, the operations that got an error of unknown outcome before the first fault.
         early_grants: in the order of their answers.
@@ -66,7 +67,8 @@ class Routes:
     is_disturbed: bool = False
     early: defaultdict[str, Counter[str]] = field(default_factory=lambda: defaultdict(Counter))
     read: Call | None = None
-    failed_reads: defaultdict[str, list[Call]] = field(default_factory=lambda: defaultdict(list))
+    unserved: defaultdict[str, dict[Any, Call]] = field(default_factory=lambda: defaultdict(dict))
+    fails_reads_early: set[str] = field(default_factory=set)
     done: defaultdict[str, set[str]] = field(default_factory=lambda: defaultdict(set))
     done_early: defaultdict[str, set[str]] = field(default_factory=lambda: defaultdict(set))
     erred_early: defaultdict[str, set[str]] = field(default_factory=lambda: defaultdict(set))
@@ -92,11 +94,6 @@ class Routes:
         """Note a failed call, and whether it shows that only the leader serves."""
         if isinstance(reason, Indefinite) and not self.is_disturbed:
             self.erred_early[node].add(call.f)
-        is_last_read = self.bound_ns is not None and call.f == "read" and call.value is None
-        if is_last_read and not isinstance(reason, NotLeader):
-            reads = self.failed_reads[node]
-            if call not in reads and len(reads) < FAILED_READS_MAX:
-                reads.append(call)
 
         if isinstance(reason, NotLeader):
             self.only_leader_serves = True
@@ -107,9 +104,31 @@ class Routes:
             if self.errors[node] >= ERRORS_MAX:
                 self.only_leader_serves = True
 
+    def note_unserved(self, node: str, call: Call, reason: BaseException | None) -> None:
+        """Note the key of a call that a node has not answered, so that the node is asked for it at the end."""
+        is_read = _is_plain_read(call)
+        is_last_phase = self.bound_ns is not None
+        if not (self.is_disturbed or is_last_phase):
+            if is_read and isinstance(reason, OpError):
+                self.fails_reads_early.add(node)
+            return
+
+        is_suspect = is_read or (call.f in ("write", "cas") and call.key is not None)
+        may_fail_by_design = node in self.fails_reads_early and not (is_read and is_last_phase)
+        if may_fail_by_design or not is_suspect:
+            return
+        reads = self.unserved[node]
+        key = freeze(call.key)
+        reads.pop(key, None)
+        reads[key] = Call("read", call.key)
+        if len(reads) > UNSERVED_KEYS_MAX:
+            del reads[next(iter(reads))]
+
     def succeeded(self, node: str, call: Call) -> None:
         """Note that a node has done what a call asked for."""
         self.answered(node, call)
+        if self.unserved.get(node) and _is_plain_read(call):
+            self.unserved[node].pop(freeze(call.key), None)
         self.done[node].add(call.f)
         self.worked[call.f] = call
         ttl_s = call.value.get("ttl_s") if isinstance(call.value, dict) else None
@@ -135,8 +154,12 @@ class Routes:
             self.answering.add(node)
         elif not self.is_disturbed:
             self.early[node][call.f] += 1
-            if call.f == "read" and call.value is None:
+            if _is_plain_read(call):
                 self.read = call
+
+
+def _is_plain_read(call: Call) -> bool:
+    return call.f == "read" and call.value is None
 
 
 @dataclass(slots=True)
@@ -224,6 +247,8 @@ class Route:
         self._unanswered_in_a_row = 0 if answered else self._unanswered_in_a_row + 1
         if answered or isinstance(reason, NotLeader):
             routes.answered(failed_node, call)
+        else:
+            routes.note_unserved(failed_node, call, reason)
         routes.learn_from(failed_node, call, reason)
 
         # These operations keep failing on this key, but have not failed on this node after the recovery time limit.

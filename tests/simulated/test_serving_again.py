@@ -64,10 +64,43 @@ class EachNodeLosesKeys(Intercepted):
         return await method(*args)
 
 
-def play(folder, system, time_limit_s, seed=1):
+class OneNodeLosesAKey(Intercepted):
+    """After a restart, n2 fails the first old key for which it is asked."""
+
+    fails = ("read",)
+
+    async def boot(self, nodes):
+        self.old = set()
+        self.lost = None
+        await super().boot(nodes)
+
+    async def call(self, name, method, *args):
+        if not self.restarted_s and name == "write":
+            self.old.add(args[0])
+        elif self.restarted_s and args and method.__self__._node.name == "n2":
+            if self.lost is None and name in self.fails and args[0] in self.old:
+                self.lost = args[0]
+            if args[0] == self.lost and self.is_lost():
+                raise ErrorReply("500")
+        return await method(*args)
+
+    def is_lost(self):
+        return True
+
+
+class OneNodeFailsAWriteFirst(OneNodeLosesAKey):
+    fails = ("write", "cas")
+
+
+class OneNodeFindsItsKey(OneNodeLosesAKey):
+    def is_lost(self):
+        return self.has_restarted_within(30)
+
+
+def play(folder, system, time_limit_s, seed=1, witnesses="yes"):
     (folder / "faults.toml").write_text(KILL_ALL)
     values = {"backend": "simulated", "nodes": 3, "seed": seed, "rate": 60.0, "time_limit": time_limit_s}
-    values |= {"workload": "register", "nemesis": (str(folder / "faults.toml"),), "options": {"witnesses": "yes"}}
+    values |= {"workload": "register", "nemesis": (str(folder / "faults.toml"),), "options": {"witnesses": witnesses}}
     return session.run(configure(f"{__name__}:{system.__name__}", values), folder, Silent(), has_report=False).summary
 
 
@@ -95,3 +128,16 @@ def test_each_node_must_read_the_old_keys(system, expected, tmp_path):
 
 def test_nodes_that_lose_different_keys_do_not_excuse_each_other(tmp_path):
     assert kinds(play(tmp_path, EachNodeLosesKeys, 8, seed=2)) == {"never recovered"}
+
+
+@pytest.mark.parametrize(
+    ("system", "with_seed", "expected"),
+    [
+        (OneNodeLosesAKey, 1, {"never recovered"}),
+        (OneNodeFailsAWriteFirst, 2, {"never recovered"}),
+        (OneNodeFindsItsKey, 1, set()),
+    ],
+)
+def test_a_node_is_asked_again_for_a_key_that_it_failed_under_load(system, with_seed, expected, tmp_path):
+    """With these seeds, the final phase reads the key on another node."""
+    assert kinds(play(tmp_path, system, 8, with_seed, witnesses="no")) == expected

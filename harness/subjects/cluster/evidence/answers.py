@@ -98,7 +98,8 @@ async def require(
     must_serve = routes.served.keys() - routes.answering
     if probe.has_life_cycle:
         must_serve |= routes.served.keys() & routes.done_early.keys()
-    must_serve |= routes.served.keys() & routes.failed_reads.keys()
+    await probe.find_failed_reads()
+    must_serve |= routes.served.keys() & probe.failed_reads.keys()
     attempts = await _probe_all(probe, must_serve)
     for node, silence in (await refusing_nodes(cluster, routes, probe, attempts, patience_s, tell)).items():
         recorder.record(f"{READY}:{node}", "invoke", READY, node, None, None)

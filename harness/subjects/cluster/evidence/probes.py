@@ -29,6 +29,10 @@ ANSWER_S: Final = 10.0
 """The timeout of each request. It is long, because a slow node must not be reported as one that never answers."""
 AGAIN_S: Final = 0.2
 """The pause after a failed probe."""
+FAILED_READS_MAX: Final = 3
+"""Each probe of a node repeats this many of the reads that each node keeps failing."""
+SEARCH_S: Final = 5.0
+"""How long a node is asked for the keys that it has failed during the run. Most of those have only met a fault."""
 
 
 @dataclass
@@ -40,7 +44,7 @@ class ProbeAttempt:
         last: the operation that was tried last.
         why_failed: empty if the node answered each request.
         refusal: its answer, if it said that a fresh lock or election is taken.
-        old_reads: those that succeeded of the reads that some node had failed at the end of the run.
+        old_reads: those that succeeded of the reads that some node keeps failing.
         failed_read: the one of these reads that has failed again.
     """
 
@@ -127,12 +131,13 @@ _LIFE_CYCLES: Final = (
 
 
 class RecoveryProbe:
-    """Repeats a read that has worked and those that failed at the end, and then plays the workload's life cycle.
+    """Repeats a read that has worked and those that a node keeps failing, and then plays the workload's life cycle.
 
     If it has neither, it stores a canary or takes a hold, or else makes the workload's final change once more.
 
     Attributes:
         like: the workload's operations that are of the same kind as its first request.
+        failed_reads: by node, the reads that it has failed again in `find_failed_reads`.
     """
 
     def __init__(
@@ -149,6 +154,31 @@ class RecoveryProbe:
         ]
         self.has_life_cycle = bool(self._life_cycles)
         self.like = [routes.read.f] if routes.read else traits_of(workload).stores
+        self.failed_reads: dict[str, list[Call]] = {}
+
+    async def find_failed_reads(self) -> None:
+        """Ask each node once more for the keys on which it has failed, the latest first."""
+        if self._routes.read:
+            await asyncio.gather(*map(self._find_failed_reads, sorted(self._routes.unserved)))
+
+    async def _find_failed_reads(self, node: str) -> None:
+        loop = asyncio.get_running_loop()
+        end_s = loop.time() + SEARCH_S
+        reads = [*self._routes.unserved[node].values()]
+
+        def has_more() -> bool:
+            return bool(reads) and loop.time() < end_s and len(self.failed_reads.get(node, ())) < FAILED_READS_MAX
+
+        while has_more():
+            try:
+                async with opened(self._client(node)) as client:
+                    while has_more():
+                        await limited(recovery.ASK_S, client.invoke, reads[-1])
+                        reads.pop()
+            except NotLeader:
+                reads.pop()
+            except Exception:  # a client may raise anything, and may be broken afterwards
+                self.failed_reads.setdefault(node, []).append(reads.pop())
 
     async def send(self, node: str) -> ProbeAttempt:
         """Probe a node with a new client and a fresh key, so that no request is sent twice."""
@@ -189,8 +219,8 @@ class RecoveryProbe:
 
         The node's own failures come last, so that it first shows which of the others' keys can be read.
         """
-        own = self._routes.failed_reads.get(node, [])
-        of_all = itertools.chain.from_iterable(self._routes.failed_reads.values())
+        own = self.failed_reads.get(node, [])
+        of_all = itertools.chain.from_iterable(self.failed_reads.values())
         for read in (*(call for call in of_all if call not in own), *own):
             attempt.failed_read = read
             await self._invoke(node, read, attempt)
