@@ -42,6 +42,7 @@ class OwnPromise:
 
     Why it is sound: the search tries every order that the times allow. A request of unknown outcome takes effect once
     at any later time, with either answer, or never. A time to live counts from the moment before its request was sent.
+    That of a lost request must run out only after an answer has needed its effect.
 
     Attributes:
         evidence: that of the last check.

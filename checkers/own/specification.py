@@ -14,7 +14,7 @@ import msgspec
 
 from kingslayer.api.errors import ContractError
 from kingslayer.checkers.own.lost_results import Assuming, next_states, with_placeholders
-from kingslayer.checkers.own.timers import Expiry, Timers
+from kingslayer.checkers.own.timers import Expiry, Pins, Timers
 from kingslayer.checkers.specifications import UNKNOWN, AnsweredRequest
 from kingslayer.history.history import NEVER_COMPLETES
 from kingslayer.history.op import Op
@@ -53,6 +53,7 @@ class OwnState(NamedTuple):
 
     value: Hashable
     timers: frozenset[int] = frozenset()
+    pins: Pins = frozenset()
 
 
 class OwnSpecification:
@@ -91,7 +92,7 @@ class OwnSpecification:
 
         self._guesses: dict[int, list[Request]] = {}
         self._with_placeholders: dict[Request, list[Request]] = {}
-        self._after_step: dict[tuple[OwnState, int, str], list[OwnState]] = {}
+        self._after_step: dict[tuple[OwnState, int, str, Pins], list[OwnState]] = {}
         self._after_expiry: dict[tuple[OwnState, int], list[OwnState]] = {}
         self._interned: dict[
             OwnState, OwnState
@@ -100,13 +101,14 @@ class OwnSpecification:
     def __call__(self, state: OwnState, step: AnsweredRequest) -> Iterator[OwnState]:
         """Yield the states that may follow a step."""
         self.reached.add(state)
+        pin = self._timers.pin_of(step) if self._timers else frozenset()
         for met in self._after_expiries(state, step):
-            move = (met, step.operation.row, step.answer)
+            move = (met, step.operation.row, step.answer, pin)
             if move not in self._after_step:
-                self._after_step[move] = [*self._applied(met, step)]
+                self._after_step[move] = [*self._applied(met, step, pin)]
             yield from self._after_step[move]
 
-    def _applied(self, state: OwnState, step: AnsweredRequest) -> Iterator[OwnState]:
+    def _applied(self, state: OwnState, step: AnsweredRequest, pin: Pins) -> Iterator[OwnState]:
         row = step.operation.row
         self.met[row].add(state.value)
         for request in self._with_possible_answers(step):
@@ -117,11 +119,12 @@ class OwnSpecification:
                 if following != state.value or (request.ok and step.ttl_ns):
                     self.changes.add(row)
                 # A lost request without an effect is like one that never arrived, which the search tries anyway.
-                if step.answer != UNKNOWN or (following, timers) != state:
-                    yield self._state(following, timers)
+                if step.answer != UNKNOWN or (following, timers) != (state.value, state.timers):
+                    yield self._state(following, timers, state.pins | pin)
 
-    def _state(self, value: Hashable, timers: frozenset[int]) -> OwnState:
-        state = OwnState(value, frozenset() if value is ANYTHING else timers)
+    def _state(self, value: Hashable, timers: frozenset[int], pins: Pins) -> OwnState:
+        running = frozenset[int]() if value is ANYTHING else timers
+        state = OwnState(value, running, frozenset((row, time_ns) for row, time_ns in pins if row in running))
         return self._interned.setdefault(state, state)
 
     def forbids_another_answer(self, step: AnsweredRequest) -> bool:
@@ -185,8 +188,7 @@ class OwnSpecification:
                     seen.add(following)
                     stack.append(following)
         self._visits += len(seen)
-        overdue = self._timers.overdue(step)
-        return [state for state in seen if overdue.isdisjoint(state.timers)]
+        return [state for state in seen if self._timers.overdue(step, state.pins).isdisjoint(state.timers)]
 
     def _after_one_expiry(self, state: OwnState, due_count: int, step: AnsweredRequest) -> Iterator[OwnState]:
         assert self._timers is not None
@@ -200,7 +202,7 @@ class OwnSpecification:
         for oldest, *equal_ones in kinds:
             expiry = Expiry.of(self._requests[oldest])
             for expired in self._next(state.value, expiry, oldest):
-                yield self._state(state.value if expired is None else expired, state.timers - {oldest})
+                yield self._state(state.value if expired is None else expired, state.timers - {oldest}, state.pins)
             if equal_ones and expiry.was_told_apart:
                 self.complete_until_ns = min(self.complete_until_ns, step.latest_ns)
 

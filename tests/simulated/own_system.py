@@ -49,7 +49,12 @@ class Client:
     async def acquire(self, key, ttl_s):
         if len(await self._held(key)) >= (3 if self._server.mistake == "three" else 2):
             raise Definite("full", None)
-        return self._keep(key, str(next(self._server.numbers)), ttl_s)
+        grant = str(next(self._server.numbers))
+        if self._server.mistake == "two-steps":  # the expiry is set by a second request, which a fault may lose
+            self._keep(key, grant, 1e6)
+            await asyncio.sleep(0.2)
+            await self._held(key)
+        return self._keep(key, grant, ttl_s)
 
     async def extend(self, key, grant, ttl_s):
         return grant in await self._held(key) and self._keep(key, grant, ttl_s)

@@ -86,6 +86,12 @@ def test_a_key_with_a_lost_take_is_asked_again_after_the_faults(run, cycles):
     assert {key for key in lost_keys if last_outcomes[key] == "info"} == set()
 
 
+def test_a_lost_take_that_never_expires_is_found(run):
+    summary = run("Semaphores", "semaphore", "kill", cycles="no", mistake="two-steps").summary
+    assert {anomaly.promise for anomaly in summary.anomalies} == {PERMITS}
+    assert run("Semaphores", "semaphore", cycles="no", mistake="two-steps").summary.verdict == "valid"
+
+
 def test_shrink_writes_the_script_of_a_lost_permit(run, tmp_path):
     result = run("Semaphores", "semaphore", "kill", cycles="faults", mistake="forgets")
     command = [Path(sys.executable).with_name("kingslayer"), "shrink", result.folder.path, "--jobs=1", "--to", tmp_path]

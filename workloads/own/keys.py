@@ -16,6 +16,7 @@ from kingslayer.api.features import PORTABLE_GRANTS, Features
 from kingslayer.history.op import Call
 from kingslayer.primitives.operation import Role
 from kingslayer.primitives.primitive import Primitive, Trait
+from kingslayer.primitives.rules import StepRule
 from kingslayer.primitives.signatures import GRANTS, KEYS, NUMBER, OWNERS, signatures_of
 
 RETRIES: Final = 3
@@ -44,6 +45,8 @@ class Key:
         claim_by_other: a claim of this task by a client that was looking for another one.
         is_played: a script is using it.
         successes: its first RECIPE_MAX successful calls.
+        lost_takes: its requests for a grant whose outcome is unknown.
+        longest_ttl_s: the longest time to live that a call has asked for.
     """
 
     name: str
@@ -53,6 +56,8 @@ class Key:
     claim_by_other: Granted | None = None
     is_played: bool = False
     successes: list[Call] = field(default_factory=list)
+    lost_takes: list[Call] = field(default_factory=list)
+    longest_ttl_s: float = 0.0
 
 
 class OwnKeys:
@@ -68,7 +73,7 @@ class OwnKeys:
         used: the keys on which a change may have taken effect, by name.
         recipes: for each operation that has worked, the fewest calls on a new key that ended with its success.
         endless: the changes that a script has repeated without meeting a limit.
-        lost_takes: by the name of its key, the last request for a grant whose outcome is unknown.
+        expires_within_s: the longest of the promises' limits on a late expiry; None if no promise has one.
     """
 
     def __init__(self, primitive: Primitive, features: Features, ttl_s: float, *, has_cas: bool = True) -> None:
@@ -93,7 +98,8 @@ class OwnKeys:
         self.used: dict[str, Key] = {}
         self.recipes: dict[str, list[Call]] = {}
         self.endless: set[str] = set()
-        self.lost_takes: dict[str, Call] = {}
+        limits_s = (rule.expires_within_s for rule in primitive.rules.values() if isinstance(rule, StepRule))
+        self.expires_within_s = max((limit_s for limit_s in limits_s if limit_s is not None), default=None)
         self._has_server_ids = "server_ids" in features
         self._by_task: dict[str, Key] = {}
         self._key_numbers = itertools.count(1)
@@ -138,6 +144,7 @@ class OwnKeys:
             values[NUMBER] = grant.number
             if operation.role is Role.RENEW and grant.ttl_s:
                 values.setdefault("ttl_s", grant.ttl_s)
+        key.longest_ttl_s = max(key.longest_ttl_s, values.get("ttl_s", 0.0))
         return Call(f, key.name, values or None)
 
     def after_loss(self, lost: Call, key: Key) -> list[Call]:
@@ -168,13 +175,13 @@ class OwnKeys:
         """
         is_plain_take = call.f in self.granting_fs and call.f not in (*self.of_holders, *self.waiting)
         if is_plain_take and not self.is_queue:
-            self.lost_takes[key.name] = call
+            key.lost_takes.append(call)
 
-    def take_again(self, name: str) -> Call:
-        """Return a new owner's request for a key in `lost_takes`, with the choices of the lost one."""
-        lost = self.lost_takes[name]
+    def take_again(self, key: Key) -> Call:
+        """Return a new owner's request for a key with lost takes, with the choices of the last one."""
+        lost = key.lost_takes[-1]
         chosen = {choice: lost.value[choice] for choice in self.signatures[lost.f].operation.choices}
-        return self.call(lost.f, self.used[name], LAST_ACTOR, chosen=chosen)
+        return self.call(lost.f, key, LAST_ACTOR, chosen=chosen)
 
     def note_success(self, call: Call, key: Key, actor: str, result: Any, process: int | str) -> Key:
         """Remember that a call has worked, and its id or grant. Return the key that it is about."""

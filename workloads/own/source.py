@@ -11,7 +11,6 @@ from msgspec.structs import replace
 from kingslayer.api.errors import UsageError
 from kingslayer.history.scripts import ANY_FAULT
 from kingslayer.primitives.primitive import Primitive
-from kingslayer.primitives.rules import StepRule
 from kingslayer.primitives.signatures import KEYS
 from kingslayer.workloads.own.keys import OwnKeys
 from kingslayer.workloads.own.load import OwnLoad
@@ -36,8 +35,7 @@ class OwnScripts(ScriptSource):
     def __init__(self, primitive: Primitive, options: Mapping[str, Any], keys: OwnKeys, load: OwnLoad) -> None:
         self._timed = [f for f in keys.changes if keys.has_free_ttl(f)]
         features = features_in(options) if self._timed else replace(features_in(options), ttl_unit="none")
-        limits_s = [rule.expires_within_s or 0.0 for rule in primitive.rules.values() if isinstance(rule, StepRule)]
-        late_s = max(limits_s, default=0.0)
+        late_s = keys.expires_within_s or 0.0
         super().__init__(options, (), Times(features, keys.ttl_s, late_s, late_s, expires=True))
         self.times.lag_s = 0.0  # no script measures it
 

@@ -38,6 +38,7 @@ def extend(grant, at_s, outcome="ok"):
 
 
 FULL = (acquire(1, 0), acquire(2, 1))
+HALF_LOST = (acquire(1, 0, ttl_s=100), acquire(2, 1, "info"))
 TWINS = {
     "one too many": ([*FULL, acquire(3, 2)], [*FULL, acquire(3, 2, "fail")]),
     "early expiry": ([*FULL, acquire(3, 9)], [*FULL, acquire(3, 10)]),
@@ -47,6 +48,18 @@ TWINS = {
     "lost renewal": ([*FULL, extend(1, 5), acquire(3, 10)], [*FULL, extend(1, 5, "info"), acquire(3, 10)]),
     "late renewal": ([*FULL, extend(1, 20), extend(1, 20.05)], [*FULL, extend(1, 10.5)]),
     "lost grant": ([FULL[0], acquire(3, 2, "fail")], [FULL[0], acquire(2, 1, "info"), acquire(3, 2, "fail")]),
+    "lost grant stays": (
+        [*HALF_LOST, acquire(3, 20, "fail"), acquire(4, 32, "fail")],
+        [*HALF_LOST, acquire(3, 20, "fail"), acquire(4, 30.5, "fail")],
+    ),
+    "lost grant comes late": (
+        [*HALF_LOST, acquire(3, 2, "fail"), acquire(4, 40, "fail")],
+        [*HALF_LOST, acquire(4, 40, "fail")],
+    ),
+    "two lost grants": (
+        [*HALF_LOST, acquire(3, 2, "info"), *(acquire(at_s, at_s, "fail") for at_s in (20, 40, 60))],
+        [*HALF_LOST, acquire(3, 2, "info"), *(acquire(at_s, at_s, "fail") for at_s in (20, 40))],
+    ),
 }
 
 
