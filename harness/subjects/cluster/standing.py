@@ -70,6 +70,7 @@ class StandingCluster:
         self._closed = False
         self.last_result: Result | None = None
         self._cluster = Cluster(session.backend, session.system, config.node_names())
+        self._options = dict(self._config.options)  # those of the running system
 
     @property
     def backend(self) -> Backend:
@@ -116,10 +117,13 @@ class StandingCluster:
 
         Its methods are coroutines: run them with `wait`, starting with `open`.
 
+        Args:
+            options: they override those with which the system was started.
+
         Raises:
             UsageError: the system has no such facet.
         """
-        return self._cluster.facet(self._config.facet(name), node, options)
+        return self._cluster.facet(self._config.facet(name), node, self._options | options)
 
     def wait(self, work: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine, such as `cluster.nodes["n1"].state()`, and return its result."""
@@ -259,6 +263,7 @@ class StandingCluster:
     def _renew_system(self, config: RunConfig, options: Mapping[str, Any]) -> None:
         """Create a new System object with these options, because the old one may hold state from the last boot."""
         system = system_of(msgspec.structs.replace(config, options=dict(options)))
+        self._options = dict(options)
         nodes = self.nodes
         services = self._cluster.services
         self._cluster = Cluster(self.backend, system, self._cluster.names)

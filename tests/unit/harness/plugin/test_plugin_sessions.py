@@ -105,6 +105,22 @@ def test_cluster_by_hand(pytester: pytest.Pytester) -> None:
     pytester.runpytest(*MEMORY).assert_outcomes(passed=2)
 
 
+def test_a_client_of_the_cluster_gets_the_options_of_the_command_and_of_boot(pytester: pytest.Pytester) -> None:
+    pytester.makepyfile("""
+        def options_of_client(cluster, **options):
+            cluster.system.facets = {"register": lambda node, options: options}
+            return cluster.facet("register", "n1", **options)
+
+        def test_options(cluster):
+            cluster.boot(bug="lost-writes")
+            assert options_of_client(cluster)["bug"] == "lost-writes"
+            assert options_of_client(cluster, bug="none")["bug"] == "none"
+            cluster.boot()
+            assert options_of_client(cluster)["bug"] == "stale-reads"
+    """)
+    pytester.runpytest(*MEMORY, "--cluster-option=bug=stale-reads").assert_outcomes(passed=1)
+
+
 BROKEN = """
     from kingslayer.clusters.systems.memory import Memory
 
