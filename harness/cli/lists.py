@@ -66,10 +66,13 @@ def workloads() -> None:
 @click.command("nemeses")
 def nemeses() -> None:
     """List the faults, with their parameters, and the scenarios."""
-    from kingslayer.nemesis import FAMILIES, scenarios
+    from kingslayer.nemesis import FAMILIES, groups, scenarios
 
     for name, family in FAMILIES.items():
-        parameters = [f"{field}={kind}" for field, kind in parameters_of(family.params).items()]
+        kinds = parameters_of(family.params)
+        if name in groups.ACTIONS:  # the family itself never sees these
+            kinds |= {groups.GROUP: "text", groups.MEMBERS: "names"}
+        parameters = [f"{field}={kind}" for field, kind in kinds.items()]
         left_out = [family.why_not_in_all] if family.why_not_in_all else []
         _print(name, family.summary, {"parameters": parameters, "not in all": left_out})
     for name in scenarios.FILES:

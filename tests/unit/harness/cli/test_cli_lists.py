@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from kingslayer.harness.cli import lists
@@ -30,3 +32,11 @@ def test_a_fault_that_is_not_part_of_all_says_why(capsys: pytest.CaptureFixture[
     """`kingslayer nemeses` prints the reason that the family gives."""
     lists.nemeses.main([], standalone_mode=False)
     assert f"{'':12}not in all: {FAMILIES['damage'].why_not_in_all}\n" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize("name", ["partition", "kill", "pause", "clock"])
+def test_a_fault_that_can_aim_at_a_store_lists_its_group(name: str, capsys: pytest.CaptureFixture[str]) -> None:
+    lists.nemeses.main([], standalone_mode=False)
+    entries = re.split(r"\n(?=\S)", capsys.readouterr().out)
+    (entry,) = (entry for entry in entries if entry.startswith(f"{name} "))
+    assert "group=" in entry
