@@ -84,12 +84,15 @@ class FileHolds:
         records: the team's records.
         now_s: the clock; see belief.now_s.
         wanting: is entered with the patterns while this agent waits for them.
+        machine: names the agents that share the clock; see belief.machine.
     """
 
     def __init__(
         self, me: str, leases: FacetClients, records: ProjectRecords, now_s: Callable[[], float],
         wanting: Callable[[Sequence[str]], AbstractContextManager[object]] = nullcontext,
+        *, machine: Callable[[], str] = machine,
     ) -> None:  # fmt: skip
+        self._machine = machine
         self._wanting = wanting
         self._own: set[str] = set()  # the keys of this object's holds, from before others can see them
         self._me = me
@@ -119,7 +122,7 @@ class FileHolds:
         known = await self._stored()
         gone = {key for key in known if await self._leases.read("read", key) is None}
         now_s = self._now_s()
-        this_machine = machine()
+        this_machine = self._machine()
 
         def swept(holds: _Holds | None) -> _Holds:
             return {
@@ -180,7 +183,7 @@ class FileHolds:
 
         # Release 0.1 reads only `pattern`, so that must cover all patterns.
         pattern, several = (patterns[0], ()) if len(patterns) == 1 else (cover_of(patterns), tuple(patterns))
-        new_hold = FileHold(pattern, self._me, time.time(), several, lease_s, machine(), pid or os.getpid())
+        new_hold = FileHold(pattern, self._me, time.time(), several, lease_s, self._machine(), pid or os.getpid())
 
         def enter(stored: _Holds | None) -> _Holds:
             stored = stored or {}

@@ -43,7 +43,15 @@ class TeamElections:
         now_s: the clock; see belief.now_s.
     """
 
-    def __init__(self, leases: FacetClients, records: ProjectRecords, now_s: Callable[[], float]) -> None:
+    def __init__(
+        self,
+        leases: FacetClients,
+        records: ProjectRecords,
+        now_s: Callable[[], float],
+        *,
+        machine: Callable[[], str] = machine,
+    ) -> None:
+        self._machine = machine
         self._leases = leases
         self._records = records
         self._now_s = now_s
@@ -74,7 +82,7 @@ class TeamElections:
         if state.agent or not state.key:
             return not state.key  # a leader that resigns removes its key from the record
         now_s = self._now_s()
-        this_machine = machine()
+        this_machine = self._machine()
 
         def with_wait_end(stored: LeaderState | None) -> LeaderState:
             stored = stored or LeaderState(state.name)

@@ -18,6 +18,7 @@ from kingslayer.api.errors import place_of_frame
 from kingslayer.clusters._kernels.events import Agenda, DueCall
 from kingslayer.clusters.backends.simulated import tcp
 from kingslayer.clusters.backends.simulated.calls import simulated_calls
+from kingslayer.clusters.backends.simulated.entropy import seeded_urandom
 from kingslayer.clusters.backends.simulated.process import PROCESS, SimulatedProcess
 
 STEPS_S: Final = (0.0005, 0.004, 0.008, 0.009, 0.01, 0.01, 0.011, 0.012)
@@ -44,6 +45,7 @@ class SimulatedLoop(Agenda, asyncio.SelectorEventLoop):  # type: ignore[misc]  #
         self.seed = seed
         self.links: tcp.SimulatedLinks | None = None
         self.random = Random(f"delays {seed}")  # noqa: S311 (to replay, not to hide)
+        self._entropy = Random(f"entropy {seed}")  # noqa: S311
         self._owners: set[SimulatedProcess] = set()  # a task that ignores its end must not reach the garbage collector
         self._busy_until_s: WeakKeyDictionary[Any, float] = WeakKeyDictionary()  # by executor
         self._next_work: asyncio.Handle | None = None
@@ -57,7 +59,7 @@ class SimulatedLoop(Agenda, asyncio.SelectorEventLoop):  # type: ignore[misc]  #
         if self._next_work is not None:
             self._next_work.cancel()
         self.wake()
-        with simulated_calls(self, self._zero_s, self.seed):
+        with seeded_urandom(self._entropy), simulated_calls(self, self._zero_s, self.seed):
             super().run_forever()
 
     def stop(self) -> None:

@@ -40,6 +40,8 @@ POLL_S: Final = 0.05
 """How often a client that waits for a lock or a leader asks again."""
 SUFFIX: Final = "=team"
 PROJECT: Final = "workload"
+PID: Final = 1
+"""A hold stores its agent's PID. The real one would give each simulated run other data."""
 
 FacetFactory = Callable[[Any, Mapping[str, Any]], Facet]
 
@@ -72,9 +74,8 @@ class TeamLock(_TeamFacet):
 
     def __init__(self, facets: Mapping[str, FacetFactory], node: Node, options: Mapping[str, Any]) -> None:
         super().__init__(facets, node, options)
-        self._holds = FileHolds(
-            secrets.token_hex(4), self._calls["leases"], ProjectRecords(self._calls["register"]), _now_s
-        )
+        records = ProjectRecords(self._calls["register"])
+        self._holds = FileHolds(secrets.token_hex(4), self._calls["leases"], records, _now_s, machine=_machine)
         self._keys: dict[Any, LeasedKey] = {}
 
     async def acquire(self, key: str, ttl_s: float) -> Grant:
@@ -109,7 +110,7 @@ class TeamLock(_TeamFacet):
     async def _take(self, file: str, ttl_s: float) -> Grant | None:
         """Try once to lock a file; None if it is held. The lease is kept for `extend` and `release`."""
         with _as_op_errors():
-            key = await self._holds.take([file], ttl_s)
+            key = await self._holds.take([file], ttl_s, PID)
         if not isinstance(key, LeasedKey):
             return None
         self._keys[key.name] = key
@@ -121,7 +122,8 @@ class TeamElection(_TeamFacet):
 
     def __init__(self, facets: Mapping[str, FacetFactory], node: Node, options: Mapping[str, Any]) -> None:
         super().__init__(facets, node, options)
-        self._elections = TeamElections(self._calls["leases"], ProjectRecords(self._calls["register"]), _now_s)
+        records = ProjectRecords(self._calls["register"])
+        self._elections = TeamElections(self._calls["leases"], records, _now_s, machine=_machine)
         self._won: Won[LeasedKey] = Won()
 
     async def campaign(self, election: str, candidate: str, ttl_s: float) -> Leadership:
@@ -270,6 +272,11 @@ async def _release(key: LeasedKey, release: Awaitable[bool]) -> bool:
 def _now_s() -> float:
     """Return the event loop's time, which all clients share. It is virtual in a simulation."""
     return asyncio.get_running_loop().time()
+
+
+def _machine() -> str:
+    """Return the name of the clock `_now_s`. It is the same on every host, so that a simulated run replays there."""
+    return "harness"
 
 
 @contextmanager
