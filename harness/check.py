@@ -391,6 +391,10 @@ def report_text(path: Path, warn: Callable[[str], None]) -> str:
     from kingslayer.harness.findings.tickets import published_tickets  # a check must not wait for these imports
     from kingslayer.reports.html import render
 
+    has_moved = summary.store and Path(summary.store).resolve() != path.resolve()  # for example, as a CI artifact
+    if has_moved:
+        summary = msgspec.structs.replace(summary, store=str(path))
+
     record = folder.record()
     tickets = folder.tickets() or (published_tickets(record, history, summary) if record else ())
     return render(record, history, summary, folder.logs(), tickets=tickets)

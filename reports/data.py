@@ -265,8 +265,7 @@ def _headline(summary: Summary, history: History, duration_s: float, tickets: Se
     new_numbers = [number for number in range(1, len(summary.anomalies) + 1) if number not in known_numbers]
     next_command = ""
     if new_numbers and summary.store:
-        # A report travels, for example as a CI artifact, so the folder's stored path may be wrong.
-        next_command = shrink_command("FOLDER", main_anomaly(summary, history, new_numbers))
+        next_command = shrink_command(summary.store, main_anomaly(summary, history, new_numbers))
 
     # Whoever has filed a bug has decided that it is not by design.
     are_all_known = bool(summary.anomalies) and not new_numbers

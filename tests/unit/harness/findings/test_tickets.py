@@ -58,9 +58,15 @@ def test_a_published_bug_is_known_in_the_terminal(tmp_path, with_published_bug):
 def test_a_report_says_to_shrink_only_a_new_bug(tmp_path, request):
     """A known bug has its case or its ticket already."""
     folder = stage.simulated(tmp_path, "stale-reads", nemesis=(), time_limit_s=0.5, seed=7)
-    assert "kingslayer shrink FOLDER --anomaly 1" in report_text(folder.path, print)
+    assert f"kingslayer shrink {folder.path} --anomaly 1" in report_text(folder.path, print)
     request.getfixturevalue("with_published_bug")
     assert "kingslayer shrink" not in report_text(folder.path, print)
+
+
+def test_a_new_report_of_a_moved_run_names_its_new_folder(tmp_path):
+    folder = stage.simulated(tmp_path, "stale-reads", nemesis=(), time_limit_s=0.5, seed=7)
+    moved = folder.path.rename(tmp_path / "artifact")
+    assert f"kingslayer shrink {moved} --anomaly 1" in report_text(moved, print)
 
 
 @pytest.mark.parametrize("content", [None, "{not json"])
