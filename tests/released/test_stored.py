@@ -111,12 +111,8 @@ def test_a_run_gets_its_verdict_again(name):
     """`check` finds the stored verdict, anomalies, operations and faults, and no defect."""
     stored, warned = RunFolder(RUNS[name]).summary(), []
     summary, _ = check(RUNS[name], "", None, warned.append)
-    assert (summary.verdict, summary.ops, summary.faults, warned) == (
-        name.rpartition("-")[2],
-        stored.ops,
-        stored.faults,
-        [],
-    )
+    assert (summary.verdict, summary.ops, warned) == (name.rpartition("-")[2], stored.ops, [])
+    assert holds(as_json(summary.faults), as_json(stored.faults))
     if stored.verdict == "valid":
         passed = {check.name for check in stored.checks if check.result == "passed"}
         assert passed <= {check.name for check in summary.checks}
