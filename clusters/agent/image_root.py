@@ -109,7 +109,8 @@ def enter(root: dict[str, Any], users: Users, machine: Machine) -> None:
     os.chdir(view_of_image(root["folder"], changes, f"{folder}.layers", users))
     os.chroot(".")  # from here on, no link of the image leads out of it
     _prepare_files(root, users, workdir)
-    write_hosts({"localhost": "127.0.0.1", **machine.hosts, socket.gethostname(): machine.ip, **root["hosts"]})
+    nodes = {} if root["hostname"] else machine.hosts  # a compose file, for one, decides which names exist
+    write_hosts({"localhost": "127.0.0.1", **nodes, socket.gethostname(): machine.ip, **root["hosts"]})
     _write_unless_equal("/etc/hostname", f"{socket.gethostname()}\n")
     with contextlib.suppress(OSError):  # in some images it is a link that leads nowhere
         _write_unless_equal("/etc/machine-id", f"{machine_id(machine.name or machine.ip)}\n")
