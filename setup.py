@@ -6,7 +6,8 @@ KINGSLAYER_REQUIRE_NATIVE=1   fail if a kernel does not compile (CI)
 KINGSLAYER_CHECKED_KERNELS=1  check bounds, and divide integers as Python does: for tests, about a quarter slower
 KINGSLAYER_PURE=1             compile nothing, and build a wheel for every platform
 
-It also adds kingslayer.pth, the manual, and the links for a package index. Everything else is in pyproject.toml.
+It also finds the packages, and adds kingslayer.pth, the manual, and the links for a package index.
+Everything else is in pyproject.toml.
 """
 
 from __future__ import annotations
@@ -23,13 +24,13 @@ from importlib.machinery import EXTENSION_SUFFIXES
 from importlib.metadata import version
 from pathlib import Path
 
-from setuptools import Extension, setup
+from setuptools import Extension, find_namespace_packages, setup
 from setuptools.command.build_ext import build_ext
 from setuptools.command.build_py import build_py
 
 ROOT = Path(__file__).parent
+PACKAGE = Path("src/kingslayer")
 FOLDERS = ("src/kingslayer/checkers/_kernels", "src/kingslayer/clusters/_kernels", "src/kingslayer/_kernels")
-LINKS = ("checkers", "clusters", "coordinator", "harness", "nemesis", "reports", "team", "workloads")
 SHARED = Path("src/kingslayer/_kernels/_cython_shared.c")
 """Cython generates this module: its code for arrays. A copy in each kernel would take two thirds of the build."""
 REQUIRED = os.environ.get("KINGSLAYER_REQUIRE_NATIVE") == "1"
@@ -47,11 +48,37 @@ shadow a user's package that has no __init__.py.
 """
 
 
+def plain_links() -> dict[str, Path]:
+    """Return the folder of each subpackage whose link in src/kingslayer is a plain file, by the package's name.
+
+    A ZIP archive has such files, and so has a clone with core.symlinks=false. Each holds the target of its link.
+    """
+    folders = {}
+    for entry in (ROOT / PACKAGE).iterdir():
+        if entry.is_file() and entry.read_bytes().strip() == os.fsencode(f"../../{entry.name}"):
+            folders[f"kingslayer.{entry.name}"] = Path(entry.name)
+    return folders
+
+
+def packages() -> list[str]:
+    """Return the names of all packages."""
+    names = find_namespace_packages(str(ROOT / "src"), include=["kingslayer*"])
+    for package, folder in plain_links().items():
+        names += [package, *(f"{package}.{name}" for name in find_namespace_packages(str(ROOT / folder)))]
+    return names
+
+
+def located(source: Path) -> Path:
+    """Return where a path below src/kingslayer is in this tree, relative to ROOT."""
+    first, *rest = source.relative_to(PACKAGE).parts
+    return plain_links().get(f"kingslayer.{first}", PACKAGE / first).joinpath(*rest)
+
+
 def kernels() -> Iterator[Path]:
-    """Yield the source of each kernel that is compiled, relative to ROOT."""
+    """Yield the source of each kernel that is compiled, as a path below src/kingslayer."""
     for folder in FOLDERS:
-        paths = sorted((ROOT / folder).glob("*.py"))
-        yield from (path.relative_to(ROOT) for path in paths if path.stem != "__init__")
+        paths = sorted((ROOT / located(Path(folder))).glob("*.py"))
+        yield from (Path(folder, path.name) for path in paths if path.stem != "__init__")
 
 
 def module_of(source: Path) -> str:
@@ -63,14 +90,15 @@ def stamp(source: Path) -> str:
     """Return the hash of a kernel's sources and options, which the linker writes into the compiled file."""
     if source == SHARED:
         return hashlib.sha1(version("Cython").encode(), usedforsecurity=False).hexdigest()
-    parts = [ROOT / source, *sorted((ROOT / source).parent.glob("*.pxd"))]
+    path = ROOT / located(source)
+    parts = [path, *sorted(path.parent.glob("*.pxd"))]
     data = b"checked" * CHECKED + b"".join(part.read_bytes() for part in parts)
     return hashlib.sha1(data, usedforsecurity=False).hexdigest()
 
 
 def compiled_from(source: Path) -> bool | None:
     """Return whether the compiled file beside a kernel is of its present source; None where there is none."""
-    compiled = (ROOT / source).with_name(f"{source.stem}{EXTENSION_SUFFIXES[0]}")
+    compiled = (ROOT / located(source)).with_name(f"{source.stem}{EXTENSION_SUFFIXES[0]}")
     return bytes.fromhex(stamp(source)) in compiled.read_bytes() if compiled.exists() else None
 
 
@@ -80,11 +108,11 @@ def has_compiler() -> bool:
 
 
 def require_links() -> None:
-    """Refuse a tree in which the links in src/kingslayer are plain files or missing. Its wheel would lack most code."""
-    if broken := [name for name in LINKS if not (ROOT / "src/kingslayer" / name).is_dir()]:
+    """Refuse a tree that has lost the links in src/kingslayer altogether. Its wheel would lack most code."""
+    if missing := [folder for folder in FOLDERS if not (ROOT / located(Path(folder))).is_dir()]:
         sys.exit(
-            f"error: these entries of src/kingslayer must be symbolic links to folders: {', '.join(broken)}\n"
-            "  hint: install a wheel, or clone with `git clone -c core.symlinks=true`; Windows needs Developer Mode"
+            f"error: the links in src/kingslayer are missing, so there is no {missing[0]}\n"
+            "  hint: install a wheel, or clone the repository with git"
         )
 
 
@@ -115,6 +143,7 @@ class CompileKernels(build_ext):
                 build_dir=self.build_temp,
                 exclude_failures=not REQUIRED,
                 force=True,
+                include_path=[self._copy_declarations()],
                 language_level=3,
                 nthreads=os.cpu_count(),
                 shared_utility_qualified_name=module_of(SHARED),
@@ -135,6 +164,17 @@ class CompileKernels(build_ext):
         if module_of(SHARED) in built and not built[module_of(SHARED)].exists():
             for path in built.values():
                 path.unlink(missing_ok=True)
+
+    def _copy_declarations(self) -> str:
+        """Return a folder in which Cython finds each .pxd file by its module's name, also where links are plain."""
+        top = Path(self.build_temp, "declarations")
+        shutil.rmtree(top, ignore_errors=True)
+        for folder in map(Path, FOLDERS):
+            copies = top / folder.relative_to("src")
+            copies.mkdir(parents=True)
+            for path in (ROOT / located(folder)).glob("*.pxd"):
+                shutil.copy(path, copies)
+        return str(top)
 
     def _outdated(self) -> list[Extension]:
         """Return the kernels that have changed, with the shared module if it is missing; all for another Cython."""
@@ -167,7 +207,11 @@ if __name__ == "__main__":
     require_links()
     release = runpy.run_path(str(ROOT / "src/kingslayer/release.py"))
     address = release["ADDRESS"]
+    links = plain_links()
     setup(
+        packages=packages(),
+        package_dir={"": "src", **{package: str(folder) for package, folder in links.items()}},
+        exclude_package_data={"kingslayer": [folder.name for folder in links.values()]},
         long_description=for_index((ROOT / "README.md").read_text("utf-8"), address, f"v{release['VERSION']}"),
         long_description_content_type="text/markdown",
         project_urls={"Source": address, "Issues": f"{address}/issues"} if address else {},
@@ -175,7 +219,7 @@ if __name__ == "__main__":
         ext_modules=[
             Extension(
                 module_of(source),
-                [] if source == SHARED else [str(source)],
+                [] if source == SHARED else [str(located(source))],
                 extra_compile_args=["-O2", "-g0", "-w"],
                 extra_link_args=["-Wl,-s", f"-Wl,--build-id=0x{stamp(source)}"] if sys.platform == "linux" else [],
                 optional=not REQUIRED,

@@ -100,16 +100,27 @@ def test_links_lead_to_the_public_address() -> None:
     assert links == ["[a](URL/blob/v1/a.md#b)", "![c](URL/raw/v1/c.png)", "[d](https://d.invalid)"]
 
 
-def test_a_clone_without_links_is_refused(tmp_path: Path) -> None:
-    """With core.symlinks=false, git writes each link as a file, and a wheel would lack those packages."""
+def test_a_tree_whose_links_are_plain_files_builds_the_same_wheel(built: Built, tmp_path: Path) -> None:
+    """A ZIP archive has each link as a file. The wheel is built from the source archive, so that is complete too."""
     tree = copy_of_tree(tmp_path)
     for name in FOLDERS:
         (tree / KERNEL / name).unlink()
         (tree / KERNEL / name).write_text(f"../../{name}")
-    argv = [sys.executable, "-m", "build", "--no-isolation", "--wheel"]
-    done = subprocess.run(argv, cwd=tree, capture_output=True, text=True, check=False)
+    argv = [sys.executable, "-m", "build", "--no-isolation"]
+    subprocess.run(argv, cwd=tree, check=True, env={**os.environ, "KINGSLAYER_PURE": "1"})
+
+    (wheel,) = tree.glob("dist/*.whl")
+    assert set(zipfile.ZipFile(wheel).namelist()) == set(zipfile.ZipFile(built.wheel).namelist())
+
+
+def test_a_tree_without_its_links_is_refused(tmp_path: Path) -> None:
+    """Its wheel would lack those packages."""
+    tree = copy_of_tree(tmp_path)
+    for name in FOLDERS:
+        (tree / KERNEL / name).unlink()
+    done = subprocess.run([sys.executable, "setup.py", "build"], cwd=tree, capture_output=True, text=True, check=False)
     assert done.returncode
-    assert gives(done.stdout + done.stderr, "core.symlinks", *FOLDERS)
+    assert gives(done.stderr, KERNEL, "git")
 
 
 def test_a_build_needs_no_compiler(tmp_path: Path) -> None:
