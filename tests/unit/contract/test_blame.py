@@ -106,10 +106,6 @@ def test_a_line_covers_only_the_anomalies_whose_fault_is_certain():
         ([*seen_by_rival(), *token_reset("kill")], ["lock.exclusion", "lock.tokens under restart"]),
         ([*seen_by_rival(struck("kill", 2)), *token_reset("kill")], ["durability.crash", "durability.power"]),
         (
-            [*seen_by_rival(struck("kill", 2)), *token_reset("power")],
-            early_ends("lock", "restart"),  # the kill may have caused what the power cut shows
-        ),
-        (
             [*seen_by_rival(struck("power", 2)), *token_reset("kill")],
             ["durability.power", "lock.tokens under restart"],
         ),
@@ -123,6 +119,12 @@ def test_a_line_covers_only_the_anomalies_whose_fault_is_certain():
 def test_a_loss_of_state_is_blamed_only_if_nothing_smaller_explains_all(done, without):
     assert advised("lock", done) == without
     assert advised("lock", done, without) == []
+
+
+def test_a_power_cut_after_a_kill_gets_no_line_of_its_own():
+    """The kill may have caused what the power cut shows."""
+    done = [*seen_by_rival(struck("kill", 2)), *token_reset("power")]
+    assert advised("lock", done) == early_ends("lock", "restart")
 
 
 def test_lost_data_after_a_crash_needs_both_promises_of_durability():
