@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from kingslayer.api.errors import UsageError
@@ -118,9 +119,8 @@ def _with_played_faults(record: RunRecord, history: History) -> Case:
     """Return a stored run as a case with explicit faults and a fixed time limit, which shrinking can change."""
     # A run may change the options in `adapts` to suit the cluster. The time limit must not be among them.
     adapts = tuple(key for key in record.config.adapts if key != "time_limit")
-    case = Case(
-        replace(with_scenario_options(record.config), nemesis=(), schedule="", adapts=adapts), record.schedule.steps
-    )
+    config = replace(with_scenario_options(record.config), nemesis=(), schedule="", adapts=adapts, first_pass_s=UNSET)
+    case = Case(config, record.schedule.steps)
     # With `waits`, each fault waited for the cluster to recover, so it may have come later than planned.
     return as_played(case, history) if record.schedule.waits else case
 

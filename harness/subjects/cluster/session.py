@@ -220,7 +220,7 @@ class Session:
         Raises:
             UsageError: a name, an option, a facet or a fault is not possible here.
         """
-        if config.first_pass_s and not config.schedule:  # the settings of a stored run are planned anew
+        if config.first_pass_s and config.nemesis and not config.schedule:  # a stored run is planned anew
             config = msgspec.structs.replace(config, time_limit_s=config.first_pass_s, first_pass_s=msgspec.UNSET)
         config = _with_implied_options(config)
         omitted_faults = unmixed(self.system, self.impossible(config))

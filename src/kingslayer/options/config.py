@@ -272,7 +272,7 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
             del values["nemesis"]
         if self.has_open_view:
             del values["backend"]
-        if self.first_pass_s and not self.schedule:
+        if self.first_pass_s and self.nemesis and not self.schedule:
             values["time_limit"] = self.first_pass_s
         return {key: value for key, value in values.items() if not OPTIONS[key].is_implied(value)}
 

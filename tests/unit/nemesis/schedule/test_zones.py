@@ -50,6 +50,7 @@ def test_the_only_drawn_partition_comes_again():
 
 
 def test_the_replay_line_plans_the_same_two_passes():
-    played = {"system": "mine", "time_limit_s": 24, "first_pass_s": 12}
+    played = {"system": "mine", "time_limit_s": 24, "first_pass_s": 12, "nemesis": ("faults.toml",)}
     assert RunConfig(**played).given()["time_limit"] == 12
     assert RunConfig(**played, schedule="schedule.json").given()["time_limit"] == 24
+    assert RunConfig(**played | {"nemesis": ()}).given()["time_limit"] == 24  # a case has both passes as its faults
