@@ -29,7 +29,7 @@ def why_partial(period: Period, changes: Sequence[RecordedOperation], answers: A
         changes: the completed ones, in the order of their invocations.
     """
     tries = _since_first_success([op for op in changes if period.has(op) and not was_held_back(op.events[-1])])
-    return _unserved_key(tries, answers) or _many_failures(period, tries, answers)
+    return _unserved_key(tries, answers) or _many_failures(period, tries, answers) or _hangs(period, changes, answers)
 
 
 def _since_first_success(tries: Sequence[RecordedOperation]) -> list[RecordedOperation]:
@@ -65,3 +65,20 @@ def _many_failures(period: Period, tries: Sequence[RecordedOperation], answers: 
     if failed < FAILURES_MIN or failed <= FAILED_SHARE_MAX * len(late):
         return ""
     return f"{failed:,} of the last {len(late):,} changes failed"
+
+
+def _hangs(period: Period, changes: Sequence[RecordedOperation], answers: Answers) -> str:
+    """Describe the changes that hung from soon after the first success until the heal, while no other succeeded."""
+    successes_ns = [op.end_ns for op in changes if op.answer and period.has(op)]
+    if not successes_ns:
+        return ""
+    middle_ns = (min(successes_ns) + period.end_ns) // 2
+    if max(successes_ns) >= middle_ns:
+        return ""
+
+    serving_nodes = {op.invocation.node for op in changes if op.answer and period.has(op)}
+    early = (
+        op for op in changes if min(successes_ns) <= op.begin_ns < middle_ns and op.invocation.node in serving_nodes
+    )
+    hanging = sum(op.events[-1].time > period.end_ns and op.invocation.f not in answers.waiting for op in early)
+    return f"{hanging:,} changes hung until the heal, and no further one succeeded" if hanging >= FAILURES_MIN else ""

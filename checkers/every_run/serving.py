@@ -252,7 +252,7 @@ class Answers:
     """
 
     def __init__(self, operations: Sequence[RecordedOperation], waiting: Collection[str] = ()) -> None:
-        self._waiting = waiting
+        self.waiting = waiting
         refusals = (op for op in operations if not op.answer and has_seen_state(op))
         # A client that never reports what it observed says "it is taken" and "not now" in the same way.
         self._with_clear_refusals = {*_NEVER_REFUSED, *(op.invocation.f for op in refusals)}
@@ -263,5 +263,5 @@ class Answers:
             return True
         failure = failure_of(op.events[-1])
         if failure is Failure.TIMEOUT:
-            return op.invocation.f in self._waiting
+            return op.invocation.f in self.waiting
         return failure is Failure.REFUSED and op.invocation.f not in self._with_clear_refusals

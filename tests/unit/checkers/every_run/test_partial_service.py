@@ -69,3 +69,12 @@ def test_a_short_fault_with_a_dead_shard_takes_the_evidence_of_its_scenario_away
 
 def test_nothing_is_said_of_a_system_without_the_promise():
     assert judged(lambda at_s, node, shard: shard == 2, is_promised=False) == set()
+
+
+@pytest.mark.parametrize(("end_s", "is_partial"), [(3.1, True), (2.8, False)])
+def test_one_success_before_writes_that_hang_until_the_heal_is_no_evidence(end_s, is_partial):
+    first = Did("write", "k0", 1, "ok", 1, 2.05, 2.1, node="n1")
+    later = [Did("write", f"k{number}", 1, "ok", 1, 2.2, end_s, node="n1") for number in range(1, 4)]
+    checker = Availability(NODES, ["write"], failover_s=1, is_promised=True)
+    verdict = checker.check(history([fault("kill", 2, 3, ["n3"]), first, *later]))
+    assert any(PARTLY_SERVED in check.counts for check in verdict.checks) == is_partial
