@@ -16,10 +16,16 @@ _PROGRAMMING_ERRORS: Final = (
     # Python, JavaScript and Ruby. Node.js also reports a failed `fetch` as a TypeError.
     r"(?<![\w.:])(Attribute|Key|Index|Name|UnboundLocal|ZeroDivision|Recursion|NotImplemented|Import|ModuleNotFound"
     r"|Reference|Range|NoMethod)Error\b",
-    r"(?<![\w.:])TypeError\b(?!: (fetch failed|terminated))|Fatal Python error: ",
+    r"(?<![\w.:])TypeError\b(?!: (fetch failed|terminated))|Fatal Python error: (?!Aborted)",
+    r"changed size during iteration|release unlocked lock|values to unpack|\.remove\(x\): x not in|InvalidStateError\b",
+    r"^Stop(Async)?Iteration\b",
+    # Perl
+    r"Can't (call method|use an undefined value|locate object method)",
     # Java and .NET. Clients of stores throw IllegalStateException and IllegalMonitorStateException for a lost lock.
-    r"\b(NullPointer|\w*IndexOutOfBounds|ClassCast|Arithmetic|ConcurrentModification|NoSuchElement|NegativeArraySize"
-    r"|ArrayStore|EmptyStack|NullReference|ArgumentNull|\w+OutOfRange|InvalidCast|KeyNotFound|DivideByZero)Exception\b",
+    r"\b(NullPointer|\w*IndexOutOfBounds|ClassCast|Arithmetic|ConcurrentModification|NegativeArraySize"
+    r"|ArrayStore|EmptyStack|NullReference|ArgumentNull|(Index|Argument)OutOfRange|InvalidCast|KeyNotFound"
+    r"|DivideByZero)Exception\b",
+    r"NoSuchElementException(?!: (Unable to|Timeout|Pool ))",  # pools of connections throw it, too
     r"\bStackOverflowError\b|A fatal error has been detected by the Java Runtime",
     # Rust. `Result::unwrap` is not here: it is the usual way not to catch an error.
     r"Option::unwrap|index out of bounds|out of range for slice|attempt to [\w ]+ (with overflow|by zero)",
@@ -31,7 +37,7 @@ _PROGRAMMING_ERRORS: Final = (
     r"\b(badarg|badarith|badkey|badmap|function_clause)\b",
 )
 _FAILED_ASSERTIONS: Final = (
-    r"AssertionError\b|\[ERR_ASSERTION\]|\bCheck failed: |ASSERTION FAILED",
+    r"AssertionError\b|\[ERR_ASSERTION\]|[\])] Check failed: |ASSERTION FAILED",
     r"""\b[Aa]ssert(ion)?( [`'"].*[`'"])? failed""",
 )
 _MISTAKE: Final = re.compile("|".join((*_PROGRAMMING_ERRORS, *_FAILED_ASSERTIONS)))

@@ -55,7 +55,7 @@ class EndedEvent(msgspec.Struct, frozen=True, omit_defaults=True):
         error_trace: the frames of that error, in a language that has no native frames.
         position: as in Crash.
         report: without any frames, its last lines that are no routine messages.
-        has_outlived_error: it logged another message after its last error, so it may have handled that.
+        mistake: the line of a programming error that it has not handled, unless `exception` or `alarm` has it.
     """
 
     time_ns: int
@@ -72,7 +72,7 @@ class EndedEvent(msgspec.Struct, frozen=True, omit_defaults=True):
     error_trace: tuple[str, ...] = ()
     position: str = ""
     report: tuple[str, ...] = ()
-    has_outlived_error: bool = False
+    mistake: str = ""
 
     @property
     def crash(self) -> Crash:
@@ -92,11 +92,7 @@ class EndedEvent(msgspec.Struct, frozen=True, omit_defaults=True):
     @property
     def is_by_mistake(self) -> bool:
         """Whether a programming error or a failed assertion has ended the server."""
-        lines = [self.exception, self.alarm]
-        if not self.has_outlived_error:
-            # The lines between the two ends of a report are frames, which may quote any source code.
-            lines += [self.report[0], self.report[-1]] if self.report else [self.error or "", *self.error_trace]
-        return any(map(is_mistake, lines))
+        return bool(self.mistake) or is_mistake(self.exception or self.alarm)
 
     @property
     def is_from_outside(self) -> bool:
@@ -198,6 +194,8 @@ def _symptom(history: History, op: Op, end: EndedEvent) -> Symptom:
         f"the server of {op.node} {how_ended(end.code)} at {seconds(end.time_ns)[0]}, and kingslayer had not ended it"
     )
     seen += _last_words(end)
+    if end.mistake and end.error and end.mistake not in seen and end.mistake != end.error:
+        seen += f"; it had not handled {end.mistake}"
     kinds = [SymptomKind.MISTAKE if end.is_by_mistake else kind_of_code(end.code)]
     if end.is_excused:
         kinds.append(SymptomKind.DECLARED_END)

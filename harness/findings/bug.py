@@ -125,7 +125,7 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
     @property
     def is_crash(self) -> bool:
         """Whether it is one crash or alarm, whatever has led to it."""
-        return bool(self.cause or self.message or self.place)
+        return bool(self.cause or self.message or self.place or self.trace)
 
     @property
     def trigger(self) -> str:

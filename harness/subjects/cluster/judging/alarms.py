@@ -21,6 +21,7 @@ from kingslayer.harness.subjects.cluster.judging.fatal_signals import signals_in
 from kingslayer.harness.subjects.cluster.judging.last_error import LastError, last_error
 from kingslayer.harness.subjects.cluster.judging.python_alarms import bugs_in
 from kingslayer.harness.subjects.cluster.judging.stacks import (
+    COLOUR,
     FRAMES_MAX,
     LINE_CHARS_MAX,
     TRACE_BYTES,
@@ -91,7 +92,6 @@ SHORTAGE: Final = re.compile(
 """Matches errors of the environment, such as a full disk, lack of memory or a port in use."""
 
 _RUST_HEADER: Final = "stack backtrace:"
-COLOUR: Final = re.compile(r"\x1b\[[\d;]*m")
 
 
 class Alarm(NamedTuple):
@@ -200,7 +200,7 @@ class Alarms:
             position=alarm.position if alarm else error.origin.position,
             trace=alarm.trace if alarm else error.frames,
             report=() if has_cause else error.report,
-            has_outlived_error=error.is_outlived and not has_cause,
+            mistake="" if has_cause else error.mistake,
         )
 
     def _signal_alarms(self, log: bytes) -> Iterator[Alarm]:

@@ -6,12 +6,12 @@ import re
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
-from kingslayer.harness.subjects.cluster.judging.stacks import LINE_CHARS_MAX
+from kingslayer.harness.subjects.cluster.judging.stacks import COLOUR, LINE_CHARS_MAX
 from kingslayer.platforms.signals import Signals
 
 _SPELLINGS: Final = {
     Signals.SIGSEGV: r"SIGSEGV|Segmentation fault",
-    Signals.SIGBUS: r"SIGBUS|Bus error",
+    Signals.SIGBUS: r"SIGBUS|(?-i:Bus) error",
     Signals.SIGILL: r"SIGILL|Illegal instruction",
     Signals.SIGFPE: r"SIGFPE|Floating point exception",
     Signals.SIGABRT: r"SIGABRT",
@@ -25,6 +25,7 @@ def _report_of(signal: Signals) -> re.Pattern[str]:
     name = rf"(?:{_SPELLINGS[signal]})\b"
     forms = [
         rf"(?:crashed|killed|terminated|exited|died|fatal)(?: by| on| with| from)? signal:? {signal.value}\b",
+        rf"\d {name} +\(core dumped\)",
         rf"(?:got|caught|received|(?:crashed|killed|terminated|died) \w+|fatal)(?: signal)?[ :(\d]+{name}",
         rf"(?:^|\*\*\* |\[BUG\] ){name}(?: received| at |: |(?: \(core dumped\))?$| \(@)",
     ]
@@ -34,6 +35,10 @@ def _report_of(signal: Signals) -> re.Pattern[str]:
 
 
 _REPORTS: Final = {signal: _report_of(signal) for signal in _SPELLINGS}
+_NO_CRASH: Final = re.compile(
+    r"\b(INFO|DEBUG|TRACE)\b|(?i:\b(handlers?|install\w*|register\w*|job|task|child|script)\b)"
+)
+"""A server also logs its handlers, its probes of the CPU, and the end of a job that it has run for somebody else."""
 
 
 class LoggedSignal(NamedTuple):
@@ -48,7 +53,8 @@ def signals_in(log: bytes) -> Iterator[LoggedSignal]:
     """Yield the lines of a log that report a fatal signal, in order."""
     starts = {log.rfind(b"\n", 0, match.start()) + 1 for word in _WORDS for match in re.finditer(word, log)}
     for start in sorted(starts):
-        line = log[start : start + LINE_CHARS_MAX].partition(b"\n")[0].decode(errors="replace").strip()
+        line = log[start : start + LINE_CHARS_MAX].partition(b"\n")[0].decode(errors="replace")
+        line = COLOUR.sub("", line).strip()
         reported = next((signal for signal, report in _REPORTS.items() if report.search(line)), None)
-        if reported is not None:
+        if reported is not None and not _NO_CRASH.search(line):
             yield LoggedSignal(start, line, reported.value)

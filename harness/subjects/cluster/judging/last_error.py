@@ -9,6 +9,7 @@ from itertools import takewhile
 from typing import Final, NamedTuple
 
 from kingslayer.checkers.every_run.crashes import without_numbers
+from kingslayer.checkers.every_run.mistakes import is_mistake
 from kingslayer.harness.subjects.cluster.judging.python_alarms import last_place
 from kingslayer.harness.subjects.cluster.judging.stacks import (
     LINE_CHARS_MAX,
@@ -25,6 +26,8 @@ ROUTINE_LINES_MAX: Final = 15
 REPORT_HEAD_LINES: Final = 4
 REPORT_TAIL_LINES: Final = 6
 """A long report of a crash is kept by its two ends, because runtimes print the innermost frame first or last."""
+REPORT_PLAIN_LINES: Final = 3
+"""How many lines are kept if none looks like an error."""
 REPORT_LINE_CHARS_MAX: Final = 8000
 """A line of JSON may hold a whole traceback."""
 
@@ -65,6 +68,7 @@ _REDIS_PANIC: Final = "Guru Meditation: "
 _MESSAGE_START: Final = re.compile(r"""[\w\[{<("'=*#!]""")
 """A line that begins otherwise is indented or framed, and so a part of a longer message."""
 _BORDER: Final = re.compile(r"\s*[|│] ")
+_GROUP_MEMBER: Final = re.compile(r"\s*\| ([\w.]+(: .*)?)$")
 _PYTHON_MAIN: Final = ", in <module>"
 
 
@@ -76,14 +80,14 @@ class LastError(NamedTuple):
         frames: the innermost native frames.
         origin: where the error was raised, in a language that has no native frames.
         report: without any frames, the last lines that are no routine messages.
-        is_outlived: the server logged something else after the error, so it may have handled it.
+        mistake: the line of the programming error that has ended the server; empty if none has.
     """
 
     line: str = ""
     frames: tuple[str, ...] = ()
     origin: Origin = Origin()
     report: tuple[str, ...] = ()
-    is_outlived: bool = False
+    mistake: str = ""
 
 
 def last_error(whole_lines: Sequence[str], *, is_by_signal: bool) -> LastError:
@@ -97,7 +101,7 @@ def last_error(whole_lines: Sequence[str], *, is_by_signal: bool) -> LastError:
         is_outdated = not is_by_signal and number is not None and number > stack.last + PLAIN_LINES
         if stack.innermost() and not is_outdated:
             line = "" if number is None else _with_message(own_lines[number : max(number + 1, stack.first)])
-            return LastError(line, frames=stack.innermost(), is_outlived=_is_outlived(own_lines, number))
+            return LastError(line, frames=stack.innermost(), mistake=_mistake(own_lines, number))
 
     line = ""
     origin = Origin()
@@ -107,13 +111,11 @@ def last_error(whole_lines: Sequence[str], *, is_by_signal: bool) -> LastError:
         origin = Origin(place) if place else origin_after(lines[number:])
 
     if any(origin) and not _ends_with_framed_error(own_lines, number):
-        return LastError(line, origin=origin, is_outlived=_is_outlived(own_lines, number))
+        return LastError(line, origin=origin, mistake=_mistake(own_lines, number, origin.trace))
 
     reported = _report_numbers(own_lines, number)
     report = tuple(whole_lines[position].strip()[:REPORT_LINE_CHARS_MAX] for position in reported)
-    if reported and number not in reported:
-        number = reported[-1]
-    return LastError(line, report=report, is_outlived=_is_outlived(own_lines, number))
+    return LastError(line, report=report, mistake=_mistake(whole_lines[: len(own_lines)], number))
 
 
 def _with_message(lines: Sequence[str]) -> str:
@@ -123,21 +125,39 @@ def _with_message(lines: Sequence[str]) -> str:
     return f"{error}: {following[0]}" if is_banner else error
 
 
-def _is_outlived(lines: Sequence[str], error_number: int | None) -> bool:
-    """Return whether another message follows an error that may have been handled."""
-    if error_number is None:
-        return False
-    # A traceback of Python that reaches the main module was not caught, whatever other threads log afterwards.
-    if any(line.endswith(_PYTHON_MAIN) for line in lines[_message_start(lines, error_number) : error_number]):
-        return False
+def _mistake(lines: Sequence[str], error_number: int | None, causes: Sequence[str] = ()) -> str:
+    """Return the line of a programming error that the server has not handled; empty if there is none."""
+    suspects = [_uncaught_in_python(lines)]
+    if _ends_with_framed_error(lines, error_number):
+        following = lines[0 if error_number is None else error_number + 1 :]
+        suspects += [member[1] for line in following if (member := _GROUP_MEMBER.match(line))]
+    elif error_number is not None and not _is_outlived(lines, error_number):
+        suspects += [lines[error_number], *causes]
+    return next(filter(is_mistake, suspects), "").strip()[-LINE_CHARS_MAX:]
 
-    following = range(error_number + 1, len(lines))
-    return any(
-        _begins_message(lines[number])
-        and not _is_footer(lines[number])
-        and not is_frame(lines[number], "".join(lines[number + 1 : number + 2]))
-        for number in following
-    )
+
+def _uncaught_in_python(lines: Sequence[str]) -> str:
+    """Return the exception that ended Python's main thread, even if other threads or exit hooks logged after it."""
+    recent = range(max(1, len(lines) - ROUTINE_LINES_MAX), len(lines))
+    for number in reversed(recent):
+        start = _message_start(lines, number)
+        if not (_begins_message(lines[number]) and start < number and lines[start - 1].startswith("Traceback")):
+            continue
+        # A program may also catch an error at its top level, and log it. It often does so for an optional import.
+        is_logged = start > 1 and _level_initial(lines[start - 2]) in ("w", *_ERROR_INITIALS)
+        is_import = lines[number].startswith(("ImportError", "ModuleNotFoundError"))
+        return lines[number] if lines[start].endswith(_PYTHON_MAIN) and not (is_logged or is_import) else ""
+    return ""
+
+
+def _is_outlived(lines: Sequence[str], error_number: int) -> bool:
+    """Return whether another message follows an error, which the server may thus have handled."""
+    for number in range(error_number + 1, len(lines)):
+        line = lines[number][:LINE_CHARS_MAX]
+        next_line = "".join(lines[number + 1 : number + 2])
+        if _begins_message(line) and not (_is_footer(line) or is_frame(line, next_line)):
+            return True
+    return False
 
 
 def _report_numbers(lines: Sequence[str], error_number: int | None) -> list[int]:
@@ -146,18 +166,24 @@ def _report_numbers(lines: Sequence[str], error_number: int | None) -> list[int]
     Earlier lines would differ each time that the crash happens.
     """
     numbers = [number for number, line in enumerate(lines) if _has_text(line) and not _is_routine(line)]
-    recent = [number for number in numbers if number >= len(lines) - REPORT_HEAD_LINES - REPORT_TAIL_LINES]
+    counts = Counter(without_numbers(lines[number]) for number in numbers)
+
+    def is_chatter(number: int) -> bool:
+        """Return whether a line is a warning, or a message that the server has outlived before."""
+        line = lines[number]
+        return _begins_message(line) and (_level_initial(line) == "w" or counts[without_numbers(line)] > 1)
 
     if _ends_with_framed_error(lines, error_number):
         start = _message_start(lines, max(number for number, line in enumerate(lines) if _BORDER.match(line)))
         chosen = [number for number in numbers if number >= start]
     elif error_number is not None and _is_error(lines[error_number]):
         start = _message_start(lines, error_number)
-        chosen = [number for number in numbers if number >= start]
+        frame_above = [number for number in range(start, error_number) if _BORDER.match(lines[number])]
+        below = [number for number in numbers if number > error_number and not is_chatter(number)]
+        chosen = [*frame_above, error_number, *below]
     else:
-        # The server has outlived each line that it has logged more than once.
-        counts = Counter(without_numbers(lines[number]) for number in numbers)
-        chosen = [number for number in recent if counts[without_numbers(lines[number])] == 1]
+        recent = [number for number in numbers if number >= len(lines) - PLAIN_LINES]
+        chosen = [number for number in recent if number == error_number or not is_chatter(number)][-REPORT_PLAIN_LINES:]
 
     return chosen[:REPORT_HEAD_LINES] + chosen[REPORT_HEAD_LINES:][-REPORT_TAIL_LINES:]
 

@@ -8,8 +8,8 @@ from typing import Final
 
 from kingslayer.checkers.every_run.crashes import cause_in
 from kingslayer.checkers.every_run.log_notes import ROWS, LogNote, Row
-from kingslayer.harness.subjects.cluster.judging.alarms import COLOUR, Alarms
-from kingslayer.harness.subjects.cluster.judging.stacks import LINE_CHARS_MAX, TRACE_BYTES
+from kingslayer.harness.subjects.cluster.judging.alarms import Alarms
+from kingslayer.harness.subjects.cluster.judging.stacks import COLOUR, LINE_CHARS_MAX, TRACE_BYTES
 
 NOTES_MAX: Final = 5
 """How many different messages of each kind are kept for one log."""

@@ -21,6 +21,8 @@ GAP_LINES: Final = 6
 FRAMES_MAX: Final = 3
 """How many frames identify a crash. The innermost one alone may be a helper in which many bugs end."""
 
+COLOUR: Final = re.compile(r"\x1b\[[\d;]*m")
+
 _NATIVE_HELPERS: Final = re.compile(
     r"""__|(std|core|alloc|google|absl)::|rust_
     | (_start|start_thread|clone3?|abort|raise|gsignal|pthread_kill|operator|free|(m|c|re)alloc)$
@@ -30,6 +32,7 @@ _NATIVE_HELPERS: Final = re.compile(
 )
 _HELPERS: Final = re.compile(
     r"(runtime|sync|log|java|jdk|sun|net/http)[./]|go\.uber\.org/zap|__|.*\.([Pp]anic|Fatal|[Mm]ust|[Aa]ssert)\w*$"
+    r"|k8s\.io/klog|github\.com/golang/glog"
 )
 """Both match the functions of runtimes, loggers and assertions, which report a crash but do not cause it."""
 _SYSTEM_LIBRARY: Final = re.compile(

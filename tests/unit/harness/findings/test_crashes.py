@@ -9,6 +9,7 @@ from kingslayer.checkers.every_run.recovery import Recovery, Silence
 from kingslayer.checkers.every_run.server_ends import ServerEnds
 from kingslayer.checkers.words import how_ended
 from kingslayer.harness.findings.bug import Bug
+from kingslayer.harness.findings.cases import read_case
 from kingslayer.harness.findings.sightings import grouped, sightings_in
 from kingslayer.harness.subjects.cluster.judging.alarms import Alarms
 from kingslayer.history.history import History
@@ -270,3 +271,21 @@ def test_an_earlier_traceback_does_not_name_the_crash_of_a_task_group():
 def test_a_crash_keeps_its_message_beside_its_frames(log):
     (seen,) = sightings(log.format(what="compact", n=1))
     assert "the log lacks compact" in seen.anomaly.summary
+
+
+@pytest.mark.parametrize("noise", ["{error}\nWARN peer slow", "GET /a\n{error}\nGET /a", "  indented\n{error}"])
+def test_lines_around_the_error_of_a_crash_without_frames_do_not_count(noise):
+    error = "ERROR cannot apply entry 3"
+    (group,) = grouped(sightings(error))
+    assert group.bug.explains(sightings(noise.format(error=error))[0].traits)
+
+
+def test_a_released_mark_of_a_fatal_error_of_klog_still_matches(tmp_path):
+    frames = "".join(
+        f"{name}(0x1)\n\t/a.go:9\n" for name in ("k8s.io/klog/v2.stacks", "k8s.io/klog/v2.Fatalf", "main.run")
+    )
+    (seen,) = sightings(f"F0104 12:00:00.1 1 db.go:9] cannot apply\ngoroutine 1 [running]:\n{frames}")
+    path = tmp_path / "old.case.toml"
+    mark = 'cause = "ended with code 1: #(...)"\ntrace = ["main.run"]'
+    path.write_text(f'[bug]\n{mark}\n[run]\nsystem = "memory"\n')
+    assert read_case(path).bug.explains(seen.traits)
