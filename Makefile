@@ -50,7 +50,7 @@ $(BIN)/kingslayer: requirements.lock pyproject.toml
 	$(UV_INSTALL) --requirement requirements.lock || $(PIP) install --requirement requirements.lock
 	@touch $@
 
-.venv/.kernels: .venv/.stamp setup.py $(wildcard */_kernels/*.p* src/kingslayer/_kernels/*.p*)
+.venv/.kernels: .venv/.stamp setup.py $(wildcard */_kernels/*.p* src/kingslayer/_kernels/*.p* src/kingslayer/addons/*/_kernels/*.p*)
 	$(BIN)/python setup.py --quiet build_ext --inplace
 	@touch $@
 

@@ -31,6 +31,8 @@ from setuptools.command.build_py import build_py
 ROOT = Path(__file__).parent
 PACKAGE = Path("src/kingslayer")
 FOLDERS = ("src/kingslayer/checkers/_kernels", "src/kingslayer/clusters/_kernels", "src/kingslayer/_kernels")
+ADDON_FOLDERS = ("src/kingslayer/addons/histories/_kernels",)
+"""The kernels of add-ons. A tree without add-ons builds, too."""
 SHARED = Path("src/kingslayer/_kernels/_cython_shared.c")
 """Cython generates this module: its code for arrays. A copy in each kernel would take two thirds of the build."""
 REQUIRED = os.environ.get("KINGSLAYER_REQUIRE_NATIVE") == "1"
@@ -76,7 +78,7 @@ def located(source: Path) -> Path:
 
 def kernels() -> Iterator[Path]:
     """Yield the source of each kernel that is compiled, as a path below src/kingslayer."""
-    for folder in FOLDERS:
+    for folder in (*FOLDERS, *ADDON_FOLDERS):
         paths = sorted((ROOT / located(Path(folder))).glob("*.py"))
         yield from (Path(folder, path.name) for path in paths if path.stem != "__init__")
 
@@ -91,7 +93,10 @@ def stamp(source: Path) -> str:
     if source == SHARED:
         return hashlib.sha1(version("Cython").encode(), usedforsecurity=False).hexdigest()
     path = ROOT / located(source)
-    parts = [path, *sorted(path.parent.glob("*.pxd"))]
+    declarations = {*path.parent.glob("*.pxd")}
+    if source.parent.as_posix() in ADDON_FOLDERS:  # it also uses those of the core
+        declarations.update((ROOT / SHARED).parent.glob("*.pxd"))
+    parts = [path, *sorted(declarations)]
     data = b"checked" * CHECKED + b"".join(part.read_bytes() for part in parts)
     return hashlib.sha1(data, usedforsecurity=False).hexdigest()
 
@@ -169,7 +174,7 @@ class CompileKernels(build_ext):
         """Return a folder in which Cython finds each .pxd file by its module's name, also where links are plain."""
         top = Path(self.build_temp, "declarations")
         shutil.rmtree(top, ignore_errors=True)
-        for folder in map(Path, FOLDERS):
+        for folder in map(Path, (*FOLDERS, *ADDON_FOLDERS)):
             copies = top / folder.relative_to("src")
             copies.mkdir(parents=True)
             for path in (ROOT / located(folder)).glob("*.pxd"):

@@ -36,9 +36,9 @@ import numpy as np
 from msgspec import UNSET, structs
 
 from benchmarks import _peer
+from kingslayer.addons.histories.export import write_edn
 from kingslayer.checkers import MODELS, Linearizable
 from kingslayer.checkers.linearizability import registers
-from kingslayer.formats.export import write_edn
 from kingslayer.history.columns import ABSENT, NULL, Columns, Numbers
 from kingslayer.history.history import FAIL, INFO, NEVER, OK, History
 from kingslayer.history.op import Op

@@ -9,9 +9,9 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
+from kingslayer.addons.maelstrom.options import Options
+from kingslayer.addons.maelstrom.run import run
 from kingslayer.harness.plugin.log import PytestLog
-from kingslayer.harness.subjects.maelstrom.options import Options
-from kingslayer.harness.subjects.maelstrom.run import run
 
 REAL = True
 TINY = {"seconds": 0.5, "loads": [(1, 0)]}

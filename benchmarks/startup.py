@@ -21,7 +21,7 @@ from pathlib import Path
 import msgspec
 
 from benchmarks.check import Shape, generate
-from kingslayer.formats.export import write_edn
+from kingslayer.addons.histories.export import write_edn
 
 TINY = {"rounds": 1}
 ROUNDS = 21

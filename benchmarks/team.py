@@ -18,16 +18,16 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import AsyncExitStack, ExitStack, contextmanager, suppress
 from pathlib import Path
 
+from kingslayer.addons.team.cli.answers import WATCH_S
+from kingslayer.addons.team.service.engines import node_command
+from kingslayer.addons.team.storage.store import Transaction
+from kingslayer.addons.team.storage.versions import encode, plain
+from kingslayer.addons.team.tasks.card_index import card_key, count_key, index_of
+from kingslayer.addons.team.tasks.cards import Card
+from kingslayer.addons.team.tasks.old_tasks import CHECKED, COUNT
 from kingslayer.clusters.systems.etcd.install import install
 from kingslayer.clusters.systems.etcd.system import Etcd
 from kingslayer.team import Team, UnreachableError, connect
-from kingslayer.team.cli.answers import WATCH_S
-from kingslayer.team.service.engines import node_command
-from kingslayer.team.storage.store import Transaction
-from kingslayer.team.storage.versions import encode, plain
-from kingslayer.team.tasks.card_index import card_key, count_key, index_of
-from kingslayer.team.tasks.cards import Card
-from kingslayer.team.tasks.old_tasks import CHECKED, COUNT
 
 REAL = True
 TINY = {"few": 3, "many": 6, "rounds": 1, "calls": 2, "idle_s": 0.1, "services": ("coordinator",)}

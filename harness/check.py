@@ -15,15 +15,15 @@ import numpy as np
 from msgspec import UNSET
 
 from kingslayer import checkers
+from kingslayer.addons.histories import detect
+from kingslayer.addons.histories.conventions import CONVERGENT
+from kingslayer.addons.histories.folders import history_in
+from kingslayer.addons.histories.grants import OPERATIONS
+from kingslayer.addons.histories.initial import WITH_INITIAL
+from kingslayer.addons.histories.reading import Imported
 from kingslayer.api.errors import HistoryError, UsageError
 from kingslayer.checkers.every_run.stats import unread
 from kingslayer.checkers.models import COMPARING_CAS_REGISTER
-from kingslayer.formats import detect
-from kingslayer.formats.conventions import CONVERGENT
-from kingslayer.formats.folders import history_in
-from kingslayer.formats.grants import OPERATIONS
-from kingslayer.formats.initial import WITH_INITIAL
-from kingslayer.formats.reading import Imported
 from kingslayer.harness.run.judge import judge
 from kingslayer.harness.run.store import HISTORY, REPORT, VERDICT, RunFolder
 from kingslayer.harness.signals.deadline import limited
@@ -221,7 +221,10 @@ def _of_file(summary: Summary, source: Imported, model: str, has_initial: bool) 
         return _unproved(summary, reason, (reason, *summary.reasons))
     if summary.verdict != "invalid":
         return summary
-    from kingslayer.formats.hints import initial_hint, type_hint  # a valid history need not wait for this import
+    from kingslayer.addons.histories.hints import (  # a valid history need not wait for this import
+        initial_hint,
+        type_hint,
+    )
 
     hint = type_hint(summary, source.history) or ("" if has_initial else initial_hint(summary, source.history, model))
     return msgspec.structs.replace(summary, reasons=(hint, *summary.reasons)) if hint else summary
@@ -340,7 +343,7 @@ def export(
         HistoryError: the history is corrupt or empty.
         ClusterError: the file cannot be written.
     """
-    from kingslayer.formats import export as formats
+    from kingslayer.addons.histories import export as formats
 
     if path == STANDARD_INPUT and output is None:
         raise UsageError(

@@ -10,12 +10,12 @@ import msgspec
 import pytest
 
 from kingslayer import Cause, Workers, workloads
+from kingslayer.addons.maelstrom.options import Options
 from kingslayer.api.system_info import info_of
 from kingslayer.clusters.systems import SYSTEMS
 from kingslayer.harness.batch.night.plan import Night
 from kingslayer.harness.cli.main import cli
 from kingslayer.harness.subjects.cluster.registry import find_system
-from kingslayer.harness.subjects.maelstrom.options import Options
 from kingslayer.history.op import is_no_client
 from kingslayer.nemesis import FAMILIES
 from kingslayer.nemesis.family import Resource

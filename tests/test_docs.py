@@ -24,8 +24,14 @@ from markdown_it import MarkdownIt
 from markdown_it.token import Token
 
 from kingslayer import workloads
+from kingslayer.addons.libraries.described import Described
+from kingslayer.addons.maelstrom import run as maelstrom
+from kingslayer.addons.ssh.hosts import read_hosts
+from kingslayer.addons.team.cli import actions
+from kingslayer.addons.team.commands import commands as team_commands
+from kingslayer.addons.team.holds import guard
+from kingslayer.addons.team.service import places
 from kingslayer.checkers import MODEL_NAMES, checker_for
-from kingslayer.clusters.backends.ssh.hosts import read_hosts
 from kingslayer.clusters.systems import SYSTEMS
 from kingslayer.harness.batch import campaign, search
 from kingslayer.harness.batch.night import run as night
@@ -36,8 +42,6 @@ from kingslayer.harness.findings.cases import read_case
 from kingslayer.harness.findings.known import read_known
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.subjects.cluster.registry import find_system
-from kingslayer.harness.subjects.described import Described
-from kingslayer.harness.subjects.maelstrom import run as maelstrom
 from kingslayer.harness.trial import run as trial
 from kingslayer.history.op import EventType, Op
 from kingslayer.nemesis import FAMILIES, family, scenarios
@@ -45,10 +49,6 @@ from kingslayer.nemesis.schedule import file as schedules
 from kingslayer.nemesis.schedule import language
 from kingslayer.nemesis.schedule.run_plan import GROUPS, plan_run
 from kingslayer.options.config import RunConfig
-from kingslayer.team.cli import actions
-from kingslayer.team.commands import commands as team_commands
-from kingslayer.team.holds import guard
-from kingslayer.team.service import places
 from tests.pinned_phrases import strings_of_the_product
 from tests.source import ROOT, product_files
 from tests.type_check import assert_typed

@@ -64,7 +64,7 @@ def test_no_subject_imports_another() -> None:
     against = {
         f"{path} imports {name}"
         for path in product_files()
-        if module_name(path).startswith(("kingslayer.harness.subjects.shared.", *subjects))
+        if module_name(path).startswith(("kingslayer.addons.libraries.shared.", *subjects))
         for name in own_imports(path)
         if any(f"{name}.".startswith(each) and not module_name(path).startswith(each) for each in subjects)
     }
@@ -79,7 +79,7 @@ def test_the_team_speaks_to_facets() -> None:
         if module_name(path).startswith("kingslayer.team")
         if any(name.startswith("kingslayer.clusters.systems") for name in imports(path))
     }
-    assert users <= {"team/service/engines.py"}
+    assert users <= {"src/kingslayer/addons/team/service/engines.py"}
 
 
 def test_the_kernel_needs_few_libraries() -> None:

@@ -25,16 +25,16 @@ NEED_LINUX = (
     "clusters/backends/host_view.py",
     "clusters/backends/namespaces.py",
     "clusters/backends/netns.py",
-    "clusters/backends/ssh/*",
+    "src/kingslayer/addons/ssh/*",
     "clusters/systems/described/postgres_front.py",  # it runs only on a node
     "harness/batch/headroom.py",  # only behind its can_look()
     "harness/exact/*",
     "harness/subjects/cluster/sandboxed/container.py",
     "harness/subjects/cluster/sandboxed/frozen.py",
     "harness/subjects/cluster/sandboxed/guest.py",
-    "harness/subjects/jobs/*",
-    "harness/subjects/library/fork_server.py",
-    "harness/subjects/library/processes.py",
+    "src/kingslayer/addons/libraries/jobs/*",
+    "src/kingslayer/addons/libraries/library/fork_server.py",
+    "src/kingslayer/addons/libraries/library/processes.py",
 )
 NEED_POSIX = (
     "clusters/packages/*",
@@ -43,8 +43,8 @@ NEED_POSIX = (
     "harness/batch/children.py",
     "harness/batch/pool.py",
     "harness/batch/warm.py",
-    "harness/subjects/maelstrom/*",
-    "harness/subjects/shared/kind.py",
+    "src/kingslayer/addons/maelstrom/*",
+    "src/kingslayer/addons/libraries/shared/kind.py",
     "src/kingslayer/platforms/processes.py",
     "team/*",
 )

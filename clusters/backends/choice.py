@@ -15,7 +15,7 @@ from kingslayer.platforms.needs import require_linux
 BACKENDS: Final[Mapping[str, str]] = {
     "docker": "kingslayer.clusters.backends.docker:DockerBackend",
     "netns": "kingslayer.clusters.backends.netns:NetnsBackend",
-    "ssh": "kingslayer.clusters.backends.ssh.backend:SshBackend",
+    "ssh": "kingslayer.addons.ssh.backend:SshBackend",
     "simulated": "kingslayer.clusters.backends.simulated.backend:SimulatedBackend",
 }
 _WITHOUT_PROGRAMS: Final = "kingslayer.clusters.backends.in_process:MemoryBackend"

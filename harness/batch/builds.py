@@ -19,7 +19,7 @@ from kingslayer.api.errors import HarnessError
 from kingslayer.clusters.packages.binaries import sha256
 from kingslayer.clusters.packages.shipment import ENTRY_BYTES_MAX, is_of_build
 from kingslayer.clusters.systems import SYSTEMS
-from kingslayer.harness.batch.remote.inputs import CODE, WORD, BuildInputs
+from kingslayer.harness.batch.build_inputs import CODE, WORD, BuildInputs
 from kingslayer.harness.findings import cases
 from kingslayer.harness.subjects.cluster.registry import find_system
 from kingslayer.options.config import CLUSTER, RunConfig

@@ -14,11 +14,11 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from kingslayer.addons.libraries.reruns import Rerun
 from kingslayer.api.errors import UsageError
 from kingslayer.harness.batch.children import Child
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.pool import POLL_S
-from kingslayer.harness.batch.reruns import Rerun
 from kingslayer.harness.batch.warm import Machines, Warm, machines_for
 from kingslayer.harness.exact.choice import guests_max
 from kingslayer.harness.subjects.kinds import is_simulated, kind_of

@@ -7,12 +7,12 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
+from kingslayer.addons.dask.executor import DaskExecutor
+from kingslayer.addons.dask.fleet import DaskFleet
 from kingslayer.api.errors import ClusterError
 from kingslayer.compat import forwarding
-from kingslayer.harness.batch.dask_executor import DaskExecutor
 from kingslayer.harness.batch.local_executor import LocalExecutor
 from kingslayer.harness.batch.pool import MANY_RUNS, RunPool
-from kingslayer.harness.batch.remote.fleet import DaskFleet
 from kingslayer.options.config import RunConfig
 from kingslayer.platforms.needs import require_posix
 

@@ -129,8 +129,8 @@ def check(
     with _fast_imports():
         from msgspec.structs import replace
 
-        from kingslayer.formats.detect import FormatChoices, are_server_logs
-        from kingslayer.formats.names import Renames
+        from kingslayer.addons.histories.detect import FormatChoices, are_server_logs
+        from kingslayer.addons.histories.names import Renames
         from kingslayer.harness.check import check, together, write_report
 
     _show_progress()
@@ -183,7 +183,7 @@ def check(
 def _compiled(patterns: tuple[str, ...]) -> tuple[re.Pattern[str], ...]:
     if not patterns:
         return ()
-    from kingslayer.formats.text_logs import compiled
+    from kingslayer.addons.histories.text_logs import compiled
 
     return compiled(patterns)
 
@@ -238,8 +238,8 @@ def export(path: Path, to: str, target: Path | None, form: str, renames: tuple[s
         output.Console()  # creating it prints log messages from now on
         say(one_line(str(exact.export(path, target))))
         return
-    from kingslayer.formats.detect import FormatChoices
-    from kingslayer.formats.names import Renames
+    from kingslayer.addons.histories.detect import FormatChoices
+    from kingslayer.addons.histories.names import Renames
     from kingslayer.harness.check import export
 
     say(one_line(str(export(path, to, target, form, output.warn, FormatChoices(renames=Renames.parse(renames))))))

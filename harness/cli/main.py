@@ -43,14 +43,15 @@ _SECTIONS: Final = {
     "Start here": {"docs": ".manual:docs", "new": ".new:new", "try": ".trial:trial"},
     "Test a system": {"run": ".run:run", "campaign": ".run:campaign", "hunt": ".hunt:hunt"},
     "Work with results": {
-        "serve": ".serve:serve", "shrink": ".findings:shrink", "triage": ".findings:triage",
-        "replay": ".replay:replay", "report": ".check:report",
+        "serve": "kingslayer.addons.serve.command:serve", "shrink": ".findings:shrink",
+        "triage": ".findings:triage", "replay": ".replay:replay", "report": ".check:report",
     },
     "List the choices": {"systems": ".lists:systems", "workloads": ".lists:workloads", "nemeses": ".lists:nemeses"},
     "Look after this machine": {"doctor": ".doctor:doctor", "clean": ".run:clean"},
     "Other uses": {
         "check": ".check:check", "export": ".check:export",
-        "maelstrom": ".maelstrom:maelstrom", "team": "kingslayer.team.cli.main:team",
+        "maelstrom": "kingslayer.addons.maelstrom.command:maelstrom",
+        "team": "kingslayer.addons.team.cli.main:team",
     },
 }  # fmt: skip
 _COMMANDS = _Commands({name: home for section in _SECTIONS.values() for name, home in section.items()})

@@ -109,7 +109,7 @@ def _concluded(result: Result, *, as_json: bool) -> int:
 
 def _run_workers(file: str, store: Path, as_json: bool, seconds: float | None, flags: dict[str, Any]) -> int:
     """Test the programs of a description. Only the flags that the user has typed replace its keys."""
-    from kingslayer.harness.subjects.described import Described
+    from kingslayer.addons.libraries.described import Described
 
     if typed := [name for name in ("seeds", "reads") if options.is_typed(name)]:
         raise UsageError(
@@ -299,8 +299,8 @@ def clean(hosts: str) -> None:
     require_posix("kingslayer clean")
     if hosts:
         require_linux("the backend ssh")
-        from kingslayer.clusters.backends.ssh.hosts import read_hosts
-        from kingslayer.clusters.backends.ssh.machine import clean as clean_hosts
+        from kingslayer.addons.ssh.hosts import read_hosts
+        from kingslayer.addons.ssh.machine import clean as clean_hosts
 
         removed, kept = clean_hosts(read_hosts(hosts))
     else:

@@ -23,8 +23,8 @@ from kingslayer.harness.plugin import options
 from kingslayer.harness.plugin.options import NEEDED
 
 if TYPE_CHECKING:
+    from kingslayer.addons.containers.api import Containers
     from kingslayer.clusters.systems.kubernetes.local import ApiServer
-    from kingslayer.harness.containers.api import Containers
     from kingslayer.harness.plugin.pacing import Pacing
     from kingslayer.harness.plugin.session import ClusterSession
     from kingslayer.harness.subjects.cluster.standing import StandingCluster
@@ -79,7 +79,7 @@ def pytest_configure(config: pytest.Config) -> None:
     runs_no_tests = config.option.help or config.option.version
     if runs_no_tests or not options.value(config, "--cluster"):
         return
-    from kingslayer.harness.plugin.described import has_workers
+    from kingslayer.addons.libraries.plugin import has_workers
 
     if has_workers(config):
         _configure_for_workers(config)
@@ -89,7 +89,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 def _configure_for_workers(config: pytest.Config) -> None:
     """Make a description of worker programs the session's test. Such programs need no cluster."""
-    from kingslayer.harness.plugin.described import DescribedWorkers
+    from kingslayer.addons.libraries.plugin import DescribedWorkers
 
     workers = DescribedWorkers(config)
     config.pluginmanager.register(workers, "kingslayer-workers")
@@ -213,7 +213,7 @@ def _kingslayer_cluster(pytestconfig: pytest.Config) -> Iterator[StandingCluster
 @pytest.fixture
 def containers() -> Iterator[Containers]:
     """Injects faults into running containers: `with containers("db", "api").partition(): ...`."""
-    from kingslayer.harness.containers.api import Containers
+    from kingslayer.addons.containers.api import Containers
 
     __tracebackhide__ = True
     fixture = Containers()
@@ -233,7 +233,7 @@ def kube_apiserver(pytestconfig: pytest.Config, tmp_path_factory: pytest.TempPat
 @pytest.fixture
 def maelstrom(pytestconfig: pytest.Config, request: pytest.FixtureRequest) -> Callable[..., Any]:
     """A function that tests a program that speaks Maelstrom's protocol, and raises unless the run is valid."""
-    from kingslayer.harness.plugin.programs import Maelstrom
+    from kingslayer.addons.maelstrom.fixture import Maelstrom
 
     time_limit = options.value(pytestconfig, "--cluster-time-limit")
     seed = options.value(pytestconfig, "--cluster-seed")

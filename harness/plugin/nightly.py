@@ -19,9 +19,9 @@ from kingslayer.api.errors import HarnessError
 from kingslayer.clusters.packages.binaries import sha256
 from kingslayer.harness.batch.batch import Batch
 from kingslayer.harness.batch.builds import fingerprint
+from kingslayer.harness.batch.fingerprints import of_kingslayer
 from kingslayer.harness.batch.headroom import cpus
 from kingslayer.harness.batch.journal import open_journal
-from kingslayer.harness.batch.remote.fingerprints import of_kingslayer
 from kingslayer.harness.batch.sessions.record import PREFIX, RECORD
 from kingslayer.harness.plugin import options, scheduler
 from kingslayer.harness.plugin.collection import needs_cluster

@@ -9,11 +9,11 @@ from typing import Final
 
 import pytest
 
+from kingslayer.addons.dask.fleet import DaskFleet
 from kingslayer.api.errors import ClusterError, HarnessError
 from kingslayer.clusters.packages.shipment import UnlistedFiles
 from kingslayer.harness.batch.place import ExecutorConfig
 from kingslayer.harness.batch.pool import MANY_RUNS
-from kingslayer.harness.batch.remote.fleet import DaskFleet
 from kingslayer.harness.plugin import options
 from kingslayer.platforms.needs import require_posix
 

@@ -20,15 +20,15 @@ from typing import Final, NamedTuple, Self
 
 from msgspec.structs import replace
 
+from kingslayer.addons.dask.executor import DaskExecutor
+from kingslayer.addons.dask.fleet import DaskFleet
 from kingslayer.api.errors import ClusterError, HarnessError, UsageError, problem_of
-from kingslayer.harness.batch.dask_executor import DaskExecutor
 from kingslayer.harness.batch.driver import drive
 from kingslayer.harness.batch.headroom import Headroom, cpus
 from kingslayer.harness.batch.local_executor import LocalExecutor
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.place import ExecutorConfig
 from kingslayer.harness.batch.pool import RunPool
-from kingslayer.harness.batch.remote.fleet import DaskFleet
 from kingslayer.harness.batch.suite.planned_run import PlannedRun
 from kingslayer.harness.batch.suite.sharing import grouped, needs_own_cluster, with_shared_rate
 from kingslayer.harness.plugin import scheduler

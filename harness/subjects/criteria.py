@@ -13,9 +13,9 @@ if TYPE_CHECKING:
 
 SUBJECTS: Final = {
     "cluster": "kingslayer.harness.subjects.cluster.judging.criteria",
-    "maelstrom": "kingslayer.harness.subjects.maelstrom.criteria",
-    "library": "kingslayer.harness.subjects.library.criteria",
-    "jobs": "kingslayer.harness.subjects.jobs.criteria",
+    "maelstrom": "kingslayer.addons.maelstrom.criteria",
+    "library": "kingslayer.addons.libraries.library.criteria",
+    "jobs": "kingslayer.addons.libraries.jobs.criteria",
 }
 """The module with the function `criteria`, by kind of subject. A check loads only the one that it needs."""
 

@@ -12,7 +12,12 @@ from kingslayer.options.config import RunConfig
 Launch = Literal["command", "warm process", "test"]
 """How a run is done: by its command line, in a process that does many simulated runs, or by the user's own test."""
 
-_KINDS: Final = {"cluster": "cluster", "maelstrom": "maelstrom", "library": "shared", "jobs": "shared"}
+_KINDS: Final = {
+    "cluster": "harness.subjects.cluster",
+    "maelstrom": "addons.maelstrom",
+    "library": "addons.libraries.shared",
+    "jobs": "addons.libraries.shared",
+}
 """For each subject, the package whose module `kind` has its KIND."""
 
 
@@ -62,7 +67,7 @@ def kind_of(config: RunConfig) -> SubjectKind:
     if config.subject not in _KINDS:
         what = f"the stored run is of the kind {config.subject!r}, which this version of kingslayer does not know"
         raise HistoryError(what, "use a newer kingslayer")
-    found: SubjectKind = import_module(f"{__package__}.{_KINDS[config.subject]}.kind").KIND
+    found: SubjectKind = import_module(f"kingslayer.{_KINDS[config.subject]}.kind").KIND
     return found
 
 

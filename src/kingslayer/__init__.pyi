@@ -1,5 +1,11 @@
 # The public names, one on each line. Type checkers read this file, and so does __init__.py.
 
+from kingslayer.addons.containers.api import Containers as Containers
+from kingslayer.addons.libraries.job import run_job as run_job
+from kingslayer.addons.libraries.job import run_job_async as run_job_async
+from kingslayer.addons.libraries.jobs.run import JobQueue as JobQueue
+from kingslayer.addons.libraries.library.run import Workers as Workers
+from kingslayer.addons.libraries.shared.server import Server as Server
 from kingslayer.api.capabilities import CanBeDamaged as CanBeDamaged
 from kingslayer.api.capabilities import HasAdministration as HasAdministration
 from kingslayer.api.capabilities import HasDigest as HasDigest
@@ -62,7 +68,6 @@ from kingslayer.api.protocols import Unavailable as Unavailable
 from kingslayer.api.system_info import SystemInfo as SystemInfo
 from kingslayer.checkers import checker_for as checker_for
 from kingslayer.harness.check import check as check
-from kingslayer.harness.containers.api import Containers as Containers
 from kingslayer.harness.plugin.runs import RunWorkload as RunWorkload
 from kingslayer.harness.run.judge import judge as judge
 from kingslayer.harness.run.observer import Observer as Observer
@@ -70,9 +75,6 @@ from kingslayer.harness.run.observer import Progress as Progress
 from kingslayer.harness.run.observer import Result as Result
 from kingslayer.harness.subjects.cluster.session import run as run
 from kingslayer.harness.subjects.cluster.standing import StandingCluster as StandingCluster
-from kingslayer.harness.subjects.jobs.run import JobQueue as JobQueue
-from kingslayer.harness.subjects.library.run import Workers as Workers
-from kingslayer.harness.subjects.shared.server import Server as Server
 from kingslayer.history.causes import Cause as Cause
 from kingslayer.history.history import History as History
 from kingslayer.history.history import HistoryWarning as HistoryWarning
@@ -81,8 +83,6 @@ from kingslayer.history.op import Op as Op
 from kingslayer.history.verdict import Anomaly as Anomaly
 from kingslayer.history.verdict import Summary as Summary
 from kingslayer.history.verdict import Verdict as Verdict
-from kingslayer.job import run_job as run_job
-from kingslayer.job import run_job_async as run_job_async
 from kingslayer.options.config import RunConfig as RunConfig
 from kingslayer.options.config import Schedule as Schedule
 from kingslayer.options.config import Step as Step

@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 
+from kingslayer.addons.team.team import Team
 from kingslayer.api.protocols import System
 from kingslayer.clusters.systems.coordinator.connection import SECRET
 from kingslayer.clusters.systems.coordinator.system import Coordinator
 from kingslayer.clusters.systems.etcd.system import Etcd
 from kingslayer.team import connect
-from kingslayer.team.team import Team
 from tests.contract.local_node import booted
 
 SERVICES: dict[str, tuple[Callable[[], System], str]] = {

@@ -15,10 +15,10 @@ from pathlib import Path
 import pytest
 from mcp import Client, StdioServerParameters
 
+from kingslayer.addons.team.holds import guard
 from kingslayer.clusters.systems.coordinator.connection import SECRET
 from kingslayer.clusters.systems.coordinator.system import Coordinator
 from kingslayer.team import HeldError, SteppedDownError, connect, connect_sync
-from kingslayer.team.holds import guard
 from tests.contract.local_node import booted
 from tests.contract.shell import PATIENCE_S, reached
 from tests.source import ROOT

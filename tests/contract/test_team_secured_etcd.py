@@ -18,6 +18,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
+from kingslayer.addons.team.storage import calls, store
 from kingslayer.api.errors import UsageError
 from kingslayer.clusters.systems.etcd.access import ClusterCredentials
 from kingslayer.clusters.systems.etcd.election import EtcdElectionService
@@ -26,7 +27,6 @@ from kingslayer.clusters.systems.etcd.system import Etcd
 from kingslayer.clusters.systems.etcd.watch import EtcdWatch
 from kingslayer.clusters.systems.etcd.wire.kv import after
 from kingslayer.team import UnreachableError, connect
-from kingslayer.team.storage import calls, store
 from tests.contract.local_node import LocalNode
 from tests.contract.shell import reached
 

@@ -14,6 +14,13 @@ from pathlib import Path
 import msgspec
 
 from kingslayer import workloads
+from kingslayer.addons.libraries.checkers.renewals import Renewal
+from kingslayer.addons.libraries.checkers.shared import AtMostHolders, ReadersOrWriter
+from kingslayer.addons.libraries.job_checkers.losses import AtLeastOnce
+from kingslayer.addons.libraries.job_checkers.periods import EveryPeriod, OncePerPeriod
+from kingslayer.addons.libraries.job_checkers.repeats import AtMostOnce, NeverAtTheSameTime
+from kingslayer.addons.maelstrom.options import Options
+from kingslayer.addons.maelstrom.workloads import WORKLOADS, checkers_for
 from kingslayer.api.protocols import Checker
 from kingslayer.checkers import of_every_run
 from kingslayer.checkers.elections.exclusive import ExclusiveLeader
@@ -22,13 +29,6 @@ from kingslayer.checkers.elections.work import SingleWorker
 from kingslayer.checkers.every_run.availability import Availability
 from kingslayer.checkers.every_run.errors import NoErrors
 from kingslayer.checkers.facet_rule import FacetRule
-from kingslayer.checkers.jobs.losses import AtLeastOnce
-from kingslayer.checkers.jobs.periods import EveryPeriod, OncePerPeriod
-from kingslayer.checkers.jobs.repeats import AtMostOnce, NeverAtTheSameTime
-from kingslayer.checkers.libraries.renewals import Renewal
-from kingslayer.checkers.libraries.shared import AtMostHolders, ReadersOrWriter
-from kingslayer.harness.subjects.maelstrom.options import Options
-from kingslayer.harness.subjects.maelstrom.workloads import WORKLOADS, checkers_for
 from kingslayer.history.history import History
 from kingslayer.history.kinds import kinds, plain_name
 from kingslayer.history.op import Op

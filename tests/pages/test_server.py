@@ -12,8 +12,8 @@ from typing import NamedTuple
 
 import pytest
 
+from kingslayer.addons.serve.index import Index
 from kingslayer.harness.run.store import VERDICT
-from kingslayer.harness.serve.index import Index
 from kingslayer.history.verdict import Summary
 from tests.pages import stage
 from tests.pages.stage import Server

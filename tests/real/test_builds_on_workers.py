@@ -12,11 +12,11 @@ import pytest
 from msgspec.structs import replace
 
 from kingslayer import RunConfig, UsageError
+from kingslayer.addons.dask import archive
 from kingslayer.api.errors import ClusterError
 from kingslayer.harness.batch.children import COMMAND
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.place import ExecutorConfig
-from kingslayer.harness.batch.remote import archive
 from kingslayer.harness.run.store import RunFolder
 from tests.real import rough_night
 from tests.real.dask_fleet import Loopback, loopback
@@ -86,7 +86,7 @@ def test_a_build_that_is_too_large_is_compared(fleet, monkeypatch, capsys):
     """If no worker has the same files, the batch ends with an error, and the log names the file that differs."""
     copy_with_bug(fleet)
     monkeypatch.setattr(archive, "BYTES_MAX", 100)
-    monkeypatch.setattr("kingslayer.harness.batch.remote.fleet.ALL_REFUSED_S", 0.1)
+    monkeypatch.setattr("kingslayer.addons.dask.fleet.ALL_REFUSED_S", 0.1)
 
     with pytest.raises(ClusterError, match="left out"):
         outcomes_on(fleet, RunConfig(system="kingslayer.toml", workload="lock"))
@@ -165,7 +165,7 @@ def test_each_invalid_run_of_a_test_comes_back(fleet):
 
 def test_a_late_worker_takes_over_from_one_of_an_earlier_release(tmp_path, monkeypatch):
     """The late worker also removes its copy of the build when the batch ends."""
-    monkeypatch.setattr("kingslayer.harness.batch.remote.fleet.ALL_REFUSED_S", 300)
+    monkeypatch.setattr("kingslayer.addons.dask.fleet.ALL_REFUSED_S", 300)
     Path("release/kingslayer").mkdir(parents=True)
     Path("release/kingslayer/__init__.py").touch()
     Path("copies").mkdir()

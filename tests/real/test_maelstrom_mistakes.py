@@ -9,16 +9,16 @@ from pathlib import Path
 import pytest
 
 from kingslayer import AnomalyFound
+from kingslayer.addons.maelstrom import network, run, statistics
+from kingslayer.addons.maelstrom.faults import plan_faults
+from kingslayer.addons.maelstrom.fixture import Maelstrom
+from kingslayer.addons.maelstrom.options import Options
 from kingslayer.api.errors import ContractError, Inconclusive
 from kingslayer.formats import edn
 from kingslayer.formats.edn_atoms import Keyword
 from kingslayer.harness.batch.children import COMMAND
-from kingslayer.harness.plugin.programs import Maelstrom
 from kingslayer.harness.run.observer import Quiet
 from kingslayer.harness.run.store import RunFolder
-from kingslayer.harness.subjects.maelstrom import network, run, statistics
-from kingslayer.harness.subjects.maelstrom.faults import plan_faults
-from kingslayer.harness.subjects.maelstrom.options import Options
 from kingslayer.options.config import RunConfig
 from tests.source import ROOT
 from tests.unit.harness.subjects.maelstrom.test_maelstrom_parts import NODE

@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 
 from kingslayer import AnomalyFound
+from kingslayer.addons.maelstrom.fixture import Maelstrom
+from kingslayer.addons.maelstrom.workloads import WORKLOADS
 from kingslayer.harness.batch.children import COMMAND
-from kingslayer.harness.plugin.programs import Maelstrom
-from kingslayer.harness.subjects.maelstrom.workloads import WORKLOADS
 from tests.real.waiting import until_now
 from tests.unit.harness.subjects.maelstrom.test_maelstrom_parts import NODE
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from kingslayer import AnomalyFound, UsageError, Workers
-from kingslayer.harness.batch.workers_check import planned_runs
+from kingslayer.addons.libraries.workers_check import planned_runs
 from kingslayer.harness.subjects.cluster.configure import configure
 from kingslayer.harness.subjects.cluster.session import Session
 from tests.real import built_in_recipes as built_in

@@ -8,8 +8,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+from kingslayer.addons.libraries.shared.variation import VARIATION
 from kingslayer.harness.run.store import RunFolder
-from kingslayer.harness.subjects.shared.variation import VARIATION
 from tests.real.conftest import MOSTLY_NETNS
 
 SCRIPT = """

@@ -8,7 +8,7 @@ from contextlib import suppress
 import pytest
 
 from kingslayer import Server, UsageError
-from kingslayer.harness.subjects.shared.served import server_faults, serving
+from kingslayer.addons.libraries.shared.served import server_faults, serving
 from kingslayer.nemesis import family
 from tests.real.web_containers import PORT, docker, ensure_image, web_container
 

@@ -16,11 +16,11 @@ from typing import Any
 
 import pytest
 
+from kingslayer.addons.ssh.backend import SshBackend
+from kingslayer.addons.ssh.connection import SshConnection
+from kingslayer.addons.ssh.hosts import Host, read_hosts
+from kingslayer.addons.ssh.machine import clean
 from kingslayer.api.protocols import Node
-from kingslayer.clusters.backends.ssh.backend import SshBackend
-from kingslayer.clusters.backends.ssh.connection import SshConnection
-from kingslayer.clusters.backends.ssh.hosts import Host, read_hosts
-from kingslayer.clusters.backends.ssh.machine import clean
 from kingslayer.clusters.packages.foreign_image import unpack_image
 from kingslayer.clusters.systems.etcd import Etcd
 from kingslayer.harness.subjects.cluster.reach import LISTENING, ports, unreachable
@@ -167,7 +167,7 @@ def assert_empty(hosts: Hosts) -> None:
 HARNESS = """
 import asyncio, sys
 from kingslayer.clusters.backends.agent_connection import AgentGone
-from kingslayer.clusters.backends.ssh.backend import SshBackend
+from kingslayer.addons.ssh.backend import SshBackend
 backend = SshBackend("0", sys.argv[1])
 assert backend.probe() is None
 async def main():

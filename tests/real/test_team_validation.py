@@ -14,14 +14,14 @@ from typing import Any
 
 import pytest
 
+from kingslayer.addons.team.leaders.leader_state import LeaderState
+from kingslayer.addons.team.tasks.board import TaskInfo
+from kingslayer.addons.team.team import Team
 from kingslayer.clusters.agent.processes import descendants, parents
 from kingslayer.clusters.systems.coordinator.connection import SECRET
 from kingslayer.clusters.systems.coordinator.system import Coordinator
 from kingslayer.clusters.systems.etcd.system import Etcd
 from kingslayer.team import connect
-from kingslayer.team.leaders.leader_state import LeaderState
-from kingslayer.team.tasks.board import TaskInfo
-from kingslayer.team.team import Team
 from tests.contract.local_node import booted
 from tests.contract.shell import PATIENCE_S, Shell
 from tests.wording import gives

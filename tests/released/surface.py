@@ -119,7 +119,7 @@ def routes():
     """Yield the routes of `kingslayer serve`, and the coordinator's requests with their fields."""
     from kingslayer.clusters.systems.coordinator.node import api
 
-    from kingslayer.harness.serve import run_routes, store_routes
+    from kingslayer.addons.serve import run_routes, store_routes
 
     for prefix, module in (("", store_routes), ("/runs/NAME/TIME", run_routes)):
         yield from (f"serve {method} {prefix}{route.path}" for route in module.ROUTES for method in route.methods)

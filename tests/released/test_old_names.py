@@ -50,7 +50,8 @@ def test_an_old_module_is_todays(old):
 def test_a_documented_path_gives_no_warning(old):
     """A program that follows an earlier manual runs where warnings are errors, as they are in these tests."""
     module = importlib.import_module(old)
-    today = vars(importlib.import_module(module_today(old) or f"{old}.{GROWN[old]}"))
+    home = module_today(old) or old
+    today = vars(importlib.import_module(f"{home}.{GROWN[home]}" if home in GROWN else home))
     classes = [name for name, value in today.items() if callable(value) and not name.startswith("_")]
     assert classes
     assert [name for name in classes if getattr(module, name) is not today[name]] == []

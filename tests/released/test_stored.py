@@ -21,6 +21,7 @@ import msgspec
 import pytest
 
 from kingslayer import check
+from kingslayer.addons.libraries.described import Described
 from kingslayer.clusters.systems.described.description import read_description
 from kingslayer.clusters.systems.shared.members import MemberSystem
 from kingslayer.compat.format_version import decoded
@@ -39,7 +40,6 @@ from kingslayer.harness.subjects.cluster import workload_subject
 from kingslayer.harness.subjects.cluster.driving import pace
 from kingslayer.harness.subjects.cluster.evidence.replicas.watch import ReplicaWatch
 from kingslayer.harness.subjects.cluster.subject import ClusterSubject
-from kingslayer.harness.subjects.described import Described
 from kingslayer.history import op
 from kingslayer.nemesis.schedule import file as schedules
 from kingslayer.nemesis.schedule.follow import Gates, follow

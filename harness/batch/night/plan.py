@@ -16,14 +16,14 @@ import msgspec
 from msgspec import Meta
 from msgspec.structs import replace
 
+from kingslayer.addons.libraries.shared.kind import whole_test
+from kingslayer.addons.maelstrom import options as maelstrom
 from kingslayer.api.errors import UsageError
 from kingslayer.harness.batch import campaign
 from kingslayer.harness.batch.outcome import combination
 from kingslayer.harness.subjects.cluster.configure import read_options
 from kingslayer.harness.subjects.cluster.registry import version_for_batch
 from kingslayer.harness.subjects.kinds import kind_of
-from kingslayer.harness.subjects.maelstrom import options as maelstrom
-from kingslayer.harness.subjects.shared.kind import whole_test
 from kingslayer.nemesis.schedule.language import SUFFIX
 from kingslayer.options import settings_files
 from kingslayer.options.config import OPTIONS, RunConfig, families

@@ -12,10 +12,10 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from kingslayer.addons.dask.fleet import DaskFleet
 from kingslayer.harness.batch.local_executor import GRACE_S
 from kingslayer.harness.batch.place import ExecutorConfig
 from kingslayer.harness.batch.pool import RunPool
-from kingslayer.harness.batch.remote.fleet import DaskFleet
 from kingslayer.harness.batch.scratch import scratch_folder
 from kingslayer.harness.batch.shrink.failure import Choice, FailedRun, read_failure
 from kingslayer.harness.batch.shrink.result import (

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 import msgspec
 
+from kingslayer.addons.team.facets import facet_factory
 from kingslayer.api.capabilities import PreparesReplacement, ProbesFacets, leader_in, services_of
 from kingslayer.api.errors import (
     ClusterError,
@@ -62,7 +63,6 @@ from kingslayer.harness.subjects.cluster.clients.checked_facets import checked
 from kingslayer.harness.subjects.cluster.clients.processes import Hosts
 from kingslayer.harness.subjects.cluster.clients.processes.child import NodeAddress
 from kingslayer.harness.subjects.cluster.clients.separate_keys import with_separate_keys
-from kingslayer.harness.subjects.cluster.clients.team_facets import facet_factory
 from kingslayer.harness.subjects.cluster.reach import unreachable
 from kingslayer.history.doubts import Doubt
 from kingslayer.options.config import RunConfig

@@ -11,7 +11,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from kingslayer import workloads
-from kingslayer.clusters.backends.ssh.hosts import read_hosts
+from kingslayer.addons.ssh.hosts import read_hosts
 from kingslayer.harness.subjects.cluster.driving.scenario import suited
 from kingslayer.harness.subjects.cluster.registry import find_workload, node_count, nodes_min, split_system
 from kingslayer.nemesis import FAMILIES

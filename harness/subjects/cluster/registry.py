@@ -25,7 +25,7 @@ _DESCRIBED: Final = "kingslayer.clusters.systems.described.system:system_class"
 
 _SHIPPED: Final = "kingslayer.clusters.systems.shared.server:ServerSystem"
 _UPGRADING: Final = "kingslayer.clusters.systems.shared.upgrades:UpgradeSystem"
-_SYSTEM_OF_WORKERS: Final = "kingslayer.harness.subjects.recipes.system:system_in"
+_SYSTEM_OF_WORKERS: Final = "kingslayer.addons.libraries.recipes.system:system_in"
 
 OF_WORKERS: Final[dict[str, Any]] = {}
 """The classes that this process has made of `Workers`, by the name of the system."""

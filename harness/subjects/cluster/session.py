@@ -19,6 +19,7 @@ from typing import Any, Final, TypeVar
 import msgspec
 
 from kingslayer import workloads
+from kingslayer.addons.team.facets import KINDS, facet_factory
 from kingslayer.api.capabilities import services_of
 from kingslayer.api.errors import ContractError, UsageError
 from kingslayer.api.parts import UNPRIVILEGED
@@ -41,7 +42,6 @@ from kingslayer.harness.signals.interrupt import run as run_loop
 from kingslayer.harness.signals.stop import Stop
 from kingslayer.harness.signals.watchdog import BLOCKED_S
 from kingslayer.harness.subjects.cluster.beside import check_beside, configs_beside, options_offered
-from kingslayer.harness.subjects.cluster.clients.team_facets import KINDS, facet_factory
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.configure import as_stored, read_options, with_options
 from kingslayer.harness.subjects.cluster.default_backend import best_backend

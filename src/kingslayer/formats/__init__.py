@@ -1,1 +1,1 @@
-"""Reads and writes histories in the formats of other tools."""
+"""Notations that the core and add-ons both read: EDN, JSON values, times, and the lines of Raft libraries."""

@@ -6,9 +6,9 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
+from kingslayer.addons.histories.identities import BY_NAME, Naming, Origin, process_of, stamp_of
+from kingslayer.addons.histories.records import FileLine
 from kingslayer.formats.campaigns import LibraryLine, wins_in
-from kingslayer.formats.identities import BY_NAME, Naming, Origin, process_of, stamp_of
-from kingslayer.formats.records import FileLine
 from kingslayer.options.limits import cut
 
 GROUPS: Final = ("term", "leader", "node", "key")

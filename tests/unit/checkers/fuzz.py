@@ -18,6 +18,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from kingslayer.addons.histories import detect
 from kingslayer.api.protocols import Checker
 from kingslayer.checkers import MODELS, Linearizable, ModelOp, nondeterministic
 from kingslayer.checkers.linearizability import registers
@@ -32,7 +33,6 @@ from kingslayer.checkers.objects.owner_mutex import FencedMutex, OwnerMutex
 from kingslayer.checkers.objects.priority_queue import PriorityQueue
 from kingslayer.checkers.objects.stack import Stack
 from kingslayer.checkers.objects.unique_ids import GrowingIds, UniqueIds
-from kingslayer.formats import detect
 from kingslayer.history.history import History
 from kingslayer.history.op import Op
 from tests.unit.checkers import keyspace_oracle

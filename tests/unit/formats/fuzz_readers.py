@@ -51,10 +51,10 @@ FORMATS = {"edn": "jepsen-edn", "json": "auto", "csv": "csv"}
 
 def hold(data, form, folder):
     """Check that some bytes are a clear refusal, or a history that survives its export."""
+    from kingslayer.addons.histories.detect import FormatChoices, load, read
+    from kingslayer.addons.histories.export import write_edn
+    from kingslayer.addons.histories.text import Text
     from kingslayer.api.errors import HistoryError
-    from kingslayer.formats.detect import FormatChoices, load, read
-    from kingslayer.formats.export import write_edn
-    from kingslayer.formats.text import Text
     from kingslayer.history.history import HistoryWarning
 
     with warnings.catch_warnings():
@@ -73,9 +73,9 @@ def hold(data, form, folder):
 
 def hold_check(data, reader, folder):
     """Check that some bytes get a clear refusal, or a verdict that can be shown: alone, and joined with a copy."""
+    from kingslayer.addons.histories.detect import FormatChoices
+    from kingslayer.addons.histories.text_logs import compiled
     from kingslayer.api.errors import HistoryError
-    from kingslayer.formats.detect import FormatChoices
-    from kingslayer.formats.text_logs import compiled
     from kingslayer.harness.check import check
     from kingslayer.reports.text import explain
 
@@ -102,10 +102,10 @@ def main(reader, seconds="600"):
     import atheris
 
     with atheris.instrument_imports(include=["kingslayer"]):
-        import kingslayer.formats.detect
-        import kingslayer.formats.export
-        import kingslayer.formats.server_logs
-        import kingslayer.formats.text_logs  # noqa: F401
+        import kingslayer.addons.histories.detect
+        import kingslayer.addons.histories.export
+        import kingslayer.addons.histories.server_logs
+        import kingslayer.addons.histories.text_logs  # noqa: F401
     corpus = Path("build/fuzz") / reader
     corpus.mkdir(parents=True, exist_ok=True)
     for number, seed in enumerate(SEEDS[reader]):

@@ -6,8 +6,8 @@ import json
 
 import pytest
 
-from kingslayer.formats.detect import FormatChoices
-from kingslayer.formats.names import Renames
+from kingslayer.addons.histories.detect import FormatChoices
+from kingslayer.addons.histories.names import Renames
 from kingslayer.harness.check import check
 
 

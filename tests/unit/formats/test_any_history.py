@@ -6,9 +6,9 @@ import pytest
 from hypothesis import Phase, example, given, settings
 from hypothesis import strategies as st
 
+from kingslayer.addons.histories.detect import load
+from kingslayer.addons.histories.names import NO_RENAMES
 from kingslayer.api.errors import HistoryError, UsageError
-from kingslayer.formats.detect import load
-from kingslayer.formats.names import NO_RENAMES
 from kingslayer.harness.check import check, export
 from kingslayer.history.op import OF_CLIENTS
 from tests.seeds import examples

@@ -12,13 +12,13 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from msgspec import UNSET
 
+from kingslayer.addons.histories.detect import load
+from kingslayer.addons.histories.export import export
+from kingslayer.addons.histories.reading import Imported
 from kingslayer.api.errors import ClusterError, UsageError
 from kingslayer.api.protocols import Checker
-from kingslayer.formats.detect import load
 from kingslayer.formats.edn import Map
 from kingslayer.formats.edn_atoms import Keyword, Symbol
-from kingslayer.formats.export import export
-from kingslayer.formats.reading import Imported
 from kingslayer.formats.values import to_json
 from kingslayer.harness import check as checking
 from kingslayer.history.history import History

@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
+from kingslayer.addons.histories import text
+from kingslayer.addons.histories.detect import FormatChoices
+from kingslayer.addons.histories.names import Renames
 from kingslayer.api.errors import HistoryError, UsageError
-from kingslayer.formats import text
-from kingslayer.formats.detect import FormatChoices
-from kingslayer.formats.names import Renames
 from kingslayer.harness.check import check
 
 FOLDER = Path(__file__).parents[2] / "data" / "imports" / "files"

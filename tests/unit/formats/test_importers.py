@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from kingslayer.addons.histories.detect import load
+from kingslayer.addons.histories.reading import Imported
 from kingslayer.api.errors import UsageError
-from kingslayer.formats.detect import load
-from kingslayer.formats.reading import Imported
 from kingslayer.harness.check import check
 from kingslayer.history.op import Op
 

@@ -8,8 +8,8 @@ from random import Random
 
 import pytest
 
+from kingslayer.addons.histories import detect, server_logs
 from kingslayer.api.errors import HistoryError, UsageError
-from kingslayer.formats import detect, server_logs
 from kingslayer.text import text_files
 from tests.unit.formats.fuzz_readers import SEEDS, hold_check
 from tests.unit.formats.saved_records import FORMS, as_events, as_lines, in_turn

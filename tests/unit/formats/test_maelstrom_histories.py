@@ -2,10 +2,10 @@
 
 import pytest
 
+from kingslayer.addons.histories.export import write_edn
+from kingslayer.addons.maelstrom.workloads import WORKLOADS
 from kingslayer.api.errors import HistoryError
 from kingslayer.checkers import MODEL_NAMES
-from kingslayer.formats.export import write_edn
-from kingslayer.harness.subjects.maelstrom.workloads import WORKLOADS
 from tests.unit.formats.saved_records import as_lines, checked, in_turn
 
 FINAL = ", :final? true"

@@ -10,11 +10,11 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from kingslayer.addons.histories import edn_events, jepsen_maps
+from kingslayer.addons.histories.detect import NO_CHOICES, FormatChoices
+from kingslayer.addons.histories.text import Text
 from kingslayer.api.errors import HistoryError, UsageError
-from kingslayer.formats import edn_events, jepsen_maps
-from kingslayer.formats.detect import NO_CHOICES, FormatChoices
 from kingslayer.formats.edn_writer import write
-from kingslayer.formats.text import Text
 from kingslayer.harness.check import check
 from kingslayer.history.verdict import Summary
 from tests import kernel_forms
@@ -198,7 +198,9 @@ def test_the_scan_reads_what_the_general_way_reads(form: str, calls: list[tuple[
         for kind in (":invoke", ":ok")
     ]
     file = Text("drawn", "\n".join(lines).encode())
-    found = edn_events.scanned(file.data, file.path, kernel_forms.load("edn_scan", form, "kingslayer._kernels"))
+    found = edn_events.scanned(
+        file.data, file.path, kernel_forms.load("edn_scan", form, "kingslayer.addons.histories._kernels")
+    )
     general = jepsen_maps._collected(file)
     assert found is not None
     for name in ("process", "type", "number", "time"):

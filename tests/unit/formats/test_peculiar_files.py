@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
+from kingslayer.addons.histories.detect import NO_CHOICES, FormatChoices
 from kingslayer.api.errors import HistoryError
-from kingslayer.formats.detect import NO_CHOICES, FormatChoices
 from kingslayer.harness.check import check
 from tests.unit.formats.test_meaning_of_records import checked, event
 

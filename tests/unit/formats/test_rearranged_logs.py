@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 import pytest
 
-from kingslayer.formats import table, text_logs
+from kingslayer.addons.histories import table, text_logs
 from tests.unit.formats.saved_records import as_lines
 
 SEEDS = range(16)

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 from msgspec import UNSET
 
+from kingslayer.addons.histories.detect import FormatChoices
+from kingslayer.addons.histories.names import Renames
 from kingslayer.api.errors import HistoryError
-from kingslayer.formats.detect import FormatChoices
-from kingslayer.formats.names import Renames
 from kingslayer.harness.check import check
 
 FOLDER = Path(__file__).with_name("cases")

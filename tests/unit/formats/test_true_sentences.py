@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from msgspec import UNSET
 
-from kingslayer.formats.detect import FormatChoices
+from kingslayer.addons.histories.detect import FormatChoices
 from kingslayer.harness.check import check
 from kingslayer.reports.data import build
 from kingslayer.reports.text import explain

@@ -7,9 +7,9 @@ from collections.abc import Callable, Coroutine
 from typing import Any, NamedTuple
 from unittest.mock import patch
 
+from kingslayer.addons.team.service.engines import Facets, facets_at
+from kingslayer.addons.team.team import Team
 from kingslayer.api.errors import Definite
-from kingslayer.team.service.engines import Facets, facets_at
-from kingslayer.team.team import Team
 from tests import virtual_time
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kingslayer.team.leases.belief import DRIFT, MARGIN_S, Belief
+from kingslayer.addons.team.leases.belief import DRIFT, MARGIN_S, Belief
 
 TTLS = st.floats(0.5, 1000)
 STEPS = st.lists(st.tuples(*[st.floats(0, 500)] * 3), min_size=1, max_size=10)

@@ -18,19 +18,19 @@ from unittest.mock import patch
 import pytest
 from msgspec.structs import replace
 
+from kingslayer.addons.team.leaders import leading
+from kingslayer.addons.team.leaders.leading import AgentCandidate
+from kingslayer.addons.team.leases.belief import Belief
+from kingslayer.addons.team.leases.keeping import LeasedKey
+from kingslayer.addons.team.leases.roster import Roster
+from kingslayer.addons.team.service.engines import Facets
+from kingslayer.addons.team.storage.calls import FacetClients
+from kingslayer.addons.team.tasks.board import TaskBoard
+from kingslayer.addons.team.tasks.cards import LEASE_S
+from kingslayer.addons.team.tasks.claiming import Claimer
+from kingslayer.addons.team.tasks.cleaning import clean_up
+from kingslayer.addons.team.team import Team
 from kingslayer.api.errors import HarnessError
-from kingslayer.team.leaders import leading
-from kingslayer.team.leaders.leading import AgentCandidate
-from kingslayer.team.leases.belief import Belief
-from kingslayer.team.leases.keeping import LeasedKey
-from kingslayer.team.leases.roster import Roster
-from kingslayer.team.service.engines import Facets
-from kingslayer.team.storage.calls import FacetClients
-from kingslayer.team.tasks.board import TaskBoard
-from kingslayer.team.tasks.cards import LEASE_S
-from kingslayer.team.tasks.claiming import Claimer
-from kingslayer.team.tasks.cleaning import clean_up
-from kingslayer.team.team import Team
 from tests.unit.team.in_memory import Link, agent, play
 
 BROKEN = "two agents do the same work"

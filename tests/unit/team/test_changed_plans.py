@@ -9,8 +9,8 @@ from math import inf
 import pytest
 
 from kingslayer import UsageError
-from kingslayer.team.cli import actions, answers
-from kingslayer.team.service.engines import facets_at
+from kingslayer.addons.team.cli import actions, answers
+from kingslayer.addons.team.service.engines import facets_at
 from tests.unit.team.in_memory import agent, linked, play
 from tests.unit.team.test_task_order import done_by
 from tests.wording import gives

@@ -12,15 +12,15 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from kingslayer.addons.team.cli.view import status_lines
+from kingslayer.addons.team.holds.holds import HOLDS, HeldError
+from kingslayer.addons.team.holds.patterns import overlap, parts_of
+from kingslayer.addons.team.leases.keeping import LeaseLostError
+from kingslayer.addons.team.service.engines import Facets
+from kingslayer.addons.team.storage.calls import FacetClients
+from kingslayer.addons.team.storage.records import ProjectRecords
+from kingslayer.addons.team.team import Team
 from kingslayer.api.errors import UsageError
-from kingslayer.team.cli.view import status_lines
-from kingslayer.team.holds.holds import HOLDS, HeldError
-from kingslayer.team.holds.patterns import overlap, parts_of
-from kingslayer.team.leases.keeping import LeaseLostError
-from kingslayer.team.service.engines import Facets
-from kingslayer.team.storage.calls import FacetClients
-from kingslayer.team.storage.records import ProjectRecords
-from kingslayer.team.team import Team
 from tests.unit.team.in_memory import Link, agent, play
 from tests.wording import gives
 

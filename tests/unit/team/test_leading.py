@@ -8,14 +8,14 @@ from unittest.mock import patch
 
 import pytest
 
+from kingslayer.addons.team.leaders.leader_state import best
+from kingslayer.addons.team.leaders.leading import Leading, SteppedDownError
+from kingslayer.addons.team.leases.keeping import LeaseLostError
+from kingslayer.addons.team.leases.roster import Agent
+from kingslayer.addons.team.service.engines import Facets
+from kingslayer.addons.team.tasks.cards import LEASE_S
+from kingslayer.addons.team.team import Team
 from kingslayer.api.errors import UsageError
-from kingslayer.team.leaders.leader_state import best
-from kingslayer.team.leaders.leading import Leading, SteppedDownError
-from kingslayer.team.leases.keeping import LeaseLostError
-from kingslayer.team.leases.roster import Agent
-from kingslayer.team.service.engines import Facets
-from kingslayer.team.tasks.cards import LEASE_S
-from kingslayer.team.team import Team
 from tests.unit.team.in_memory import Link, agent, linked, play
 
 
@@ -235,7 +235,7 @@ def test_a_busy_leader_makes_way_only_for_another_machine(host: str, makes_way: 
 
     async def scene(facets: Facets) -> None:
         now_s, start_s = asyncio.get_running_loop().time, asyncio.get_running_loop().time()
-        with patch("kingslayer.team.leases.roster.host", side_effect=["same", host]):
+        with patch("kingslayer.addons.team.leases.roster.host", side_effect=["same", host]):
             teams = [agent(facets), agent(facets)]
 
         async def lead(team: Team) -> None:

@@ -5,7 +5,7 @@ import runpy
 from contextlib import nullcontext, suppress
 from pathlib import Path
 
-EXITS = runpy.run_path(str(Path(__file__).parents[3] / "team/tasks/loop_exits.py"))
+EXITS = runpy.run_path(str(Path(__file__).parents[3] / "src/kingslayer/addons/team/tasks/loop_exits.py"))
 IN_ORDER = [
     "break",
     "return",

@@ -9,9 +9,9 @@ from functools import partial
 import pytest
 from mcp.server.mcpserver.exceptions import ToolError
 
+from kingslayer.addons.team.cli.mcp_server import Tools, server_of
+from kingslayer.addons.team.team import Team
 from kingslayer.team import HeldError
-from kingslayer.team.cli.mcp_server import Tools, server_of
-from kingslayer.team.team import Team
 from tests.unit.team.in_memory import agent, linked, play
 from tests.wording import gives
 

@@ -11,10 +11,10 @@ import pytest
 from click.testing import CliRunner
 
 from kingslayer import UsageError
+from kingslayer.addons.team.cli.main import team as command
+from kingslayer.addons.team.holds import guard
+from kingslayer.addons.team.service import places
 from kingslayer.team import HeldError
-from kingslayer.team.cli.main import team as command
-from kingslayer.team.holds import guard
-from kingslayer.team.service import places
 from tests.unit.team.in_memory import agent, play
 
 

@@ -7,11 +7,11 @@ from contextlib import suppress
 
 import pytest
 
+from kingslayer.addons.team.service.engines import facets_at
+from kingslayer.addons.team.tasks.cards import LEASE_S
 from kingslayer.api.errors import UsageError
 from kingslayer.api.facets import Range
 from kingslayer.team import HeldError, LeaseLostError, SteppedDownError
-from kingslayer.team.service.engines import facets_at
-from kingslayer.team.tasks.cards import LEASE_S
 from tests.unit.team.in_memory import agent, linked, play
 from tests.wording import gives
 

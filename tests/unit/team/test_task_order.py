@@ -9,12 +9,12 @@ from random import Random
 
 import pytest
 
+from kingslayer.addons.team.storage.versions import plain
+from kingslayer.addons.team.tasks.card_index import index_of
+from kingslayer.addons.team.tasks.cards import LEASE_S, OFFER_S
+from kingslayer.addons.team.tasks.claiming import WINDOW
 from kingslayer.api.errors import UsageError
 from kingslayer.team import NotFreeError
-from kingslayer.team.storage.versions import plain
-from kingslayer.team.tasks.card_index import index_of
-from kingslayer.team.tasks.cards import LEASE_S, OFFER_S
-from kingslayer.team.tasks.claiming import WINDOW
 from tests.unit.team.in_memory import agent, linked, play
 
 

@@ -12,15 +12,15 @@ from unittest.mock import AsyncMock
 
 import pytest
 
+from kingslayer.addons.team.cli import actions
+from kingslayer.addons.team.leaders.leaderships import Leaderships
+from kingslayer.addons.team.service.engines import Facets
+from kingslayer.addons.team.tasks import working
+from kingslayer.addons.team.tasks.board import TaskInfo
+from kingslayer.addons.team.tasks.cards import LEASE_S
+from kingslayer.addons.team.team import Team
 from kingslayer.api.errors import Indefinite, UsageError
 from kingslayer.team import UnreachableError
-from kingslayer.team.cli import actions
-from kingslayer.team.leaders.leaderships import Leaderships
-from kingslayer.team.service.engines import Facets
-from kingslayer.team.tasks import working
-from kingslayer.team.tasks.board import TaskInfo
-from kingslayer.team.tasks.cards import LEASE_S
-from kingslayer.team.team import Team
 from tests.unit.team.in_memory import agent, linked, play
 
 

@@ -11,12 +11,12 @@ import click
 import pytest
 from click.testing import CliRunner
 
+from kingslayer.addons.team.cli import answers, cli_tasks, main
+from kingslayer.addons.team.cli.task_texts import items, require
+from kingslayer.addons.team.commands.commands import require_task_outside_scripts
+from kingslayer.addons.team.holds.patterns import conflict, cover_of, covers
+from kingslayer.addons.team.service.addresses import parse, without_secret
 from kingslayer.api.errors import UsageError
-from kingslayer.team.cli import answers, cli_tasks, main
-from kingslayer.team.cli.task_texts import items, require
-from kingslayer.team.commands.commands import require_task_outside_scripts
-from kingslayer.team.holds.patterns import conflict, cover_of, covers
-from kingslayer.team.service.addresses import parse, without_secret
 from tests.unit.team.in_memory import agent, play
 from tests.wording import gives
 

@@ -6,12 +6,12 @@ import asyncio
 
 import pytest
 
+from kingslayer.addons.team.service.engines import facets_at
+from kingslayer.addons.team.storage.calls import FacetClients
+from kingslayer.addons.team.storage.versions import NewerRecordError, UnreadableError
+from kingslayer.addons.team.tasks.sure_tasks import VerifiedTasks
 from kingslayer.api.errors import Definite, UsageError
 from kingslayer.api.facets import Task
-from kingslayer.team.service.engines import facets_at
-from kingslayer.team.storage.calls import FacetClients
-from kingslayer.team.storage.versions import NewerRecordError, UnreadableError
-from kingslayer.team.tasks.sure_tasks import VerifiedTasks
 from tests.unit.team.in_memory import agent, play
 
 

@@ -6,11 +6,11 @@ from contextlib import asynccontextmanager, suppress
 
 import pytest
 
+from kingslayer.addons.team.cli import actions
+from kingslayer.addons.team.leaders.leader_state import best
+from kingslayer.addons.team.leases.roster import Agent
 from kingslayer.api.errors import UsageError
 from kingslayer.team import SteppedDownError
-from kingslayer.team.cli import actions
-from kingslayer.team.leaders.leader_state import best
-from kingslayer.team.leases.roster import Agent
 from tests.unit.team.in_memory import agent, linked, play
 
 

@@ -9,9 +9,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from kingslayer.addons.libraries.job_checkers.losses import AtLeastOnce
+from kingslayer.addons.libraries.job_checkers.repeats import AtMostOnce, NeverAtTheSameTime
 from kingslayer.api.errors import HistoryError
-from kingslayer.checkers.jobs.losses import AtLeastOnce
-from kingslayer.checkers.jobs.repeats import AtMostOnce, NeverAtTheSameTime
 from kingslayer.history.history import History
 from kingslayer.history.op import ENDED
 from tests.unit.checkers.histories import NEVER, NO_CALL, SECOND_NS, Did, fault, history

@@ -4,8 +4,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from kingslayer.addons.libraries.job_checkers.periods import SPARE, EveryPeriod, OncePerPeriod
 from kingslayer.api.errors import HistoryError
-from kingslayer.checkers.jobs.periods import SPARE, EveryPeriod, OncePerPeriod
 from kingslayer.history.op import WATCHED
 from tests.unit.checkers.histories import NO_CALL, Did, fault, stall
 from tests.unit.checkers.jobs.test_jobs import drawn, run, submit

@@ -4,12 +4,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kingslayer.checkers.libraries.delivery import Delivery, NextHolder
-from kingslayer.checkers.libraries.holders import OneHolder
-from kingslayer.checkers.libraries.outcomes import Outcomes
-from kingslayer.checkers.libraries.reach import Reach
-from kingslayer.checkers.libraries.renewals import Renewal
-from kingslayer.checkers.libraries.workers import AGAIN
+from kingslayer.addons.libraries.checkers.delivery import Delivery, NextHolder
+from kingslayer.addons.libraries.checkers.holders import OneHolder
+from kingslayer.addons.libraries.checkers.outcomes import Outcomes
+from kingslayer.addons.libraries.checkers.reach import Reach
+from kingslayer.addons.libraries.checkers.renewals import Renewal
+from kingslayer.addons.libraries.checkers.workers import AGAIN
 from tests.unit.checkers.histories import Did, fault, history, outage, stall
 from tests.unit.checkers.libraries.test_function_checkers import REFUSALS, did, gone, kinds
 

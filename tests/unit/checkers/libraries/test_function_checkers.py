@@ -9,10 +9,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec import UNSET
 
-from kingslayer.checkers.libraries.belief import OneBeliever
-from kingslayer.checkers.libraries.delivery import Delivery, NextHolder
-from kingslayer.checkers.libraries.holders import OneHolder
-from kingslayer.checkers.libraries.outcomes import Outcomes
+from kingslayer.addons.libraries.checkers.belief import OneBeliever
+from kingslayer.addons.libraries.checkers.delivery import Delivery, NextHolder
+from kingslayer.addons.libraries.checkers.holders import OneHolder
+from kingslayer.addons.libraries.checkers.outcomes import Outcomes
 from kingslayer.history.op import OPEN_TIMED_OUT, TIMED_OUT
 from tests.seeds import examples
 from tests.unit.checkers.histories import NO_CALL, SECOND_NS, Did, fault, history

@@ -5,9 +5,9 @@ import math
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kingslayer.checkers.libraries.delivery import NextHolder
-from kingslayer.checkers.libraries.permits import AllPermits
-from kingslayer.checkers.libraries.shared import READ, WRITE, AtMostHolders, ReadersOrWriter
+from kingslayer.addons.libraries.checkers.delivery import NextHolder
+from kingslayer.addons.libraries.checkers.permits import AllPermits
+from kingslayer.addons.libraries.checkers.shared import READ, WRITE, AtMostHolders, ReadersOrWriter
 from tests.seeds import examples
 from tests.unit.checkers.histories import fault, history, outage
 from tests.unit.checkers.libraries.test_function_checkers import REFUSALS, did, gone, kinds

@@ -11,9 +11,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from kingslayer.addons.histories.conventions import CONVERGENT
 from kingslayer.api.errors import HistoryError, UsageError
 from kingslayer.checkers import MODEL_NAMES, MODELS, Linearizable, ModelOp, checker_for, model
-from kingslayer.formats.conventions import CONVERGENT
 from kingslayer.history.history import History
 from kingslayer.history.op import Op
 from kingslayer.history.verdict import Verdict

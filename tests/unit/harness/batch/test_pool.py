@@ -12,12 +12,12 @@ from pathlib import Path
 
 import pytest
 
+from kingslayer.addons.libraries.shared.variation import STORE
 from kingslayer.harness.batch import local_executor
 from kingslayer.harness.batch.children import COMMAND
 from kingslayer.harness.batch.local_executor import LocalExecutor
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.pool import RunPool
-from kingslayer.harness.subjects.shared.variation import STORE
 from kingslayer.history.verdict import Summary
 from kingslayer.options.config import RunConfig
 from tests.real.waiting import until_now

@@ -12,8 +12,11 @@ from random import Random
 
 import pytest
 
+from kingslayer.addons.maelstrom import processes
+from kingslayer.addons.ssh.hosts import read_hosts
+from kingslayer.addons.team.leaders import leader_state
+from kingslayer.addons.team.tasks import board
 from kingslayer.api.errors import HistoryError, UsageError
-from kingslayer.clusters.backends.ssh.hosts import read_hosts
 from kingslayer.coordinator.machine.tasks import TaskTable
 from kingslayer.coordinator.node import http, requests, transaction_api
 from kingslayer.harness.batch.night.plan import Night, read_toml
@@ -23,7 +26,6 @@ from kingslayer.harness.check import check, export
 from kingslayer.harness.findings.cases import read_case
 from kingslayer.harness.findings.known import Known, add_known, read_known
 from kingslayer.harness.signals import deadline
-from kingslayer.harness.subjects.maelstrom import processes
 from kingslayer.history.history import History
 from kingslayer.history.verdict import Verdict
 from kingslayer.nemesis.schedule import file, language, overlap
@@ -31,8 +33,6 @@ from kingslayer.nemesis.schedule.plan import Phase, plan
 from kingslayer.options import limits
 from kingslayer.options.config import OPTIONS
 from kingslayer.reports.text import explain
-from kingslayer.team.leaders import leader_state
-from kingslayer.team.tasks import board
 from kingslayer.text import progress
 from kingslayer.text.terminal import say
 from tests.source import ROOT

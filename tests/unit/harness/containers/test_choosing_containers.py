@@ -12,11 +12,11 @@ from typing import Any
 import pytest
 
 from kingslayer import Containers, UsageError
+from kingslayer.addons.containers.api import Chosen
+from kingslayer.addons.containers.find import ONE_OFF, PROJECT, SERVICE, Container, choose
+from kingslayer.addons.containers.links import check_network, links_between
+from kingslayer.addons.containers.processes import check_kill
 from kingslayer.clusters.agent.foreign_links import IN, removal
-from kingslayer.harness.containers.api import Chosen
-from kingslayer.harness.containers.find import ONE_OFF, PROJECT, SERVICE, Container, choose
-from kingslayer.harness.containers.links import check_network, links_between
-from kingslayer.harness.containers.processes import check_kill
 
 CACHE = Container("db" * 32, "cache", labels={"tier": "data"}, addresses={"back": "10.0.0.2"})
 UP = [

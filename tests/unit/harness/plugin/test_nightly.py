@@ -311,7 +311,7 @@ def test_a_scheduler_that_cannot_be_used_is_a_usage_error(pytester, monkeypatch)
         assert result.ret == pytest.ExitCode.USAGE_ERROR
         return result.stderr.str()
 
-    monkeypatch.setattr("kingslayer.harness.batch.remote.fleet.CONNECT_S", 0.2)
+    monkeypatch.setattr("kingslayer.addons.dask.fleet.CONNECT_S", 0.2)
     with socket.socket() as deaf:
         deaf.bind(("127.0.0.1", 0))
         pytester.makeini(f"[pytest]\ncluster_scheduler = tcp://127.0.0.1:{deaf.getsockname()[1]}")

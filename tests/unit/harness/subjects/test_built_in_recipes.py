@@ -5,12 +5,12 @@ import asyncio
 import pytest
 
 from kingslayer import Claim, ContractError, Definite, Features, Grant, Indefinite, Task, UsageError, Workers
+from kingslayer.addons.libraries.library.instance import WorkerRecipe
+from kingslayer.addons.libraries.recipes.built_in import use_of
+from kingslayer.addons.libraries.recipes.channel import InstanceChannel
+from kingslayer.addons.libraries.recipes.system import primitives_in, system_class
 from kingslayer.api.facet_values import TRIAL_PREFIX
 from kingslayer.clusters.systems.described.facet import DescribedFacet
-from kingslayer.harness.subjects.library.instance import WorkerRecipe
-from kingslayer.harness.subjects.recipes.built_in import use_of
-from kingslayer.harness.subjects.recipes.channel import InstanceChannel
-from kingslayer.harness.subjects.recipes.system import primitives_in, system_class
 from kingslayer.primitives.registry import resolve
 from tests.real import recipes
 from tests.real.built_in_recipes import Election, Lock, Queue

@@ -14,6 +14,8 @@ import pytest
 from click.testing import CliRunner
 
 from kingslayer import AnomalyFound, ContractError, RunConfig, Summary, UsageError, Workers
+from kingslayer.addons.maelstrom import run as maelstrom
+from kingslayer.addons.maelstrom.options import Options
 from kingslayer.api.nodes import Role
 from kingslayer.harness.batch.local_executor import LocalExecutor
 from kingslayer.harness.batch.night.run import run_night
@@ -24,8 +26,6 @@ from kingslayer.harness.cli.main import cli
 from kingslayer.harness.run.observer import Quiet
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.cluster import session
-from kingslayer.harness.subjects.maelstrom import run as maelstrom
-from kingslayer.harness.subjects.maelstrom.options import Options
 from kingslayer.history.effects import Effect
 from kingslayer.nemesis import FAMILIES, Family, family
 from kingslayer.nemesis.measure import require_running, signal_servers, wait_states

@@ -9,9 +9,9 @@ from unittest.mock import AsyncMock, patch
 import pytest
 
 from kingslayer import ContractError, Definite, Operation, Primitive, Role, UsageError, Workers
-from kingslayer.harness.subjects.library.instance import WorkerRecipe
-from kingslayer.harness.subjects.recipes.client import InstanceFacet
-from kingslayer.harness.subjects.recipes.system import system_class
+from kingslayer.addons.libraries.library.instance import WorkerRecipe
+from kingslayer.addons.libraries.recipes.client import InstanceFacet
+from kingslayer.addons.libraries.recipes.system import system_class
 from kingslayer.history.op import Call
 from kingslayer.primitives.signatures import signatures_of
 from kingslayer.workloads.own.client import OwnClient

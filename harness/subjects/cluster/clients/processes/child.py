@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, NamedTuple
 
+from kingslayer.addons.team.facets import facet_factory
 from kingslayer.api.capabilities import KnowsNodes
 from kingslayer.clusters.processes.channel import Callee
 from kingslayer.clusters.processes.frames import (
@@ -25,7 +26,6 @@ from kingslayer.clusters.processes.frames import (
     encode,
 )
 from kingslayer.harness.signals.hooks import contained
-from kingslayer.harness.subjects.cluster.clients.team_facets import facet_factory
 from kingslayer.harness.subjects.cluster.registry import make_system
 
 

@@ -8,10 +8,10 @@ from threading import Thread
 
 import pytest
 
+from kingslayer.addons.ssh.backend import SshBackend
+from kingslayer.addons.ssh.hosts import Host, read_hosts
+from kingslayer.addons.ssh.look import abilities
 from kingslayer.api.errors import ClusterError, UsageError
-from kingslayer.clusters.backends.ssh.backend import SshBackend
-from kingslayer.clusters.backends.ssh.hosts import Host, read_hosts
-from kingslayer.clusters.backends.ssh.look import abilities
 from kingslayer.harness.subjects.cluster.reach import ports
 
 LOOK = """connection 10.0.0.9 50001 10.0.0.1 22

@@ -3,8 +3,8 @@
 from collections.abc import Collection
 
 from kingslayer import Cause, RunConfig
+from kingslayer.addons.dask.roster import STRIKES_MAX, WITNESSES, Attempts, DaskRoster, may_be_workers_fault
 from kingslayer.harness.batch.outcome import Outcome
-from kingslayer.harness.batch.remote.roster import STRIKES_MAX, WITNESSES, Attempts, DaskRoster, may_be_workers_fault
 from kingslayer.history.verdict import Anomaly, Summary
 
 CONFIG = RunConfig(system="memory")

@@ -7,9 +7,10 @@ from pathlib import Path
 import pytest
 
 from kingslayer import RunConfig, UsageError
-from kingslayer.harness.batch.remote import archive, fingerprints
-from kingslayer.harness.batch.remote.inputs import BuildInputs
-from kingslayer.harness.batch.remote.snapshots import Snapshots
+from kingslayer.addons.dask import archive
+from kingslayer.addons.dask.snapshots import Snapshots
+from kingslayer.harness.batch import fingerprints
+from kingslayer.harness.batch.build_inputs import BuildInputs
 from tests.wording import gives
 
 DESCRIBED = RunConfig(system="db.toml", version="2")

@@ -11,14 +11,14 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from kingslayer.addons.libraries.library.board import ScriptBoard
+from kingslayer.addons.libraries.library.client import FunctionClient
+from kingslayer.addons.libraries.library.outages import Outages
+from kingslayer.addons.libraries.library.processes import LibraryProcess, _own_modules
+from kingslayer.addons.libraries.library.promises import Promises
+from kingslayer.addons.libraries.library.work import OUTAGE_WAITS_MAX, ROUND_S, WorkerScripts
+from kingslayer.addons.libraries.shared.faults import FIRST_POINTS, groups, planned
 from kingslayer.api.errors import Definite, Indefinite
-from kingslayer.harness.subjects.library.board import ScriptBoard
-from kingslayer.harness.subjects.library.client import FunctionClient
-from kingslayer.harness.subjects.library.outages import Outages
-from kingslayer.harness.subjects.library.processes import LibraryProcess, _own_modules
-from kingslayer.harness.subjects.library.promises import Promises
-from kingslayer.harness.subjects.library.work import OUTAGE_WAITS_MAX, ROUND_S, WorkerScripts
-from kingslayer.harness.subjects.shared.faults import FIRST_POINTS, groups, planned
 from kingslayer.history.op import Call
 from kingslayer.options.config import RunConfig
 

@@ -97,7 +97,7 @@ def test_a_read_write_lock():
 
 SCHEDULER = """
 import os, sys, time
-from kingslayer.job import run_job
+from kingslayer.addons.libraries.job import run_job
 
 job, mode, due = open("job").read(), sys.argv[1], int(float(open("since").read()) * 10)
 while True:

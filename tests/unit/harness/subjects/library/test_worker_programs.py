@@ -13,11 +13,11 @@ from pathlib import Path
 import pytest
 
 from kingslayer import ContractError, UsageError
-from kingslayer.checkers.jobs.runs import RUN, SUBMIT
+from kingslayer.addons.libraries.described import Described
+from kingslayer.addons.libraries.job_checkers.runs import RUN, SUBMIT
+from kingslayer.addons.libraries.shared.kind import python_arguments
 from kingslayer.harness.run.observer import Quiet
 from kingslayer.harness.run.store import RunFolder
-from kingslayer.harness.subjects.described import Described
-from kingslayer.harness.subjects.shared.kind import python_arguments
 from tests.source import ROOT
 from tests.unit.harness.served_locks import COMMAND
 from tests.wording import gives

@@ -9,9 +9,9 @@ from types import SimpleNamespace
 import pytest
 
 from kingslayer import AnomalyFound, Inconclusive, UsageError, Workers
+from kingslayer.addons.libraries.shared import progress
 from kingslayer.harness.run.observer import Progress
 from kingslayer.harness.run.store import RunFolder
-from kingslayer.harness.subjects.shared import progress
 from tests.wording import gives
 
 InVirtualTime = partial(Workers, virtual_time=True, count=3, seed=1)

@@ -14,10 +14,10 @@ from types import SimpleNamespace
 import pytest
 
 from kingslayer import AnomalyFound, Inconclusive, UsageError, Workers
+from kingslayer.addons.serve import listing
 from kingslayer.clusters.agent.processes import state_of
 from kingslayer.harness.check import check
 from kingslayer.harness.run.store import RunFolder
-from kingslayer.harness.serve import listing
 from tests.unit.harness.file_libraries import Elector, Guarded, Lease, Queue, RecordLock
 from tests.wording import gives
 

@@ -4,11 +4,11 @@ import sys
 
 import pytest
 
+from kingslayer.addons.maelstrom import processes
+from kingslayer.addons.maelstrom.fixture import Maelstrom
+from kingslayer.addons.maelstrom.options import Options
+from kingslayer.addons.maelstrom.tracebacks import first_traceback
 from kingslayer.api.errors import AnomalyFound, ContractError, UsageError
-from kingslayer.harness.plugin.programs import Maelstrom
-from kingslayer.harness.subjects.maelstrom import processes
-from kingslayer.harness.subjects.maelstrom.options import Options
-from kingslayer.harness.subjects.maelstrom.tracebacks import first_traceback
 from kingslayer.options.limits import CLIENTS_MAX, NODES_MAX, RUN_S_MAX
 from tests.wording import gives
 

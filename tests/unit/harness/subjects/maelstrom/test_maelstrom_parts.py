@@ -12,19 +12,19 @@ from typing import Any
 import pytest
 
 from kingslayer import workloads
+from kingslayer.addons.maelstrom import run
+from kingslayer.addons.maelstrom.client import Complaints, MaelstromConnection
+from kingslayer.addons.maelstrom.fixture import Maelstrom
+from kingslayer.addons.maelstrom.network import Body, MaelstromNetwork, Packet
+from kingslayer.addons.maelstrom.options import Options
+from kingslayer.addons.maelstrom.services import services
+from kingslayer.addons.maelstrom.topology import topology
+from kingslayer.addons.maelstrom.workloads import Broadcast, MaelstromWorkload, TxnRwRegister, checkers_for
 from kingslayer.api.errors import AnomalyFound, ContractError, Inconclusive, OpError, UsageError
 from kingslayer.harness.check import check
-from kingslayer.harness.plugin.programs import Maelstrom
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.signals.stop import Stop
 from kingslayer.harness.subjects.kinds import kind_of
-from kingslayer.harness.subjects.maelstrom import run
-from kingslayer.harness.subjects.maelstrom.client import Complaints, MaelstromConnection
-from kingslayer.harness.subjects.maelstrom.network import Body, MaelstromNetwork, Packet
-from kingslayer.harness.subjects.maelstrom.options import Options
-from kingslayer.harness.subjects.maelstrom.services import services
-from kingslayer.harness.subjects.maelstrom.topology import topology
-from kingslayer.harness.subjects.maelstrom.workloads import Broadcast, MaelstromWorkload, TxnRwRegister, checkers_for
 from kingslayer.history.op import Call
 from tests.source import ROOT
 from tests.unit.checkers.histories import Did, history

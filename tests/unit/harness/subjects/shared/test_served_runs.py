@@ -17,6 +17,12 @@ from pathlib import Path
 import pytest
 
 from kingslayer import ClusterError, ContractError, JobQueue, Server, UsageError, Workers
+from kingslayer.addons.libraries.shared import server_nodes
+from kingslayer.addons.libraries.shared.faults import chosen, planned
+from kingslayer.addons.libraries.shared.kind import python_arguments
+from kingslayer.addons.libraries.shared.served import server_faults, serving
+from kingslayer.addons.libraries.shared.server import Address
+from kingslayer.addons.libraries.shared.variation import VARIATION
 from kingslayer.clusters.agent.processes import thread_states
 from kingslayer.harness.batch.place import ExecutorConfig
 from kingslayer.harness.batch.shrink import run as shrinking
@@ -24,12 +30,6 @@ from kingslayer.harness.batch.shrink.cases import Case
 from kingslayer.harness.batch.shrink.changes import fewer_workers
 from kingslayer.harness.batch.shrink.trials import PoolTrials, TimeBudget
 from kingslayer.harness.run.store import RunFolder
-from kingslayer.harness.subjects.shared import server_nodes
-from kingslayer.harness.subjects.shared.faults import chosen, planned
-from kingslayer.harness.subjects.shared.kind import python_arguments
-from kingslayer.harness.subjects.shared.served import server_faults, serving
-from kingslayer.harness.subjects.shared.server import Address
-from kingslayer.harness.subjects.shared.variation import VARIATION
 from kingslayer.options.config import RunConfig
 from tests.regression_cases import written
 from tests.source import ROOT
@@ -116,7 +116,7 @@ def test_a_test_beside_the_current_folder_is_repeated(monkeypatch):
         Path(name).mkdir()
     Path("tests/other.py").touch()
     Path("tests/test_it.py").write_text(
-        "from kingslayer.harness.subjects.shared.checks import config_of\n"
+        "from kingslayer.addons.libraries.shared.checks import config_of\n"
         "def test_it():\n"
         "    print(config_of('library', 'Lock', 'lock', dict(count=2, faults=(), patience=1, seed=1), 1).replay)\n"
     )

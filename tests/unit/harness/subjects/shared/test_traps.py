@@ -5,8 +5,8 @@ from functools import partial
 
 import pytest
 
+from kingslayer.addons.libraries.shared.traps import CallBreakpoint, call_async, call_plain
 from kingslayer.api.errors import Indefinite
-from kingslayer.harness.subjects.shared.traps import CallBreakpoint, call_async, call_plain
 from kingslayer.nemesis.sites import AWAIT, CallAim
 
 LIBRARY = """import asyncio

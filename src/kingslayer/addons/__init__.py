@@ -1,0 +1,1 @@
+"""The add-ons: uses of kingslayer beside its main job. The core imports none of them."""

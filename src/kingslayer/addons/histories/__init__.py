@@ -1,0 +1,1 @@
+"""Reads the histories and logs of other tools, and writes histories for them."""

@@ -1,0 +1,1 @@
+"""Tests of a user's lock, election or claim library, and of whole job queues."""

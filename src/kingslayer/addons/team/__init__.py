@@ -1,0 +1,1 @@
+"""Teams of agents. Users import kingslayer.team, which has the public names."""
