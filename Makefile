@@ -161,7 +161,7 @@ fuzz: .venv/.kernels
 readers: .venv/.kernels
 	$(UV_INSTALL) --quiet --group fuzz
 	for reader in edn csv json log holds; do \
-	$(BIN)/python -m tests.unit.formats.fuzz_readers $$reader $(or $(SECONDS),600) || exit; done
+	$(BIN)/python -m tests.addons.histories.fuzz_readers $$reader $(or $(SECONDS),600) || exit; done
 
 # Small mistakes in the contract, the evidence, some checkers, the judge and the plan, each of which must fail a test (PART=contract JOBS=1).
 mutants: .venv/.kernels

@@ -17,7 +17,7 @@ from kingslayer.harness.batch.journal import RUNS
 from kingslayer.harness.batch.sessions.overview import Overview
 from kingslayer.harness.batch.sessions.record import read_record
 from kingslayer.harness.findings.cases import mark_known, read_case
-from tests.real.dask_fleet import loopback
+from tests.addons.dask.dask_fleet import loopback
 
 LONG = True
 TINY = {"workers": 2, "budget_s": 90, "runs_min": 20, "loss_rate": 0.005}

@@ -15,7 +15,7 @@ import time
 from pathlib import Path
 
 from benchmarks.run import show
-from tests.real.ssh_hosts import ssh_hosts
+from tests.addons.ssh.ssh_hosts import ssh_hosts
 
 REAL = True
 LONG = True

@@ -7,7 +7,7 @@ import time
 from pathlib import Path
 
 from kingslayer.harness.batch.night.run import run_night
-from tests.real.dask_fleet import fleet
+from tests.addons.dask.dask_fleet import fleet
 
 REAL = True
 LONG = True

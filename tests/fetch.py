@@ -15,7 +15,8 @@ from kingslayer.clusters.backends.docker import DockerBackend
 from kingslayer.clusters.packages import images
 from kingslayer.clusters.packages.sources import SourceError
 from kingslayer.harness.subjects.cluster.registry import make_system, split_system
-from tests.real import probe_image, ssh_hosts, web_containers
+from tests.addons.ssh import ssh_hosts
+from tests.real import probe_image, web_containers
 from tests.versions import KEPT
 
 SYSTEMS = ("etcd", "etcd:3.4.23", "zookeeper", "consul", "nats", "redis", "coordinator")

@@ -36,7 +36,6 @@ SLOW_FILES = {
     """,
     "unit/clusters/": "described_members fetch simulated simulated_runs simulated_transports sources",
     "unit/coordinator/": "coordinator_start coordinator_versions",
-    "unit/formats/": "*",
     "unit/generator/": "generator",
     "unit/harness/": """
         broken_replicas campaign ci_recipes every_subject exact handovers hosts hunt interrupt job_queue_runs
@@ -46,7 +45,6 @@ SLOW_FILES = {
         wrong_systems wrong_verdicts
     """,
     "unit/nemesis/": "scenario_plans",
-    "unit/team/": "*",
     "unit/workloads/": """
         election_runs life_cycles list_runs lock_workload membership_runs plain_services task_runs times_to_live
         transaction_runs watch_and_lease_runs

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.contract.shell import Shell
-from tests.contract.test_team_commands import (  # noqa: F401 (pytest collects them, with the fixture below)
+from tests.addons.team.shell import Shell
+from tests.addons.team.test_team_commands import (  # noqa: F401 (pytest collects them, with the fixture below)
     test_a_killed_agent_s_task_goes_to_another_one,
     test_children_do_not_outlive_their_supervisor,
     test_nobody_commits_what_another_agent_holds,

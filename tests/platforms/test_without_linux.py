@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.addons.serve.test_server import ask
 from tests.pages import stage
-from tests.pages.test_server import ask
 from tests.platforms import SYSTEMS, environment
 from tests.real.waiting import until_now
 from tests.source import ROOT
@@ -161,7 +161,7 @@ def test_a_pause_does_not_accuse_a_maelstrom_program_on_macos(tmp_path: Path) ->
 
 @pytest.mark.soak
 @pytest.mark.timeout(1800)
-@pytest.mark.parametrize("tests", ["tests/unit/checkers", "tests/unit/formats"])
+@pytest.mark.parametrize("tests", ["tests/unit/checkers", "tests/addons/histories"])
 @pytest.mark.parametrize("system", SYSTEMS)
 def test_unit_tests_pass(system: str, tests: str) -> None:
     """Checkers and formats give the same results everywhere."""

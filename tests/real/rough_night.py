@@ -13,7 +13,7 @@ from collections import Counter
 from pathlib import Path
 
 from kingslayer.harness.batch.children import COMMAND
-from tests.real.dask_fleet import Loopback, loopback, other_kingslayer
+from tests.addons.dask.dask_fleet import Loopback, loopback, other_kingslayer
 
 SYSTEM = """
 import os

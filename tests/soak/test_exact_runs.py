@@ -20,7 +20,7 @@ from kingslayer.harness.batch import children
 from kingslayer.harness.exact import emulator
 from kingslayer.harness.replays import replay
 from kingslayer.nemesis.families import FAMILIES
-from tests.real.dask_fleet import local_scheduler
+from tests.addons.dask.dask_fleet import local_scheduler
 from tests.real.judged import COMMAND
 from tests.real.test_shared_services import FAULTS as OF_SERVICES
 from tests.real.waiting import until_now

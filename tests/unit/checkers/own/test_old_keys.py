@@ -5,7 +5,7 @@ import pytest
 from kingslayer import History, Op
 from kingslayer.checkers.every_run.liveness import Liveness
 from kingslayer.history.op import FINAL, RUN
-from tests.real.recipes import mutex
+from tests.addons.libraries.recipes import mutex
 
 
 def take(process, key, outcome):

@@ -8,7 +8,7 @@ from kingslayer.checkers.own import sessions
 from kingslayer.primitives.signatures import NUMBER
 from kingslayer.units import SECOND_NS
 from kingslayer.workloads.own.keys import OwnKeys
-from tests.real.recipes import mutex
+from tests.addons.libraries.recipes import mutex
 from tests.unit.checkers.own.sent import Sent, status_of
 
 

@@ -325,7 +325,7 @@ def test_a_signal_or_a_timeout_loses_no_failure(pytester, number, code):
 
 def test_ctrl_c_loses_no_failure_of_a_maelstrom_program(pytester, monkeypatch):
     """This node gives the same id to everybody. The next test does not start."""
-    monkeypatch.setenv("PYTHONPATH", str(ROOT / "tests/data/maelstrom"))
+    monkeypatch.setenv("PYTHONPATH", str(ROOT / "tests/addons/maelstrom/programs"))
     command = (sys.executable, "-c", "import tiny; tiny.serve(lambda message, body: tiny.reply(message, id=1))")
     call = f"maelstrom(*{command}, workload='unique-ids', nodes=1, time_limit=999, rate=100)"
     pytester.makepyfile(f"def test_ids(maelstrom): {call}\n{UNIT}")

@@ -26,7 +26,7 @@ from kingslayer.harness.run.observer import Result
 from kingslayer.harness.run.store import VERDICT, RunFolder
 from kingslayer.options.config import RunConfig
 from kingslayer.promises.standing import times_tested
-from tests.real.dask_fleet import loopback
+from tests.addons.dask.dask_fleet import loopback
 from tests.regression_cases import written
 
 pytest_plugins = ["pytester"]

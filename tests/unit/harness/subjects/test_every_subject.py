@@ -31,8 +31,8 @@ from kingslayer.nemesis import FAMILIES, Family, family
 from kingslayer.nemesis.measure import require_running, signal_servers, wait_states
 from kingslayer.nemesis.targets import TargetParams, pick
 from kingslayer.reports.faults import fault_text
+from tests.addons.libraries.file_libraries import RecordLock
 from tests.source import ROOT
-from tests.unit.harness.file_libraries import RecordLock
 from tests.wording import gives
 
 NODE = ROOT / "examples/maelstrom_node.py"
@@ -272,7 +272,7 @@ def test_a_wrong_table_starts_no_run(table, word):
 
 WRONG_ECHO = f"""#!{sys.executable} -S
 import sys
-sys.path.append({str(ROOT / "tests/data/maelstrom")!r})
+sys.path.append({str(ROOT / "tests/addons/maelstrom/programs")!r})
 import tiny
 tiny.serve(lambda message, body: tiny.reply(message, echo="something else"))
 """

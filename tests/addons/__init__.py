@@ -1,0 +1,1 @@
+"""The tests of the add-ons, in one folder for each."""
