@@ -15,9 +15,9 @@ from kingslayer.checkers.life_cycles import Cycle, LateCall, by_key, is_of_cycle
 from kingslayer.checkers.locks.evidence import Holders
 from kingslayer.checkers.premises import witness_premise
 from kingslayer.checkers.races import trigger_of
-from kingslayer.checkers.situations import was_sent
 from kingslayer.checkers.struck_statements import with_statements
 from kingslayer.checkers.tasks.operations import REPORTS
+from kingslayer.checkers.telling_answers import was_sent
 from kingslayer.contract.freedoms import freedoms_of
 from kingslayer.history.history import History, RecordedOperation
 from kingslayer.history.op import freeze

@@ -22,7 +22,7 @@ from kingslayer.primitives import roles
 from kingslayer.primitives.operation import Role
 from kingslayer.units import SECOND_NS
 
-RECOVERY_S: Final = 10
+REMAINS_S: Final = 10
 """How long after a heal a server may still meet the fault's remains, such as the dead connections in its pool."""
 _CHANGES: Final = (*GIVES, "cas", *roles.with_role(Role.TAKE, roles.HOLDS), "transfer", "txn")
 
@@ -64,7 +64,7 @@ class Excuse(NamedTuple):
     """One row of the table. Without `effects`, it needs no fault, and holds on all nodes at all times.
 
     Attributes:
-        ends_with_recovery: it no longer holds once the node has stored something, RECOVERY_S or more after the heal.
+        ends_with_recovery: it no longer holds once the node has stored something, REMAINS_S or more after the heal.
     """
 
     effects: tuple[Effect, ...]
@@ -239,7 +239,7 @@ def _has_recovered(history: History, fault: FaultWindow, symptom: Symptom) -> bo
     if not fault.gone or fault.end_ns is None:
         return False
 
-    settled_ns = fault.end_ns + RECOVERY_S * SECOND_NS
+    settled_ns = fault.end_ns + REMAINS_S * SECOND_NS
     if symptom.begin_ns <= settled_ns:
         return False
     for change in history.operations(_CHANGES):

@@ -13,7 +13,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 from kingslayer.checkers.findings import verdict_of
 from kingslayer.checkers.locks.hold import Hold
-from kingslayer.checkers.situations import was_sent
+from kingslayer.checkers.telling_answers import was_sent
 from kingslayer.history import checks
 from kingslayer.history.causes import Cause
 from kingslayer.history.history import History, RecordedOperation

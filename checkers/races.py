@@ -8,7 +8,7 @@ from typing import Any, Final
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from kingslayer.checkers.situations import was_sent
+from kingslayer.checkers.telling_answers import was_sent
 from kingslayer.history import checks
 from kingslayer.history.history import NEVER_COMPLETES, History, RecordedOperation
 from kingslayer.history.verdict import Verdict

@@ -18,8 +18,8 @@ from kingslayer.checkers.every_run.serving import Answers, Period, has_seen_stat
 from kingslayer.checkers.excuses import Symptom
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.premises import premise_for
-from kingslayer.checkers.situations import was_sent
 from kingslayer.checkers.symptoms import judged
+from kingslayer.checkers.telling_answers import was_sent
 from kingslayer.checkers.words import seconds
 from kingslayer.history import checks
 from kingslayer.history.causes import Cause

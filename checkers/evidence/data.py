@@ -8,7 +8,7 @@ from typing import Any
 import numpy as np
 
 from kingslayer.checkers.evidence.pieces import EvidencePiece, JudgedRun, Pieces, place
-from kingslayer.checkers.situations import named
+from kingslayer.checkers.telling_answers import named
 from kingslayer.history.columns import OK
 from kingslayer.history.history import History, RecordedOperation
 from kingslayer.history.op import CANARY, FINAL_READ, freeze

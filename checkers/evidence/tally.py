@@ -31,7 +31,7 @@ class Count(NamedTuple):
     fault: FaultWindow | None
 
 
-class _Strike(NamedTuple):
+class _VerifiedFault(NamedTuple):
     """A verified fault, with the events at which its injection began, it was in effect, and its heal began."""
 
     fault: FaultWindow
@@ -91,7 +91,7 @@ def tally(history: History, found: Iterable[Pieces]) -> dict[tuple[Promise, str]
 
 
 def _opposite_allowed(
-    pieces: Pieces, promise: Promise, strikes: Sequence[_Strike], freedoms: Freedoms
+    pieces: Pieces, promise: Promise, strikes: Sequence[_VerifiedFault], freedoms: Freedoms
 ) -> NDArray[np.bool_]:
     """Return the mask of the pieces that span a fault at which the contract would have allowed the opposite answer."""
     allowed = np.zeros(len(pieces.given), np.bool_)
@@ -107,7 +107,7 @@ def _opposite_allowed(
     return allowed
 
 
-def _under(pieces: Pieces, strikes: Sequence[_Strike]) -> Iterator[_Selection]:
+def _under(pieces: Pieces, strikes: Sequence[_VerifiedFault]) -> Iterator[_Selection]:
     """Select the evidence that counts under these faults.
 
     Evidence about state from before a fault comes first, because it gives the better examples. Then come the answers
@@ -119,7 +119,7 @@ def _under(pieces: Pieces, strikes: Sequence[_Strike]) -> Iterator[_Selection]:
         yield _Selection((strike.active < pieces.given) & (pieces.given < strike.healing), strike.fault)
 
 
-def _read_back(pieces: Pieces, restarts: Sequence[_Strike]) -> Iterator[_Selection]:
+def _read_back(pieces: Pieces, restarts: Sequence[_VerifiedFault]) -> Iterator[_Selection]:
     """Select the pieces that found a state from before a restart, when the servers had been started again."""
     for strike in restarts:
         yield _Selection(
@@ -127,7 +127,7 @@ def _read_back(pieces: Pieces, restarts: Sequence[_Strike]) -> Iterator[_Selecti
         )
 
 
-def _was_binding(pieces: Pieces, strike: _Strike) -> NDArray[np.bool_]:
+def _was_binding(pieces: Pieces, strike: _VerifiedFault) -> NDArray[np.bool_]:
     """Return the mask of the pieces whose state was binding when a fault began."""
     return (pieces.made < strike.begun) & (strike.fault.inject_ns < pieces.binds_until_ns)
 
@@ -164,7 +164,7 @@ def _first_fault(history: History) -> int:
     return next((place(history, op) for op in injections if op.key in fault_numbers), NEVER_COMPLETES)
 
 
-def _strikes(history: History) -> dict[str, list[_Strike]]:
+def _strikes(history: History) -> dict[str, list[_VerifiedFault]]:
     """Return the faults that were measured to have an effect, by family."""
     events: dict[tuple[int, str, str], int] = {}
     for op in history.non_client_events:
@@ -178,5 +178,5 @@ def _strikes(history: History) -> dict[str, list[_Strike]]:
             begun = events.get((fault.fault, INJECT, "invoke"), 0)
             active = events[fault.fault, INJECT, "ok"]
             healing = events.get((fault.fault, HEAL, "invoke"), active)
-            strikes[fault.kind].append(_Strike(fault, begun, active, healing, timed))
+            strikes[fault.kind].append(_VerifiedFault(fault, begun, active, healing, timed))
     return strikes

@@ -21,7 +21,7 @@ from kingslayer.checkers.locks.hold import UNLIMITED_NS
 from kingslayer.checkers.moved_holders import MovedHolders, holder_of
 from kingslayer.checkers.premises import premise_for
 from kingslayer.checkers.races import twin_of, without_answer
-from kingslayer.checkers.situations import contended
+from kingslayer.checkers.telling_answers import contended
 from kingslayer.history.history import History, RecordedOperation
 from kingslayer.history.leaders import CAMPAIGN, RENEW, RESIGN
 from kingslayer.history.op import FORMER, Op, freeze

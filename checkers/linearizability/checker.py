@@ -20,7 +20,7 @@ from kingslayer.checkers.linearizability.tables import MAX_BYTES
 from kingslayer.checkers.linearizability.witness import minimal_witness, part_of
 from kingslayer.checkers.models import Model
 from kingslayer.checkers.models.register import step_register
-from kingslayer.checkers.situations import reads_after_writes
+from kingslayer.checkers.telling_answers import reads_after_writes
 from kingslayer.checkers.words import LINEARIZABLE, NOT_SMALLEST, after_others, not_decided
 from kingslayer.contract.freedoms import freedoms_of
 from kingslayer.history.checks import not_checked

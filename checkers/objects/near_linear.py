@@ -22,7 +22,7 @@ from kingslayer.checkers.linearizability.forward import SearchBudget
 from kingslayer.checkers.linearizability.operations import naming, require_known
 from kingslayer.checkers.models import Model
 from kingslayer.checkers.models.model import unreadable
-from kingslayer.checkers.situations import reads_after_writes
+from kingslayer.checkers.telling_answers import reads_after_writes
 from kingslayer.checkers.words import LINEARIZABLE, did, moments, not_decided, periods, show
 from kingslayer.history.history import FAIL, INFO, NEVER_COMPLETES, History, RecordedOperation
 from kingslayer.history.op import INITIAL, Op, freeze

@@ -18,12 +18,12 @@ from kingslayer.checkers.life_cycles import is_of_cycle
 from kingslayer.checkers.locks.hold import UNLIMITED_NS
 from kingslayer.checkers.premises import forbidden
 from kingslayer.checkers.promise_rules import PromiseRules
-from kingslayer.checkers.situations import contended
 from kingslayer.checkers.symptoms import judged
 from kingslayer.checkers.tasks import hold_rules
 from kingslayer.checkers.tasks.claim_holds import ClaimHold, ClaimReader
 from kingslayer.checkers.tasks.operations import TaskHistory, TaskLog
 from kingslayer.checkers.tasks.reading import QueueReading, TaskReading
+from kingslayer.checkers.telling_answers import contended
 from kingslayer.history import checks
 from kingslayer.history.history import History
 from kingslayer.history.verdict import Verdict

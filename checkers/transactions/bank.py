@@ -10,7 +10,7 @@ from typing import Any, Final, NamedTuple
 
 from kingslayer.checkers.edn_maps import as_dict
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
-from kingslayer.checkers.situations import reads_after_writes
+from kingslayer.checkers.telling_answers import reads_after_writes
 from kingslayer.checkers.transactions.levels import refuse_levels
 from kingslayer.checkers.words import show
 from kingslayer.history.history import History, RecordedOperation

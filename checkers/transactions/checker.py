@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from kingslayer.api.errors import UsageError
 from kingslayer.checkers.findings import MAX_REPORTED, Finding, verdict_of
-from kingslayer.checkers.situations import READS_AFTER_A_WRITE, count_after
+from kingslayer.checkers.telling_answers import READS_AFTER_A_WRITE, count_after
 from kingslayer.checkers.transactions.cycles import known_cycles
 from kingslayer.checkers.transactions.decision import QUICK_STEPS, LevelDecision, decide
 from kingslayer.checkers.transactions.explanation import explained, ruled_out

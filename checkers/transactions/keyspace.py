@@ -12,7 +12,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
-from kingslayer.checkers.situations import READS_AFTER_A_WRITE, count_after
+from kingslayer.checkers.telling_answers import READS_AFTER_A_WRITE, count_after
 from kingslayer.checkers.transactions.key_changes import KeyChanges
 from kingslayer.checkers.transactions.keyspace_records import DELETE, IF, PUT, RANGE, Committals, Told, Unknown, told_of
 from kingslayer.checkers.transactions.levels import refuse_levels

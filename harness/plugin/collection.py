@@ -12,11 +12,11 @@ from typing import Any, Final
 
 import pytest
 
+from kingslayer.compat.harness.old_regressions import is_old_regression
 from kingslayer.harness.batch.suite.entry import LEFT
 from kingslayer.harness.findings.cases import case_files
 from kingslayer.harness.plugin import options
 from kingslayer.harness.plugin.items import IS_EXTRA, PLANNED, WHY, attach, is_case, is_shipped, is_suite
-from kingslayer.harness.plugin.old_regressions import is_old_regression
 from kingslayer.harness.plugin.regressions import CaseFile, CaseTest
 from kingslayer.harness.plugin.session import ClusterSession
 from kingslayer.harness.plugin.text import runs_of

@@ -17,6 +17,7 @@ from kingslayer.api.errors import AnomalyFound, ClusterError, ContractError, Inc
 from kingslayer.clusters.backends.choice import SIMULATED, backend_name
 from kingslayer.clusters.packages.shipment import UnlistedFiles
 from kingslayer.compat import forwarding
+from kingslayer.compat.harness.old_regressions import is_old_regression, nodes_of
 from kingslayer.harness.batch import search
 from kingslayer.harness.batch.suite.defaults import RunDefaults
 from kingslayer.harness.batch.suite.entry import SuiteTest
@@ -26,7 +27,6 @@ from kingslayer.harness.findings.sightings import BugSighting, sightings_of
 from kingslayer.harness.findings.tickets import store_tickets
 from kingslayer.harness.plugin import options
 from kingslayer.harness.plugin.log import PytestLog
-from kingslayer.harness.plugin.old_regressions import is_old_regression, nodes_of
 from kingslayer.harness.plugin.text import describe, failure_text, stopped_text, test_command, verdict_text
 from kingslayer.harness.run.observer import Result
 from kingslayer.harness.signals.interrupt import Interrupted, require_plain_caller

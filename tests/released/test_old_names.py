@@ -13,8 +13,8 @@ from kingslayer import checkers
 from kingslayer.api.parts import PARTS
 from kingslayer.clusters.backends.in_process import MemoryBackend
 from kingslayer.compat.forwarding import module_today
+from kingslayer.compat.harness import old_calls
 from kingslayer.compat.old_names import ARGUMENTS, DOCUMENTED, GROWN, IMPLEMENTATIONS, MODULES, NAMES, Adapted
-from kingslayer.harness import old_calls
 from tests.source import ROOT
 from tests.wording import gives
 

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from types import CodeType
 
-_CALLS = "kingslayer.harness.old_calls"
+_CALLS = "kingslayer.compat.harness.old_calls"
 
 
 def install() -> None:

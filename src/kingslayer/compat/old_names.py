@@ -13,7 +13,7 @@ class Adapted(NamedTuple):
 
     Attributes:
         new: what to use instead, for the warning.
-        by: the name in kingslayer.harness.old_calls that does what the old one did.
+        by: the name in kingslayer.compat.harness.old_calls that does what the old one did.
     """
 
     new: str
@@ -444,6 +444,9 @@ MODULES = {
     "kingslayer.formats.text": "kingslayer.addons.histories.text",
     "kingslayer.formats.text_logs": "kingslayer.addons.histories.text_logs",
     "kingslayer.formats.unknown_members": "kingslayer.addons.histories.unknown_members",
+    "kingslayer.checkers.situations": "kingslayer.checkers.telling_answers",
+    "kingslayer.harness.old_calls": "kingslayer.compat.harness.old_calls",
+    "kingslayer.harness.plugin.old_regressions": "kingslayer.compat.harness.old_regressions",
 }
 """Modules that moved. The row of a package covers all modules in it, and one row may lead to another."""
 

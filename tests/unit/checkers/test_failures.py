@@ -5,7 +5,7 @@ import pytest
 from kingslayer.api.errors import Definite, ErrorReply, Indefinite, NotLeader, NotSent, classify
 from kingslayer.checkers.every_run.stats import errors_without_fault
 from kingslayer.checkers.races import RACE, Races
-from kingslayer.checkers.situations import contended, was_sent
+from kingslayer.checkers.telling_answers import contended, was_sent
 from kingslayer.clusters.processes.frames import portable
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.subjects.cluster.configure import configure

@@ -12,8 +12,8 @@ from kingslayer.checkers.excuses import Symptom
 from kingslayer.checkers.findings import Finding, events_of
 from kingslayer.checkers.locks.hold import Hold, conflicts
 from kingslayer.checkers.locks.late_calls import HoldDisturbance
-from kingslayer.checkers.situations import contended
 from kingslayer.checkers.symptoms import judged
+from kingslayer.checkers.telling_answers import contended
 from kingslayer.checkers.words import seconds
 from kingslayer.contract.expiry import earliest_expiry_ns
 from kingslayer.history.causes import Cause

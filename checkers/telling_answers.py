@@ -1,4 +1,4 @@
-"""Counts the situations in which a wrong server would have answered differently; see `Verdict.situations`."""
+"""Counts the answers that a wrong server would have given differently. Checkers report them in their verdicts."""
 
 from __future__ import annotations
 

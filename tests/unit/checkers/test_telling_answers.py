@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 
 from kingslayer import workloads
 from kingslayer.checkers import MODEL_NAMES, checker_for
-from kingslayer.checkers.situations import contended, reads_after_writes
+from kingslayer.checkers.telling_answers import contended, reads_after_writes
 from kingslayer.harness.run.judge import judge
 from kingslayer.history.op import END, RUN
 from kingslayer.history.verdict import Verdict

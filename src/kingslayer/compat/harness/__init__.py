@@ -1,0 +1,1 @@
+"""The parts of compat/ that need the harness, and so belong to its layer."""
