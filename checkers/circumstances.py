@@ -92,7 +92,7 @@ class CircumstanceReader:
                 return
 
     def _life_cycles(self, anomaly: Anomaly, first_ns: int, last_ns: int) -> tuple[str, ...]:
-        """Name the kind of script and the late calls on an anomaly's key, as the cases of release 0.6.0 do."""
+        """Name the kind of script and the late calls on an anomaly's key, in the words of a mark's `life_cycle`."""
         names = [trigger_of(anomaly.key)]
         for hold, call, state, is_timely in self._late_calls.get(freeze(anomaly.key), ()):
             # The victim's own call only shows that it has lost its hold. That call may well harm the next holder.

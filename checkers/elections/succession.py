@@ -193,7 +193,7 @@ def _is_unprovoked(history: History, node: str, reign_begin_ns: int, end: EndedE
         return False
 
     for fault in history.faults:
-        is_during_life = fault.inject_ns < end.time_ns and (end.born_ns or 0) < (fault.heal_ns or end.time_ns)
+        is_during_life = fault.inject_ns < end.time_ns and end.born_ns < (fault.heal_ns or end.time_ns)
         took_predecessor = fault.kind in _DOWN and not fault.may_hit(node) and fault.inject_ns < reign_begin_ns
         if is_during_life and not took_predecessor:
             return False

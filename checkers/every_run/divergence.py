@@ -97,7 +97,7 @@ class Divergence:
         left_out = {node: f"{node} {_why_left_out(last_answers.get(node))}" for node in nodes if node not in compared}
         why_left_out = "; ".join(left_out.values())
         if not compared:
-            # Before 0.4.0, a run did not say whether its system has digests of all states.
+            # If no nodes are expected, the history does not say whether its system has digests of all states.
             is_required = not self._is_sparse and (self._nodes or all(op.type == "ok" for op in last_answers.values()))
             why = f"no two replicas reported a digest of the same state, so none were compared: {why_left_out}"
             check = checks.not_checked(self.name, why) if is_required else checks.gap(self.name, why)

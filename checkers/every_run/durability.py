@@ -1,8 +1,4 @@
-"""The checker of canaries: state that is stored before a fault, left alone, and read back after the heal.
-
-Up to release 0.6.0, holds were canaries too, and stored runs still have their events. There, a *control* is a second
-canary that was stored on the healed cluster, to see whether such state vanishes without any fault.
-"""
+"""The checker of canaries: state that is stored before a fault, left alone, and read back after the heal."""
 
 from __future__ import annotations
 
@@ -35,13 +31,15 @@ class CanaryReading(msgspec.Struct, frozen=True, omit_defaults=True):
         state: "expired" if it was gone when its time to live may have been over. "unclear" if it is held, but perhaps
             by an earlier attempt to read it back.
         ttl_s: its time to live; 0 if it never expires.
-        control_of: the key of a missing canary. This one was left alone for longer than that one, without any fault.
+        proves_loss: False if it is missing, but might have vanished without any fault.
+        may_have_expired: it is missing, and the server is known to shorten times to live.
     """
 
     what: str
     state: Seen
     ttl_s: float = 0.0
-    control_of: str = ""
+    proves_loss: bool = True
+    may_have_expired: bool = False
 
 
 class _ReadBack(NamedTuple):
@@ -73,7 +71,7 @@ class Durability:
 
     Why it is sound: no client uses the key of a canary. A value counts as missing only after all nodes were asked for
     seconds, so a stale read is not a loss. A server may shorten a time to live without saying so, or free a lock when
-    its connection closes. So a missing lock counts only if a control lock lasted longer on the healed cluster.
+    its connection closes. So a missing lock counts only if its event says that it proves a loss.
 
     Args:
         has_canary: whether the run was to store canaries.
@@ -100,12 +98,10 @@ class Durability:
             if reading.state != "stored" and str(op.key) in stored
         ]
 
-        # A canary with a time to live counts as lost only if a control canary lasted longer without any fault.
-        confirmed = {reading.control_of for _, reading in events if reading.state == "found"}
         lost = [
             _lost(store, read, reading, history)
             for store, read, reading in read_backs
-            if reading.state == "missing" and (not reading.ttl_s or read.key in confirmed)
+            if reading.state == "missing" and reading.proves_loss
         ]
         lost = forbidden(history, lost)
 
@@ -115,12 +111,8 @@ class Durability:
         if restarts and not self._has_canary:
             return verdict_of(self.name, lost, checks=[checks.not_applicable(self.name, "the run has no canary")])
 
-        # If even a control went missing, the server shortens times to live.
-        is_cut_short = any(reading.control_of and reading.state == "missing" for _, reading in events)
         outcomes = [
-            StateSeen(
-                store.time, read.time, "expired" if is_cut_short and reading.state == "missing" else reading.state
-            )
+            StateSeen(store.time, read.time, "expired" if reading.may_have_expired else reading.state)
             for store, read, reading in read_backs
         ]
         canary_noun = events[0][1].what if events else "key"

@@ -70,8 +70,8 @@ class Liveness:
 
     Why it is sound: no fault is active any more, each node had just served, the operation succeeded before the first
     fault, and the workload's bound is much longer than any election, lease or reconnection. After the bound, every node
-    was asked, so the leader was, too; and it was asked with a generous timeout, while the other clients waited. Where
-    clients never left their node, as before version 0.2.0, that node must have done the operation. The time is that of
+    was asked, so the leader was, too; and it was asked with a generous timeout, while the other clients waited. In a
+    last phase under load, a client may stay on one node, which must then have done the operation. The time is that of
     the clock in serving.py. If the failures prove nothing, or the last phase was cut off, the verdict is unknown.
 
     Args:
@@ -246,8 +246,8 @@ class Liveness:
         """Return whether enough nodes failed these tries to blame the cluster."""
         first = tried[0]
         asked = {op.invocation.node for op in tried}
-        # In runs before 0.4.0, a client may have stayed on one node. The operation must have worked there.
-        if len(asked) == 1 and not _has_own_timeout(begin):
+        # Under load, a client may have stayed on one node. The operation must have worked there.
+        if len(asked) == 1 and _is_under_load(begin):
             return asked <= nodes_with_success
         asked_after_bound = {op.invocation.node for op in tried if op.begin_ns - first.begin_ns >= self._bound_ns}
         node_count = int(begin.value.get("nodes", 1))
@@ -304,9 +304,9 @@ def _stuck(begin: Op, tried: Sequence[RecordedOperation]) -> Finding:
     return Finding("stuck", summary, events_of(first, last), first.invocation.key)
 
 
-def _has_own_timeout(begin: Op) -> bool:
-    """Return whether the last phase had its own timeout and took the load off, as it does from 0.4.0 on."""
-    return "timeout_s" in begin.value
+def _is_under_load(begin: Op) -> bool:
+    """Return whether the last phase kept the load and the timeout of the phases before it."""
+    return bool(begin.value.get("is_under_load"))
 
 
 def _why_unhealthy(history: History, begin: Op) -> str:
@@ -338,5 +338,5 @@ def _why_no_baseline(history: History, begin: Op, f: str) -> str:
     timeouts = sum(op.completion is not None and op.completion.error == TIMED_OUT for op in before_faults)
     # If most tries timed out even on the healthy cluster, later timeouts prove nothing, unless the last phase had
     # easier conditions.
-    is_overloaded = history.faults and 2 * timeouts > len(before_faults) and not _has_own_timeout(begin)
+    is_overloaded = history.faults and 2 * timeouts > len(before_faults) and _is_under_load(begin)
     return "it timed out before the faults, too; the machine may be overloaded" if is_overloaded else ""

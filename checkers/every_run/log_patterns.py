@@ -21,7 +21,6 @@ from kingslayer.checkers.symptoms import judged
 from kingslayer.checkers.words import how_ended
 from kingslayer.history import checks
 from kingslayer.history.causes import Cause
-from kingslayer.history.effects import Effect
 from kingslayer.history.history import History
 from kingslayer.history.op import LOG, SEARCHED, Op
 from kingslayer.history.verdict import Verdict
@@ -37,8 +36,6 @@ class LoggedLine(msgspec.Struct):
 
     `born_ns` is when the server that wrote the line was started, or earlier.
 
-    Before 0.5.0, a line had no `is_own`. Its `unless` had just FAILS_CALLS if the pattern was the system's own.
-
     `is_own` says that the system has supplied the pattern, and `is_excused` that it declares the line harmless.
     `shortage` is an error of the machine that the line names, such as "no space left". `place` is the function that
     failed, and `trace` and `position` are as in Crash. `signal` is the fatal signal that the line reports.
@@ -52,13 +49,12 @@ class LoggedLine(msgspec.Struct):
     place: str = ""
     trace: tuple[str, ...] = ()
     position: str = ""
-    is_own: bool | None = None
+    is_own: bool = False
     is_excused: bool = False
     is_bare: bool = False
     born_ns: int = 0
     time_ns: int | None = None
     signal: int = 0
-    unless: tuple[str, ...] = (Effect.FAILS_CALLS,)
 
     @property
     def crash(self) -> Crash:
@@ -70,12 +66,8 @@ class LoggedLine(msgspec.Struct):
     @property
     def kinds(self) -> tuple[SymptomKind, ...]:
         """What this line is in the table of excuses. A data race is not a panic: no fault causes one."""
-        is_own = self.is_own
-        if is_own is None:  # a run from before 0.5.0
-            is_own = self.unless == (Effect.FAILS_CALLS,)
-
         kinds = []
-        if is_own:
+        if self.is_own:
             kinds.append(SymptomKind.OWN_PATTERN)
         elif self.signal:
             kinds.append(kind_of_code(-self.signal))
@@ -169,7 +161,7 @@ class LogPatterns:
     def _searched(self, history: History) -> list[checks.Check]:
         """Return the checks that say whether each log was searched to its end. Only then does silence mean anything."""
         if self._logs is None:
-            return [checks.gap(self.name, "before 0.4.0, a run searched only the last 8 MiB of each log")]
+            return [checks.gap(self.name, "the run did not record whether it searched each log to its end")]
         events = {(op.node or "", str(op.key)): op for op in history.non_client_events if op.f == SEARCHED}
         results = []
         sizes = []
@@ -198,7 +190,7 @@ def _has_died_of(history: History, op: Op, line: LoggedLine) -> bool:
     logged_ns = line.born_ns if line.time_ns is None else line.time_ns
     for end_op, end in ends_in(history):
         # A line may arrive after the end of its process is noticed.
-        has_written = end_op.node == op.node and (end.born_ns or 0) <= logged_ns <= end.time_ns + SECOND_NS
+        has_written = end_op.node == op.node and end.born_ns <= logged_ns <= end.time_ns + SECOND_NS
         if has_written and is_accused(history, end_op, end):
             return True
     return False

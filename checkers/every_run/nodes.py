@@ -20,8 +20,8 @@ from kingslayer.options.config import Expected, RunRecord
 def checkers_of(record: RunRecord | None) -> tuple[Checker, ...]:
     """Return the checkers of the nodes, each set up to require the evidence that the run's record expects.
 
-    A run stores beforehand what it means to collect, so that missing evidence cannot pass as valid. An imported or old
-    history has no such record, and is judged by what it contains.
+    A run stores beforehand what it means to collect, so that missing evidence cannot pass as valid. A history without
+    such a record is judged by what it contains.
     """
     expected = Expected()
     nodes = []

@@ -40,7 +40,7 @@ class RunProgressed:
 
     Args:
         stores: the names of the operations that leave state behind. Without any, all count.
-        has_baseline: False for a run from before 0.4.0, whose faults did not wait. Then data before the last is enough.
+        has_baseline: False unless the faults are known to have waited for data. Then data before the last is enough.
     """
 
     name = "progress"
@@ -76,7 +76,6 @@ class RunProgressed:
         """Return the check that some change was acknowledged before the faults, so that they had something to lose."""
         if not history.faults:
             return checks.not_applicable(self.name, "the run has no fault")
-        # In old runs the faults did not wait for data, so data before the last fault is enough.
         fault = history.faults[0 if self._has_baseline else -1]
         injection_index = next(op.index for op in history.non_client_events if (op.f, op.key) == (INJECT, fault.fault))
         # The columns have one entry for each operation: its name as a code, and the index of its completion.

@@ -38,18 +38,19 @@ BY_SIGNAL: Final = 128
 """A shell, or Java, adds this to the number of a signal to get an exit code."""
 
 
-class EndedEvent(msgspec.Struct, frozen=True, omit_defaults=True):
+class EndedEvent(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The value of an event `ended`.
 
     Attributes:
         time_ns: when the server ended.
         code, exception: as in api.nodes.ServerEnd.
-        born_ns: when it had started. None before 0.3.0, which recorded none of the following either.
+        born_ns: when it had started.
+        has_details: False if the run recorded neither that time nor any of the following.
         log: its last lines.
         alarm: the last alarm that it logged, such as a panic.
         shortage: an error of the machine that its last lines name.
         is_excused: whether its system says that it may end like this.
-        error: its last error line, which may be empty. None beside an alarm or an exception, and before 0.8.0.
+        error: its last error line, which may be empty. None beside an alarm or an exception, or if not recorded.
         place: the function that raised that error.
         trace: its native frames, or the trace of its alarm; see Crash.
         error_trace: the frames of that error, in a language that has no native frames.
@@ -61,7 +62,8 @@ class EndedEvent(msgspec.Struct, frozen=True, omit_defaults=True):
     time_ns: int
     code: int
     exception: str = ""
-    born_ns: int | None = None
+    born_ns: int
+    has_details: bool = True
     log: tuple[str, ...] = ()
     alarm: str = ""
     shortage: str = ""
@@ -76,7 +78,7 @@ class EndedEvent(msgspec.Struct, frozen=True, omit_defaults=True):
 
     @property
     def crash(self) -> Crash:
-        """What identifies this end. It is empty for a plain exit from before 0.8.0."""
+        """What identifies this end. It is empty for a plain exit whose last error is not recorded."""
         if self.exception or self.alarm:
             return Crash.of_line(self.exception or self.alarm, self.trace, self.position)
         if self.error is None:
@@ -185,7 +187,7 @@ def _is_machines_fault(history: History, node: str | None, end: EndedEvent) -> b
         return bool(end.shortage) and not must_outlive(history, node, end.shortage)
     # A busy port keeps a server from starting. It explains no segmentation fault, and no end after it has served.
     is_segfault = kind_of_code(end.code) is SymptomKind.SEGFAULT
-    return not is_segfault and not _has_served(history, node, end.born_ns or 0, end.time_ns)
+    return not is_segfault and not _has_served(history, node, end.born_ns, end.time_ns)
 
 
 def _symptom(history: History, op: Op, end: EndedEvent) -> Symptom:
@@ -209,8 +211,8 @@ def _symptom(history: History, op: Op, end: EndedEvent) -> Symptom:
     elif end.code - BY_SIGNAL in FROM_OUTSIDE:
         doubt = "this exit code may stand for a signal from outside"
         kinds.append(SymptomKind.KILLED_CHILD)
-    elif end.born_ns is None and (not end.code or _first_trouble_ns(history) <= end.time_ns):
-        doubt = "before 0.3.0, a run did not record what may excuse an end"
+    elif not end.has_details and (not end.code or _first_trouble_ns(history) <= end.time_ns):
+        doubt = "the run did not record what may excuse an end"
         cause = Cause.UNDECIDED
     elif not end.code and any((event.f, event.type) == (END, "info") for event in history.non_client_events):
         doubt = "the signal that stopped the run may have reached the server"
@@ -229,7 +231,7 @@ def _symptom(history: History, op: Op, end: EndedEvent) -> Symptom:
         nodes=(op.node or "",),
         begin_ns=end.time_ns,
         end_ns=end.time_ns,
-        born_ns=end.born_ns or 0,
+        born_ns=end.born_ns,
         bug=bug,
     )
 

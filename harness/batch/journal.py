@@ -15,11 +15,11 @@ from msgspec.structs import replace
 
 from kingslayer.api.errors import ClusterError, HistoryError, UsageError
 from kingslayer.compat.format_version import decoded, stamped
+from kingslayer.compat.journals import upgraded_start, without_unset
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.run import stored_paths
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.history.verdict import Summary
-from kingslayer.options.config import OPTIONS
 from kingslayer.platforms.files import lock, point_link
 
 NIGHT: Final = "night-"
@@ -32,7 +32,7 @@ RUNS: Final = "runs.jsonl"
 class _Start(msgspec.Struct):
     night: Any
     seed: int
-    build: str | None = None  # before 0.4.0, a journal did not say which build it tests
+    build: str
 
 
 class JournalLine(msgspec.Struct, omit_defaults=True):
@@ -190,19 +190,8 @@ def _unfinished(store: Path, night: msgspec.Struct, build: str, prefix: str) -> 
     """Yield the folder and the seed of each unfinished batch with these settings, the newest first."""
     for path in sorted(store.glob(f"{prefix}*/{UNFINISHED}"), reverse=True):
         with suppress(OSError, msgspec.DecodeError):
-            start = decoded(stored_paths.file_inside(path.parent, UNFINISHED).read_bytes(), _Start, path)
-            has_same_settings = _without_unset(msgspec.convert(start.night, type(night))) == _without_unset(night)
-            if has_same_settings and start.build in (build, None):
+            content = decoded(stored_paths.file_inside(path.parent, UNFINISHED).read_bytes(), dict[str, Any], path)
+            start = msgspec.convert(upgraded_start(content, build), _Start)
+            has_same_settings = without_unset(msgspec.convert(start.night, type(night))) == without_unset(night)
+            if has_same_settings and start.build == build:
                 yield path.parent, start.seed
-
-
-def _without_unset(value: object) -> object:
-    """Drop unset and empty options, so that journals from releases without those options still match."""
-    plain = msgspec.to_builtins(value) if isinstance(value, msgspec.Struct) else value
-    if not isinstance(plain, dict):
-        return plain
-    return {key: _without_unset(item) for key, item in plain.items() if not _is_off(key, item)}
-
-
-def _is_off(key: str, value: object) -> bool:
-    return value is False or value == "" or (key in OPTIONS and OPTIONS[key].is_implied(value))

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from kingslayer.api.features import FINAL_EXPIRY
 from kingslayer.checkers.given_scripts import GivenScripts
+from kingslayer.compat.harness.marks import with_options_of_mark
 from kingslayer.harness.batch.builds import fingerprint
 from kingslayer.harness.batch.case_crashes import with_crash_of
 from kingslayer.harness.batch.driver import drive
@@ -87,11 +88,7 @@ class Repetition:
     is_late: Callable[[], bool] = lambda: False
 
     def __post_init__(self) -> None:
-        # In release 0.6.0 each described lock promised a final expiry, so a case of that release still tests it.
-        bug = self.case.bug
-        is_described_lock = self.config.system.endswith(".toml") and self.config.workload == "lock"
-        if is_described_lock and bug.is_known_by_trigger and LOCK_FINAL_EXPIRY.name in bug.promises:
-            self.config = replace(self.config, options={FINAL_EXPIRY: "yes"} | self.config.options)
+        self.config = with_options_of_mark(self.config, self.case.bug)
 
     @classmethod
     def in_batch(cls, case: RegressionCase, config: RunConfig, *, is_nightly: bool) -> Self:

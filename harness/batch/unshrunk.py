@@ -6,8 +6,9 @@ from collections.abc import Sequence
 from typing import Final
 
 import msgspec
-from msgspec.structs import replace
+from msgspec.structs import force_setattr, replace
 
+from kingslayer.compat.harness.marks import upgraded_result
 from kingslayer.harness.findings.bug import Bug
 from kingslayer.harness.findings.sightings import BugSighting, SightedBug, grouped
 
@@ -25,7 +26,7 @@ class Tried(msgspec.Struct, frozen=True, kw_only=True):
         store: the folder of the run that was repeated.
         rates: sentences that say how often the anomaly was reproduced, or why that is unknown.
         test: the file of the regression test; "" if there is none.
-        bug: the bug, with the faults that shrinking has left. Hunts before 0.6.0 did not store it.
+        bug: the bug, with the faults that shrinking has left.
     """
 
     kinds: tuple[str, ...]
@@ -35,7 +36,10 @@ class Tried(msgspec.Struct, frozen=True, kw_only=True):
     store: str
     rates: tuple[str, ...]
     test: str = ""
-    bug: Bug | None = None
+    bug: Bug = Bug()
+
+    def __post_init__(self) -> None:
+        force_setattr(self, "bug", upgraded_result(self.bug, self.kinds))
 
     @classmethod
     def of(cls, group: SightedBug, rates: Sequence[str], test: str = "", faults: Sequence[str] = ()) -> Tried:
@@ -56,12 +60,10 @@ class Tried(msgspec.Struct, frozen=True, kw_only=True):
     def title(self) -> str:
         """A one-line title, such as "stale read after pause, with lost update"."""
         others = f", with {', '.join(self.kinds[1:])}" if self.kinds[1:] else ""
-        return f"{self.bug or self.kinds[0]}{others}"
+        return f"{self.bug}{others}"
 
     def covers(self, sighting: BugSighting) -> bool:
         """Return whether an anomaly needs no shrinking of its own."""
-        if self.bug is None:
-            return sighting.traits.kind in self.kinds
         # The shrunk case may need other faults than those that seemed guilty in the run from which it came.
         is_origin = sighting.summary.store == self.store
         return (replace(self.bug, faults=(), requests=()) if is_origin else self.bug).explains(sighting.traits)

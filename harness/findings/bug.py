@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Sequence
 from textwrap import shorten
 from typing import Final, NamedTuple
@@ -17,16 +16,8 @@ from kingslayer.nemesis import FAMILIES
 
 MESSAGE_CHARS_MAX: Final = 120
 LOST_STATE: Final = "lost state"
-_OF_JSON: Final = re.compile(r'"(?:msg|message)": ?"((?:[^"\\]|\\.)*)"')
-_VARYING: Final = re.compile(r"""(?<!\w)(?:"[^"]*"|'[^']*')|\w*\d(?:[\w.:/-]*\w)?|\b[a-f]{8,}\b""")
-"""Matches the parts of a log line that vary between runs: quoted names, and words with digits."""
-_MONTH: Final = re.compile(r"(?<=# )(Jan|Feb|Mar|Apr|May|Jun|Jul|Aug|Sep|Oct|Nov|Dec) (?=#)")
 _PLAIN_FAMILIES: Final = {Effect.RESTARTS: "kill", Effect.PAUSES: "pause", Effect.CUTS_LINKS: "partition"}
 """The family that has only this effect. A bug that needs a kill is also triggered by a power failure."""
-_EARLY_ENDS: Final = frozenset(
-    ("lost early", "early grant", "double grant", "two leaders at once", "double claim", "stale claim accepted")
-)
-"""The kinds that marks of release 0.6.0 take for one early end. A further kind would widen those marks."""
 
 
 class AnomalyTraits(NamedTuple):
@@ -35,12 +26,12 @@ class AnomalyTraits(NamedTuple):
     Attributes:
         promise: the name of the promise that it breaks.
         crash, place: what identifies a crash or an alarm, and the function that raised it.
-        message: what marks from before 0.8.0 know that crash by; see `released_message`.
+        message: its alarm or last words without the parts that vary. A bug without a `cause` is known by that.
         published: the name of the published bug whose signature it has.
         is_plain_exit: the server has raised no alarm, so `message` has its exit code and its last line.
         is_of_script: its key belongs to a script, and not to the workload's usual clients.
         also_breaks: for a lost kept hold, the promises under which a script would report its end.
-        released_loss: for a lost canary or kept hold, the promise that releases before 0.8.0 blamed.
+        durability: for a lost canary or kept hold, the promise of durability whose mark excuses it.
         last_crash: for a server that never recovered and is dead, the crash that ended its last start.
         withdrawal: the advice under which it would be by design, if the system is a user's and its fault is certain.
     """
@@ -55,16 +46,9 @@ class AnomalyTraits(NamedTuple):
     is_of_script: bool = False
     crash: Crash = Crash()
     also_breaks: tuple[str, ...] = ()
-    released_loss: str = ""
+    durability: str = ""
     last_crash: Crash = Crash()
     withdrawal: str = ""
-
-    @property
-    def is_hold_lost_at_restart(self) -> bool:
-        """Whether a script has seen what a kept hold would report as "lost state"."""
-        is_scripted_hold = self.is_of_script and self.promise.partition(".")[0] in ("lock", "election", "lease")
-        has_met_restart = "kill" in with_plain_families(self.circumstances.faults)
-        return is_scripted_hold and has_met_restart and self.kind in _EARLY_ENDS
 
 
 class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -76,10 +60,10 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
         requests: what the holders in its shrunk script send, such as "late release".
         faults: what the faults of its shrunk case have done, in the words of `without`.
         under: the occasion on which the service takes a freedom, such as "clock". It means the same as in `without`.
-        life_cycle: the late call that a case of release 0.6.0 names, such as "release when finished".
+        life_cycle: a late call that must have come on the key, such as "release when finished".
         cause, trace, position, place: as in Crash and AnomalyTraits. They identify a crash, whatever has led to it.
         last_lines: as in Crash. They identify a crash without frames, in place of its cause.
-        message: stands for `cause` in a mark or a run from before 0.8.0.
+        message: identifies a crash whose `cause` is not recorded.
         published: the name of a published bug. That bug's signature then decides which anomalies belong to it.
     """
 
@@ -152,9 +136,7 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
         """A phrase for all that the bug excuses while it is known."""
         if self.published:
             return f"every anomaly with the signature of {self.published}"
-        if self.is_known_by_trigger and self.trigger:
-            return f"every {' or '.join(self.kinds)} {self.trigger}, and other views of the same harm"
-        what = " or ".join(self.kinds) if self._is_limited_to_kinds else "anomaly"
+        what = " or ".join(self.kinds) if self.is_limited_to_kinds else "anomaly"
         promises = " or ".join(self.promises) or "any promise"
         return f"every {what} that breaks {promises} {self.trigger or 'in any way'}"
 
@@ -164,10 +146,10 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
             return self
         first = reproductions[0].circumstances
         requests = _with_plain_requests(first.requests)
-        faults = _earlier_words(first) & FAMILIES.keys()
+        faults = earlier_words(first) & FAMILIES.keys()
         for anomaly in reproductions:
             requests &= _with_plain_requests(anomaly.circumstances.requests)
-            faults &= _earlier_words(anomaly.circumstances)
+            faults &= earlier_words(anomaly.circumstances)
 
         # If there are late requests, only they count. The other requests are just one of several ways to end the hold.
         late_requests = [name for name in requests if name.startswith(LATE)]
@@ -184,13 +166,11 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
         """Return whether an anomaly meets all conditions. If the bug is known, that excuses the anomaly."""
         if self.published:
             return anomaly.published == self.published
-        if not self.under and anomaly.released_loss in self.promises:
-            anomaly = anomaly._replace(kind=LOST_STATE, promise=anomaly.released_loss)
+        if not self.under and anomaly.durability in self.promises:
+            anomaly = anomaly._replace(kind=LOST_STATE, promise=anomaly.durability)
         if self.cause and anomaly.last_crash.cause:
             anomaly = anomaly._replace(crash=anomaly.last_crash)
-        if not self._may_break_promise_of(anomaly):
-            return False
-        if self._is_limited_to_kinds and not self._meets_released_conditions(anomaly):
+        if not (self._may_break_promise_of(anomaly) and self._has_kind_of(anomaly)):
             return False
 
         seen = anomaly.circumstances
@@ -199,46 +179,26 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
             and self.under in ("", *seen.occasions)
             and self.life_cycle in ("", *seen.life_cycles)
             and _with_plain_requests(seen.requests).issuperset(self.requests)
-            and _earlier_words(seen).issuperset(self.faults)
+            and earlier_words(seen).issuperset(self.faults)
         )
 
     @property
-    def is_known_by_trigger(self) -> bool:
-        """Whether it has the form of release 0.6.0, in which a bug was some harm together with its trigger."""
-        return bool(self.promises) and self._is_limited_to_kinds and not self.requests
+    def is_limited_to_kinds(self) -> bool:
+        """Whether its kinds are a condition, and not only its name."""
+        return bool(self.kinds) and not self.any_kind
+
+    @property
+    def covers_whole_incident(self) -> bool:
+        """Whether its mark also excuses each anomaly whose proof shares an operation with one of its own."""
+        return False
 
     def _may_break_promise_of(self, anomaly: AnomalyTraits) -> bool:
         if not self.promises or anomaly.promise in self.promises:
             return True
-        if self.under and not set(self.promises).isdisjoint(anomaly.also_breaks):
-            return True
-        if not (self.is_known_by_trigger and self.trigger):
-            return False
+        return bool(self.under) and not set(self.promises).isdisjoint(anomaly.also_breaks)
 
-        # After one trigger, chance decides who notices the harm first, and so which promise of the facet is broken.
-        facets = {promise.partition(".")[0] for promise in self.promises}
-        return anomaly.promise.partition(".")[0] in facets or self._is_same_loss(anomaly)
-
-    def _is_same_loss(self, anomaly: AnomalyTraits) -> bool:
-        """Return whether release 0.6.0, which had no scripts across faults, saw this anomaly as the bug's loss."""
-        return LOST_STATE in self.kinds and anomaly.is_hold_lost_at_restart
-
-    @property
-    def _is_limited_to_kinds(self) -> bool:
-        return bool(self.kinds) and not self.any_kind
-
-    def _meets_released_conditions(self, anomaly: AnomalyTraits) -> bool:
-        """Apply the further conditions of a case of release 0.6.0, so that the case excuses no more than it did."""
-        seen = anomaly.circumstances
-        recent_words = with_plain_families(seen.occasions or seen.faults) or _earlier_words(seen)
-        if self.faults and recent_words.isdisjoint(self.faults):
-            return False
-        if self.is_known_by_trigger and self._is_same_loss(anomaly):
-            return True
-
-        # For a bug with a trigger, all kinds that show a hold ending too early count as one kind.
-        is_early_end = anomaly.kind in _EARLY_ENDS and not _EARLY_ENDS.isdisjoint(self.kinds)
-        return anomaly.kind in self.kinds or (bool(self.trigger) and is_early_end)
+    def _has_kind_of(self, anomaly: AnomalyTraits) -> bool:
+        return not self.is_limited_to_kinds or anomaly.kind in self.kinds
 
     def _is_same_crash(self, anomaly: AnomalyTraits) -> bool:
         """Compare the causes and the places. If a stack trace was cut off, the cause alone decides."""
@@ -248,22 +208,13 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
             return False
         if not Crash(self.cause, self.trace, self.position).may_be_at_same_spot(anomaly.crash):
             return False
+        return self._has_message_and_place_of(anomaly)
 
-        if self.is_known_by_trigger:
-            # Release 0.6.0 joined a plain exit to the bug of an alarm, and took the message from that alarm alone.
-            is_exit_ignored = anomaly.is_plain_exit and len(self.kinds) > 1
-            message = "" if is_exit_ignored else anomaly.message
-            return _may_be_same(self.message, message) and _may_be_same(self.place, anomaly.place)
-
+    def _has_message_and_place_of(self, anomaly: AnomalyTraits) -> bool:
         if self.message and self.message != anomaly.message:
             return False
         is_cut_off = bool(self.cause or self.message) and not anomaly.place
         return is_cut_off or self.place in ("", anomaly.place)
-
-
-def _may_be_same(mine: str, theirs: str) -> bool:
-    """Compare two messages or places, of which one may be missing."""
-    return mine == theirs or not (mine and theirs)
 
 
 def _with_plain_requests(requests: Sequence[str]) -> set[str]:
@@ -271,7 +222,7 @@ def _with_plain_requests(requests: Sequence[str]) -> set[str]:
     return {*requests, *(name.removeprefix(LATE) for name in requests)}
 
 
-def _earlier_words(seen: Circumstances) -> set[str]:
+def earlier_words(seen: Circumstances) -> set[str]:
     """Return each word by which a mark may name a fault before an anomaly."""
     return with_plain_families(seen.earlier_occasions or seen.earlier_faults)
 
@@ -284,10 +235,3 @@ def with_plain_families(families: Iterable[str]) -> set[str]:
         if Effect.LOSES_SERVICE not in effects:  # such a fault hits the database, and not the nodes
             expanded.update(plain for effect, plain in _PLAIN_FAMILIES.items() if effect in effects)
     return expanded
-
-
-def released_message(line: str) -> str:
-    """Return a log line as marks from before 0.8.0 have stored it. Any change here breaks those marks."""
-    field = _OF_JSON.search(line)
-    message = field[1] if field else line
-    return _MONTH.sub("", _VARYING.sub("#", message))[:MESSAGE_CHARS_MAX]

@@ -19,6 +19,7 @@ from msgspec.structs import replace
 
 from kingslayer.api.errors import HarnessError, UsageError
 from kingslayer.compat.format_version import FORMAT
+from kingslayer.compat.harness.marks import upgraded_bug
 from kingslayer.compat.marks_0_9 import upgraded_cause, upgraded_faults
 from kingslayer.harness.findings.bug import Bug
 from kingslayer.harness.findings.case_mistakes import check_keys, check_names, line_number, located
@@ -162,7 +163,7 @@ def read_case(path: Path, near: Path | None = None) -> RegressionCase:
     _own_workloads(near or path.parent, file)  # this loads the promises that the case may name
     check_names(path, file.bug)
     faults = upgraded_faults(file.bug.faults, file.fault)
-    file.bug = replace(file.bug, faults=faults, cause=upgraded_cause(file.bug.cause, file.bug.trace))
+    file.bug = upgraded_bug(replace(file.bug, faults=faults, cause=upgraded_cause(file.bug.cause, file.bug.trace)))
     if file.known:
         _require_promises(f"{path}:{known_line(path)}", file.bug)
     if file.script is None and not file.run:

@@ -55,7 +55,7 @@ def _relative_to_checkout(name: str, ran_in: str) -> str:
     folders = [PurePath(folder) for folder in (ran_in, os.getcwd()) if PurePath(folder).name]
     relative_paths = [path.relative_to(folder) for folder in folders if path.is_relative_to(folder)]
     if not relative_paths and not os.path.exists(path):
-        # A run before 0.6.0 did not record its folder. Take the longest tail of the path that is a file here.
+        # The run's folder is not recorded, or elsewhere. Take the longest tail of the path that is a file here.
         suffixes = (PurePath(*path.parts[start:]) for start in range(1, len(path.parts)))
         relative_paths = [suffix for suffix in suffixes if os.path.isfile(suffix)]
     if not relative_paths:

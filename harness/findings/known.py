@@ -10,10 +10,11 @@ from pathlib import Path
 from typing import Any, Final
 
 import msgspec
-from msgspec.structs import replace
+from msgspec.structs import force_setattr, replace
 
 from kingslayer.api.errors import UsageError
 from kingslayer.compat.format_version import FORMAT
+from kingslayer.compat.harness.marks import upgraded_bug, was_lost_state
 from kingslayer.harness.findings.bug import LOST_STATE, AnomalyTraits, Bug
 from kingslayer.harness.findings.signatures import Signature
 from kingslayer.harness.run.store import RunFolder
@@ -56,6 +57,10 @@ class Known(msgspec.Struct, frozen=True):
     bug: Bug | None = None
     source: str = ""
 
+    def __post_init__(self) -> None:
+        if self.bug:
+            force_setattr(self, "bug", upgraded_bug(self.bug))
+
     @property
     def signature(self) -> Signature:
         """The conditions besides the bug or the kind."""
@@ -81,8 +86,7 @@ class Known(msgspec.Struct, frozen=True):
         if self.bug:
             is_same = self.bug.explains(traits)
         else:
-            is_loss = traits.is_hold_lost_at_restart or bool(traits.released_loss)
-            is_same = anomaly.kind == self.kind or (self.kind == LOST_STATE and is_loss)
+            is_same = anomaly.kind == self.kind or (self.kind == LOST_STATE and was_lost_state(traits))
         return is_same and self.signature.fit(anomaly, config, history)
 
 

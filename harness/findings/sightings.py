@@ -10,8 +10,7 @@ from typing import NamedTuple
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from kingslayer.api.errors import HarnessError, HistoryError
-from kingslayer.checkers.circumstances import CircumstanceReader
+from kingslayer.api.errors import HistoryError
 from kingslayer.checkers.every_run.crashes import Crash, cause_in
 from kingslayer.checkers.every_run.log_patterns import LoggedLine
 from kingslayer.checkers.every_run.nodes import is_of_nodes
@@ -19,14 +18,14 @@ from kingslayer.checkers.every_run.recovery import Recovery, Silence
 from kingslayer.checkers.every_run.server_ends import EndedEvent
 from kingslayer.checkers.life_cycles import is_of_cycle
 from kingslayer.checkers.locks.kept import is_kept
-from kingslayer.checkers.words import how_ended
+from kingslayer.compat.harness.marks import message_of_exit, message_of_line
+from kingslayer.compat.harness.verdicts import upgraded_anomalies
 from kingslayer.contract.blame import Charge, Explanation, advice, explanations
 from kingslayer.contract.terms import Contract
 from kingslayer.harness.findings import published
-from kingslayer.harness.findings.bug import LOST_STATE, AnomalyTraits, Bug, released_message
+from kingslayer.harness.findings.bug import LOST_STATE, AnomalyTraits, Bug
 from kingslayer.harness.findings.known import Known
 from kingslayer.harness.run.store import RunFolder
-from kingslayer.harness.subjects.criteria import criteria_of
 from kingslayer.history.history import History
 from kingslayer.history.kinds import Freedom, about
 from kingslayer.history.onset import after_first_crashes
@@ -144,14 +143,14 @@ def sightings_in(
 
     sightings = []
     after_crashes = after_first_crashes(summary.anomalies, history)
-    for number, anomaly in enumerate(_with_circumstances(summary, record, history), 1):
+    for number, anomaly in enumerate(upgraded_anomalies(summary, record, history), 1):
         assert anomaly.circumstances
         # A crash, for example, shows in all runs on a cluster, and any of their workloads may have caused it.
         neighbours = record.shared_with if record and record.shared_with and is_of_nodes(anomaly, history) else ()
         matches = (published.matching(anomaly, run, history) for run in _suspects(tested_config, neighbours))
         published_bug = next(filter(None, matches), None)
-        alarm_line = anomaly.logged or _quoted_line(anomaly, history)
-        alarm = released_message(alarm_line)
+        alarm_line = anomaly.logged or ""
+        alarm = message_of_line(alarm_line)
         last_words = "" if alarm else _last_words(anomaly, history)
         promise = promise_broken_by(anomaly, PromiseRun(tested_config.workload, summary)).name
         contract = Contract(tested_config.workload, summary.promises or ())
@@ -165,7 +164,7 @@ def sightings_in(
             is_plain_exit=bool(last_words),
             is_of_script=is_of_cycle(anomaly.key) or is_kept(anomaly.key),
             also_breaks=_also_broken(anomaly, contract),
-            released_loss=_released_loss(anomaly, PromiseRun(tested_config.workload, summary)),
+            durability=_durability(anomaly, PromiseRun(tested_config.workload, summary)),
             place=anomaly.place or "",
             published=published_bug.name if published_bug else "",
             withdrawal="" if summary.withdrawn is UNSET else _withdrawal(Charge(promise, anomaly, contract)),
@@ -196,8 +195,8 @@ def _also_broken(anomaly: Anomaly, contract: Contract) -> tuple[str, ...]:
     return tuple(contract.ruling_out(Freedom.ENDS_EARLY)) if is_lost_hold else ()
 
 
-def _released_loss(anomaly: Anomaly, run: PromiseRun) -> str:
-    """Return the promise under which earlier marks know a lost canary or kept hold; else an empty string."""
+def _durability(anomaly: Anomaly, run: PromiseRun) -> str:
+    """Return the promise of durability for a lost canary or kept hold; else an empty string."""
     is_end_of_kept_hold = is_kept(anomaly.key) and Freedom.ENDS_EARLY in about(anomaly.kind).freedoms
     if anomaly.ttl_limit_s or not (is_end_of_kept_hold or anomaly.kind == LOST_STATE):
         return ""
@@ -205,7 +204,7 @@ def _released_loss(anomaly: Anomaly, run: PromiseRun) -> str:
 
 
 def _as_aftermath(sighting: BugSighting, of_run: Sequence[BugSighting]) -> BugSighting:
-    """Let a mark of release 0.6.0 also excuse an anomaly whose proof shares an operation with that of its bug."""
+    """Let a mark that covers a whole incident excuse an anomaly whose proof shares an operation with its own."""
     if sighting.known or sighting.anomaly.key is None:
         return sighting
 
@@ -213,7 +212,7 @@ def _as_aftermath(sighting: BugSighting, of_run: Sequence[BugSighting]) -> BugSi
     for other in of_run:
         bug = other.known.bug if other.known else None
         is_same_incident = other.anomaly.key == sighting.anomaly.key and not witness.isdisjoint(other.anomaly.witness)
-        if is_same_incident and bug and bug.is_known_by_trigger:
+        if is_same_incident and bug and bug.covers_whole_incident:
             return sighting._replace(known=other.known)
     return sighting
 
@@ -312,17 +311,6 @@ def _stored(summary: Summary) -> tuple[RunRecord | None, History]:
     return None, History([])
 
 
-def _with_circumstances(summary: Summary, record: RunRecord | None, history: History) -> Sequence[Anomaly]:
-    """Return the anomalies of a run. Verdicts from before 0.6.0 get their circumstances from the history."""
-    if all(anomaly.circumstances for anomaly in summary.anomalies):
-        return summary.anomalies
-    reader = CircumstanceReader(history, ())
-    if record:
-        with suppress(HarnessError):  # the workload may be a user's class that is not here
-            reader = CircumstanceReader(history, criteria_of(record).checkers())
-    return [reader.described(anomaly) for anomaly in summary.anomalies]
-
-
 def _crash(anomaly: Anomaly, alarm_line: str, history: History) -> Crash:
     """Return what identifies an anomaly's crash; an empty value if the anomaly is no crash."""
     for op in (history.events[index] for index in anomaly.witness if 0 <= index < len(history.events)):
@@ -344,16 +332,8 @@ def _last_crash(anomaly: Anomaly, history: History) -> Crash:
     return history.value(ends[-1], EndedEvent).crash if ends else Crash()
 
 
-def _quoted_line(anomaly: Anomaly, history: History) -> str:
-    """Return the log line in a witness. Anomalies from before 0.3.0 have it only there."""
-    events = (history.events[index] for index in anomaly.witness if 0 <= index < len(history.events))
-    return next((str(op.value.get("line", "")) for op in events if op.f == LOG and isinstance(op.value, dict)), "")
-
-
 def _last_words(anomaly: Anomaly, history: History) -> str:
-    """Return what marks from before 0.8.0 know a plain exit by: its signal or exit code, and its last line."""
+    """Return the `message` of a plain exit; an empty string for any other anomaly."""
     events = (history.events[index] for index in anomaly.witness if 0 <= index < len(history.events))
     exits = [history.value(op, EndedEvent) for op in events if (op.f, op.type) == (ENDED, "ok")]
-    if not exits:
-        return ""
-    return ": ".join([how_ended(exits[0].code), *map(released_message, exits[0].log[-1:])])
+    return message_of_exit(exits[0]) if exits else ""

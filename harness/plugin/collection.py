@@ -5,14 +5,13 @@ The code calls the suite's tests "shipped". Life cycles and races are its script
 
 from __future__ import annotations
 
-import re
 from collections.abc import Generator, Iterator, Sequence
 from pathlib import Path
 from typing import Any, Final
 
 import pytest
 
-from kingslayer.compat.harness.old_regressions import is_old_regression
+from kingslayer.compat.harness.old_regressions import is_old_regression, upgraded_id
 from kingslayer.harness.batch.suite.entry import LEFT
 from kingslayer.harness.findings.cases import case_files
 from kingslayer.harness.plugin import options
@@ -152,8 +151,7 @@ class Collection:
             attach(item, self._cluster.plan.tests)
         self._drop_empty(session.config, items)
         if prefixes := session.config.option.deselect:
-            # Earlier releases began the suite's ids with a path, or with "::". Let `--deselect` accept those ids, too.
-            prefixes += [re.sub(r"^(.*workloads/suite\.py|(?=::))", suite.__name__, prefix) for prefix in prefixes]
+            prefixes += [upgraded_id(prefix, suite.__name__) for prefix in prefixes]
         self._shorten(session.config, items)
         return (yield)
 

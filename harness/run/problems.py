@@ -80,7 +80,7 @@ def unhealed_faults(history: History) -> list[str]:
 
 
 def _failure(end: Op | None) -> list[Problem]:
-    """Return the failure that ended the run, if there was one. Before 0.3.0, a history did not record its cause."""
+    """Return the failure that ended the run, if any. Without a recorded cause, it is the environment's."""
     if end is None or end.type != "fail":
         return []
     cause = Cause(str(end.value.get("cause"))) if isinstance(end.value, dict) else Cause.ENVIRONMENT_FAILED

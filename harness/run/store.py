@@ -14,10 +14,10 @@ import msgspec
 
 from kingslayer.api.errors import ClusterError, HistoryError
 from kingslayer.compat.format_version import UPGRADE, decoded, is_later, stamped, unstamped
+from kingslayer.compat.records import missing_end, upgraded_record
 from kingslayer.harness.run import stored_paths
 from kingslayer.history.dated_log import Arrivals, DatedLog
 from kingslayer.history.history import History, HistoryWarning
-from kingslayer.history.op import END, Op
 from kingslayer.history.tickets import Ticket, Tickets
 from kingslayer.history.verdict import Summary
 from kingslayer.options.limits import cut
@@ -143,7 +143,8 @@ class RunFolder:
         """
         from kingslayer.options.config import RunRecord  # the check of a file need not load it
 
-        return self._read(RUN, RunRecord)
+        record = self._read(RUN, RunRecord)
+        return upgraded_record(record) if record else None
 
     def summary(self) -> Summary | None:
         """Return the content of verdict.json; None if there is no such file.
@@ -174,7 +175,8 @@ class RunFolder:
                 f"cannot read {path}: {error.strerror}", "give the folder of a run, such as store/latest"
             ) from error
         with self._blaming_a_later_release():
-            history = History.decode(data + self._missing_end(data), path)
+            data += missing_end(data, self._raw_record(), has_verdict=(self.path / VERDICT).exists())
+            history = History.decode(data, path)
         if later := self._later_release():
             message = (
                 f"the run is newer than this kingslayer: {later} wrote it. What {VERSION} does not know is ignored"
@@ -242,29 +244,6 @@ class RunFolder:
                 f"the run is newer than this kingslayer: version {later} wrote it, and version {VERSION} cannot read it"
             )
             raise HistoryError(f"{message} ({error.message})", UPGRADE) from error
-
-    def _missing_end(self, history: bytes) -> bytes:
-        """Return a synthetic `end` event for finished runs of early 0.1.0 builds, which did not record one."""
-        record = self._raw_record()
-        # Every build that records an end also writes `format` or the option `replay` into run.json.
-        is_early_build = (
-            "format" not in record and isinstance(record.get("config"), dict) and "replay" not in record["config"]
-        )
-        if not is_early_build:
-            return b""
-        has_finished = (self.path / VERDICT).exists() and history.endswith(b"}\n")
-        if not has_finished:
-            return b""
-
-        last_line = history[history.rfind(b"\n", 0, -1) + 1 :]
-        try:
-            last = msgspec.json.decode(last_line, type=Op)
-        except (ValueError, RecursionError):
-            return b""  # History.decode names the line
-        # A run that has done its final reads has completed (ok). Any other was stopped early (info).
-        has_final_reads = b'"process":"run","type":"ok","f":"final"' in history
-        end = Op(last.index + 1, last.time, "run", "ok" if has_final_reads else "info", END)
-        return b"" if last.f == END else msgspec.json.encode(end) + b"\n"
 
 
 def _cannot_write(path: Path, error: OSError) -> ClusterError:

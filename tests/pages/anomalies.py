@@ -72,7 +72,9 @@ def examples() -> dict[str, AnomalyView]:
     """Return an example of each kind."""
     found: dict[str, AnomalyView] = {}
     for kind, checkers, history in _histories():
-        same = [each for checker in checkers for each in checker.check(history).anomalies if each.kind == kind]
+        same = [
+            each for checker in checkers for each in checker.check(history.upgraded()).anomalies if each.kind == kind
+        ]
         assert same, f"the example does not show: {kind}"
         found.setdefault(plain_name(kind), views(same, history, history.faults, tints_of(history.faults))[0])
     return found

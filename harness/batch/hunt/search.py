@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Callable, Iterator
-from typing import Final
 
 from msgspec.structs import replace
 
+from kingslayer.compat.journals import FOLLOWS_SUITE, has_only_swarm_runs
 from kingslayer.harness.batch.driver import drive
 from kingslayer.harness.batch.hunt.chooser import Chooser
 from kingslayer.harness.batch.journal import RunJournal
@@ -15,9 +15,6 @@ from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.pool import RunPool
 from kingslayer.history.causes import Cause
 from kingslayer.options.config import RunConfig
-
-FOLLOWS_SUITE: Final = "follows-suite"
-"""This file marks a hunt that takes runs from the suite's plan."""
 
 
 def search(
@@ -67,9 +64,8 @@ def search(
 
 
 def _keep_order_of_runs(chooser: Chooser, journal: RunJournal) -> None:
-    """Let a hunt that began before 0.9.0 go on with swarm runs alone."""
-    mark = journal.folder / FOLLOWS_SUITE
-    if journal.outcomes and not mark.exists():
+    """Let a resumed hunt choose its runs in the way in which it began."""
+    if has_only_swarm_runs(journal.folder, has_runs=bool(journal.outcomes)):
         chooser.follows_suite = False
     elif chooser.follows_suite:
-        mark.touch()
+        (journal.folder / FOLLOWS_SUITE).touch()

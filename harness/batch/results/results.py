@@ -228,7 +228,7 @@ def _unrefuted(replayed: Sequence[Replayed], appeared: Sequence[FoundBug]) -> li
 def _shrunk_case(finding: FoundBug, tried: Sequence[Tried]) -> str:
     """Return the file of the case that was shrunk from one of a bug's runs; an empty string if there is none."""
     for result in tried:
-        if not (result.test and result.bug and finding.bug and result.store in finding.stores):
+        if not (result.test and finding.bug and result.store in finding.stores):
             continue
         crash_of = attrgetter("place", "cause", "trace", "position", "last_lines")
         is_same_crash = crash_of(result.bug) == crash_of(finding.bug)

@@ -10,6 +10,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from kingslayer.api.errors import UsageError
+from kingslayer.compat.records import with_workloads_beside
 from kingslayer.harness.batch.shrink.anchors import ANCHOR_BYTES
 from kingslayer.harness.batch.shrink.cases import Case
 from kingslayer.harness.batch.shrink.guesses import as_played, guesses
@@ -57,8 +58,7 @@ def read_record(path: Path) -> RunRecord:
     if record is None:
         raise UsageError(f"{path} is not the folder of a run", "give one like store/latest")
     config = seen_from_here(portable(record.config, record.folder), path)
-    # Release 0.8.0 named the other workloads of a shared cluster only in the record.
-    return replace(record, config=replace(config, beside=record.shared_with))
+    return with_workloads_beside(replace(record, config=config))
 
 
 def read_failure(path: Path, kind: Choice, warn: Callable[[str], None], *, runs_here: bool = False) -> FailedRun:

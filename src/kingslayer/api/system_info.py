@@ -12,6 +12,7 @@ from typing import Final
 
 from kingslayer.api.errors import ContractError
 from kingslayer.api.features import FULL, Features, is_full_name, with_short_names
+from kingslayer.compat.system_attributes import ONLY_IN_INFO, stated_in_attributes
 from kingslayer.primitives.primitive import Primitive
 
 FAILOVER_MAX_S: Final = 3600
@@ -157,33 +158,14 @@ class SystemInfo:
             )
 
 
-_ONLY_IN_INFO: Final = (
-    "small",
-    "detects_damage",
-    "sparse_digests",
-    "features",
-    "digest_lines",
-    "available",
-    "exclusive_s",
-    "open_session_s",
-    "stateless",
-    "silent_session_s",
-    "without",
-    "extends",
-    "outlives_full_disk",
-    "no_errors",
-    "work_lines",
-    "fencing",
-)
-"""An older class may use these names for something else, so its attributes of these names only get a warning."""
-_FIELDS: Final = tuple(field.name for field in fields(SystemInfo) if field.name not in _ONLY_IN_INFO)
-"""Before 0.3.0, a system stated these facts in attributes of their own. That still works."""
+_FIELDS: Final = tuple(field.name for field in fields(SystemInfo) if field.name not in ONLY_IN_INFO)
+"""The fields that an attribute of the same name can set."""
 
 
 def info_of(system: object) -> SystemInfo:
     """Return what a System, or its class, states about itself."""
     info = getattr(system, "info", None)
-    attributes = {name: getattr(system, name) for name in _FIELDS if hasattr(system, name)}
+    attributes = stated_in_attributes(system, _FIELDS)
     return replace(info if isinstance(info, SystemInfo) else SystemInfo(), **attributes)
 
 
@@ -207,7 +189,7 @@ def misspellings(system: object) -> dict[str, str]:
 
     info = getattr_static(system, "info", None)
     for key in info if isinstance(info, Mapping) else ():
-        if similar := get_close_matches(str(key).lower(), (*_FIELDS, *_ONLY_IN_INFO), 1, 0.8):
+        if similar := get_close_matches(str(key).lower(), (*_FIELDS, *ONLY_IN_INFO), 1, 0.8):
             return field_by_typo | {"info": similar[0]}
     return field_by_typo
 
@@ -215,7 +197,7 @@ def misspellings(system: object) -> dict[str, str]:
 def _ignored_attributes(system: object) -> dict[str, str]:
     """Return the attributes that resemble a field which only `info` can set, unless `info` does set that field."""
     info = info_of(system)
-    unset = [name for name in _ONLY_IN_INFO if getattr(info, name) == getattr(SystemInfo(), name)]
+    unset = [name for name in ONLY_IN_INFO if getattr(info, name) == getattr(SystemInfo(), name)]
     ignored = {}
     for name in dir(system):
         value = getattr_static(system, name, None)

@@ -70,7 +70,7 @@ _UNRECORDED: Final = {
     "power": (Effect.RESTARTS, Effect.KILLS),
     "upgrade": (Effect.RESTARTS, Effect.KILLS),
 }
-"""For histories that record no effects, as those before version 0.2.0. A new family needs no entry."""
+"""For histories that record no effects, such as imported ones. A new family needs no entry."""
 
 
 def effects_by_name(kind: str) -> frozenset[str]:
@@ -81,7 +81,7 @@ def effects_by_name(kind: str) -> frozenset[str]:
 def is_ruled_out(effect: Effect, kind: str, params: Mapping[str, Any]) -> bool:
     """Return whether the parameters show that a fault did not have an effect of its family.
 
-    Before 0.3.0, histories recorded only the effects of the family.
+    That matters where a history has only the effects of the family, as for a fault that was not healed.
     """
     if kind not in ("admin", "crash-point", "function-point", "lag"):
         return False

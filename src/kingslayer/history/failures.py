@@ -6,13 +6,12 @@ import re
 from enum import StrEnum
 from typing import Final
 
+from kingslayer.compat.events import WAITS_FOR_PROGRAM
 from kingslayer.history.op import Op
 
 _HELD_BACK_PREFIXES: Final = ("not sent", "this client ")
 """How kingslayer's own errors begin if it did not even try to reach the node."""
 _NOT_SENT_PREFIXES: Final = ("no connection", *_HELD_BACK_PREFIXES)
-_OLD_WAITS: Final = ("no connection: timed out", "no connection: the client was closed")
-"""Before 0.8.0, these were also the errors of a client that had waited for its program, and not for the node."""
 _TIMEOUT_WORDS: Final = re.compile("time|deadline|cancel", re.IGNORECASE)
 
 
@@ -44,7 +43,7 @@ def failure_of(event: Op) -> Failure | None:
     if event.failure in _BY_VALUE:
         return _BY_VALUE[event.failure]
 
-    # Only the text is left: the history is imported or older than 0.6.0, or a client gave nothing but a message.
+    # Only the text is left: the history does not record failures, or a client gave nothing but a message.
     error = event.error or ""
     if error.startswith(_NOT_SENT_PREFIXES):
         return Failure.NOT_SENT
@@ -63,4 +62,4 @@ def was_held_back(event: Op) -> bool:
     if failure_of(event) is not Failure.NOT_SENT:
         return False
     error = event.error or ""
-    return error.startswith(_HELD_BACK_PREFIXES) or error in _OLD_WAITS
+    return error.startswith(_HELD_BACK_PREFIXES) or error in WAITS_FOR_PROGRAM

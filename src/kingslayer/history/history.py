@@ -20,6 +20,7 @@ from numpy.typing import NDArray
 from kingslayer._kernels.scan import COMPILED
 from kingslayer.api.errors import HistoryError
 from kingslayer.compat import forwarding
+from kingslayer.compat.events import upgraded_events
 from kingslayer.history.columns import FAIL, INFO, NEVER, OK, Columns, pair
 from kingslayer.history.effects import HOLDING_THREADS, Effect, effects_by_name, is_ruled_out
 from kingslayer.history.lines import LazyEvents, decoded, is_complete, scanned, without_collections
@@ -293,7 +294,12 @@ class History:
             raise HistoryError(
                 f"{path}: the file has no events", "the run ended before its first operation; look at its log"
             )
-        return cls(events, str(path), columns)
+        return cls(events, str(path), columns).upgraded()
+
+    def upgraded(self) -> History:
+        """Return the history with its events in today's form, which is the only one that checkers know."""
+        events = upgraded_events(self.events, self.non_client_events)
+        return self if events is self.events else replace(self, events=events)
 
     @cached_property
     def columns(self) -> Columns:

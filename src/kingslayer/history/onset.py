@@ -157,11 +157,11 @@ def _logged_ns(line: Op, history: History) -> int:
     latest_ns = min((time_ns for time_ns, size in sizes if size > offset), default=line.time)
 
     ends = (op for op in history.non_client_events if (op.f, op.type, op.node) == (ENDED, "ok", line.node))
-    # Take the exits whose alarm is this line. Before 0.3.0, exits had neither `alarm` nor `born_ns`, so all count.
+    # Take the exits whose alarm is this line. An exit without details may have had any alarm.
     exit_times_ns = (
         _ended_ns(op)
         for op in ends
-        if _field(op.value, "born_ns") is None or _field(op.value, "alarm") == _field(line.value, "line")
+        if _field(op.value, "has_details") is False or _field(op.value, "alarm") == _field(line.value, "line")
     )
     return min((time_ns for time_ns in exit_times_ns if earliest_ns <= time_ns <= latest_ns), default=latest_ns)
 

@@ -153,7 +153,7 @@ INDISTINCT = "this client cannot tell its two grants apart"
 TIMED_OUT = "timed out"
 """The `error` of an operation that the harness gave up."""
 OPEN_TIMED_OUT = "no answer in time"
-"""Follows "no connection: " in the `error` if the harness gave up opening a client. Before 0.8.0, TIMED_OUT did."""
+"""Follows "no connection: " in the `error` if the harness gave up opening a client."""
 
 MISTAKE = "mistake"
 """Process and `f` of the events whose `error` is a mistake in the user's code. Other events have the same `error`."""

@@ -57,7 +57,7 @@ def mistakes(history: History) -> Callable[[str], bool]:
 
 
 def names_a_mistake(text: str) -> bool:
-    """Return whether an error text names a programming error. Histories before 0.3.0 record nothing else about it."""
+    """Return whether an error text names a programming error. That must do if a history lists no mistakes."""
     match = re.match(r"(?:\S+ raised )?(\w+)(?::| at |$)", text)
     error_class = getattr(builtins, match[1], None) if match else None
     return (

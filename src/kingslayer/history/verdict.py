@@ -89,9 +89,9 @@ class Circumstances(msgspec.Struct, frozen=True, omit_defaults=True):
         life_cycles: the late or repeated calls on its key, such as "release when finished".
         faults: the families of the faults that may have changed the state of its premise.
         earlier_faults: the families of all faults up to the end of its proof.
-        requests: what the holders of its key sent, such as "extend" and "late release". From 0.7.0 on.
-        blamed: the numbers of the faults at which a freedom would explain it. From 0.8.0 on.
-        occasions: the words that mean any of its `faults` after `under`. From 0.8.0 on.
+        requests: what the holders of its key sent, such as "extend" and "late release".
+        blamed: the numbers of the faults at which a freedom would explain it.
+        occasions: the words that mean any of its `faults` after `under`.
         earlier_occasions: the same for its `earlier_faults`.
     """
 
@@ -120,9 +120,9 @@ class Anomaly(msgspec.Struct, frozen=True, kw_only=True):
         messages: the messages that led to it, if the harness was the network.
         logged, place: if a server has raised an alarm: its line in the log, and the function that raised it.
         promise: the name of the promise that it breaks, where its kind does not tell.
-        circumstances: present in the summary of a run, from 0.6.0 on.
+        circumstances: present in the summary of a run, if it is recorded.
         ttl_limit_s: the measured limit on the time to live, if that is the cause. No fault is a suspect then.
-        premise: present in the summary of a run, from 0.8.0 on.
+        premise: present in the summary of a run, if it is recorded.
     """
 
     checker: str
@@ -260,9 +260,8 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         verdict: valid, invalid or unknown; or "error" if the run cannot be judged and no anomaly was found.
         anomalies: the anomalies that were found.
-        checks: the checks from which the verdict follows. Empty if it was stored before 0.4.0, or if there was no
-            history.
-        cause: why the verdict is unknown or an error; None if it is valid or invalid, or was stored before 0.3.0.
+        checks: the checks from which the verdict follows. Empty if there was no history, or they are not recorded.
+        cause: why the verdict is unknown or an error; None if it is valid or invalid, or that is not recorded.
         problems: all reasons why the run cannot be judged. An invalid run may have some, too.
         error: the messages of `problems` in one line.
         shortfall: the messages of those problems that are about too few successful operations.
@@ -272,7 +271,7 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
         interrupted: a signal ended the run or its check early.
         seed, store: seed and folder of the run.
         promises, own_promises: as in Expected; only for the run of a cluster.
-        evidence: by promise and fault family; only for the run of a cluster, from 0.7.0 on.
+        evidence: by promise and fault family; only for the run of a cluster. Without it, only the checks count.
         withdrawn: by promise, the fault families under which a user's system does not make it; none if it never does.
         files: the verdict on each file; only if several were checked together.
         statistics: message counts and latencies; present only if the harness routed the messages.

@@ -444,7 +444,7 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
             subject.
         schedule: the planned faults.
         epoch_ns: CLOCK_REALTIME at time 0 of the history, to compare it with the nodes' logs.
-        expected: None unless it is the run of a cluster, from 0.4.0 on.
+        expected: None if it is not recorded, as for any subject but a cluster.
         commit, folder: the git commit of the tested checkout, if it is known, and the current folder of the run.
         shared_with: the other workloads that ran on the same cluster, under the same faults.
     """
@@ -463,13 +463,6 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
     commit: str = ""
     folder: str = ""
     shared_with: tuple[str, ...] = ()
-
-    def __post_init__(self) -> None:
-        """Complete the configuration of an earlier release. Before 0.3.0 it names no subject; in 0.1.0 nothing does."""
-        subject = self.subject or ("maelstrom" if self.config.replay else CLUSTER)
-        if subject != self.config.subject:
-            config = msgspec.structs.replace(self.config, subject=subject, subject_options=self.settings)
-            msgspec.structs.force_setattr(self, "config", config)
 
     def settings_as(self, kind: type[T]) -> T:
         """Return the settings as an object.

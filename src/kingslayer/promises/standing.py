@@ -57,7 +57,7 @@ class PromiseRun(NamedTuple):
         """Return whether the run's workload tests a promise that its system makes."""
         if self.summary.promises:
             return promise.name in self.summary.promises
-        # Before 0.6.0, a run did not store its promises. Every system makes those that need nothing.
+        # The promises are not recorded. Every system makes those that need nothing.
         return promise.is_tested_by(self.workload) and not promise.needs
 
 
@@ -69,7 +69,7 @@ class Breach(NamedTuple):
 
     @property
     def earlier_faults(self) -> Sequence[str]:
-        """The fault families that came before the wrong answer. Before 0.6.0, that may be any of the run."""
+        """The fault families that came before the wrong answer. If not recorded, that may be any of the run."""
         if self.anomaly.ttl_limit_s:  # the run has seen the same without any fault
             return ()
         circumstances = self.anomaly.circumstances
@@ -217,7 +217,7 @@ def standings(runs: Sequence[PromiseRun], promised: Mapping[str, str], own: Mapp
 def times_tested(summary: Summary, promise: str, fault: str = ALL) -> int:
     """Return how many pieces of evidence a run has for the promise of this name under a fault family.
 
-    That says nothing about its verdict. It is 0 for a promise with a `count`, and for a run from before 0.7.0.
+    That says nothing about its verdict. It is 0 for a promise with a `count`, and if no evidence is recorded.
     """
     evidence = (summary.evidence or {}).get(promise, {}).get(fault)
     return evidence.times if evidence else 0
@@ -270,7 +270,7 @@ def times_held(promise: Promise, run: PromiseRun) -> int:
     if promise.fault and summary.verdict != "valid":
         return 0
 
-    # A run from before 0.7.0 has stored only counts.
+    # Where no evidence is recorded, the counts of the checks stand in for it.
     if promise.count or summary.evidence is UNSET:
         return _times_counted(promise, run)
     if times := own_situations(promise, summary):
@@ -358,6 +358,6 @@ def promise_broken_by(anomaly: Anomaly, run: PromiseRun) -> Promise:
     rows = [row for row in promise_table(run.summary.own_promises or {}) if row.is_tested_by(run.workload)]
     rows.sort(key=lambda row: not run.concerns(row))  # the promises that the system makes come first
     row = row_broken_by(rows, anomaly.kind, anomaly.checker, anomaly.promise or "")
-    # Before 0.8.0, lost state did not name its promise.
+    # Lost state that names no promise is blamed on a power cut only if the run had one.
     is_without_power_cut = row is cluster.POWER and not anomaly.promise and row.fault not in run.faults
     return cluster.CRASH if is_without_power_cut else row

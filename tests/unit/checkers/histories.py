@@ -65,7 +65,8 @@ def history(parts: Iterable[Did | list[Did]], unit_ns: int = SECOND_NS) -> Histo
                 done |= {"observed": observed, "error": did.error, "failure": did.failure}
                 events.append((did.end, True, number, done))
     events.sort(key=lambda event: event[:3])  # at one instant invocations come first, so that operations overlap
-    return History([Op(at, round(time * unit_ns), **event) for at, (time, _, _, event) in enumerate(events)], "drawing")
+    ops = [Op(at, round(time * unit_ns), **event) for at, (time, _, _, event) in enumerate(events)]
+    return History(ops, "drawing").upgraded()
 
 
 def fault(

@@ -31,7 +31,7 @@ FAULTS = [event for number in range(6) for event in fault(number, 10 * number + 
 def found(witness, others=FAULTS, blamed=None):
     """Return the times in seconds, the node and the numbers of the faults."""
     events = sorted([*others, *witness], key=lambda event: event[0])
-    history = History([Op(at, time_s * S, *rest) for at, (time_s, *rest) in enumerate(events)])
+    history = History([Op(at, time_s * S, *rest) for at, (time_s, *rest) in enumerate(events)]).upgraded()
     blame = {"blame": Blame(events.index(blamed))} if blamed else {}
     anomaly = Anomaly(checker="", kind="", summary="", witness=tuple(map(events.index, witness)), **blame)
     right_ns, wrong_ns, node, faults = onset(anomaly, history)

@@ -56,7 +56,7 @@ def sample(ops: int = 50_000, *, seconds: float = 60.0, anomalies: int = 0) -> S
     raw += _witnesses(scale) if anomalies else []
     raw.sort(key=lambda event: event["time"])
     events = [msgspec.convert(event | {"index": index}, Op) for index, event in enumerate(raw)]
-    history = History(events, "history.jsonl")
+    history = History(events, "history.jsonl").upgraded()
     found = _anomalies(events, scale)[:anomalies] if anomalies else ()
     summary = Summary(
         verdict="invalid" if found else "valid",

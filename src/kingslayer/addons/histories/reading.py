@@ -433,7 +433,9 @@ def _history(records: Records, order: Rows, invoked: Rows, completed: Rows, keys
 
     events = RecordedEvents(records, rows, key_of)
     timing = None if events.timed else UNTIMED
-    return History(events, records.path, _columns(records, place, invoked, completed, keys), timing, records.clients)
+    return History(
+        events, records.path, _columns(records, place, invoked, completed, keys), timing, records.clients
+    ).upgraded()
 
 
 def _columns(records: Records, place: Rows, invoked: Rows, completed: Rows, keys: NDArray[np.int32]) -> Columns:

@@ -24,7 +24,7 @@ def history(*steps):
             rows += [(number, kind, step.split()[0], "n1", "k", 1) for kind in ("invoke", step.split()[1])]
         else:
             rows.append(("canary:n1", "ok", "canary", "n1", *step))
-    return History([Op(index, index, *row) for index, row in enumerate(rows)])
+    return History([Op(index, index, *row) for index, row in enumerate(rows)]).upgraded()
 
 
 def canary(key, state, ttl_s=0, control_of=""):

@@ -6,6 +6,7 @@ import pytest
 
 from kingslayer import workloads
 from kingslayer.checkers.circumstances import with_circumstances
+from kingslayer.compat.harness.marks import HarmWithTrigger
 from kingslayer.harness.findings.bug import AnomalyTraits, Bug
 from kingslayer.harness.findings.known import Known
 from kingslayer.harness.findings.rates import Rate
@@ -53,7 +54,7 @@ def test_a_bug_is_narrowed_only_by_what_each_reproduction_had(reproductions, tri
 
 
 def test_a_released_mark_excuses_no_further_kind():
-    released = Bug(promises=("lock.exclusion",), kinds=("double grant",))
+    released = HarmWithTrigger(promises=("lock.exclusion",), kinds=("double grant",))
     assert [released.explains(seen(kind).traits) for kind in ("double grant", "early grant")] == [True, False]
 
 
@@ -62,7 +63,7 @@ def test_a_released_mark_excuses_no_further_kind():
     [("lock.exclusion", "double grant"), ("lock.lasts", "lost early"), ("durability.crash", "lost state")],
 )
 def test_a_released_mark_excuses_each_view_of_its_harm_after_its_trigger(promise, kind):
-    released = Bug(promises=(promise,), kinds=(kind,), faults=("kill",))
+    released = HarmWithTrigger(promises=(promise,), kinds=(kind,), faults=("kill",))
     for view in ("double grant", "lost early"):
         assert released.explains(seen(view, faults=("kill",)).traits)
         assert not released.explains(seen(view, faults=("pause",)).traits)
@@ -93,7 +94,9 @@ def test_only_a_released_mark_excuses_the_rest_of_its_incident(any_kind):
 
 
 def test_a_released_mark_of_a_panic_keeps_its_plain_exits():
-    released = Bug(promises=("cluster.no_crash",), kinds=("panic", "server crashed"), message="no log", place="open")
+    released = HarmWithTrigger(
+        promises=("cluster.no_crash",), kinds=("panic", "server crashed"), message="no log", place="open"
+    )
     assert released.explains(AnomalyTraits("cluster.no_crash", "server crashed", message="code 2", is_plain_exit=True))
     assert not released.explains(AnomalyTraits("cluster.no_crash", "panic", message="another one"))
 
