@@ -25,14 +25,12 @@ from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History, Re
 from kingslayer.history.op import GIVES
 from kingslayer.history.stalls import unstalled_parts
 from kingslayer.history.unexpected import mistakes
-from kingslayer.units import SECOND_NS
+from kingslayer.units import SECOND_NS, USUAL_FAILOVER_S
 
 FAILOVERS: Final = 8
 """An outage lasts for at least this many failover times, because several elections in a row may fail by chance."""
 OUTAGE_MIN_S: Final = 5.0
 """No shorter time is an outage, however fast the failovers are."""
-USUAL_FAILOVER_S: Final = 2.0
-"""The failover time that is assumed if it is unknown."""
 RECOVERY_S: Final = 60.0
 """How long a service or a node may need to serve again, whatever it promises about availability."""
 AFTER_GRACE_S: Final = 10.0

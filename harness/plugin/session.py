@@ -22,6 +22,7 @@ from kingslayer import workloads
 from kingslayer.api.errors import ClusterError, HarnessError
 from kingslayer.api.protocols import System
 from kingslayer.api.system_info import info_of
+from kingslayer.api.topology import topology_of
 from kingslayer.harness.batch.scratch import scratch_folder
 from kingslayer.harness.batch.suite.catalog import Catalog
 from kingslayer.harness.batch.suite.defaults import RunDefaults
@@ -43,11 +44,6 @@ from kingslayer.harness.signals.hooks import is_users
 from kingslayer.harness.subjects.cluster.boot_in_child import try_boot
 from kingslayer.harness.subjects.cluster.configure import configure, left_open
 from kingslayer.harness.subjects.cluster.driving import takeover
-from kingslayer.harness.subjects.cluster.driving.scenario import (
-    has_plain_replicas,
-    is_orchestrator,
-    is_stateless,
-)
 from kingslayer.harness.subjects.cluster.evidence.recovery import is_virtual
 from kingslayer.harness.subjects.cluster.judging.promised import promises_of
 from kingslayer.harness.subjects.cluster.session import Session
@@ -113,9 +109,9 @@ class ClusterSession:
     @functools.cached_property
     def has_own_state(self) -> bool:
         """False if the nodes are declared stateless, or if they have no leader and are seen to keep no data."""
-        if is_stateless(self.system):
+        if topology_of(self.system).is_stateless:
             return False
-        can_probe_for_data = has_plain_replicas(self.system) and self.can_run_in_child
+        can_probe_for_data = topology_of(self.system).has_plain_replicas and self.can_run_in_child
         if not can_probe_for_data:
             return True
         return try_boot(self.config, self.config.backend, "looking whether the nodes keep data").may_keep_data
@@ -343,7 +339,7 @@ def open_session(pytest_config: pytest.Config, chosen: Mapping[str, Any]) -> Clu
     sharing = ExitStack()
     sharing.enter_context(shared_with_runs(known))
     pytest_config.add_cleanup(sharing.close)
-    if is_orchestrator(testbed.system):
+    if testbed.topology.is_orchestrator:
         sharing.enter_context(takeover.shared_in(Path(sharing.enter_context(scratch_folder()).path)))
 
     matrix = options.is_on(pytest_config, "--cluster-matrix")

@@ -41,7 +41,7 @@ from kingslayer.history.history import History, HistoryWarning
 from kingslayer.history.op import END, RUN, WORKERS
 from kingslayer.history.verdict import Summary
 from kingslayer.nemesis.nemesis import Nemesis
-from kingslayer.nemesis.schedule.follow import Gates, follow, workers_needed
+from kingslayer.nemesis.schedule.follow import follow, workers_needed
 from kingslayer.options.config import Expected, RunConfig, RunRecord, Schedule
 from kingslayer.platforms.clock import now_ns
 from kingslayer.release import VERSION
@@ -61,13 +61,26 @@ class Started(NamedTuple):
     shared_with: tuple[str, ...] = ()
 
 
+class Played(NamedTuple):
+    """The settings and the faults with which a run can be replayed. They follow what the run has really done."""
+
+    config: RunConfig
+    schedule: Schedule
+
+
+class FaultCalls(NamedTuple):
+    """The calls that inject and heal a run's faults, and how many of them may be under way at once."""
+
+    generator: Generator
+    workers: int
+
+
 class Subject(ABC):
     """The system under test, as a run sees it. The run calls these methods in the order of their definition.
 
     Attributes:
-        config: the run's configuration, with all defaults filled in.
-        schedule: the planned faults. After the run, the subject may add the parameters chosen at injection.
-        gates: delay each fault until the workload has made progress; None if faults follow only the clock.
+        config: the run's configuration as it was asked for, with all defaults filled in.
+        schedule: the faults that were asked for.
         injects_faults: False if another run on the same cluster does.
         has_workers: whether the system under test is a library. Reports then say "worker" instead of "node".
         test: the name of the test that does the run, for reports.
@@ -75,7 +88,6 @@ class Subject(ABC):
 
     config: RunConfig
     schedule: Schedule = Schedule()
-    gates: Gates | None = None
     injects_faults = True
     has_workers = False
     test = ""
@@ -91,6 +103,14 @@ class Subject(ABC):
     @abstractmethod
     def running(self, run: Run) -> AbstractAsyncContextManager[Started]:
         """Return a context manager that starts the system under test on entry, and stops it on exit."""
+
+    def played(self) -> Played:
+        """Return what the run records about itself. This is called once it has started, and again at its end."""
+        return Played(self.config, self.schedule)
+
+    def fault_calls(self, faults: Nemesis) -> FaultCalls:
+        """Return the calls of the nemesis. By default they follow the schedule by the clock."""
+        return FaultCalls(follow(self.schedule, faults.is_settled), workers_needed(self.schedule))
 
     async def prepare(self, run: Run) -> Sequence[Job]:
         """Record the initial state, and return the background jobs that run alongside the clients."""
@@ -249,23 +269,25 @@ class Run:
 
     def update_record(self) -> None:
         """Rewrite run.json if the run's configuration or fault schedule has changed since it was saved."""
-        record = replace(self._record, config=self.subject.config, schedule=self.subject.schedule)
+        played = self.subject.played()
+        record = replace(self._record, config=played.config, schedule=played.schedule)
         if record != self._record:
             self.store_record(record)
 
     def _describe(self, started: Started) -> RunRecord:
         """Return the content of run.json: what is needed to check the run again, and to replay it."""
         versions = {"kingslayer": VERSION, "python": platform.python_version(), "kernel": platform.release()}
+        played = self.subject.played()
         return RunRecord(
             subject=self.subject.config.subject,
-            config=self.subject.config,
+            config=played.config,
             name=self.folder.path.parent.name,
             started=self.folder.path.name,
             test=self.subject.test,
             nodes=dict(started.nodes),
             versions={**versions, **started.versions},
             settings=dict(started.settings),
-            schedule=self.subject.schedule,
+            schedule=played.schedule,
             # The wall-clock time at which the history has its time 0.
             epoch_ns=time.time_ns() - self.recorder.now_ns(),
             expected=started.expected,
@@ -275,12 +297,13 @@ class Run:
     async def _drive(self, started: Started) -> None:
         """Run the clients and the nemesis with the subject's background jobs, heal, and do the final operations."""
         subject = self.subject
-        config = subject.config
+        config = self._record.config
         faults = started.faults if subject.injects_faults else None
         if subject.has_workers:
             # This event tells readers of the history that its "nodes" are the workers of a library.
             self.recorder.record(RUN, "info", WORKERS, None, None, config.subject)
         jobs = await subject.prepare(self)
+        calls = None if started.faults is None else subject.fault_calls(started.faults)
 
         drive = Drive(
             self.recorder,
@@ -289,7 +312,7 @@ class Run:
             nemesis=started.faults,
             concurrency=config.concurrency,
             timeout_s=config.op_timeout_s,
-            nemesis_workers=workers_needed(subject.schedule),
+            nemesis_workers=calls.workers if calls else 1,
         )
         background = self._start_jobs([self._report_progress(faults), record_own_stalls(self.recorder), *jobs])
         try:
@@ -297,7 +320,10 @@ class Run:
             what = f"{config.concurrency} clients for {config.time_limit_s:g} s, seed {config.seed}"
             self.observer.phase(f"running {what}; operations per second, by outcome:")
             with self.stop.on_error():
-                await drive.run(self._main_generator(faults), self.random, self.stop)
+                operations = subject.generator(self)
+                # `nemesis` keeps the faults from the clients' workers.
+                generator = nemesis(calls.generator, operations) if calls and faults else operations
+                await drive.run(generator, self.random, self.stop)
 
             heals = () if faults is None else faults.active()
             if heals:  # the run was stopped early
@@ -315,14 +341,6 @@ class Run:
             await asyncio.wait(background, timeout=2 * END_S)  # the user's code may ignore its cancellation
             await drive.close()
 
-    def _main_generator(self, faults: Nemesis | None) -> Generator:
-        """Return the clients' operations, together with the scheduled faults."""
-        operations = self.subject.generator(self)
-        if faults is None:
-            return operations
-        # `follow` yields the injections and heals of the schedule, and `nemesis` keeps them from the clients' workers.
-        return nemesis(follow(self.subject.schedule, faults.is_settled, self.subject.gates), operations)
-
     def _start_jobs(self, jobs: Sequence[Job]) -> list[asyncio.Task[None]]:
         return [asyncio.create_task(self._in_background(job)) for job in jobs]
 
@@ -334,7 +352,7 @@ class Run:
     async def _report_progress(self, faults: Nemesis | None) -> None:
         """Keep telling the observer the clients' counts and new exceptions, and the active faults."""
         recorder = self.recorder
-        limit_s = self.subject.config.time_limit_s
+        limit_s = self._record.config.time_limit_s
         warned_count = 0
         while True:
             await asyncio.sleep(PROGRESS_S)

@@ -8,10 +8,11 @@ from pathlib import Path
 from kingslayer.api.protocols import HasStatus, System
 from kingslayer.api.stores import stores_of
 from kingslayer.api.system_info import info_of
+from kingslayer.api.topology import topology_of
 from kingslayer.harness.batch.scratch import scratch_folder
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.driving import takeover
-from kingslayer.harness.subjects.cluster.driving.scenario import is_orchestrator, unmixed
+from kingslayer.harness.subjects.cluster.driving.scenario import unmixed
 from kingslayer.harness.trial.calls import TrialCalls
 from kingslayer.workloads.holds.leadership import NAME as LEADERSHIP
 
@@ -22,7 +23,8 @@ async def try_takeover(calls: TrialCalls, cluster: Cluster) -> None:
     if not cluster.services or len(cluster.names) == 1:
         return
     calls.skipped += [f"takeover: {lack}" for lack in lacks(system)]
-    if not (is_orchestrator(system) and cluster.has_status) or cluster.info.failover_s or calls.mistakes.get("restart"):
+    shows_takeover = cluster.topology.is_orchestrator and cluster.has_status
+    if not shows_takeover or cluster.info.failover_s or calls.mistakes.get("restart"):
         return
 
     with scratch_folder() as folder:
@@ -39,7 +41,7 @@ def lacks(system: System) -> Iterator[str]:
     if not (isinstance(system, HasStatus) or info.leader_lines):
         yield "not tested, because nothing says which node leads. If only one is active, add [status]"
         return
-    if not is_orchestrator(system):
+    if not topology_of(system).is_orchestrator:
         yield "not tested as one through the store, because the nodes have peers. If they keep no data, add `stateless`"
         return
 

@@ -15,12 +15,13 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from kingslayer.api.errors import UsageError
+from kingslayer.api.topology import Topology
 from kingslayer.nemesis.families import family
 from kingslayer.nemesis.scenarios import HINT, Scenario, ScenarioFault
 from kingslayer.nemesis.scenarios.conditions import draw
 from kingslayer.nemesis.scenarios.drawn import DrawnEpisode, Units
 from kingslayer.nemesis.scenarios.mix import MixedFault, mixed_steps
-from kingslayer.nemesis.scenarios.over_store import Topology, episodes_of, lacking, steps_of
+from kingslayer.nemesis.scenarios.over_store import ANY_ORCHESTRATOR, Timings, episodes_of, lacking, steps_of
 from kingslayer.nemesis.scenarios.walk import Table, walk_episodes
 from kingslayer.nemesis.schedule.language import checked_step, fixed_steps
 from kingslayer.nemesis.schedule.overlap import check_count
@@ -31,8 +32,6 @@ from kingslayer.options.limits import RUN_S_MAX
 
 LEAD_S: Final = 1.0
 """The fault-free warm-up time before a scenario's faults begin."""
-USUAL_FAILOVER_S: Final = 2.0
-"""The default failover time, if it is neither measured nor declared."""
 USUAL_HOLD_S: Final = 3.0
 """By how much a long absence outlasts the failover if the workload has no holds."""
 _TIMES: Final = ("at", "lasts", "start", "until", "write_after", "write_within")
@@ -66,7 +65,8 @@ def plan_scenario(
     hold_s: float = USUAL_HOLD_S,
     missing: Collection[str] = (),
     options: Mapping[str, Any] = {},
-    topology: Topology | None = None,
+    topology: Topology = ANY_ORCHESTRATOR,
+    timings: Timings = Timings(),  # noqa: B008 - immutable
 ) -> Schedule:
     """Return a schedule that repeats the scenario as often as fits into the time limit, but at least once.
 
@@ -84,7 +84,7 @@ def plan_scenario(
         raise UsageError(f"the scenario {name} needs at least {nodes_min} nodes", "use more nodes")
 
     if scenario.facts.plays:
-        episodes = episodes_of(scenario.facts.plays, topology or Topology(), nodes)
+        episodes = episodes_of(scenario.facts.plays, topology, nodes, timings)
         possible = [episode for episode in episodes if not lacking(episode, missing)]
         return plan((), steps_of(name, possible, nodes, LEAD_S, random), nodes, random)
 

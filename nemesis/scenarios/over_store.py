@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from kingslayer.api.errors import UsageError
 from kingslayer.api.stores import Store
+from kingslayer.api.topology import Topology
 from kingslayer.nemesis.families.query_reset import LEARN_S
 from kingslayer.nemesis.schedule.language import FaultTable, fixed_steps
 from kingslayer.options.config import Step
@@ -27,10 +28,12 @@ HOUR_MS: Final = 3_600_000
 RUN_BUDGET_S: Final = 150.0
 """No further episode begins after this planned time, so that a long lease gets few takeovers."""
 _ANY_STORE: Final = Store(name="db", members=("db1", "db2", "db3"), tolerates=("kill", "partition"))
+ANY_ORCHESTRATOR: Final = Topology(stores=(_ANY_STORE,), has_peers=False, is_orchestrator=True)
+"""It can have every episode."""
 
 
-class Topology(NamedTuple):
-    """What the episodes must know about a system. The defaults allow every episode.
+class Timings(NamedTuple):
+    """How a leader is replaced, and how long the episodes therefore last. The defaults hold until that is measured.
 
     Attributes:
         leads_by_session: a leader stays in place while its connection is open, so no pause leads to a takeover.
@@ -40,8 +43,6 @@ class Topology(NamedTuple):
         proof_s: the same, where the lack of one is an anomaly.
     """
 
-    stores: Sequence[Store] = (_ANY_STORE,)
-    has_leader: bool = True
     leads_by_session: bool = False
     takeover_s: float = 2.0
     overlap_s: float = 3.0
@@ -65,14 +66,15 @@ class Episode(NamedTuple):
 class _Episodes:
     """Each public method yields the episodes of one situation, or none if the system cannot have it."""
 
-    def __init__(self, topology: Topology, nodes: Sequence[str]) -> None:
-        self._topology = topology
-        self._watch_s = topology.watch_s
+    def __init__(self, topology: Topology, nodes: Sequence[str], timings: Timings) -> None:
+        self._stores = topology.stores
+        self._timings = timings
+        self._watch_s = timings.watch_s
         self._nodes = [*nodes]
         self._all = {"target": "all", "nodes": [*nodes]}
         self._leader = {"target": "one", "nodes": [nodes[0]]}
         self._standbys = {"target": "majority", "nodes": [*nodes[1:]]}
-        self._has_standbys = topology.has_leader and len(nodes) > 1
+        self._has_standbys = topology.is_orchestrator and len(nodes) > 1
 
     def cut_off_leader(self) -> Iterator[Episode]:
         if self._has_standbys:
@@ -89,13 +91,13 @@ class _Episodes:
         if self._has_standbys:
             yield Episode([self._until_successor("service-cut", cut)], BRIEF_S)
         elif len(self._nodes) > 1:
-            yield Episode([_fault("service-cut", cut, self._topology.overlap_s)], BRIEF_S)
+            yield Episode([_fault("service-cut", cut, self._timings.overlap_s)], BRIEF_S)
 
     def leads_again(self) -> Iterator[Episode]:
         """The leader is away until it is replaced. After its return, all other nodes die."""
         if not self._has_standbys:
             return
-        if self._topology.leads_by_session:  # only the end of its session deposes it
+        if self._timings.leads_by_session:  # only the end of its session deposes it
             yield self._return_from("query-reset", self._leader | {"lost": "queries", "share": 1}, like=["service-cut"])
             return
 
@@ -110,7 +112,7 @@ class _Episodes:
         yield from self._pause_at("second")
 
     def paused_leader(self) -> Iterator[Episode]:
-        if self._has_standbys and not self._topology.leads_by_session:
+        if self._has_standbys and not self._timings.leads_by_session:
             yield Episode([self._until_successor("pause", self._leader)], self._watch_s)
 
     def killed_leader(self) -> Iterator[Episode]:
@@ -134,24 +136,24 @@ class _Episodes:
         """A standby may send several statements while it waits, so it gets a second refusal."""
         hits = [(self._standbys, "refuse"), (self._standbys, "lose"), (self._leader, "refuse")]
         for target, action in (*hits, hits[0]) if self._has_standbys else ():
-            error = _fault("statement", target | {"action": action, "once": True}, self._topology.overlap_s)
-            yield Episode([error], self._watch_s if target is self._leader else self._topology.overlap_s)
+            error = _fault("statement", target | {"action": action, "once": True}, self._timings.overlap_s)
+            yield Episode([error], self._watch_s if target is self._leader else self._timings.overlap_s)
 
     def failed_write(self) -> Iterator[Episode]:
         for lost in ("queries", "answers") if self._has_standbys else ():
-            errors = _fault("query-reset", self._leader | {"lost": lost}, self._topology.overlap_s)
+            errors = _fault("query-reset", self._leader | {"lost": lost}, self._timings.overlap_s)
             # The errors may have deposed the first leader.
             leader = {"target": "leader"}
             yield Episode([errors, self._kill(leader, at_s=errors.lasts + GAP_S)], BRIEF_S)
 
     def troubled_takeover(self) -> Iterator[Episode]:
         if self._has_standbys:
-            kill = replace(self._kill(self._leader, at_s=LEARN_S), write_within=self._topology.patience_s)
+            kill = replace(self._kill(self._leader, at_s=LEARN_S), write_within=self._timings.patience_s)
             errors = self._standbys | {"lost": "new-queries", "share": 1}
             yield Episode([_fault("query-reset", errors, LEARN_S + kill.lasts + GAP_S), kill], self._watch_s)
 
     def store_away(self) -> Iterator[Episode]:
-        lasts_s = self._watch_s + self._topology.takeover_s / 2
+        lasts_s = self._watch_s + self._timings.takeover_s / 2
         yield Episode([_fault("service-cut", self._all, lasts_s)], self._watch_s if self._has_standbys else BRIEF_S)
 
     def dead_members(self) -> Iterator[Episode]:
@@ -162,12 +164,12 @@ class _Episodes:
             for target in targets:
                 # A leader may serve from its memory until its lease ends, so an early write shows nothing.
                 kill = _fault("service-kill", {"group": store.name} | target, self._watch_s + BRIEF_S)
-                yield Episode([replace(kill, write_within=self._topology.proof_s, write_after=self._watch_s)], BRIEF_S)
+                yield Episode([replace(kill, write_within=self._timings.proof_s, write_after=self._watch_s)], BRIEF_S)
 
     def silent_store_leader(self) -> Iterator[Episode]:
         for store in self._stores_that_tolerate("partition"):
             alone = {"group": store.name, "shape": "isolate-leader", "zones": True}
-            cut = _fault("partition", alone, self._watch_s + self._topology.overlap_s)
+            cut = _fault("partition", alone, self._watch_s + self._timings.overlap_s)
             yield Episode([cut], self._watch_s, like=["service-cut", "service-kill"])
 
     def lost_zone(self) -> Iterator[Episode]:
@@ -186,30 +188,30 @@ class _Episodes:
         for store in self._stores_that_tolerate("partition"):
             for member in () if store.front else store.members:
                 alone = {"group": store.name, "shape": "one", "members": [member], "zones": False}
-                cut = _fault("partition", alone, self._watch_s + self._topology.overlap_s)
+                cut = _fault("partition", alone, self._watch_s + self._timings.overlap_s)
                 yield Episode([cut], BRIEF_S, like=["service-cut"])
 
     def _stores_that_tolerate(self, family: str) -> list[Store]:
-        return [store for store in self._topology.stores if family in store.tolerates]
+        return [store for store in self._stores if family in store.tolerates]
 
     def _return_from(self, kind: str, params: Mapping[str, Any], like: Sequence[str] = ()) -> Episode:
         away = self._until_successor(kind, params)
-        back = self._kill(self._standbys, at_s=away.lasts + self._topology.overlap_s)
+        back = self._kill(self._standbys, at_s=away.lasts + self._timings.overlap_s)
         return Episode([away, replace(back, lasts=away.lasts)], BRIEF_S, like)
 
     def _pause_at(self, query: str) -> Iterator[Episode]:
-        if self._has_standbys and not self._topology.leads_by_session:
+        if self._has_standbys and not self._timings.leads_by_session:
             pause = self._until_successor("query-pause", self._leader | {"query": query})
-            yield Episode([pause], self._topology.overlap_s, like=["pause"])
+            yield Episode([pause], self._timings.overlap_s, like=["pause"])
 
     def _until_successor(self, kind: str, params: Mapping[str, Any], at_s: float = 0.0) -> FaultTable:
-        topology = self._topology
-        fault = _fault(kind, params, topology.takeover_s + topology.overlap_s, at_s)
-        return replace(fault, successor=True, write_within=topology.patience_s, write_after=topology.takeover_s)
+        timings = self._timings
+        fault = _fault(kind, params, timings.takeover_s + timings.overlap_s, at_s)
+        return replace(fault, successor=True, write_within=timings.patience_s, write_after=timings.takeover_s)
 
     def _kill(self, target: Mapping[str, Any], at_s: float = 0.0) -> FaultTable:
         kill = self._until_successor("kill", target, at_s)
-        return replace(kill, lasts=kill.write_after + BRIEF_S, write_within=self._topology.proof_s)
+        return replace(kill, lasts=kill.write_after + BRIEF_S, write_within=self._timings.proof_s)
 
 
 def _fault(kind: str, params: Mapping[str, Any], lasts_s: float, at_s: float = 0.0) -> FaultTable:
@@ -223,9 +225,9 @@ PLAYS: Final[Mapping[str, Callable[[_Episodes], Iterator[Episode]]]] = {
 }
 
 
-def episodes_of(plays: Sequence[str], topology: Topology, nodes: Sequence[str]) -> list[Episode]:
+def episodes_of(plays: Sequence[str], topology: Topology, nodes: Sequence[str], timings: Timings) -> list[Episode]:
     """Return the episodes that a system of this shape can have."""
-    maker = _Episodes(topology, nodes)
+    maker = _Episodes(topology, nodes, timings)
     return [episode for name in plays for episode in PLAYS[name](maker)]
 
 

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from kingslayer.api.errors import ImpossibleFault, UsageError
 from kingslayer.api.protocols import CLIENT_PROCESSES, Backend, Cluster, HasStatus, System
 from kingslayer.api.system_info import info_of
+from kingslayer.api.topology import Topology
 from kingslayer.history.scripts import given_in
 from kingslayer.nemesis.families import FAMILIES, family
 from kingslayer.nemesis.groups import check_machines
@@ -21,14 +22,15 @@ from kingslayer.nemesis.points import PointParams
 from kingslayer.nemesis.scenarios import FILES as SCENARIOS
 from kingslayer.nemesis.scenarios import scenario_in
 from kingslayer.nemesis.scenarios.drawn import Units
-from kingslayer.nemesis.scenarios.episodes import USUAL_FAILOVER_S, USUAL_HOLD_S, plan_scenario
-from kingslayer.nemesis.scenarios.over_store import Topology
+from kingslayer.nemesis.scenarios.episodes import USUAL_HOLD_S, plan_scenario
+from kingslayer.nemesis.scenarios.over_store import ANY_ORCHESTRATOR, Timings
 from kingslayer.nemesis.schedule import file, language
 from kingslayer.nemesis.schedule.moments import BECAME_LEADER, LOG_LINE
 from kingslayer.nemesis.schedule.plan import Phase, plan
 from kingslayer.nemesis.schedule.script_faults import plan_script
 from kingslayer.nemesis.targets import placed
 from kingslayer.options.config import RunConfig, Schedule, Step
+from kingslayer.units import USUAL_FAILOVER_S
 
 CONNECTIONS: Final = "connections"
 GROUPS: Final[Mapping[str, Collection[str]]] = {
@@ -111,19 +113,20 @@ def plan_run(
     style: Style = Style(),  # noqa: B008 - immutable
     failover_s: float = USUAL_FAILOVER_S,
     hold_s: float = USUAL_HOLD_S,
-    topology: Topology | None = None,
+    topology: Topology = ANY_ORCHESTRATOR,
+    timings: Timings = Timings(),  # noqa: B008 - immutable
 ) -> Schedule:
     """Return the schedule of a run: the file of --schedule, or a plan from the seed.
 
     Args:
         missing: families that groups leave out, see `left_out`; or that the mix of a scenario leaves out.
         failover_s, hold_s: the units of time, if the run has a scenario.
-        topology: the stores and the takeover, if that scenario is for nodes over a store.
+        topology, timings: the stores and the lengths of episodes, if that scenario is for nodes over a store.
 
     Raises:
         UsageError: there is no such family, or a file is wrong.
     """
-    schedule = _planned(config, missing, style, Units(failover_s, hold_s), topology)
+    schedule = _planned(config, missing, style, Units(failover_s, hold_s), topology, timings)
     return _limited_to_points(schedule, config) if config.points else schedule
 
 
@@ -148,7 +151,7 @@ def _limited_to_points(schedule: Schedule, config: RunConfig) -> Schedule:
 
 
 def _planned(
-    config: RunConfig, missing: Collection[str], style: Style, units: Units, topology: Topology | None
+    config: RunConfig, missing: Collection[str], style: Style, units: Units, topology: Topology, timings: Timings
 ) -> Schedule:
     """Build the schedule from what the run names: --schedule, a script, a scenario, a TOML file, or fault families."""
     nodes = style.nodes or config.node_names()
@@ -173,6 +176,7 @@ def _planned(
             missing=missing,
             options=config.options,
             topology=topology,
+            timings=timings,
         )
 
     # These are added only now, because a scenario names its faults, and so may use them.

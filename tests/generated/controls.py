@@ -25,7 +25,6 @@ from kingslayer.harness.batch.suite.defaults import RunDefaults
 from kingslayer.harness.batch.suite.plan import SuiteOptions, plan_suite
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.subjects.cluster.configure import configure
-from kingslayer.harness.subjects.cluster.driving.scenario import is_stateless
 from kingslayer.promises import situations, store_situations
 from kingslayer.promises.situation import Situation
 from tests.generated import replicated
@@ -127,7 +126,7 @@ def planned(control, seed):
     )
     testbed = session.Session.find(config)
     config = testbed.fill(config)
-    suite = SuiteOptions(RunDefaults(config), has_own_state=not is_stateless(testbed.system))
+    suite = SuiteOptions(RunDefaults(config), has_own_state=not testbed.topology.is_stateless)
     plan = plan_suite(Catalog(testbed, config), suite)
     (test,) = (
         test for test in plan.short if (test.scenario, test.workload) == (control.situation.scenario, control.workload)

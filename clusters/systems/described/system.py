@@ -386,11 +386,6 @@ class DescribedSystem:
         return bool(uses_peer_placeholders or self._members or server.first)
 
     @property
-    def are_nodes_alike(self) -> bool:
-        """Whether all nodes start in one way, know no peers, and refer no client to a leader."""
-        return not (self.has_peers or self.refers_to_leader)
-
-    @property
     def has_peers(self) -> bool:
         """Whether the nodes may know each other. Different services of a compose file do so by their names."""
         has_several_services = self.description.server.compose is not None and len(self._compose.services) > 1

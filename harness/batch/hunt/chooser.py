@@ -16,6 +16,7 @@ from kingslayer.api.capabilities import actions_of
 from kingslayer.api.errors import ContractError, UsageError
 from kingslayer.api.protocols import HasStatus
 from kingslayer.api.system_info import SystemInfo, info_of
+from kingslayer.api.topology import topology_of
 from kingslayer.clusters.systems import SYSTEMS
 from kingslayer.compat.format_version import stamped
 from kingslayer.harness.batch.hunt.swarm import SETTINGS, Recipe, draw_faults, in_rounds, swarm
@@ -30,7 +31,7 @@ from kingslayer.harness.run.observer import Quiet
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.subjects.cluster.configure import EXACT, configure, left_open
-from kingslayer.harness.subjects.cluster.driving.scenario import is_stateless, unmixed, why_unfit
+from kingslayer.harness.subjects.cluster.driving.scenario import unmixed, why_unfit
 from kingslayer.harness.subjects.cluster.registry import node_count, system_of, version_for_batch
 from kingslayer.history.causes import Cause
 from kingslayer.history.effects import OF_LOAD, Effect
@@ -303,7 +304,8 @@ class Chooser:
         if seed not in self._plans:
             config = replace(self.base, seed=seed, adapts=left_open(self._given))
             options = SuiteOptions(
-                RunDefaults(config, self._given.get("interval")), has_own_state=not is_stateless(self._system)
+                RunDefaults(config, self._given.get("interval")),
+                has_own_state=not topology_of(self._system).is_stateless,
             )
             plan = plan_suite(Catalog(self._session, config), options)
             self._plans[seed] = plan, [test for test in plan.short if self._allows(plan, test)]

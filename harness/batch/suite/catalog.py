@@ -7,13 +7,13 @@ from collections.abc import Callable, Mapping
 from kingslayer import nemesis, workloads
 from kingslayer.api.protocols import System
 from kingslayer.api.system_info import info_of
+from kingslayer.api.topology import topology_of
 from kingslayer.harness.batch.suite import mixes
 from kingslayer.harness.batch.suite.entry import UNFIT, Function, SuiteTest
 from kingslayer.harness.subjects.cluster.configure import resized
 from kingslayer.harness.subjects.cluster.driving.scenario import (
     DISK_FAULTS,
     is_in_suite,
-    is_stateless,
     is_store,
     unmixed,
     why_unfit,
@@ -52,7 +52,7 @@ class Catalog:
 
         possible = testbed.possible(config)
         # Nodes that keep their state in a shared database have nothing to lose on their own disks.
-        if is_stateless(self.system) and not user_chose_faults:
+        if topology_of(self.system).is_stateless and not user_chose_faults:
             possible = [name for name in possible if name not in DISK_FAULTS]
         # A system that lists no families under `survives` claims to survive all.
         survived = [name for name in possible if name in (info_of(self.system).survives or possible)]

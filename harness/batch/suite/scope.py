@@ -9,13 +9,12 @@ from kingslayer import workloads
 from kingslayer.api.capabilities import HasAdministration, HasDigest, HasMembership, HasStatus
 from kingslayer.api.protocols import System
 from kingslayer.api.system_info import info_of
+from kingslayer.api.topology import topology_of
 from kingslayer.harness.batch.sessions.record import Scope
 from kingslayer.harness.subjects.cluster.driving.scenario import (
     DISK_FAULTS,
     STATELESS,
-    has_plain_replicas,
     is_in_suite,
-    is_stateless,
     unmixed,
 )
 from kingslayer.harness.subjects.cluster.session import fitting_workloads
@@ -68,7 +67,7 @@ def scope_of(system: System, impossible: Mapping[str, str], nodes: int | None = 
     lacking = "the system's client lacks the operations"
     # `unmixed` gives a reason for each family that is impossible, or that the system does not claim to survive.
     reasons = unmixed(system, impossible)
-    if is_stateless(system):
+    if topology_of(system).is_stateless:
         reasons |= dict.fromkeys(DISK_FAULTS, STATELESS)
     shipped = {name: scenarios.shipped(name) for name in scenarios.FILES}
     # Each table maps a name to the reason why it cannot run, or to "".
@@ -86,7 +85,8 @@ def _additions(system: System, nodes: int | None) -> tuple[Addition, ...]:
     if "tasks" in system.facets and "status" not in info_of(system).features_of("tasks"):
         additions.append(TASK_STATUS)
 
-    has_replicas = nodes != 1 and not (is_stateless(system) or has_plain_replicas(system))
+    topology = topology_of(system)
+    has_replicas = nodes != 1 and not (topology.is_stateless or topology.has_plain_replicas)
     if has_replicas:
         additions += [addition for capability, addition in OF_REPLICAS.items() if not isinstance(system, capability)]
 

@@ -48,6 +48,7 @@ from kingslayer.api.protocols import (
     Traffic,
 )
 from kingslayer.api.system_info import info_of
+from kingslayer.api.topology import topology_of
 from kingslayer.clusters.backends.remote_backend import RemoteBackend
 from kingslayer.clusters.backends.remote_node import RemoteNode
 from kingslayer.clusters.backends.subnets import NODES_MAX
@@ -102,6 +103,7 @@ class Cluster:
         self.backend = backend
         self.system = system
         self.info = info_of(system)
+        self.topology = topology_of(system)
         self.names = names
         self.nodes: Mapping[str, Node] = {}
         self.services: Mapping[str, Node] = {}

@@ -51,23 +51,11 @@ class Rider(WorkloadSubject):
 
     @asynccontextmanager
     async def running(self, run: Run) -> AsyncIterator[Started]:
-        """Wait until the host has scaled its faults to the cluster, and adopt them. Afterwards, copy its logs."""
+        """Wait until the host has planned its faults, and share them. Afterwards, copy its logs."""
         host = self._host
         await self._set_up_workload(run)
         await self._reach(Stage.HAS_SCHEDULE)
-        self.config = replace(
-            self.config,
-            time_limit_s=host.config.time_limit_s,
-            op_timeout_s=host.config.op_timeout_s,
-            adapts=host.config.adapts,
-        )
-        self.schedule = host.schedule
-        self.gates = host.gates
-        self.faults = host.faults
-        self.watcher = host.watcher
-        self.boot_s = host.boot_s
-        self.failover_s = host.failover_s
-        self.no_successor_s = host.no_successor_s
+        self.shared = host.shared
 
         run.recorder = self._host_run.recorder.branch(run.folder.path / HISTORY)
         self._recorder = run.recorder
@@ -76,7 +64,6 @@ class Rider(WorkloadSubject):
         yield self._started()
 
         await self._reach(Stage.COLLECTED)
-        self.schedule = host.schedule
         logs = self._host_run.folder.path / NODES
         if logs.exists():  # a stopped run may have had no time for them
             with run.stop.on_error():
@@ -104,14 +91,11 @@ class Rider(WorkloadSubject):
 
     def shortened(self, run: Run, faults_done: int) -> float | None:
         """Follow the host."""
-        limit_s = self._host.shortened(self._host_run, faults_done)
-        if limit_s:
-            self.config = replace(self.config, time_limit_s=limit_s)
-        return limit_s
+        return self._host.shortened(self._host_run, faults_done)
 
     async def finish(self, run: Run, drive: Drive) -> None:
         """Do the final operations and the probes at the same time as the host."""
-        self.config = self._pace.load.typical(self.config)
+        self._typical_load = self._pace.load.typical()
         if run.stop.is_set():
             return
         with suppress(Interrupted):

@@ -12,7 +12,7 @@ import os
 import secrets
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import asynccontextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
@@ -25,6 +25,7 @@ from kingslayer.api.errors import ContractError, UsageError
 from kingslayer.api.parts import UNPRIVILEGED
 from kingslayer.api.protocols import Backend, HasUpgrades, System
 from kingslayer.api.system_info import info_of, misspellings
+from kingslayer.api.topology import Topology, topology_of
 from kingslayer.checkers.every_run.stats import OK_MIN
 from kingslayer.clusters.backends.choice import choose_backend
 from kingslayer.clusters.cache import cache_folder
@@ -47,9 +48,7 @@ from kingslayer.harness.subjects.cluster.configure import as_stored, read_option
 from kingslayer.harness.subjects.cluster.default_backend import best_backend
 from kingslayer.harness.subjects.cluster.driving.conditions import with_drawn_conditions
 from kingslayer.harness.subjects.cluster.driving.scenario import (
-    has_plain_replicas,
     is_store,
-    topology_of,
     unmixed,
     why_no_episode,
     why_unplayable,
@@ -97,6 +96,7 @@ class Session:
         paths: files that every node must be able to read.
         sandbox: the container or VM that executes the runs; None if this process does.
         why_backend: the sentence that explains the choice of the backend; "" if there was no choice.
+        topology: the system's groups of machines.
     """
 
     system: System
@@ -104,6 +104,10 @@ class Session:
     paths: tuple[Path, ...]
     sandbox: Sandbox | None = None
     why_backend: str = ""
+    topology: Topology = field(init=False)
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "topology", topology_of(self.system))
 
     @classmethod
     def find(cls, config: RunConfig, *, is_local: bool = False, backend: Backend | None = None) -> Session:
@@ -227,7 +231,7 @@ class Session:
         config = with_drawn_conditions(
             config,
             omitted_faults,
-            has_leader=not has_plain_replicas(self.system),
+            has_leader=not self.topology.has_plain_replicas,
             is_store=is_store(self.system, fitting_workloads(self.system)),
             withdrawn={name for entry in info_of(self.system).withdrawn() for name in Withdrawal.read(entry).occasions},
         )
@@ -261,7 +265,7 @@ class Session:
             unmixed(self.system, self.impossible(config), scenario_in(config.nemesis)) if is_scenario else why_left_out
         )
         self._check_plays(config, omitted_faults)
-        schedule = plan_run(config, omitted_faults, topology=topology_of(self.system))
+        schedule = plan_run(config, omitted_faults, topology=self.topology)
         self._check_scenario(config, observer)
         check_possible(schedule, config, self.backend, self.system)
         _announce_faults(config, schedule, why_left_out, self.system, observer)

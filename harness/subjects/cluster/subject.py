@@ -1,4 +1,4 @@
-"""The cluster-specific steps of a run: boot, monitor the nodes, wait for their recovery, and fetch their logs.
+"""The steps of a run on a cluster, in their order: measure, plan, drive, recover, and collect the evidence.
 
 Once the run is stopped, `unless(run.stop, …)` cancels a step and raises Interrupted, whereas `run.briefly` gives the
 step a short grace period.
@@ -6,41 +6,27 @@ step a short grace period.
 
 from __future__ import annotations
 
-import math
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, nullcontext, suppress
 from functools import partial
-from typing import Final, NamedTuple
+from typing import Final
 
 import msgspec
-from msgspec.structs import replace
 
 from kingslayer import nemesis
-from kingslayer.api.errors import ClusterError, ContractError
+from kingslayer.api.errors import ContractError
 from kingslayer.harness.run.recorder import Recorder
 from kingslayer.harness.run.runner import Job, Run, Started
-from kingslayer.harness.run.store import NODES
 from kingslayer.harness.run.worker import Drive
 from kingslayer.harness.signals.hooks import is_users
 from kingslayer.harness.signals.interrupt import Interrupted, unless
 from kingslayer.harness.subjects.cluster.cluster import Cluster
-from kingslayer.harness.subjects.cluster.driving import takeover
-from kingslayer.harness.subjects.cluster.driving.aim import Aim
 from kingslayer.harness.subjects.cluster.driving.barrier import Barrier, Stage
-from kingslayer.harness.subjects.cluster.driving.capacity import CapacityProbe
 from kingslayer.harness.subjects.cluster.driving.scenario import (
-    END_MARGIN_S,
-    MARGIN,
-    for_each_node,
-    has_walked_enough,
-    is_orchestrator,
     old_holds_s,
-    timed,
-    with_patience,
+    promises_failover,
 )
-from kingslayer.harness.subjects.cluster.driving.spent_growth import SpentGrowth
 from kingslayer.harness.subjects.cluster.driving.steering import RequestSteering
-from kingslayer.harness.subjects.cluster.driving.takeover import Takeover
 from kingslayer.harness.subjects.cluster.evidence import (
     aftermath,
     antithesis,
@@ -55,52 +41,26 @@ from kingslayer.harness.subjects.cluster.evidence import (
 from kingslayer.harness.subjects.cluster.evidence.certainty import LONG_S
 from kingslayer.harness.subjects.cluster.evidence.reigns import Reigns
 from kingslayer.harness.subjects.cluster.evidence.replicas.watch import ReplicaWatch
+from kingslayer.harness.subjects.cluster.fault_source import FaultSource, PlannedFaults, Setting
 from kingslayer.harness.subjects.cluster.judging.alarms import Alarms
-from kingslayer.harness.subjects.cluster.workload_subject import FinalOperations, WorkloadSubject
-from kingslayer.history.effects import GROW, Effect
-from kingslayer.history.op import DOUBT, RUN, SCRIPT, STATUS
-from kingslayer.history.timeline import SERVICE_CUT
+from kingslayer.harness.subjects.cluster.measuring import Measuring, ScratchWorkload
+from kingslayer.harness.subjects.cluster.planning import Asked, Holds, plan
+from kingslayer.harness.subjects.cluster.workload_subject import FinalOperations, Shared, WorkloadSubject
+from kingslayer.history.op import DOUBT, RUN, STATUS
 from kingslayer.nemesis.families.idle import IDLE
-from kingslayer.nemesis.scenarios import NODES_FOR_FAILOVER, Scenario, scenario_of
-from kingslayer.nemesis.scenarios.drawn import Units
-from kingslayer.nemesis.scenarios.episodes import USUAL_FAILOVER_S
-from kingslayer.nemesis.scenarios.over_store import BRIEF_S, Topology
-from kingslayer.nemesis.scenarios.walk import Walk
-from kingslayer.nemesis.schedule import language, zones
-from kingslayer.nemesis.schedule.follow import Gates
-from kingslayer.nemesis.schedule.run_plan import check_servers, families_of, plan_run
+from kingslayer.nemesis.schedule.run_plan import check_servers, families_of
 from kingslayer.options.config import RunConfig, Schedule
-from kingslayer.reports.words import amount
 from kingslayer.workloads import Workload
-from kingslayer.workloads.growth import Growth
 from kingslayer.workloads.holds.leadership import NAME as LEADERSHIP
 from kingslayer.workloads.scripts.between_strikes import take_fresh_hold
 from kingslayer.workloads.scripts.options import ACROSS_FAULTS
 from kingslayer.workloads.scripts.player import Player
-from kingslayer.workloads.scripts.times import now_s
 from kingslayer.workloads.workload import traits_of
 
 STATUS_POLL_S: Final = 0.25
 """The pause between two requests for a node's status. Each poll loads the node, and adds two events."""
-DENSE_S: Final = 2.0
-"""With an `--interval` of at least this, each random fault waits until the cluster has recovered from the last one.
-
-With a shorter interval, faults hit a cluster that is still recovering.
-"""
 CLIENT_PROCESSES: Final = 4
 """The default number of client processes, if a fault needs them."""
-STATED_SHARE: Final = 0.5
-"""In a scenario, the outage checker uses the measured failover time, but at least this fraction of the declared one.
-
-Other runs use the declared failover time.
-"""
-
-
-class _Length(NamedTuple):
-    """The length of a run, in seconds and in faults."""
-
-    time_limit_s: float
-    faults: int
 
 
 class ClusterSubject(WorkloadSubject):
@@ -109,6 +69,7 @@ class ClusterSubject(WorkloadSubject):
     Args:
         cluster: a cluster whose machines are already running.
         config, workload, schedule: the result of Session.prepare.
+        make_source: returns the source of the faults, once the run is planned.
 
     Attributes:
         riders: the subjects of the other runs that use this cluster and its faults; see rider.py.
@@ -116,37 +77,38 @@ class ClusterSubject(WorkloadSubject):
         is_inspected: the nodes' data was compared after the final operations.
     """
 
-    def __init__(self, cluster: Cluster, config: RunConfig, workload: Workload, schedule: Schedule) -> None:
+    def __init__(
+        self,
+        cluster: Cluster,
+        config: RunConfig,
+        workload: Workload,
+        schedule: Schedule,
+        make_source: Callable[[Run, Setting], FaultSource] = PlannedFaults,
+    ) -> None:
         super().__init__(cluster, config, workload, schedule, Barrier())
         self.riders: list[WorkloadSubject] = []
         self.late_nodes: list[str] | None = None
         self.is_inspected = False
+        self._make_source = make_source
         self._have_clients_stopped = False
         self._replicas: ReplicaWatch | None = None
-        self._limits_s: dict[int, float | None] = {}
-        self._length_if_aimed: _Length | None = None
-        self._open_ended_walk: Walk | None = None
 
     @asynccontextmanager
     async def running(self, run: Run) -> AsyncIterator[Started]:
-        """Boot the system. After the block, record how its servers ended, and fetch their logs."""
+        """Boot the system, measure it, and plan the run. After the block, fetch what only the nodes know."""
         cluster = self._cluster
         Alarms(cluster.system)  # report an invalid log pattern before the run
         earlier_starts = {name: node.starts for name, node in cluster.nodes.items()}
-        begin_s = now_s()
-        await self._boot(run)
-        self.boot_s = now_s() - begin_s
-        await self._set_up_workload(run)
-        await self._reach(Stage.HAS_WORKLOAD)
-        self._growth = await self._probe_capacity(run)
-        self._spent_growth = SpentGrowth(self._growth, run.observer.warn) if self._growth else None
-        await self._prepare_faults(run, scenario_of(self.config))
+
+        setting = await self._measure_and_plan(run)
+        source = self._make_source(run, setting)
+        self.shared = Shared(setting, source, self._nemesis(setting) if source.families else None)
 
         started = self._started()
         if started.settings:
             run.observer.phase(f"settings: {', '.join(f'{name}={value}' for name, value in started.settings.items())}")
 
-        needs_relays = any(nemesis.FAMILIES[step.kind].needs_relays for step in self.schedule.steps)
+        needs_relays = any(nemesis.FAMILIES[name].needs_relays for name in source.families)
         async with cluster.relayed() if needs_relays else nullcontext():
             try:
                 await self._reach(Stage.HAS_HISTORY)
@@ -155,256 +117,58 @@ class ClusterSubject(WorkloadSubject):
                 with run.stop.on_error():
                     await cluster.end_clients()
 
-        if self.faults is not None:
-            self.schedule = self.faults.followed(self.schedule)  # a replay needs the faults as they happened
         with run.stop.on_error():
             await self._collect_from_nodes(run, earlier_starts)
         await self._reach(Stage.COLLECTED)
 
-    async def _probe_capacity(self, run: Run) -> Growth | None:
-        """If the state is to grow, find the server's limits, and boot it anew. Return None if it cannot grow."""
-        steps = [step for step in self.schedule.steps if step.kind == GROW]
-        bulk = traits_of(self.workload).bulk
-        if not steps or bulk is None:
-            return None
-
-        scratch = self._new_workload()
-        probe = CapacityProbe(self._cluster, scratch, partial(self._client_of, scratch), partial(self._boot, run))
-        capacity = await unless(run.stop, probe.capacity(steps))
-        run.observer.phase(str(capacity or "the server takes no large keys or values, so its state cannot grow"))
-        await self._boot(run)
-        return Growth(bulk, capacity, self.config.seed) if capacity else None
-
-    async def _prepare_faults(self, run: Run, scenario: Scenario | None) -> None:
-        """Fit the schedule to the running cluster, check that its servers allow the faults, and create the nemesis."""
+    async def _measure_and_plan(self, run: Run) -> Setting:
+        """Boot and measure the cluster, make the plan, and check that the servers allow its faults."""
         cluster = self._cluster
-        # If the nodes do not report their leader, Aim guesses it, first from their logs.
-        self._aim = Aim(run, cluster, scenario, self.schedule)
-        await self._aim.look()
-        has_leases = is_orchestrator(cluster.system)
-        if has_leases:
-            await self._find_takeover(run, scenario)
-
-        if scenario and scenario.facts.plays:
-            self._plan_plays(run, scenario)
-        elif scenario:  # also with a stored schedule, so that a replay is exact
-            await self._scale_scenario(run, scenario)
-            has_scripts = any(player.source.mode in ACROSS_FAULTS for player in self._players)
-            if scenario.facts.waits and has_scripts and not self.config.schedule:
-                self.schedule = replace(self.schedule, waits=True)
-        elif self.schedule.steps and (SCRIPT in self.config.options or _has_spaced_random_faults(self.config)):
-            # Each fault will wait until the cluster has recovered from the one before.
-            self.schedule = replace(self.schedule, waits=True)
-        self._play_partitions_both_ways(run)
-        if recovery.is_virtual(self.config):  # from here on, options adapt only to the speed of a real machine
-            self.config = replace(self.config, adapts=())
-
-        await check_servers(self.schedule, cluster)
-        await node_checks.warn_of_unseen_sites(cluster, self.schedule, run.observer.warn)
-        self.watcher = nemesis.MomentWatcher(cluster.nodes, cluster.system.logs, self.barrier.workloads)
-        must_repeat = bool(self.config.schedule) or recovery.is_virtual(self.config)
-        faults = nemesis.Nemesis(
-            cluster,
-            self.watcher,
-            fallback=self._aim,
-            uses_new_defaults=not must_repeat,
-            has_leases=has_leases,
+        asked = Asked(
+            config=self.config,
+            draft=self.schedule,
+            info=cluster.info,
+            omitted=self._omitted_faults(),
+            promises_failover=promises_failover(cluster.system),
         )
-        self.faults = faults if self.schedule.steps else None
-        self.gates = Gates.of(self.schedule, self.config.time_limit_s)
-
-    def _play_partitions_both_ways(self, run: Run) -> None:
-        """Give nodes without peers partitions that spare their links to the store, and others that cut them."""
-        config = self.config
-        system = self._cluster.system
-        # Peers may split while all of them reach the store, so their partitions spare it.
-        spares_store = getattr(system, "has_peers", True) or SERVICE_CUT in self._omitted_faults()
-        if spares_store or config.schedule or recovery.is_virtual(config) or not zones.open_partitions(self.schedule):
-            return
-
-        run.observer.phase(zones.HOW_TO_CHOOSE)
-        last_heal_s = max(step.stop_s for step in self.schedule.steps)
-        is_users_file = any(name.endswith(language.SUFFIX) for name in config.nemesis)
-        play = zones.played_twice if is_users_file else zones.played_in_turn
-        self.schedule = play(self.schedule, config.time_limit_s)
-        added_s = max(step.stop_s for step in self.schedule.steps) - last_heal_s
-        if added_s:
-            time_limit_s = round(config.time_limit_s + added_s, 3)
-            self.config = replace(config, time_limit_s=time_limit_s, first_pass_s=config.time_limit_s)
-
-    async def _find_takeover(self, run: Run, scenario: Scenario | None) -> None:
-        """Take an orchestrator's declared takeover time, or measure it if the run's faults depend on it."""
-        cluster = self._cluster
-        self.takeover = Takeover(cluster.info.failover_s)
-        awaits_takeover = any(step.successor and step.kind == "kill" for step in self.schedule.steps)
-        if len(cluster.names) == 1 or not (scenario or awaits_takeover):
-            return
-
-        async def measure() -> Takeover:
-            run.observer.phase("measuring how long a takeover takes")
-            return await takeover.measure(cluster, self._aim.guess, run.folder.path, self._omitted_faults())
-
-        if not self.takeover.seconds:
-            self.takeover = await unless(run.stop, takeover.once_in_session(self.config, cluster, measure))
-            if self.takeover.seconds:
-                self.failover_s = max(round(MARGIN * self.takeover.seconds, 2), USUAL_FAILOVER_S)
-        if (run.folder.path / takeover.HISTORY).exists():
-            await self._boot(run)
-            self._aim = Aim(run, cluster, scenario, self.schedule)
-            await self._aim.look()
-        if self.takeover.advice:
-            run.observer.warn(self.takeover.advice)
-
-    def _topology(self) -> Topology:
-        known = self.takeover or Takeover()
-        return takeover.timed_topology(self._cluster.system, known, self.hold_s, old_holds_s(self.workload))
-
-    def _plan_plays(self, run: Run, scenario: Scenario) -> None:
-        """Plan the episodes of a scenario for nodes over a store. Each comes once, whatever the time limit."""
-        run.observer.phase(f"looking for this mistake: {scenario.facts.mistake}")
-        if self.config.schedule:
-            return
-        topology = self._topology()
-        self.schedule = plan_run(self.config, self._omitted_faults(), topology=topology)
-        has_no_old_leader = self.schedule.steps[-1].kind == "kill" or not topology.has_leader
-        self._watch_after_last_heal(BRIEF_S if has_no_old_leader else topology.watch_s)
-
-    def _watch_after_last_heal(self, watch_s: float) -> None:
-        """Extend the run, because its end could hide what an old leader does when it returns."""
-        end_s = round(max(step.stop_s for step in self.schedule.steps) + watch_s, 1)
-        is_open = "time_limit" in self.config.adapts
-        self.config = replace(self.config, time_limit_s=end_s if is_open else max(end_s, self.config.time_limit_s))
-
-    async def _collect_from_nodes(self, run: Run, earlier_starts: Mapping[str, int]) -> None:
-        """Fetch what only the nodes know, because the checkers see nothing but the history.
-
-        `earlier_starts` says how often each node's server was started by earlier runs on these machines.
-        """
-        cluster = self._cluster
-        if self._replicas:
-            await run.briefly(self._replicas.close())
-        await run.briefly(self._store_sites(run))
-        await run.briefly(node_checks.tell_of_spared_sites(cluster, run.observer.phase))
-        await run.briefly(node_checks.record_ends(cluster, run.recorder))
-        await run.briefly(node_checks.record_stalls(cluster, run.recorder))
-        if "statement" in families_of(self.schedule):
-            await run.briefly(statement_hits.record(cluster, run.recorder))
-
-        sizes = self.faults.log_sizes if self.faults else ()
-        await run.briefly(logs.fetch_logs(cluster, run.folder, run.recorder, run.observer.warn, sizes))
-        hidden_files.record(cluster, run.folder, run.recorder)
-        refused_writes.record(cluster, run.folder, run.recorder, families_of(self.schedule))
-        await run.briefly(antithesis.record(cluster, earlier_starts, run.folder, run.recorder))
-
-    async def _store_sites(self, run: Run) -> None:
-        self.site_hits = await node_checks.store_sites(self._cluster, run.folder)
-
-    async def _scale_scenario(self, run: Run, scenario: Scenario) -> None:
-        """Scale a scenario's fault times to this cluster's measured failover time.
-
-        If the faults target the leader and it is unknown, repeat them once for each node.
-        """
-        # A walk without a fixed length may end early; see `_shorten`.
-        self._open_ended_walk = (
-            scenario.walk if "time_limit" in self.config.adapts and not self.config.schedule else None
-        )
-        hold_s = max(subject.hold_s for subject in (self, *self.riders))
-        takeover_s = None
-        if self.takeover:
-            takeover_s = math.inf if self.takeover.waited_in_vain_s else self.takeover.seconds
-        planned = timed(self.config, self.schedule, scenario.facts, self._cluster, self._aim.guess, hold_s, takeover_s)
-        self.config, self.schedule, failover_s, self.no_successor_s = await unless(run.stop, planned)
-        if self._may_exit_after_measurement(scenario):
-            await self._boot(run)
-            self._aim = Aim(run, self._cluster, scenario, self.schedule)
-            await self._aim.look()
-
-        self.failover_s = max(self.failover_s * (1 if self.takeover else STATED_SHARE), failover_s)
-        run.observer.phase(f"looking for this mistake, with a failover of {failover_s:g} s: {scenario.facts.mistake}")
-        if self.config.schedule:
-            return  # a replay keeps its stored faults
-
-        if scenario.facts.conditions:
-            run.observer.phase(f"conditions: {', '.join(scenario.facts.conditions)}")
-        if self._aim.is_blind and scenario.aims_at_leader():
-            self._length_if_aimed = _Length(self.config.time_limit_s, len(self.schedule.steps))
-            self.config, self.schedule = for_each_node(self.config, self.schedule, Units(failover_s, hold_s))
-        # A failover scenario waits for a write while the leader is dead, for long enough to prove an outage.
-        if scenario.facts.failover:
-            self.schedule = with_patience(self.schedule, self.failover_s, self.workload)
-        if self.takeover and scenario.facts.new_leaders:
-            self._watch_after_last_heal(self._topology().watch_s)
-
-    def _may_exit_after_measurement(self, scenario: Scenario) -> bool:
-        """Return whether a server may exit because it was paused to measure the failover time.
-
-        Many electors exit when they find that they have lost the leadership. The history could not explain that exit.
-        """
-        cluster = self._cluster
-        was_paused = not (scenario.facts.services or self.takeover) and len(cluster.names) >= NODES_FOR_FAILOVER
-        may_exit = self.config.workload == LEADERSHIP or (cluster.info.stops_by_design and is_users(cluster.system))
-        return was_paused and bool(may_exit) and not recovery.is_virtual(self.config)
-
-    def shortened(self, run: Run, faults_done: int) -> float | None:
-        """Decide once for each fault, so that all runs on the cluster get the same answer."""
-        if faults_done not in self._limits_s:
-            self._limits_s[faults_done] = self._shorten(run, faults_done)
-        return self._limits_s[faults_done]
-
-    def _shorten(self, run: Run, faults_done: int) -> float | None:
-        """Return the run's new time limit if the remaining faults should be skipped, and otherwise None.
-
-        They are skipped if a replica is stuck, if they were only added to hit an unknown leader that is now known, if
-        a walk has gone far enough, or if the state can grow no further.
-        """
-        # A further fault could repair the stuck replica. The run keeps its time limit.
-        if self._replicas and self._replicas.has_found:
-            return self.config.time_limit_s
-        past_steps = self.schedule.steps[:faults_done]
-        if (
-            self._open_ended_walk
-            and past_steps
-            and has_walked_enough(self._open_ended_walk, past_steps[-1].episode, self.watcher)
-        ):
-            limit_s = round(max(step.stop_s for step in past_steps) + END_MARGIN_S, 1)
-        elif self._length_if_aimed and self._length_if_aimed.faults == faults_done and not self._aim.has_taken_turns:
-            limit_s = self._length_if_aimed.time_limit_s
-        elif self._spent_growth and self._spent_growth.ends_run(self.config, self.schedule.steps, faults_done):
-            limit_s = round(max(step.stop_s for step in past_steps) + END_MARGIN_S, 1)
-        else:
-            return None
-        self.config = replace(self.config, time_limit_s=limit_s)
-        self.schedule = replace(self.schedule, steps=past_steps)
-        run.update_record()
-        return self.config.time_limit_s
-
-    async def _boot(self, run: Run) -> None:
-        """Boot the system. If that fails, save the logs and say how the servers ended.
-
-        The suite's first run has `trial_facets`: it first tries the operations that the later tests will need.
-        """
-        config = self.config
-        folder = run.folder
-        warn = run.observer.warn
-        run.observer.phase(f"booting {config.system} {config.version} on {amount(config.nodes, 'node')}")
-        replaces_nodes = self._may_have(Effect.REPLACES_NODE)
         facets = [facet for subject in (self, *self.riders) for facet in subject.workload.facets]
-        try:
-            trial_only_facets = {*config.trial_facets} - {*facets}
-            if trial_only_facets:  # facets may share keys, so the run needs a new boot
-                await unless(run.stop, self._cluster.boot(facets=config.trial_facets))
-            boot = self._cluster.boot(
-                replaces_nodes=replaces_nodes,
-                facets=facets,
-                relays_statements="statement" in families_of(self.schedule),
-            )
-            await unless(run.stop, boot)
-        except (ClusterError, ContractError):
-            await logs.fetch_logs(self._cluster, folder, None, warn)
-            await node_checks.tell_ends(self._cluster, warn)
-            warn(f"the boot failed; the logs of the nodes are in {folder.path / NODES}")
-            await self._cluster.check_programs()
-            raise
+        measuring = Measuring(run, cluster, asked, facets, families_of(self.schedule))
+        await measuring.boot()
+        await self._set_up_workload(run)
+        await self._reach(Stage.HAS_WORKLOAD)
+        growth = await measuring.probe_capacity(self._scratch_workload, self.workload)
+        measured = await measuring.measure(self._holds())
+
+        planned = plan(asked, cluster.topology, measured)
+        for note in planned.notes:
+            run.observer.phase(note)
+        await check_servers(planned.schedule, cluster)
+        await node_checks.warn_of_unseen_sites(cluster, planned.schedule, run.observer.warn)
+
+        watcher = nemesis.MomentWatcher(cluster.nodes, cluster.system.logs, self.barrier.workloads)
+        return Setting(measured=measured, plan=planned, watcher=watcher, aim=measuring.aim, growth=growth)
+
+    def _scratch_workload(self) -> ScratchWorkload:
+        workload = self._new_workload()
+        return ScratchWorkload(workload, partial(self._client_of, workload))
+
+    def _holds(self) -> Holds:
+        return Holds(
+            regrant_s=self.hold_s,
+            longest_regrant_s=max(subject.hold_s for subject in (self, *self.riders)),
+            grace_s=old_holds_s(self.workload),
+            cross_faults=any(player.source.mode in ACROSS_FAULTS for player in self._players),
+        )
+
+    def _nemesis(self, setting: Setting) -> nemesis.Nemesis:
+        must_repeat = bool(self.config.schedule) or recovery.is_virtual(self.config)
+        return nemesis.Nemesis(
+            self._cluster,
+            setting.watcher,
+            fallback=setting.aim,
+            uses_new_defaults=not must_repeat,
+            has_leases=self._cluster.topology.is_orchestrator,
+        )
 
     async def prepare(self, run: Run) -> Sequence[Job]:
         """Record the nodes' initial state, start the client processes, and return the background monitoring jobs."""
@@ -416,17 +180,18 @@ class ClusterSubject(WorkloadSubject):
         self._conditions = await node_checks.conditions(cluster) if self.faults is not None else {}
         await recovery.look(cluster, run.recorder, run.observer.warn)
 
-        needs_processes = any(nemesis.FAMILIES[step.kind].needs_client_processes for step in self.schedule.steps)
+        families = self.shared.source.families
+        needs_processes = any(nemesis.FAMILIES[name].needs_client_processes for name in families)
         default_processes = CLIENT_PROCESSES if needs_processes else 0
-        await cluster.start_clients(self.config.client_processes or default_processes, self.config)
+        await cluster.start_clients(self.config.client_processes or default_processes, self.plan.config)
 
-        self._replicas = ReplicaWatch(run, cluster, self.config, self.faults, self.workload, self.client)
-        jobs = await self._replicas.jobs(has_idle=any(step.kind == IDLE for step in self.schedule.steps))
+        self._replicas = ReplicaWatch(run, cluster, self.plan.config, self.faults, self.workload, self.client)
+        jobs = await self._replicas.jobs(has_idle=IDLE in families)
         self._reigns = Reigns(cluster)
         jobs += [self._poll_status(name, run.recorder) for name in cluster.names if cluster.has_status]
         if cluster.info.work_lines:
             jobs += [work.follow(cluster, name, log, run.recorder) for name, log in cluster.log_ends]
-        if self.faults and self.takeover:
+        if self.faults and cluster.topology.is_orchestrator:
             jobs.append(self.faults.supervise(lambda: self._have_clients_stopped))
         # These jobs end the run with an error if a machine, a shared service or a client process is lost.
         jobs += [node.lost() for node in cluster.nodes.values()]
@@ -436,6 +201,7 @@ class ClusterSubject(WorkloadSubject):
     async def _poll_status(self, name: str, recorder: Recorder) -> None:
         """Poll and record a node's status, and pass it to the faults that wait for an event such as an election."""
         process = f"{STATUS}:{name}"
+        watcher = self.shared.setting.watcher
         while True:
             recorder.record(process, "invoke", STATUS, name, None, None)
             try:
@@ -446,30 +212,40 @@ class ClusterSubject(WorkloadSubject):
                     recorder.exception(STATUS, name, error)
             else:
                 recorder.record(process, "ok", STATUS, name, None, msgspec.to_builtins(status))
-                self.watcher.report(name, status)
+                watcher.report(name, status)
                 self._reigns.note(name, status)
-            await self.watcher.pause(STATUS_POLL_S)
+            await watcher.pause(STATUS_POLL_S)
 
     async def connect(self, run: Run, drive: Drive) -> Sequence[Job]:
         """Connect the clients. Return their jobs, and those that end the faults early and guess the leader."""
-        self._cluster.traffic.grow = self._growth.grow if self._growth else None
-        self._cluster.traffic.burst = self._growth.burst if self._growth else None
+        setting = self.shared.setting
+        growth = setting.growth
+        self._cluster.traffic.grow = growth.grow if growth else None
+        self._cluster.traffic.burst = growth.burst if growth else None
         if self._players:
-            self.watcher.while_serving = self._take_fresh_holds
+            setting.watcher.while_serving = self._take_fresh_holds
         jobs = [*await super().connect(run, drive)]
-        self._pace.growth = self._growth
+        self._pace.growth = growth
         if self._cluster.services and self.config.workload != LEADERSHIP:
             stores = traits_of(self.workload).stores
             has_registers = self.config.workload == "register"
             steering = RequestSteering(
-                drive.node_of, self.watcher.may_have_successor, stores, has_registers=has_registers
+                drive.node_of, setting.watcher.may_have_successor, stores, has_registers=has_registers
             )
             self._pace.steering = steering
             self._cluster.traffic.steering = steering
         # Riders need the remaining faults, whatever this run has found.
         if not (recovery.is_virtual(self.config) or self.riders):
             jobs.append(self._end_faults_when_certain())
-        return [*jobs, *self._aim.jobs(drive.routes, self.watcher)]
+        return [*jobs, *setting.aim.jobs(drive.routes, setting.watcher)]
+
+    def shortened(self, run: Run, faults_done: int) -> float | None:
+        """Ask the source whether its remaining faults are skipped. If so, the record must not list them."""
+        has_stuck_replica = self._replicas is not None and self._replicas.has_found
+        limit_s = self.shared.source.shortened(faults_done, has_stuck_replica=has_stuck_replica)
+        if limit_s:
+            run.update_record()
+        return limit_s
 
     async def _take_fresh_holds(self) -> None:
         for player in self._players:
@@ -484,8 +260,8 @@ class ClusterSubject(WorkloadSubject):
         if self.config.schedule:  # a replay may be about a later anomaly
             return
         gates = self._pace.gates
-        planned = {step.fault for step in self.schedule.steps}
-        user_limit_s = 0 if "time_limit" in self.config.adapts else self.config.time_limit_s
+        planned = {step.fault for step in self.plan.schedule.steps}
+        user_limit_s = 0 if "time_limit" in self.config.adapts else self.plan.config.time_limit_s
         await self._pace.certainty.watch(
             user_limit_s + LONG_S,
             lambda: len(planned - gates.injected - gates.over) / max(1, len(planned)),
@@ -495,8 +271,7 @@ class ClusterSubject(WorkloadSubject):
     async def finish(self, run: Run, drive: Drive) -> None:
         """Check that the faults left no trace, wait until the nodes serve, and read their data a last time."""
         self._have_clients_stopped = True
-        # The rate and the timeout have followed the cluster's speed. Store their medians for a replay.
-        self.config = self._pace.load.typical(self.config)
+        self._typical_load = self._pace.load.typical()
         faults = self.faults
         # A run that was stopped before a heal has leftovers for certain.
         if faults is not None and not (run.stop.is_set() and faults.active()):
@@ -520,7 +295,7 @@ class ClusterSubject(WorkloadSubject):
             hint = "make the clients connect to node.ip, or replace the connection faults with the fault `access`"
             error = ContractError(message, hint)
             # With this, the suite skips only the test of that fault, instead of stopping altogether.
-            error.family = next(step.kind for step in self.schedule.steps if nemesis.FAMILIES[step.kind].needs_relays)
+            error.family = next(name for name in self.shared.source.families if nemesis.FAMILIES[name].needs_relays)
             raise error
 
     async def _final_phase(self, run: Run, drive: Drive) -> None:
@@ -564,8 +339,27 @@ class ClusterSubject(WorkloadSubject):
             await unless(run.stop, aftermath.watch(self._cluster, run.recorder))
             await self._probe_nodes(run, drive)
 
+    async def _collect_from_nodes(self, run: Run, earlier_starts: Mapping[str, int]) -> None:
+        """Fetch what only the nodes know, because the checkers see nothing but the history.
 
-def _has_spaced_random_faults(config: RunConfig) -> bool:
-    """Return whether the faults are randomly planned, and far enough apart for the cluster to recover."""
-    # Any name other than a fault family's stands for a scenario or a schedule file.
-    return not config.schedule and nemesis.FAMILIES.keys() >= {*config.nemesis} and config.interval_s >= DENSE_S
+        `earlier_starts` says how often each node's server was started by earlier runs on these machines.
+        """
+        cluster = self._cluster
+        families = families_of(self.played().schedule)
+        if self._replicas:
+            await run.briefly(self._replicas.close())
+        await run.briefly(self._store_sites(run))
+        await run.briefly(node_checks.tell_of_spared_sites(cluster, run.observer.phase))
+        await run.briefly(node_checks.record_ends(cluster, run.recorder))
+        await run.briefly(node_checks.record_stalls(cluster, run.recorder))
+        if "statement" in families:
+            await run.briefly(statement_hits.record(cluster, run.recorder))
+
+        sizes = self.faults.log_sizes if self.faults else ()
+        await run.briefly(logs.fetch_logs(cluster, run.folder, run.recorder, run.observer.warn, sizes))
+        hidden_files.record(cluster, run.folder, run.recorder)
+        refused_writes.record(cluster, run.folder, run.recorder, families)
+        await run.briefly(antithesis.record(cluster, earlier_starts, run.folder, run.recorder))
+
+    async def _store_sites(self, run: Run) -> None:
+        self.site_hits = await node_checks.store_sites(self._cluster, run.folder)

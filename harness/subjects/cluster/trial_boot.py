@@ -14,6 +14,7 @@ import msgspec
 
 from kingslayer.api.errors import ClusterError, ContractError, HarnessError
 from kingslayer.api.nodes import Node, assertions_file
+from kingslayer.api.topology import topology_of
 from kingslayer.clusters.agent.image_root import CHANGES
 from kingslayer.clusters.systems.described.system import DescribedSystem
 from kingslayer.harness.run.observer import Quiet
@@ -21,7 +22,6 @@ from kingslayer.harness.signals.interrupt import may_block_s, run, stopped_by_si
 from kingslayer.harness.signals.stop import Stop
 from kingslayer.harness.subjects.cluster.boot_in_child import GRANT, NO_DATA
 from kingslayer.harness.subjects.cluster.cluster import Cluster, output_of_boot
-from kingslayer.harness.subjects.cluster.driving.scenario import has_plain_replicas, is_stateless
 from kingslayer.harness.subjects.cluster.evidence.refused_writes import READ_ONLY
 from kingslayer.harness.subjects.cluster.session import Session
 from kingslayer.options.config import RunConfig
@@ -86,7 +86,8 @@ async def _keeps_no_data(cluster: Cluster) -> bool:
     Only described replicas of a shared service are tested, unless they are already known to be stateless.
     """
     system = cluster.system
-    needs_check = has_plain_replicas(system) and not is_stateless(system)
+    topology = topology_of(system)
+    needs_check = topology.has_plain_replicas and not topology.is_stateless
     if not needs_check or not isinstance(system, DescribedSystem) or await _has_data(cluster, system):
         return False
 

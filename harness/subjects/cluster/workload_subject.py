@@ -5,6 +5,7 @@ from __future__ import annotations
 from abc import abstractmethod
 from collections.abc import Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from enum import Enum, auto
 from functools import partial
 from typing import Final
@@ -16,13 +17,12 @@ from kingslayer import nemesis, workloads
 from kingslayer.api.capabilities import DrawsSettings, HasBuilds
 from kingslayer.api.features import Features
 from kingslayer.api.protocols import Client
-from kingslayer.api.stores import stores_of
 from kingslayer.checkers.every_run.serving import node_bound_s, stuck_bound_s
 from kingslayer.clusters.systems.described.postgres import NAME as POSTGRES
 from kingslayer.generator import Generator, clients
 from kingslayer.harness.run.judge import Criteria
 from kingslayer.harness.run.recorder import Recorder
-from kingslayer.harness.run.runner import Job, Run, Started, Subject
+from kingslayer.harness.run.runner import FaultCalls, Job, Played, Run, Started, Subject
 from kingslayer.harness.run.worker import Drive
 from kingslayer.harness.signals.hooks import is_users
 from kingslayer.harness.signals.interrupt import Interrupted, unless
@@ -33,9 +33,9 @@ from kingslayer.harness.subjects.cluster.driving.barrier import Barrier, Stage
 from kingslayer.harness.subjects.cluster.driving.conditions import played_episodes
 from kingslayer.harness.subjects.cluster.driving.features import features_of
 from kingslayer.harness.subjects.cluster.driving.kept import KeptPlays
+from kingslayer.harness.subjects.cluster.driving.load import TypicalLoad
 from kingslayer.harness.subjects.cluster.driving.pace import Pace
 from kingslayer.harness.subjects.cluster.driving.scenario import (
-    is_stateless,
     old_holds_s,
     regrant_s,
     unmixed,
@@ -50,14 +50,16 @@ from kingslayer.harness.subjects.cluster.evidence import (
 )
 from kingslayer.harness.subjects.cluster.evidence.canaries import Canaries
 from kingslayer.harness.subjects.cluster.evidence.probes import RecoveryProbe
+from kingslayer.harness.subjects.cluster.fault_source import FaultSource, Setting
 from kingslayer.harness.subjects.cluster.judging.criteria import criteria
 from kingslayer.harness.subjects.cluster.judging.promised import promises_of
+from kingslayer.harness.subjects.cluster.planning import Plan
 from kingslayer.history.effects import Effect
 from kingslayer.history.history import History
 from kingslayer.history.op import FINAL, RUN
 from kingslayer.history.verdict import Summary
 from kingslayer.nemesis.scenarios import Scenario, scenario_in, scenario_of
-from kingslayer.nemesis.schedule.run_plan import families_of, impossible
+from kingslayer.nemesis.schedule.run_plan import impossible
 from kingslayer.options.config import Expected, Orchestrator, RunConfig, RunRecord, Schedule
 from kingslayer.primitives.registry import own_sentences
 from kingslayer.text.quoting import command_line
@@ -84,23 +86,26 @@ class FinalOperations(Enum):
     STOPPED = auto()
 
 
+@dataclass(frozen=True)
+class Shared:
+    """What all workloads on one cluster share. `nemesis` is None if the source has no faults."""
+
+    setting: Setting
+    source: FaultSource
+    nemesis: nemesis.Nemesis | None
+
+
 class WorkloadSubject(Subject):
     """One workload on a cluster: its clients, their pace, their final operations, and their checkers.
 
-    A subclass sets `gates` and these attributes before the clients connect.
+    `config` and `schedule` are what was asked for, and never change. A subclass sets `shared` when the cluster is
+    measured and the run is planned.
 
     Attributes:
-        faults: None if the run has none.
-        watcher: tells the faults about the clients' writes.
-        boot_s, failover_s: how long the cluster takes to start, and to replace its leader.
-        no_successor_s: see Timing.
-        takeover: None unless the system is an orchestrator.
         site_hits: as `Summary.sites`.
     """
 
-    faults: nemesis.Nemesis | None
-    watcher: nemesis.MomentWatcher
-    boot_s: float
+    shared: Shared
 
     def __init__(
         self, cluster: Cluster, config: RunConfig, workload: Workload, schedule: Schedule, barrier: Barrier
@@ -110,14 +115,40 @@ class WorkloadSubject(Subject):
         self.workload = workload
         self.barrier = barrier
         self.player: Player | None = None
-        self.failover_s = cluster.info.failover_s
-        self.no_successor_s = 0.0
-        self.takeover: Takeover | None = None
         self.site_hits: dict[str, int] = {}
         self._cluster = cluster
         self._features: Features | None = None
+        self._typical_load: TypicalLoad | None = None
         self._reach = partial(barrier.reach, config.workload)
         barrier.join(config.workload)
+
+    @property
+    def plan(self) -> Plan:
+        """The plan of the run, which all workloads on its cluster follow."""
+        return self.shared.setting.plan
+
+    @property
+    def faults(self) -> nemesis.Nemesis | None:
+        """The nemesis; None if the run has no faults."""
+        return self.shared.nemesis
+
+    @property
+    def _takeover(self) -> Takeover | None:
+        """The takeover of an orchestrator. Only the run that injects the faults judges it."""
+        return self.shared.setting.measured.takeover if self.injects_faults else None
+
+    def played(self) -> Played:
+        """Return the plan with what has happened since: skipped faults, their targets, and the usual load."""
+        schedule, time_limit_s = self.shared.source.played()
+        config = replace(self.plan.timed(self.config), time_limit_s=time_limit_s)
+        if load := self._typical_load:
+            config = replace(config, rate=load.rate, op_timeout_s=load.timeout_s)
+        return Played(config, self.faults.followed(schedule) if self.faults else schedule)
+
+    def fault_calls(self, faults: nemesis.Nemesis) -> FaultCalls:
+        """Return the calls of the run's source of faults."""
+        source = self.shared.source
+        return FaultCalls(source.calls(faults.is_settled), source.workers)
 
     def name(self) -> str:
         """Return "system-version-workload", with the system's declared name rather than its file or class name."""
@@ -183,16 +214,16 @@ class WorkloadSubject(Subject):
             features=self._features,
             logged_digests=bool(self._cluster.info.digest_lines),
             available=self._cluster.info.available,
-            failover_s=self.failover_s,
+            failover_s=self.plan.failover_s,
             exclusive_s=self._cluster.info.exclusive_s,
             left_out=self._left_out(),
-            no_successor_s=self.no_successor_s,
+            no_successor_s=self.plan.no_successor_s,
             promises=promises,
             refusable=described_refusals(system, config.workload) or (),
             own_promises=own_sentences(promises),
             without=self._cluster.info.withdrawn() if is_users(system) else None,
             orchestrator=self._orchestrator(),
-            boot_s=round(self.boot_s, 1),
+            boot_s=round(self.shared.setting.measured.boot_s, 1),
         )
 
     def _left_out(self) -> dict[str, str]:
@@ -200,7 +231,7 @@ class WorkloadSubject(Subject):
         scenario = scenario_in(self.config.nemesis)
         if scenario is None:
             return {}
-        planned = families_of(self.schedule)
+        planned = self.shared.source.families
         reasons = self._omitted_faults()
         return {name: reasons[name] for name in scenario.families() if name in reasons and name not in planned}
 
@@ -211,32 +242,33 @@ class WorkloadSubject(Subject):
         return unmixed(cluster.system, impossible_faults)
 
     def _orchestrator(self) -> Orchestrator | None:
-        if self.takeover is None:
+        takeover = self._takeover
+        if takeover is None:
             return None
-        system = self._cluster.system
+        topology = self._cluster.topology
         # A declared takeover is not measured, so the leader's lock may be one that only its connection holds.
-        may_have_session_locks = any(store.system in ("", POSTGRES) for store in stores_of(system).values())
+        may_have_session_locks = any(store.system in ("", POSTGRES) for store in topology.stores)
         is_declared = bool(self._cluster.info.failover_s)
         return Orchestrator(
-            takeover_s=self.takeover.seconds,
-            needs_majority=not is_stateless(system) or getattr(system, "has_peers", True),
-            leads_by_session=self.takeover.leads_by_session or (is_declared and may_have_session_locks),
+            takeover_s=takeover.seconds,
+            needs_majority=topology.needs_majority,
+            leads_by_session=takeover.leads_by_session or (is_declared and may_have_session_locks),
         )
 
     @property
     def _lease_s(self) -> float:
         """How long a healed cluster may have no leader, because the store still has the lease of an earlier one."""
-        return self.failover_s if self.takeover else 0.0
+        return self.plan.failover_s if self._takeover else 0.0
 
     def _recovery_s(self) -> float:
         """Return how long a healed cluster may take to serve again; see checkers/every_run/serving.py."""
         grace_s = max(old_holds_s(self.workload), self.player.longest_hold_s if self.player else 0.0)
-        backoff_s = (self.faults.longest_s if self.faults else 0.0) + self.boot_s
-        return backoff_s + stuck_bound_s(self.failover_s, grace_s) + PROOF_MARGIN_S
+        backoff_s = (self.faults.longest_s if self.faults else 0.0) + self.shared.setting.measured.boot_s
+        return backoff_s + stuck_bound_s(self.plan.failover_s, grace_s) + PROOF_MARGIN_S
 
     def _may_have(self, effect: Effect) -> bool:
-        """Return whether any planned fault can have this effect."""
-        return any(effect in nemesis.FAMILIES[step.kind].effects for step in self.schedule.steps)
+        """Return whether any fault of the run can have this effect."""
+        return any(effect in nemesis.FAMILIES[name].effects for name in self.shared.source.families)
 
     def _has_scripts_across_faults(self) -> bool:
         return self.player is not None and self.player.source.mode in ACROSS_FAULTS
@@ -267,20 +299,20 @@ class WorkloadSubject(Subject):
 
         In virtual time, the load does not adapt, and each client connects at its first operation.
         """
-        assert self.gates is not None
+        setting = self.shared.setting
         kept_plays = self._make_kept_plays(run, drive)
         self._pace = Pace(
             run,
             self._cluster,
-            self.config,
+            self.plan.timed(self.config),
             self.workload,
-            self.schedule,
+            self.plan.schedule,
             kept_plays or self._make_canaries(run.recorder),
             self.player,
-            self.boot_s,
-            partial(self.watcher.acknowledged, self.config.workload),
+            setting.measured.boot_s,
+            partial(setting.watcher.acknowledged, self.config.workload),
             self._is_disturbed,
-            self.gates,
+            self.shared.source.gates,
             self.barrier,
             self._recovery_s,
             self._lease_s,
@@ -312,10 +344,11 @@ class WorkloadSubject(Subject):
             return None
 
         # A hold must live until the next wait for recovery: for one fault, or else for a whole episode.
-        if self.schedule.waits:
+        schedule = self.plan.schedule
+        if schedule.waits:
             faults_s = self.config.interval_s
         else:
-            faults_s = max((step.stop_s for step in self.schedule.steps if step.episode <= 1), default=0)
+            faults_s = max((step.stop_s for step in schedule.steps if step.episode <= 1), default=0)
         return KeptPlays(kept, drive, self._cluster.names, HistoryJournal(run), faults_s)
 
     def _is_disturbed(self) -> bool:
@@ -385,7 +418,9 @@ class WorkloadSubject(Subject):
 
     def explained(self, summary: Summary, history: History) -> Summary:
         """Add what the run has covered, and to an invalid verdict the hints that may explain it."""
-        episodes = played_episodes(self.config, self.schedule, history)
+        # A run in a sandbox is planned there, and only judged here.
+        schedule = self.played().schedule if hasattr(self, "shared") else self.schedule
+        episodes = played_episodes(self.config, schedule, history)
         summary = replace(summary, episodes=episodes or msgspec.UNSET, sites=self.site_hits or msgspec.UNSET)
         if summary.verdict != "invalid":
             return summary

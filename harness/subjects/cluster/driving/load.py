@@ -13,8 +13,6 @@ from collections.abc import Callable, Collection, Sequence
 from statistics import fmean, median, median_low
 from typing import Final, NamedTuple
 
-from msgspec.structs import replace
-
 from kingslayer.history.op import Call, EventType
 from kingslayer.options.config import RunConfig
 
@@ -190,6 +188,13 @@ class Meter:
         return LoadSample(of_fastest_node(sent_to_server or samples), throughput, was_disturbed)
 
 
+class TypicalLoad(NamedTuple):
+    """The rate that a run has kept up, and the timeout that it has needed."""
+
+    rate: float
+    timeout_s: float
+
+
 class Load:
     """The present rate and timeout of a run. The configured rate is the highest, and its timeout the shortest.
 
@@ -208,12 +213,12 @@ class Load:
         self._rates: list[float] = []
         self._timeouts_s: list[float] = []
 
-    def typical(self, config: RunConfig) -> RunConfig:
-        """Return a configuration with the median rate and timeout so far, which a replay uses."""
+    def typical(self) -> TypicalLoad:
+        """Return the median rate and timeout so far, which a replay uses."""
         # A short run may end before its first window after the baseline.
         rate = median_low(self._rates or [self.rate])
         timeout_s = median_low(self._timeouts_s or [self.timeout_s])
-        return replace(config, rate=rate if rate == config.rate else round(rate, 1), op_timeout_s=timeout_s)
+        return TypicalLoad(rate if rate == self._config.rate else round(rate, 1), timeout_s)
 
     async def settle(self, changed: Callable[[], None]) -> None:
         """Adapt to the new cluster until it keeps up. `changed` is called after each step."""

@@ -104,6 +104,7 @@ class Pace:
     Attributes:
         has_given_up: a wait has timed out, so the run skips later ones. It cannot be valid, but may find an anomaly.
         load: the current rate and timeout.
+        time_limit_s: that of the plan, until the remaining faults are skipped.
         is_holding: the clients must go on, even after the time limit.
         rests_from_s: the time from which the usual load has at most RESTING_RATE.
         silent_clocks: those of the restarted nodes that never served. No fault follows, since it might cure them.
@@ -132,6 +133,7 @@ class Pace:
         self._acknowledged = acknowledged
         self._is_write = traits_of(workload).is_write
         self.config = config
+        self.time_limit_s = config.time_limit_s
         self.gates = gates
         self.traffic = cluster.traffic
         self.player = player
@@ -241,7 +243,7 @@ class Pace:
 
             new_limit_s = shortened(position)
             if new_limit_s:
-                self.config = msgspec.structs.replace(self.config, time_limit_s=new_limit_s)
+                self.time_limit_s = new_limit_s
             skips_remaining_faults = new_limit_s or self._barrier.is_cut_short or self.gates.is_abandoned
             if skips_remaining_faults:
                 self.gates.cancel(self._steps[position:])
@@ -253,7 +255,7 @@ class Pace:
             await self._open_gate(position, planned_s + self.gates.delay_s)
 
         # A fault that outlasts the time limit is not waited for: the clients stop before its heal.
-        ends_in_time = all(step.stop_s <= self.config.time_limit_s for step in self._steps)
+        ends_in_time = all(step.stop_s <= self.time_limit_s for step in self._steps)
         awaits_last_recovery = self._steps and (self._scripts or (self._waits_at_end and ends_in_time))
         if awaits_last_recovery:
             await self._await_recovery(self._steps)
@@ -351,7 +353,7 @@ class Pace:
         after = f"after fault {earlier[-1].fault} ({earlier[-1].kind})"
 
         # Scripts delay the faults on purpose, for as long as the service's holds last, so their delay has no limit.
-        delay_max_s = STRETCH_S + STRETCH_FACTOR * self.config.time_limit_s
+        delay_max_s = STRETCH_S + STRETCH_FACTOR * self.time_limit_s
         may_have_scripts = self._scripts or self._barrier.is_shared
         if not may_have_scripts and self.gates.delay_s > delay_max_s:
             machine = await recovery.why_machine_is_slow(self._cluster, self.config)
@@ -384,7 +386,7 @@ class Pace:
 
     async def _await_late_faults(self) -> None:
         """Wait for each fault that was planned within the time limit. A slow heal may have pushed it past the limit."""
-        planned = {step.fault for step in self._steps if step.stop_s <= self.config.time_limit_s}
+        planned = {step.fault for step in self._steps if step.stop_s <= self.time_limit_s}
         while planned - self.gates.injected - self.gates.over:
             await asyncio.sleep(POLL_S)
 
@@ -485,10 +487,10 @@ class Pace:
 
         wanted: float = OK_WANTED
         if "rate" not in self.config.adapts:
-            wanted = max(OK_MIN, min(OK_WANTED, self.config.rate * self.config.time_limit_s * OK_SHARE))
+            wanted = max(OK_MIN, min(OK_WANTED, self.config.rate * self.time_limit_s * OK_SHARE))
 
         counts = self._run.recorder.clients
-        end_s = self._now_s() + self.config.time_limit_s + self._patience_s
+        end_s = self._now_s() + self.time_limit_s + self._patience_s
         while counts["ok"] < wanted or self._meter.lacks_a_success():
             if self._now_s() >= end_s or self.has_given_up:
                 return
@@ -498,16 +500,16 @@ class Pace:
         """Return whether the clients go on after the time limit, because only chance has left too few successes."""
         config = self.config
         is_scripted = config.schedule or config.exact or SCRIPT in config.options
-        could_suffice = config.rate * config.time_limit_s >= OK_MIN
+        could_suffice = config.rate * self.time_limit_s >= OK_MIN
         # If many requests have failed, the server is the cause.
         is_short = 0 < self._run.recorder.clients["ok"] < OK_MIN and self.traffic.calls < OK_WANTED
-        has_time = overtime_s < min(PATIENCE_S, config.time_limit_s)
+        has_time = overtime_s < min(PATIENCE_S, self.time_limit_s)
         return is_short and could_suffice and has_time and not (is_scripted or self.has_given_up)
 
     async def _finish_scripts(self, player: Player, begin_s: float) -> None:
         """Let the scripts play until the time limit. A run without faults may go on until each has been played."""
         may_overrun = "time_limit" in self.config.adapts or player.source.mode in AWAITED
-        end_s = begin_s + self.config.time_limit_s + self.gates.delay_s
+        end_s = begin_s + self.time_limit_s + self.gates.delay_s
         await asyncio.sleep(end_s - self._now_s())
         if may_overrun and not self._steps and not self._scripts:
             await until(lambda: player.is_played or player.why_slow())
@@ -624,7 +626,7 @@ class _PacedSource(Source):
         now_ns = context.time_ns
         if self._start_ns < 0:
             self._start_ns = now_ns
-        end_ns = self._start_ns + int((config.time_limit_s + pace.gates.delay_s) * SECOND_NS)
+        end_ns = self._start_ns + int((pace.time_limit_s + pace.gates.delay_s) * SECOND_NS)
         # While the run is extended, its end stays just ahead, so that the clients stop soon after the extension.
         # `gates.ahead` has the gated faults that have not begun.
         is_overtime = now_ns >= end_ns and pace.needs_overtime((now_ns - end_ns) / SECOND_NS)

@@ -15,28 +15,14 @@ from typing import IO, Final
 
 import msgspec
 
-from kingslayer.api.protocols import System
-from kingslayer.api.system_info import info_of
-from kingslayer.checkers.elections.work import SESSION_NOTICE_NS, TURNS
-from kingslayer.checkers.every_run.serving import outage_bound_s
 from kingslayer.harness.run.recorder import Recorder
 from kingslayer.harness.subjects.cluster.cluster import Cluster
+from kingslayer.harness.subjects.cluster.driving.failover import PATIENCE_S, until_one_leads
 from kingslayer.harness.subjects.cluster.driving.leader_guess import LeaderGuess
-from kingslayer.harness.subjects.cluster.driving.scenario import (
-    MARGIN,
-    PATIENCE_S,
-    promises_failover,
-    topology_of,
-    until_one_leads,
-)
-from kingslayer.harness.subjects.cluster.evidence.reigns import REIGN_S_MAX
 from kingslayer.history.op import HEAL, INJECT, NEMESIS, Call
 from kingslayer.nemesis import Nemesis
-from kingslayer.nemesis.scenarios.episodes import USUAL_FAILOVER_S, USUAL_HOLD_S
-from kingslayer.nemesis.scenarios.over_store import Topology
 from kingslayer.options.config import RunConfig
 from kingslayer.platforms.files import lock
-from kingslayer.units import SECOND_NS
 
 HISTORY: Final = "takeover.jsonl"
 SESSION_FOLDER: Final = "KINGSLAYER_TAKEOVERS"
@@ -46,12 +32,6 @@ PAUSE_S_MAX: Final = PATIENCE_S + 5
 """Outlasts a lease of 30 s, which is a common default."""
 SESSION_S_MAX: Final = 10.0
 """How long to wait after the paused leader was killed. A lock that ends with its connection is free at once."""
-HOLD_S_MAX: Final = 10.0
-"""An episode does not wait for longer holds of the clients."""
-SLACK_S: Final = 2.0
-"""An overlap is proved only by answers on both of its sides."""
-TAKEOVERS_WAITED: Final = 4
-"""An error may cost a successor its first lease, or its second."""
 LONG_S: Final = 8.0
 """From this takeover time on, the user is told how to shorten it."""
 
@@ -79,33 +59,6 @@ class Takeover(msgspec.Struct, frozen=True):
         if self.seconds >= LONG_S:
             return f"a takeover takes {self.seconds:g} s: with a lease of about 3 s, the test has time for more of them"
         return ""
-
-
-def timed_topology(system: System, takeover: Takeover, hold_s: float, old_holds_s: float) -> Topology:
-    """Return a system's groups, with the times of their episodes.
-
-    Args:
-        hold_s: how long a successor needs to grant an abandoned hold again.
-        old_holds_s: how long it may grant nothing at all.
-    """
-    info = info_of(system)
-    takeover_s = max(takeover.seconds, USUAL_FAILOVER_S)
-    needs_s = [USUAL_HOLD_S, min(hold_s, HOLD_S_MAX)]
-    if info.exclusive_s is not None:
-        needs_s.append(min(info.exclusive_s, REIGN_S_MAX) + SLACK_S)
-    if info.work_lines:
-        turns_s = TURNS / 2 * getattr(system, "work_period_s", 1.0)
-        needs_s.append(max(needs_s[-1], SESSION_NOTICE_NS / SECOND_NS) + turns_s)
-
-    patience_s = TAKEOVERS_WAITED * takeover_s + hold_s if takeover.seconds else PATIENCE_S
-    proof_s = MARGIN * outage_bound_s(MARGIN * takeover_s) + old_holds_s + max(needs_s)
-    return topology_of(system)._replace(
-        leads_by_session=takeover.leads_by_session,
-        takeover_s=takeover_s,
-        overlap_s=round(max(needs_s), 1),
-        patience_s=round(patience_s, 1),
-        proof_s=round(proof_s if promises_failover(system) else patience_s, 1),
-    )
 
 
 @contextmanager

@@ -10,8 +10,9 @@ from kingslayer.api.capabilities import HasDigest
 from kingslayer.api.features import Features
 from kingslayer.api.protocols import System
 from kingslayer.api.system_info import info_of
+from kingslayer.api.topology import topology_of
 from kingslayer.harness.signals.hooks import is_users
-from kingslayer.harness.subjects.cluster.driving.scenario import has_plain_replicas, is_stateless, promises_failover
+from kingslayer.harness.subjects.cluster.driving.scenario import promises_failover
 from kingslayer.nemesis import FAMILIES, scenarios
 from kingslayer.options.config import RunConfig
 from kingslayer.primitives.registry import OWN, resolve
@@ -75,7 +76,8 @@ def promises_of(
 
     # Stateless replicas over a database have no leader that another node could replace.
     # Nor is there a failover if each client sends its requests to all nodes.
-    is_leaderless = is_stateless(system) and has_plain_replicas(system)
+    topology = topology_of(system)
+    is_leaderless = topology.is_stateless and topology.has_plain_replicas
     if info.clients_ask_all or is_leaderless:
         prerequisites.pop(cluster.FAILOVER.name, None)
     if not info.keeps_removals:
@@ -107,7 +109,7 @@ def _facts_of(system: System, nodes: int, *, has_lasting_state: bool) -> frozens
         cluster.DIGESTS: isinstance(system, HasDigest) or bool(info.digest_lines),
         cluster.LASTING_STATE: has_lasting_state,
         cluster.SURVIVES_KILL: "kill" in survives,
-        cluster.SURVIVES_POWER: "power" in survives and not is_stateless(system),
+        cluster.SURVIVES_POWER: "power" in survives and not topology_of(system).is_stateless,
     }
     return frozenset(fact for fact, is_true in facts.items() if is_true)
 

@@ -1,5 +1,7 @@
 """The episodes of an orchestrator as data, and the names by which a description means their faults."""
 
+from dataclasses import replace
+
 import pytest
 
 from kingslayer.api.stores import Store
@@ -7,7 +9,7 @@ from kingslayer.contract.withdrawal import Withdrawal
 from kingslayer.history.timeline import Timeline
 from kingslayer.nemesis.grudge import best_connected, grudge, with_zones
 from kingslayer.nemesis.scenarios import FILES, shipped
-from kingslayer.nemesis.scenarios.over_store import PLAYS, RUN_BUDGET_S, Topology
+from kingslayer.nemesis.scenarios.over_store import ANY_ORCHESTRATOR, PLAYS, RUN_BUDGET_S, Timings
 from kingslayer.nemesis.schedule.follow import _FaultProgress
 from kingslayer.nemesis.schedule.run_plan import plan_run
 from kingslayer.options.config import RunConfig
@@ -17,9 +19,10 @@ from tests.unit.checkers.histories import fault, history
 SINGLE = Store(name="db", members=("db",))
 
 
-def steps(scenario, missing=(), **topology):
+def steps(scenario, missing=(), **facts):
+    of_topology = {name: facts.pop(name) for name in ("stores", "is_orchestrator") if name in facts}
     config = RunConfig(system="any", nodes=3, nemesis=(scenario,), seed=1)
-    return plan_run(config, missing, topology=Topology(**topology)).steps
+    return plan_run(config, missing, topology=replace(ANY_ORCHESTRATOR, **of_topology), timings=Timings(**facts)).steps
 
 
 def test_each_episode_and_each_situation_belongs_to_a_scenario():
@@ -60,7 +63,7 @@ def test_a_lock_that_ends_with_its_session_is_not_awaited_under_a_pause():
 
 
 def test_replicas_without_a_leader_wait_for_no_successor():
-    (cut,) = steps("store-is-away", has_leader=False, stores=[SINGLE])
+    (cut,) = steps("store-is-away", is_orchestrator=False, stores=[SINGLE])
     assert (cut.params["nodes"], cut.successor) == (["n1", "n2", "n3"], False)
 
 

@@ -1,0 +1,56 @@
+"""The shape of a system: which groups of machines exist, who has peers or data, and which store elects the leader."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from kingslayer.api.protocols import HasStatus
+from kingslayer.api.stores import Store, stores_of
+from kingslayer.api.system_info import info_of
+
+
+@dataclass(frozen=True, kw_only=True)
+class Topology:
+    """The groups of a system. The defaults are those of a service that replicates its own data.
+
+    Attributes:
+        stores: the services that the nodes share.
+        has_peers: the nodes may know each other.
+        is_stateless: the system says that its nodes keep all their state in a store.
+        has_plain_replicas: the nodes share a store, and nothing gives them a leader or peers. They may still have data
+            of their own: the store may be a cache, or collect traces.
+        is_orchestrator: one node is active, and the others wait for its lease in a store.
+    """
+
+    stores: tuple[Store, ...] = ()
+    has_peers: bool = True
+    is_stateless: bool = False
+    has_plain_replicas: bool = False
+    is_orchestrator: bool = False
+
+    @property
+    def needs_majority(self) -> bool:
+        """Whether a new leader may need the data or the votes of other nodes."""
+        return self.has_peers or not self.is_stateless
+
+
+def topology_of(system: object) -> Topology:
+    """Return the topology of a system. Only a description tells whether its nodes have peers, or name their leader."""
+    info = info_of(system)
+    stores = tuple(stores_of(system).values())
+    has_peers = getattr(system, "has_peers", True)
+    if not stores:
+        return Topology(has_peers=has_peers)
+
+    refers_to_leader = getattr(system, "refers_to_leader", False)
+    reports_leader = isinstance(system, HasStatus) or bool(info.leader_lines)
+    are_alike = info.stateless or not (has_peers or refers_to_leader)
+    has_plain_replicas = are_alike and not reports_leader
+    meet_only_in_store = info.stateless or not has_peers
+    return Topology(
+        stores=stores,
+        has_peers=has_peers,
+        is_stateless=info.stateless,
+        has_plain_replicas=has_plain_replicas,
+        is_orchestrator=meet_only_in_store and (refers_to_leader or not has_plain_replicas),
+    )
