@@ -3,29 +3,18 @@
 from __future__ import annotations
 
 import contextlib
-import hashlib
 import os
 import re
 import socket
 from collections.abc import Mapping
 
 from kingslayer.clusters.agent.host_files import cover_file
+from kingslayer.clusters.agent.machine_ids import own_files
 from kingslayer.clusters.agent.volume import call
 
 NEW_HOSTNAME = 0x04000000  # CLONE_NEWUTS
 HOST_NAME_CHARS_MAX = 64  # Linux takes no more
-MACHINE_ID_FILES = ("/etc/machine-id", "/var/lib/dbus/machine-id")
 _NAME_CACHE = "/var/run/nscd/socket"
-
-
-def machine_id(name: str) -> str:
-    """Return the machine id of a node. It follows from the name alone, so that a run replays exactly."""
-    return hashlib.sha256(f"kingslayer node {name}".encode()).hexdigest()[:32]
-
-
-def own_files(name: str) -> dict[str, str]:
-    """Return the text of each file that says which machine this is, by its path."""
-    return {"/etc/hostname": f"{name}\n", **dict.fromkeys(MACHINE_ID_FILES, f"{machine_id(name)}\n")}
 
 
 def set_host_name(name: str) -> None:

@@ -14,7 +14,7 @@ import subprocess
 from typing import TYPE_CHECKING, Any
 
 from kingslayer.clusters.agent.host_files import BIND_ALL
-from kingslayer.clusters.agent.identity import machine_id, set_host_name
+from kingslayer.clusters.agent.identity import set_host_name
 from kingslayer.clusters.agent.image_users import Users
 from kingslayer.clusters.agent.layers import (
     make_read_only,
@@ -24,6 +24,7 @@ from kingslayer.clusters.agent.layers import (
     write_text,
     written_in,
 )
+from kingslayer.clusters.agent.machine_ids import machine_id
 from kingslayer.clusters.agent.prepared_files import restore
 from kingslayer.clusters.agent.processes import AgentRefusal
 from kingslayer.clusters.agent.rights import USER, server_user

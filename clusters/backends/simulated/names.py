@@ -13,7 +13,7 @@ from contextvars import ContextVar
 from pathlib import Path
 from typing import Any, Final
 
-from kingslayer.clusters.agent.identity import own_files
+from kingslayer.clusters.agent.machine_ids import own_files
 
 
 class Host:

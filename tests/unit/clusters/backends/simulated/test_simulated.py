@@ -19,7 +19,7 @@ from typing import Any
 import pytest
 
 from kingslayer.api.errors import ContractError
-from kingslayer.clusters.agent.identity import machine_id
+from kingslayer.clusters.agent.machine_ids import machine_id
 from kingslayer.clusters.backends.simulated import process
 from kingslayer.clusters.backends.simulated.backend import SimulatedBackend, SimulatedNode
 from kingslayer.clusters.backends.simulated.loop import SimulatedLoop
