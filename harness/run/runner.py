@@ -135,7 +135,7 @@ class Subject(ABC):
     def criteria(self, record: RunRecord) -> Criteria:
         """Return the checkers and thresholds with which the run's history is judged."""
 
-    def explained(self, summary: Summary, history: History) -> Summary:
+    def explained(self, summary: Summary, history: History, record: RunRecord) -> Summary:
         """Return the summary with explanations specific to this kind of system added. The verdict must not change."""
         return summary
 
@@ -395,7 +395,7 @@ class Run:
             )
         except HarnessError as error:  # the history may be empty
             raise failure or error from None
-        return Result(self.folder, history, self.subject.explained(summary, history), record)
+        return Result(self.folder, history, self.subject.explained(summary, history, record), record)
 
     def _conclude(self, result: Result) -> None:
         """Report the verdict to the observer, and store it with the HTML report.

@@ -34,6 +34,7 @@ from kingslayer.harness.subjects.cluster.workload_subject import WorkloadSubject
 from kingslayer.history.history import History
 from kingslayer.history.op import CANARY, END, EXCEPTION, FINAL, INJECT, READY, SCRIPT, STALL, TTL_LIMIT, WAIT, Op
 from kingslayer.history.verdict import Summary
+from kingslayer.options.config import RunRecord
 
 _OF_WORKLOAD: Final = frozenset((CANARY, END, EXCEPTION, FINAL, SCRIPT, TTL_LIMIT, WAIT))
 """Each run records these events for itself."""
@@ -116,9 +117,9 @@ class Rider(WorkloadSubject):
             await self._probe_nodes(run, drive)
         await self._look_for_ttl_limit(run)
 
-    def explained(self, summary: Summary, history: History) -> Summary:
+    def explained(self, summary: Summary, history: History, record: RunRecord) -> Summary:
         """Mark the summary as that of a rider."""
-        return replace(super().explained(summary, history), is_rider=True)
+        return replace(super().explained(summary, history, record), is_rider=True)
 
 
 class Host(ClusterSubject):

@@ -416,11 +416,9 @@ class WorkloadSubject(Subject):
         """Return the workload's checkers, plus the general checkers that apply to every cluster run."""
         return criteria(record, self.workload)
 
-    def explained(self, summary: Summary, history: History) -> Summary:
+    def explained(self, summary: Summary, history: History, record: RunRecord) -> Summary:
         """Add what the run has covered, and to an invalid verdict the hints that may explain it."""
-        # A run in a sandbox is planned there, and only judged here.
-        schedule = self.played().schedule if hasattr(self, "shared") else self.schedule
-        episodes = played_episodes(self.config, schedule, history)
+        episodes = played_episodes(self.config, record.schedule, history)
         summary = replace(summary, episodes=episodes or msgspec.UNSET, sites=self.site_hits or msgspec.UNSET)
         if summary.verdict != "invalid":
             return summary

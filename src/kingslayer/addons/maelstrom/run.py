@@ -190,7 +190,7 @@ class _Programs(Subject):
     def criteria(self, record: RunRecord) -> Criteria:
         return criteria(record)._replace(remarks=[*self._complaints.sentences.values()])
 
-    def explained(self, summary: Summary, history: History) -> Summary:
+    def explained(self, summary: Summary, history: History, record: RunRecord) -> Summary:
         """Add statistics, message diagrams and tracebacks to the summary.
 
         A remark on a storm of messages replaces the remarks on stalls, which would blame the machine.

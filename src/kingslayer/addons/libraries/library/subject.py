@@ -341,7 +341,7 @@ class Library(Subject):
         """Return the checkers of exclusion and of progress."""
         return criteria(record)
 
-    def explained(self, summary: Summary, history: History) -> Summary:
+    def explained(self, summary: Summary, history: History, record: RunRecord) -> Summary:
         """If there are anomalies, drop complaints about too little evidence, and say if threads may be the cause."""
         if not summary.anomalies:
             return summary
