@@ -34,9 +34,9 @@ from kingslayer.harness.findings.cases import open_cases, read_case
 from kingslayer.harness.findings.sightings import sightings_of
 from kingslayer.harness.plugin.nightly import _Identity
 from kingslayer.harness.replays import replay
-from kingslayer.harness.run import last_phase, runner
+from kingslayer.harness.run import last_phase
 from kingslayer.harness.run.store import RunFolder
-from kingslayer.harness.subjects.cluster import workload_subject
+from kingslayer.harness.subjects.cluster import fault_source, workload_subject
 from kingslayer.harness.subjects.cluster.driving import pace
 from kingslayer.harness.subjects.cluster.evidence.replicas.watch import ReplicaWatch
 from kingslayer.harness.subjects.cluster.subject import ClusterSubject
@@ -156,7 +156,7 @@ def by_the_clock(monkeypatch):
     monkeypatch.setattr(workload_subject, "final_operations", lambda workload: [workload.final()])
     monkeypatch.setattr(MemberSystem, "_leader_first", AsyncMock(side_effect=lambda nodes: nodes))
     monkeypatch.setattr(Gates, "of", lambda *_: Gates(set(), set()))
-    monkeypatch.setattr(runner, "follow", lambda schedule, is_settled, _: follow(schedule, is_settled))
+    monkeypatch.setattr(fault_source, "follow", lambda schedule, is_settled, _: follow(schedule, is_settled))
     monkeypatch.setattr(ReplicaWatch, "jobs", AsyncMock(side_effect=lambda **_: []))
     monkeypatch.setattr(ReplicaWatch, "close", AsyncMock())
     monkeypatch.setattr(ClusterSubject, "_canary", lambda _: None)

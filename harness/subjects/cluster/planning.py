@@ -19,7 +19,7 @@ from kingslayer.checkers.elections.work import SESSION_NOTICE_NS, TURNS
 from kingslayer.checkers.every_run.serving import outage_bound_s
 from kingslayer.harness.subjects.cluster.driving.failover import PATIENCE_S, failover_timeout_s
 from kingslayer.harness.subjects.cluster.driving.takeover import Takeover
-from kingslayer.harness.subjects.cluster.evidence.recovery import is_virtual
+from kingslayer.harness.subjects.cluster.evidence import recovery
 from kingslayer.harness.subjects.cluster.evidence.reigns import REIGN_S_MAX
 from kingslayer.harness.subjects.cluster.registry import is_simulated
 from kingslayer.history.op import SCRIPT
@@ -169,7 +169,7 @@ def plan(asked: Asked, topology: Topology, measured: Measurements) -> Plan:
     elif asked.draft.steps and (SCRIPT in config.options or _has_spaced_random_faults(config)):
         planned = _waiting_for_recovery(planned)
 
-    if is_virtual(config):  # from here on, options adapt only to the speed of a real machine
+    if recovery.is_virtual(config):  # from here on, options adapt only to the speed of a real machine
         return changed(planned, config=replace(planned.config, adapts=()))
 
     # Peers may split while all of them reach the store, so their partitions spare it.

@@ -1,0 +1,33 @@
+"""What follows from a system's stores, peers and leader."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from kingslayer.api.system_info import SystemInfo
+from kingslayer.api.topology import topology_of
+
+LEADS = {"leader_lines": ("leading",)}
+
+
+@pytest.mark.parametrize(
+    ("facts", "has_peers", "refers_to_leader", "shape"),
+    [
+        ({}, True, False, set()),
+        (LEADS, True, False, set()),
+        ({}, False, False, {"has_plain_replicas"}),
+        (LEADS, False, False, {"is_orchestrator"}),
+        ({}, False, True, {"is_orchestrator"}),
+        ({"stateless": True}, True, False, {"is_stateless", "has_plain_replicas"}),
+        ({"stateless": True} | LEADS, True, False, {"is_stateless", "is_orchestrator"}),
+    ],
+)
+def test_the_shape_of_nodes_with_and_without_a_store(facts, has_peers, refers_to_leader, shape):
+    def shape_of(services):
+        system = SimpleNamespace(info=SystemInfo(**facts), has_peers=has_peers, refers_to_leader=refers_to_leader)
+        system.shared_services = lambda: services
+        topology = topology_of(system)
+        return {name for name in ("is_stateless", "has_plain_replicas", "is_orchestrator") if getattr(topology, name)}
+
+    assert shape_of({"db": ()}) == shape
+    assert shape_of({}) == set()
