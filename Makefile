@@ -10,7 +10,7 @@ MATRIX := $(if $(BACKEND),--backend $(BACKEND)) $(if $(QUICK),--nodes 3 --time-l
 PARALLEL := --durations 10 --costs 30 --dist worksteal --numprocesses
 CORES := $(shell command -v nproc >/dev/null && nproc || getconf _NPROCESSORS_ONLN)
 # The tests that start no cluster. Some of them wait, so they get more processes than there are cores.
-LOCAL := $(PARALLEL) $(shell expr $(CORES) + 2) --ignore tests/real --ignore tests/soak
+LOCAL := $(PARALLEL) $(shell expr $(CORES) + 2)
 # Each process has one cluster at a time.
 CLUSTERS := $(PARALLEL) 3
 BESIDE := $(MAKE) --no-print-directory --jobs 3 --keep-going
@@ -75,18 +75,18 @@ rest: .venv/.kernels
 	$(BIN)/python -m tests.same_host $(BESIDE) $(SYNC) rest-real rest-local docs
 
 rest-local: fetch
-	$(PYTEST) $(LOCAL) -m slow
+	$(PYTEST) $(LOCAL) -m 'slow and not real'
 
 rest-real: fetch
-	$(PYTEST) $(CLUSTERS) tests/real -m slow
+	$(PYTEST) $(CLUSTERS) -m 'slow and real'
 
 # All tests of the gate that start no cluster.
 local: fetch
-	$(PYTEST) $(LOCAL)
+	$(PYTEST) $(LOCAL) -m 'not real'
 
 # All tests of the gate on real nodes, three clusters at a time.
 real: fetch
-	$(PYTEST) $(CLUSTERS) tests/real
+	$(PYTEST) $(CLUSTERS) -m real
 
 soak: .venv/.kernels  ## real races, other people's servers and older versions, as rates (TESTS=…: some of them; ROUNDS=…: runs of each test)
 	$(PYTEST) $(PARALLEL) 2 --soak --rounds $(or $(ROUNDS),1) --timeout 900 --snapshot-warn-unused $(TESTS)

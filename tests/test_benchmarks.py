@@ -13,6 +13,8 @@ from benchmarks._peer import Timed, cell, ratio, timed
 from tests.real.waiting import until_now
 from tests.tiny_benchmarks import assert_prints_figures, benchmarks_with
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", benchmarks_with(None))

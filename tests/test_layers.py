@@ -11,6 +11,8 @@ import pytest
 
 from tests.source import FOLDERS, ROOT, imports, module_name, product_files, python_files
 
+pytestmark = pytest.mark.slow
+
 PARTS = {"checkers", "clusters", "nemesis", "reports"}
 MAY_IMPORT = {
     "kernel": set[str](),

@@ -19,6 +19,8 @@ import pytest
 
 from tests.source import ROOT, product_files
 
+pytestmark = pytest.mark.slow
+
 MODULES = {"errno", "fcntl", "grp", "mmap", "os", "pwd", "resource", "select", "signal", "socket", "time"}
 NEED_LINUX = (
     "clusters/agent/*",

@@ -24,6 +24,8 @@ from tests.source import FOLDERS, KERNEL, ROOT
 from tests.test_docs import blocks, inline, samples
 from tests.wording import gives
 
+pytestmark = pytest.mark.slow
+
 BUILD_FILES = {"LICENSE", "MANIFEST.in", "PKG-INFO", "README.md", "pyproject.toml", "setup.cfg", "setup.py"}
 MANUAL = {str(path.relative_to(ROOT)) for path in ROOT.glob("docs/**/*.md")}
 

@@ -16,6 +16,8 @@ from kingslayer.harness.trial.relay import proxied
 from tests.contract.local_node import LocalNode, opened
 from tests.wording import gives
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def node(consul: LocalNode) -> LocalNode:

@@ -20,6 +20,8 @@ from kingslayer.harness.trial.relay import Proxy
 from tests.contract.local_node import LocalNode
 from tests.wording import gives
 
+pytestmark = pytest.mark.slow
+
 TTL_S = 0.6
 
 

@@ -22,6 +22,8 @@ from tests.contract.local_node import LocalNode
 from tests.direct import DIRECT
 from tests.source import ROOT
 
+pytestmark = pytest.mark.slow
+
 PATIENCE_S = 60.0
 SECTIONS = (
     (ROOT / "docs/coordinator.md").read_text().split("## Start a cluster by hand\n")[1].split("\n## Requests\n")[0]

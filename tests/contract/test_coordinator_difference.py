@@ -8,9 +8,13 @@ import re
 import signal
 from pathlib import Path
 
+import pytest
+
 from kingslayer.clusters.systems.coordinator.system import Coordinator
 from tests.contract.local_coordinator import Asking
 from tests.contract.local_node import booted
+
+pytestmark = pytest.mark.slow
 
 TASKS = 30
 

@@ -13,6 +13,8 @@ from kingslayer.coordinator.node.watches import PART_CHARACTERS, ClientWatch
 from tests.contract.local_coordinator import Asking
 from tests.contract.local_node import LocalNode
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(scope="module")
 def node(coordinator: LocalNode) -> Iterator[Asking]:

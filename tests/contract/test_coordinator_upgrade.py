@@ -16,6 +16,8 @@ from kingslayer.team import UnreachableError, connect
 from tests.contract.local_node import LocalNode
 from tests.source import ROOT
 
+pytestmark = pytest.mark.slow
+
 RELEASE = "c82282b"
 PHASE_TASKS = 15
 

@@ -12,6 +12,8 @@ from kingslayer.harness.trial import lost_messages
 from tests.contract.local_node import LocalNode, opened
 from tests.contract.registers import REGISTERS, behind_proxy
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def node(etcd: LocalNode) -> LocalNode:

@@ -21,6 +21,8 @@ from tests.contract.local_node import LocalNode
 from tests.contract.test_etcd_lock import started
 from tests.wording import gives
 
+pytestmark = pytest.mark.slow
+
 LONG_S = 60.0
 
 

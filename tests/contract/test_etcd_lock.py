@@ -24,6 +24,8 @@ from tests.contract.local_node import LocalNode, booted
 from tests.direct import DIRECT
 from tests.wording import gives
 
+pytestmark = pytest.mark.slow
+
 VARIETIES = ("native", "recipe")
 NOBODYS = Grant(key="warm", id={"lease": 1, "key": "warm"}, token=1)
 

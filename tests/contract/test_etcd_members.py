@@ -22,6 +22,8 @@ from tests.contract.local_etcd import ask
 from tests.contract.local_node import LocalNode, booted
 from tests.contract.test_etcd_lock import started
 
+pytestmark = pytest.mark.slow
+
 ELSEWHERE = "127.0.0.99"
 """An address without an etcd."""
 

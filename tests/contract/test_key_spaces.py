@@ -14,6 +14,8 @@ from kingslayer.api.protocols import System
 from tests.contract.local_node import LocalNode, opened
 from tests.contract.registers import REGISTERS
 
+pytestmark = pytest.mark.slow
+
 TTL_S = 1.0
 
 

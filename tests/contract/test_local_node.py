@@ -9,6 +9,10 @@ import sys
 from pathlib import Path
 from typing import Final
 
+import pytest
+
+pytestmark = pytest.mark.slow
+
 TESTS: Final = """
 import asyncio, pathlib, sys
 from tests.contract.local_node import LocalNode

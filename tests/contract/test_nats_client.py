@@ -16,6 +16,8 @@ from kingslayer.clusters.systems.nats.register import NatsRegister
 from tests.contract.local_node import LocalNode, opened
 from tests.wording import gives
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def node(nats: LocalNode) -> LocalNode:

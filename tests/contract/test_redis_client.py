@@ -22,6 +22,8 @@ from tests.contract.local_node import LocalNode, opened
 from tests.contract.registers import DirectRedis
 from tests.wording import gives
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def node(redis: LocalNode) -> LocalNode:

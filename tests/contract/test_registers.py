@@ -16,6 +16,8 @@ from kingslayer.harness.trial import lost_messages
 from tests.contract.local_node import LocalNode, opened
 from tests.contract.registers import REGISTERS, Contract, behind_proxy
 
+pytestmark = pytest.mark.slow
+
 VALUES: tuple[Any, ...] = (0, -1, 2**53, 1.5, True, "", "ü", [], [1, [2]], {"b": 1, "a": None}, "x" * 100_000)
 
 

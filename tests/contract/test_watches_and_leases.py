@@ -25,6 +25,8 @@ from kingslayer.harness.trial.relay import proxied
 from tests.contract import local_coordinator, local_etcd
 from tests.contract.local_node import LocalNode
 
+pytestmark = pytest.mark.slow
+
 PATIENCE_S = 5.0
 
 

@@ -18,6 +18,8 @@ from tests.contract.local_node import LocalNode, opened
 from tests.contract.registers import REGISTERS, behind_proxy, zookeeper_arrivals
 from tests.wording import gives
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def node(zookeeper: LocalNode) -> LocalNode:

@@ -16,6 +16,8 @@ from kingslayer.clusters.systems.zookeeper.system import CLIENT_PORT
 from kingslayer.harness.trial.relay import Proxy
 from tests.contract.local_node import LocalNode, open_patiently
 
+pytestmark = pytest.mark.slow
+
 TTL_S = 1.0
 
 

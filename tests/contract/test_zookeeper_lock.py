@@ -18,6 +18,8 @@ from kingslayer.harness.trial.relay import Proxy
 from tests.contract.local_node import LocalNode, open_patiently
 from tests.wording import gives
 
+pytestmark = pytest.mark.slow
+
 TTL_S = 1.0
 
 

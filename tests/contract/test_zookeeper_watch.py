@@ -24,6 +24,8 @@ from kingslayer.harness.trial.relay import Proxy
 from tests.contract.local_node import LocalNode, open_patiently
 from tests.wording import gives
 
+pytestmark = pytest.mark.slow
+
 PATIENCE_S = 10.0
 
 

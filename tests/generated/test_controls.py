@@ -5,6 +5,8 @@ import pytest
 from kingslayer.promises import situations, store_situations
 from tests.generated.controls import CONTROLS, SIMULATED, Score, by_run, play, score_of
 
+pytestmark = pytest.mark.slow
+
 SEED = 3
 FIRST = {control.situation: control for control in reversed(CONTROLS)}
 

@@ -10,6 +10,8 @@ from tests.generated.designs import DESIGNS, RUNS, Lock, config, summary_of
 from tests.generated.false_alarms import DESIGNED
 from tests.generated.projects import short_suite
 
+pytestmark = pytest.mark.slow
+
 IN_THE_GATE = {
     ("DoublesAfterLongOutages", "restarts"),
     ("LockRefusesLongTimes", "restarts"),

@@ -7,6 +7,8 @@ import pytest
 from tests.generated.cases import FULLEST, case, cases, is_forbidden
 from tests.generated.servers import outcome, run
 
+pytestmark = pytest.mark.slow
+
 CORRECT, OTHERS = cases()
 SUBTLE = [
     "lock, smallest: release VALID yes NONE",

@@ -13,6 +13,8 @@ from tests.generated.servers import WORKLOADS
 from tests.unit.workloads.test_plain_services import FORMS
 from tests.unit.workloads.test_plain_services import config as plain
 
+pytestmark = pytest.mark.slow
+
 
 def summary_of(config, store):
     return session.run(config, store, has_report=False).summary

@@ -12,6 +12,8 @@ from kingslayer.promises.standing import PromiseRun, PromiseState, standings, ti
 from tests.generated.recoveries import config, correct_servers, run, wrong_servers
 from tests.generated.servers import WORKLOADS
 
+pytestmark = pytest.mark.slow
+
 WRONG = wrong_servers()
 CORRECT = correct_servers()
 

@@ -28,6 +28,8 @@ from tests.generated.replicated import (
     run,
 )
 
+pytestmark = pytest.mark.slow
+
 CUT_OFF = "leader+minority+long"
 LEADS_AGAIN = "leader+minority+long+leads"
 RETURNS_SOON = "leader+minority+barely"

@@ -41,6 +41,8 @@ from tests.unit.harness.plain_services import FORMS
 from tests.unit.workloads import test_life_cycles as written
 from tests.unit.workloads.test_plain_services import config as plain
 
+pytestmark = pytest.mark.slow
+
 WRONG = cases()[1]
 USUAL = RunConfig(system="memory", backend="simulated", nodes=3, nemesis=(), seed=1, rate=100.0, time_limit_s=8.0)
 

@@ -8,6 +8,8 @@ from kingslayer.api.errors import UsageError
 from kingslayer.promises.standing import PromiseRun, PromiseState, promise_broken_by, standings
 from tests.generated import recoveries, slower
 
+pytestmark = pytest.mark.slow
+
 FREES_CLAIMS = "tasks: resets the expiry at a restart"
 
 

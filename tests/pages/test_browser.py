@@ -22,6 +22,8 @@ from tests.pages.stage import Server
 from tests.tiny_benchmarks import assert_prints_figures, benchmarks_with
 from tests.unit.reports.test_report_html import EVIL, evil_run
 
+pytestmark = pytest.mark.slow
+
 Runs = dict[str, RunFolder]
 RED_PIXELS = """(canvas, [top, height]) => {
   const { data, width } = canvas.getContext("2d").getImageData(0, top, canvas.width, height), xs = [];

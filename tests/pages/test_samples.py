@@ -21,6 +21,8 @@ from tests.real import web_containers
 from tests.source import ROOT
 from tests.test_docs import PAGES, blocks, samples
 
+pytestmark = pytest.mark.slow
+
 GETTING_STARTED = ROOT / "docs/getting-started.md"
 """tests/test_wheel.py plays its samples, with the installed wheel."""
 IN_REAL_TIME = {

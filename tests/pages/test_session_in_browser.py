@@ -4,11 +4,14 @@ import shutil
 import subprocess
 import sys
 
+import pytest
 from axe_playwright_python.sync_playwright import Axe
 from playwright.sync_api import expect
 
 from tests.pages import stage
 from tests.unit.harness.plugin.test_session_page import MEMORY, MIXED
+
+pytestmark = pytest.mark.slow
 
 SEVERAL_PROMISES = """
 def test_stale_release(run_workload):

@@ -17,6 +17,8 @@ from tests.real.waiting import until_now
 from tests.source import ROOT
 from tests.wording import gives
 
+pytestmark = pytest.mark.slow
+
 COMMANDS = """
 import contextlib, io, json, shlex, sys
 from kingslayer.harness.cli.main import run_command

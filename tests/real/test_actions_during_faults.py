@@ -11,7 +11,7 @@ from tests.real.own_cache import environment
 from tests.real.stand_in import ADMIN, NO_CAS, description
 from tests.real.test_described import SMALL, write
 
-pytestmark = pytest.mark.netns
+pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
 
 
 def admin(action, node, start_s):

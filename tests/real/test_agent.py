@@ -20,7 +20,7 @@ from tests.real.outside import as_root
 from tests.real.waiting import until
 from tests.wording import gives
 
-pytestmark = pytest.mark.netns
+pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
 Run = Callable[..., Any]
 Nodes = Sequence[RemoteNode]
 

@@ -30,7 +30,7 @@ from tests.real.waiting import until
 from tests.source import ROOT as REPOSITORY
 from tests.wording import gives
 
-pytestmark = [pytest.mark.docker, pytest.mark.netns]
+pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.docker, pytest.mark.netns]
 needs_root = pytest.mark.skipif(os.getuid() != 0, reason="without root, netns nodes have one user")
 MACHINES = ["n1", "n2", "db"]
 

@@ -30,6 +30,8 @@ from tests.real.waiting import until, until_now
 from tests.source import ROOT
 from tests.wording import gives
 
+pytestmark = [pytest.mark.slow, pytest.mark.real]
+
 Run = Callable[..., Any]
 Nodes = Sequence[RemoteNode]
 

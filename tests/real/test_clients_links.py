@@ -18,6 +18,8 @@ from tests.real.servers import Servers
 from tests.real.waiting import until
 from tests.wording import gives
 
+pytestmark = [pytest.mark.slow, pytest.mark.real]
+
 Run = Callable[..., Any]
 EFFECTS: dict[str, dict[str, Any]] = {
     "cut": {"cut": True},

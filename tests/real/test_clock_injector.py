@@ -17,7 +17,11 @@ from kingslayer.clusters.agent.vdso import VdsoImage
 from tests.real.clock_servers import HOUR_NS, Server, clock_of, kernels_bytes, near, reads_offset
 from tests.wording import gives
 
-pytestmark = pytest.mark.skipif(platform.machine() != "x86_64", reason="on ARM, tests/soak/test_arm.py does this")
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.real,
+    pytest.mark.skipif(platform.machine() != "x86_64", reason="on ARM, tests/soak/test_arm.py does this"),
+]
 Start = Callable[[list[str]], Server]
 
 PERL = """

@@ -23,7 +23,11 @@ from tests.real.clock_servers import HOUR_NS, PYTHON, Server, clock_of, kernels_
 from tests.real.waiting import until_now
 from tests.wording import gives
 
-pytestmark = pytest.mark.skipif(platform.machine() != "x86_64", reason="on ARM, tests/soak/test_arm.py does this")
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.real,
+    pytest.mark.skipif(platform.machine() != "x86_64", reason="on ARM, tests/soak/test_arm.py does this"),
+]
 Start = Callable[[list[str]], Server]
 
 CYCLES = int(os.environ.get("KINGSLAYER_SKEW_CYCLES", "50"))

@@ -13,7 +13,7 @@ from tests.real.ordinary_user import as_user, edit, new_system
 from tests.real.probe_image import compose_2
 from tests.wording import gives
 
-pytestmark = [pytest.mark.docker, pytest.mark.netns]
+pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.docker, pytest.mark.netns]
 
 RUN = ("run", "--nemesis=none", "--time-limit=4", "--rate=50", "--seed=1", "--json")
 SERVER = {

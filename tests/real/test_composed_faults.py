@@ -30,6 +30,8 @@ from tests.real.remains import servers_on_host
 from tests.real.waiting import until, until_now
 from tests.wording import gives
 
+pytestmark = [pytest.mark.slow, pytest.mark.real]
+
 RUN = ("run", "coordinator", "--backend", "netns", "--nodes", "3", "--rate", "100")
 NAMES = ["n1", "n2", "n3"]
 HOUR_MS = 3_600_000

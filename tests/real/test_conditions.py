@@ -15,6 +15,8 @@ from kingslayer.harness.subjects.cluster.evidence.node_checks import differences
 from tests.real.outside import as_root
 from tests.real.waiting import until
 
+pytestmark = [pytest.mark.slow, pytest.mark.real]
+
 Run = Callable[..., Any]
 Nodes = Sequence[RemoteNode]
 Change = tuple[str, Callable[[], Awaitable[object]], Callable[[], Awaitable[object]]]

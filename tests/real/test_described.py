@@ -19,7 +19,7 @@ from tests.real.judged import COMMAND, judged, scheduled, verified
 from tests.soak.test_own_builds import static_etcd  # noqa: F401 (a fixture)
 from tests.source import ROOT
 
-pytestmark = pytest.mark.netns
+pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
 SOAK = pytest.mark.soak
 
 EXAMPLE = ROOT / "examples" / "described"

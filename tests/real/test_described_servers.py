@@ -17,7 +17,7 @@ from tests.source import ROOT
 from tests.test_docs import blocks
 from tests.wording import gives
 
-pytestmark = pytest.mark.netns
+pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
 
 CALM = ("--nemesis", "none", *SMALL)
 

@@ -24,6 +24,8 @@ from tests.real.test_nemesis import whole
 from tests.real.waiting import until, until_now
 from tests.wording import gives
 
+pytestmark = [pytest.mark.slow, pytest.mark.real]
+
 Run = Callable[..., Any]
 Nodes = Sequence[RemoteNode]
 DISKS = ("disk", "flush_delay", "links")

@@ -15,6 +15,8 @@ from redis.retry import Retry
 
 from tests.real.relayed_databases import HOST, Relayed, postgres_server, redis_server, wait_for
 
+pytestmark = [pytest.mark.slow, pytest.mark.real]
+
 INSERT = "INSERT INTO t VALUES (?)"
 DELETE = "DELETE FROM t"
 

@@ -22,6 +22,8 @@ from tests.real.waiting import until
 from tests.versions import KEPT
 from tests.wording import gives
 
+pytestmark = [pytest.mark.slow, pytest.mark.real]
+
 PATIENCE_S = 30.0
 
 Run = Callable[..., Any]

@@ -7,6 +7,8 @@ import pytest
 from tests.real.conftest import unavailable
 from tests.real.judged import judged
 
+pytestmark = pytest.mark.real
+
 
 @pytest.mark.parametrize("family", ["partition", "pause", "clock"])
 def test_etcd_is_valid_under_a_verified_fault(tmp_path, family):

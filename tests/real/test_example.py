@@ -14,6 +14,8 @@ from tests.chance import CAUSES, Unlucky
 from tests.real.inner_pytest import passed
 from tests.real.judged import latest
 
+pytestmark = [pytest.mark.slow, pytest.mark.real]
+
 EXAMPLES = Path(__file__).parents[2] / "examples"
 LINES_MAX = 100
 

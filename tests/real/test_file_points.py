@@ -20,6 +20,8 @@ from tests.real.judged import COMMAND, judged
 from tests.real.waiting import until
 from tests.wording import gives
 
+pytestmark = [pytest.mark.slow, pytest.mark.real]
+
 WRITER = """
 import errno, mmap, os, signal, socket, time
 signal.signal(signal.SIGUSR1, lambda *_: os.write(1, b"signal\\n"))

@@ -14,7 +14,7 @@ from tests.real.judged import COMMAND, judged, scheduled
 from tests.real.test_described import kingslayer, write
 from tests.wording import gives
 
-pytestmark = pytest.mark.netns
+pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
 
 SERVER = """
 import os, sys, threading

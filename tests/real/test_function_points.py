@@ -19,6 +19,8 @@ from tests.real.conftest import MOSTLY_NETNS
 from tests.real.waiting import until
 from tests.wording import gives
 
+pytestmark = [pytest.mark.slow, pytest.mark.real]
+
 PUT = r"etcdserver\.\(\*EtcdServer\)\.Put$"
 PATIENCE_S = 30
 HOUR_NS = 3600 * 10**9

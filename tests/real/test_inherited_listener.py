@@ -11,6 +11,8 @@ import pytest
 from kingslayer.harness.batch.children import COMMAND
 from tests.wording import gives
 
+pytestmark = [pytest.mark.slow, pytest.mark.real]
+
 UNDER_LISTENER = """
 import socket, subprocess, sys
 from kingslayer.clusters.agent import rights, seccomp

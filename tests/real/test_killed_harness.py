@@ -22,6 +22,8 @@ from tests.real.remains import containers, remains
 from tests.real.test_shared_services import FAULTS as OF_SERVICES
 from tests.real.waiting import until_now
 
+pytestmark = [pytest.mark.slow, pytest.mark.real]
+
 COMMAND = "from kingslayer.harness.cli.main import main; main()"
 NODES = ["n1", "n2", "n3"]
 TOGETHER = (

@@ -9,7 +9,7 @@ from kingslayer.clusters.backends.namespaces import has_loop_devices
 from tests.real.test_described import kingslayer, write
 from tests.source import ROOT
 
-pytestmark = pytest.mark.netns
+pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
 
 LOG_SERVER = """
 [server]

@@ -16,6 +16,8 @@ from kingslayer.history.op import Call
 from kingslayer.nemesis import Nemesis
 from tests.real.waiting import until
 
+pytestmark = [pytest.mark.slow, pytest.mark.real]
+
 Run = Callable[..., Any]
 Make = type[Etcd] | type[Coordinator]
 

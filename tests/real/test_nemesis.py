@@ -16,6 +16,8 @@ from kingslayer.nemesis.grudge import SHAPES, grudge
 from tests.real.servers import Servers, started
 from tests.wording import gives
 
+pytestmark = [pytest.mark.slow, pytest.mark.real]
+
 Run = Callable[..., Any]
 
 

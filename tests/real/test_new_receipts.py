@@ -5,7 +5,7 @@ import pytest
 from tests.real.judged import judged, latest
 from tests.real.ordinary_user import edit, new_system
 
-pytestmark = pytest.mark.netns
+pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
 
 RENEWS = """def renew(key, owner, ttl_ms):
     new = uuid.uuid4().hex

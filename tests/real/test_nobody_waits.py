@@ -15,7 +15,7 @@ from tests.real.judged import COMMAND, judged, latest
 from tests.real.ordinary_user import edit, new_system
 from tests.real.waiting import until_now
 
-pytestmark = pytest.mark.netns
+pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
 
 PANICS = """
 with open(f"{FOLDER}/starts", "a") as starts:

@@ -7,7 +7,11 @@ import os
 import socket
 from pathlib import Path
 
+import pytest
+
 from tests.real.waiting import until
+
+pytestmark = [pytest.mark.slow, pytest.mark.real]
 
 FILES = ("/etc/hostname", "/etc/machine-id", "/etc/hosts")
 LOOK = """

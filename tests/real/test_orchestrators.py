@@ -16,7 +16,7 @@ from tests.real.judged import judged
 from tests.real.test_described import kingslayer, write
 from tests.wording import gives
 
-pytestmark = pytest.mark.netns
+pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
 SOAK = pytest.mark.soak
 
 SMALL = ("--backend=netns", "--nodes=2", "--rate=20", "--concurrency=4", "--seed=1")

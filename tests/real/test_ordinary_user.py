@@ -16,7 +16,7 @@ from tests.real.test_as_under_docker import ONE_USER, needs_root
 from tests.source import ROOT
 from tests.wording import gives
 
-pytestmark = [pytest.mark.docker, pytest.mark.netns]
+pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.docker, pytest.mark.netns]
 
 SHORT = ("--cluster=1", "--cluster-seed=1", "--cluster-nemesis=none", "--cluster-time-limit=3")
 WATCHED = """

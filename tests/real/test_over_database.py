@@ -12,7 +12,7 @@ from tests.real.test_shared_services import PROGRAMS, WITH_POSTGRES
 from tests.source import ROOT
 from tests.wording import gives
 
-pytestmark = pytest.mark.netns
+pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
 
 QUEUE = """
 [services.db]

@@ -14,7 +14,7 @@ from tests.real import alarming_server
 from tests.real.judged import judged, latest, scheduled
 from tests.wording import gives
 
-pytestmark = pytest.mark.netns
+pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
 
 TROUBLE = f"""
 import os, signal

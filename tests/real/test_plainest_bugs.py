@@ -6,7 +6,7 @@ import pytest
 
 from tests.real.judged import COMMAND, judged
 
-pytestmark = pytest.mark.netns
+pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
 
 PUT_BACK = "UPDATE tasks SET token = NULL, expiry = 0"
 COMPLETE = '    """Remove a task."""\n'

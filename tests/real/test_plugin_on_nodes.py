@@ -4,8 +4,12 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from tests.real.conftest import MOSTLY_NETNS
 from tests.real.inner_pytest import passed
+
+pytestmark = [pytest.mark.slow, pytest.mark.real]
 
 TESTS = '''
 import signal

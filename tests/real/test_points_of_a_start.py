@@ -9,7 +9,7 @@ import pytest
 from tests.real.judged import judged
 from tests.real.test_described import write
 
-pytestmark = pytest.mark.netns
+pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
 
 DESCRIPTION = """
 [server]

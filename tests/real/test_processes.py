@@ -16,6 +16,8 @@ from tests.real.servers import Servers
 from tests.real.waiting import until
 from tests.wording import gives
 
+pytestmark = [pytest.mark.slow, pytest.mark.real]
+
 Run = Callable[..., Any]
 OBEYS = """
 import os, signal, time

@@ -5,7 +5,7 @@ import pytest
 from tests.chance import Unlucky
 from tests.generated.controls import CONTROLS, REAL, Score, play, score_of
 
-pytestmark = [pytest.mark.netns, pytest.mark.soak]
+pytestmark = [pytest.mark.soak, pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
 
 
 @pytest.mark.parametrize("control", [control for control in CONTROLS if control.backend == REAL], ids=str)

@@ -6,6 +6,8 @@ import pytest
 
 from tests.real.judged import judged, latest
 
+pytestmark = [pytest.mark.slow, pytest.mark.real]
+
 
 @pytest.mark.parametrize(
     "backend", [pytest.param(name, marks=getattr(pytest.mark, name)) for name in ("netns", "docker")]

@@ -12,7 +12,7 @@ from kingslayer.promises.standing import PromiseRun, PromiseState, standings
 from tests.real.judged import judged
 from tests.real.test_described import write
 
-pytestmark = pytest.mark.netns
+pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
 
 DESCRIPTION = """
 [server]

@@ -16,7 +16,7 @@ from tests.real.own_cache import environment
 from tests.real.remains import servers_on_host
 from tests.real.waiting import until_now
 
-pytestmark = pytest.mark.netns
+pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
 
 
 def machines(folder):

@@ -15,6 +15,8 @@ from kingslayer.clusters.backends.remote_node import RemoteNode
 from tests.real.outside import as_root
 from tests.real.waiting import until
 
+pytestmark = [pytest.mark.slow, pytest.mark.real]
+
 Run = Callable[..., Any]
 Nodes = Sequence[RemoteNode]
 

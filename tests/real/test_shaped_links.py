@@ -16,6 +16,8 @@ from kingslayer.nemesis import Nemesis
 from tests.real.servers import Servers
 from tests.wording import gives
 
+pytestmark = [pytest.mark.slow, pytest.mark.real]
+
 Run = Callable[..., Any]
 EFFECTS: dict[str, dict[str, float]] = {
     "delay": {"delay_ms": 30, "jitter_ms": 10},

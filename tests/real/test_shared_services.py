@@ -16,7 +16,7 @@ from tests.real.test_described import kingslayer, write
 from tests.real.web_containers import IMAGE, ensure_image
 from tests.wording import gives
 
-pytestmark = pytest.mark.netns
+pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
 SOAK = pytest.mark.soak
 PROGRAMS = postgres.programs()
 WITH_POSTGRES = pytest.mark.skipif(PROGRAMS is None, reason="PostgreSQL is not installed")

@@ -25,7 +25,7 @@ from tests.real.own_cache import environment
 from tests.real.test_plain_servers import described
 from tests.real.waiting import until_now
 
-pytestmark = pytest.mark.netns
+pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
 
 
 @contextmanager

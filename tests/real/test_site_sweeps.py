@@ -4,7 +4,7 @@ import pytest
 
 from tests.generated.controls import CONTROLS, play
 
-pytestmark = pytest.mark.netns
+pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
 
 
 def test_a_correct_server_is_hit_at_each_site_and_passes(tmp_path):

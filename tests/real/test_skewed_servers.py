@@ -28,7 +28,11 @@ from tests.real.waiting import until
 from tests.same_host import wall_ns
 from tests.wording import gives
 
-pytestmark = pytest.mark.skipif(platform.machine() != "x86_64", reason="on ARM, tests/soak/test_arm.py does this")
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.real,
+    pytest.mark.skipif(platform.machine() != "x86_64", reason="on ARM, tests/soak/test_arm.py does this"),
+]
 Run = Callable[..., Any]
 
 HOUR_NS = 3600 * 10**9

@@ -10,7 +10,7 @@ from tests.real.judged import judged, latest, scheduled
 from tests.real.test_described import kingslayer
 from tests.wording import gives
 
-pytestmark = pytest.mark.netns
+pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
 SOAK = pytest.mark.soak
 
 SMALL = ("--backend=netns", "--nodes=1", "--seed=1", "--rate=100", "--concurrency=8")

@@ -8,7 +8,7 @@ import pytest
 from tests.real.waiting import until
 from tests.source import ROOT
 
-pytestmark = pytest.mark.netns
+pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
 
 
 async def is_answered(ip):

@@ -13,7 +13,7 @@ from tests.real.judged import judged, latest, scheduled, verified
 from tests.real.test_described import write
 from tests.real.test_shared_services import POSTGRES, PROGRAMS, WITH_POSTGRES, over
 
-pytestmark = pytest.mark.netns
+pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
 
 SMALL = ("--backend", "netns", "--nodes", "2", "--rate", "30", "--seed", "1")
 LEADER = {"group": "db", "target": "leader"}

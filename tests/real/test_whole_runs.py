@@ -22,6 +22,8 @@ from tests.real.remains import containers, remains, servers_on_host
 from tests.real.waiting import until_now
 from tests.wording import gives
 
+pytestmark = [pytest.mark.slow, pytest.mark.real]
+
 RUN = ("run", "coordinator", "--nodes", "3", "--rate", "100", "--seed", "7")
 LASTING = {"kind": "pause", "start_s": 0.5, "stop_s": 170, "params": {"target": "one", "nodes": ["n1"]}}
 """The other two nodes serve meanwhile."""

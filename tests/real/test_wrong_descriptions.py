@@ -8,7 +8,7 @@ import pytest
 from tests.real.judged import COMMAND
 from tests.wording import gives
 
-pytestmark = pytest.mark.netns
+pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
 
 IMPATIENT = """
 from kingslayer.clusters.systems.described import first_calls

@@ -18,6 +18,8 @@ from kingslayer.compat.old_names import ARGUMENTS, DOCUMENTED, GROWN, IMPLEMENTA
 from tests.source import ROOT
 from tests.wording import gives
 
+pytestmark = pytest.mark.slow
+
 
 def python(*argv, cwd=None):
     """Run Python with warnings shown, and return what it printed."""

@@ -8,6 +8,8 @@ import pytest
 from tests.released.plans import SEEDS, plan_of
 from tests.released.test_stored import holds
 
+pytestmark = pytest.mark.slow
+
 PLANS = json.loads((Path(__file__).parent / "3372335/plans.json").read_text())
 
 

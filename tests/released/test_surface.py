@@ -10,7 +10,7 @@ import pytest
 from kingslayer.compat.old_names import ARGUMENTS, NAMES
 from tests.released import surface
 
-pytestmark = pytest.mark.filterwarnings("ignore:.* is deprecated. use :DeprecationWarning")
+pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("ignore:.* is deprecated. use :DeprecationWarning")]
 
 SURFACES = {path.parent.name: json.loads(path.read_text()) for path in Path(__file__).parent.glob("*/surface.json")}
 PACKAGED = [release for release, each in SURFACES.items() if "words" in each]

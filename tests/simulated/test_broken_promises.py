@@ -25,6 +25,8 @@ from kingslayer.promises.standing import PromiseRun, PromiseState, standings
 from tests.real.test_orchestrators import WORK_PROMISES
 from tests.unit.harness.silent import Silent
 
+pytestmark = pytest.mark.slow
+
 
 class BrokerClient(MemoryFacet):
     def __init__(self, broker):

@@ -14,6 +14,8 @@ from tests.core_workloads import CORE_WORKLOADS
 from tests.unit.harness.evidence_systems import Intercepted, now_s
 from tests.unit.harness.silent import Silent
 
+pytestmark = pytest.mark.slow
+
 SCENARIO = "leader-stays-dead"
 
 

@@ -11,6 +11,8 @@ from kingslayer.options.config import ADAPTABLE, RunConfig
 from tests.simulated import matrix
 from tests.simulated.heavy import Weight, adapting
 
+pytestmark = pytest.mark.slow
+
 
 class _Client:
     def __init__(self, facet, weight):

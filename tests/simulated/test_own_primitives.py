@@ -22,6 +22,8 @@ from tests.simulated import own_system
 from tests.source import ROOT
 from tests.wording import gives
 
+pytestmark = pytest.mark.slow
+
 MODULE = own_system.__name__
 PERMITS = "semaphore.permits"
 

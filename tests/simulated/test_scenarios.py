@@ -17,6 +17,8 @@ from kingslayer.nemesis import scenarios
 from tests.unit.harness.silent import Silent
 from tests.wording import gives
 
+pytestmark = pytest.mark.slow
+
 NOT_SIMULATED = {"crash-point", "oversleep", "admin"}
 REAL_ONLY = [name for name in scenarios.FILES if NOT_SIMULATED.intersection(scenarios.shipped(name).families())]
 OF_SERVICES = [name for name in scenarios.FILES if scenarios.shipped(name).facts.services]

@@ -11,6 +11,8 @@ from kingslayer.coordinator.node.parts import NodeComponents
 from tests.simulated.invariants import Violation
 from tests.simulated.services import WORKLOADS, simulate
 
+pytestmark = pytest.mark.slow
+
 FOUND = {
     "answer-by-index": ("register", 1, "lost update"),
     "forwarded-twice": ("register", 1, "value never written"),

@@ -11,6 +11,8 @@ from tests.simulated.test_scenarios import UNREACHED
 from tests.unit.harness.silent import Silent
 from tests.wording import gives
 
+pytestmark = pytest.mark.slow
+
 TELLING = [("Logging", {}), ("Mute", {"followers": "refuse"}), ("Mute", {"followers": "redirect"})]
 
 

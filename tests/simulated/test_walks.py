@@ -22,6 +22,8 @@ from kingslayer.nemesis.schedule.write import fault_table
 from tests.simulated.without_status import Coordinator, Unknown
 from tests.unit.harness.silent import Silent
 
+pytestmark = pytest.mark.slow
+
 WALK = scenarios.shipped("quorum-walk")
 SLOW_DISK = '{ kind = "disk", at = 1, lasts = %s, params = { nodes = ["n1"], target = "one", trouble = "%s"%s } }'
 CRASH = '{ kind = "%s", at = 2, lasts = 2, params = { nodes = ["n1"], target = "one" } }'

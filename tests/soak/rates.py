@@ -10,7 +10,6 @@ import math
 import re
 from collections import Counter, defaultdict
 from collections.abc import Generator
-from pathlib import Path
 
 import pytest
 from _pytest.runner import runtestprotocol
@@ -29,8 +28,7 @@ ROUND = re.compile(r"\[round\d+\]$|-round\d+(?=\]$)")
 @pytest.hookimpl(trylast=True)
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     """Run each test once in each round. Every round counts, whatever the others showed."""
-    test = metafunc.definition  # a test of this folder gets its mark only later
-    is_soak = test.get_closest_marker("soak") or test.path.is_relative_to(Path(__file__).parent)
+    is_soak = metafunc.definition.get_closest_marker("soak")
     if (rounds := metafunc.config.getoption("rounds")) > 1 and is_soak:
         metafunc.fixturenames.append("soak_round")
         metafunc.parametrize("soak_round", [f"round{number + 1}" for number in range(rounds)])

@@ -10,7 +10,7 @@ import pytest
 from tests.real.judged import judged, scheduled
 from tests.source import ROOT
 
-pytestmark = pytest.mark.netns
+pytestmark = [pytest.mark.soak, pytest.mark.netns]
 
 AFTER_A_RESTART = """
 import os, threading, time

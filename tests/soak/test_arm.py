@@ -11,6 +11,8 @@ import pytest
 
 from tests.soak.arm_machine import QEMU, run_on_arm
 
+pytestmark = pytest.mark.soak
+
 HEALS = 50
 
 

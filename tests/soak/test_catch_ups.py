@@ -6,7 +6,7 @@ import pytest
 
 from tests.real.judged import judged, latest, scheduled, verified
 
-pytestmark = pytest.mark.netns
+pytestmark = [pytest.mark.soak, pytest.mark.netns]
 SMALL = ("--nodes", "3", "--backend", "netns", "--rate", "100", "--seed", "1", "--option", "settings=small")
 WATCHES = ("--workload", "watch", "--option", "watches=long")
 

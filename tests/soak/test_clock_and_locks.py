@@ -13,6 +13,7 @@ JUMP = {"target": "all", "nodes": ["n1", "n2", "n3"], "shape": "offset", "offset
 STEPS = [{"kind": "clock", "start_s": start_s, "stop_s": start_s + 2.5, "params": JUMP} for start_s in (2.0, 7.0)]
 
 pytestmark = [
+    pytest.mark.soak,
     pytest.mark.netns,
     pytest.mark.skipif(platform.machine() != "x86_64", reason="on ARM, tests/soak/test_arm.py does this"),
 ]

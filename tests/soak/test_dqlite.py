@@ -11,6 +11,7 @@ from tests.real.judged import judged, latest, scheduled, under
 from tests.source import ROOT
 
 pytestmark = [
+    pytest.mark.soak,
     pytest.mark.netns,
     pytest.mark.skipif(not shutil.which("dqlite-demo"), reason="it needs Debian's package go-dqlite"),
 ]

@@ -24,9 +24,10 @@ from tests.source import ROOT
 from tests.wording import gives
 
 pytestmark = [
+    pytest.mark.soak,
     pytest.mark.docker,
     pytest.mark.skipif(not second_engine.is_possible(), reason="a second engine needs root and dockerd"),
-    pytest.mark.timeout(1200),  # the first test builds the images
+    pytest.mark.timeout(1200),
 ]
 SMALL = ("--nodes", "3", "--rate", "100", "--seed", "1")
 PATIENT = ("--concurrency", "3", "--op-timeout", "10")

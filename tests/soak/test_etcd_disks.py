@@ -10,7 +10,7 @@ import pytest
 from kingslayer.history.op import NEMESIS
 from tests.real.judged import judged, latest, scheduled, verified
 
-pytestmark = pytest.mark.netns
+pytestmark = [pytest.mark.soak, pytest.mark.netns]
 
 NODES = ["n1", "n2", "n3"]
 RUN = ("etcd", "--nodes", "3", "--backend", "netns", "--rate", "200", "--seed", "1")

@@ -4,7 +4,7 @@ import pytest
 
 from tests.real.judged import judged, scheduled, verified
 
-pytestmark = pytest.mark.netns
+pytestmark = [pytest.mark.soak, pytest.mark.netns]
 WORDS = ("--nodes", "1", "--backend", "netns", "--rate", "100", "--seed", "1", "--workload", "watch")
 
 

@@ -17,6 +17,8 @@ from tests.real.remains import servers_on_host
 from tests.real.test_whole_runs import kingslayer
 from tests.wording import gives
 
+pytestmark = pytest.mark.soak
+
 ETCD = ("run", "etcd", "--nemesis", "partition,pause,kill", "--interval", "3", "--seed", "7", "--rate", "200")
 AT_FULL_RATE = ("--rate", "500")
 UNPAUSED = ("--nemesis", "partition,kill")

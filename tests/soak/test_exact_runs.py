@@ -27,7 +27,7 @@ from tests.real.waiting import until_now
 from tests.soak.rates import NOTE
 from tests.source import ROOT
 
-pytestmark = pytest.mark.timeout(3600)
+pytestmark = [pytest.mark.soak, pytest.mark.timeout(3600)]
 EXPORT = "KINGSLAYER_EXACT_EXPORT"
 SHORT = ("--exact", "--time-limit", "2", "--concurrency", "5", "--rate", "30", "--nemesis", "kill", "--interval", "2")
 DESCRIBED = str(ROOT / "examples/described/kingslayer.toml")

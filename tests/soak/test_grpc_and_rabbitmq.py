@@ -11,7 +11,7 @@ from tests.real.judged import judged
 from tests.source import ROOT
 from tests.test_docs import blocks
 
-pytestmark = pytest.mark.netns
+pytestmark = [pytest.mark.soak, pytest.mark.netns]
 
 PAGE = ROOT / "docs/reference-client-program.md"
 SERVER = """

@@ -11,7 +11,7 @@ from tests.chance import Unlucky
 from tests.real.judged import judged
 from tests.source import ROOT
 
-pytestmark = pytest.mark.netns
+pytestmark = [pytest.mark.soak, pytest.mark.netns]
 
 
 @pytest.mark.parametrize(

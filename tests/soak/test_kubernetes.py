@@ -25,6 +25,8 @@ from kingslayer.harness.trial import lost_messages
 from kingslayer.harness.trial.relay import proxied
 from tests.contract.local_node import LocalNode, booted, opened
 
+pytestmark = pytest.mark.soak
+
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalNode]:

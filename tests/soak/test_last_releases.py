@@ -10,7 +10,7 @@ from tests.real.ordinary_user import WITHOUT_ROOT
 from tests.real.user_projects import DECLARING, PROJECTS, WITH_KNOWN_BUGS, environment
 from tests.source import ROOT
 
-pytestmark = [pytest.mark.docker, pytest.mark.netns]
+pytestmark = [pytest.mark.soak, pytest.mark.docker, pytest.mark.netns]
 
 RELEASES = {"0.8.0": "8f856f12", "0.9.0": "e1477b72"}
 TRIAGES_MAX = 5

@@ -7,7 +7,7 @@ import pytest
 
 from tests.real.judged import COMMAND
 
-pytestmark = pytest.mark.netns
+pytestmark = [pytest.mark.soak, pytest.mark.netns]
 
 DESIGNS = {
     "duplicates": """

@@ -16,7 +16,7 @@ from kingslayer.clusters.systems.redis import install as redis
 from kingslayer.clusters.systems.zookeeper import install as zookeeper
 from tests.real.web_containers import docker
 
-pytestmark = pytest.mark.docker
+pytestmark = [pytest.mark.soak, pytest.mark.docker]
 
 
 @pytest.fixture(scope="module")

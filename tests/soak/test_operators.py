@@ -15,7 +15,7 @@ from tests.attacks.known_bugs.rows import read_rows
 from tests.real.judged import judged, scheduled, verified
 from tests.soak.test_etcd_disks import NODES
 
-pytestmark = pytest.mark.netns
+pytestmark = [pytest.mark.soak, pytest.mark.netns]
 
 
 def shows(stored: RunFolder, bug: str) -> bool:

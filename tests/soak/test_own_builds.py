@@ -19,6 +19,8 @@ from tests.real.judged import Judged, judged
 from tests.real.web_containers import IMAGE, docker, ensure_image
 from tests.wording import gives
 
+pytestmark = pytest.mark.soak
+
 SMALL = ("--nodes", "3", "--rate", "100", "--seed", "1")
 
 

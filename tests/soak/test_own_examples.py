@@ -22,7 +22,7 @@ BUGS = [
 ]
 """The promise that each planted bug breaks, and a test of the short suite that finds it."""
 
-pytestmark = pytest.mark.timeout(900)
+pytestmark = [pytest.mark.soak, pytest.mark.timeout(900)]
 
 
 def exit_code(folder, program, *arguments):

@@ -4,8 +4,12 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from tests.real.inner_pytest import passed
 from tests.real.test_plugin_on_nodes import TESTS
+
+pytestmark = pytest.mark.soak
 
 RUNS = '''
 import pytest

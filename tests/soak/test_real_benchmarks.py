@@ -8,7 +8,7 @@ import pytest
 
 from tests.tiny_benchmarks import assert_prints_figures, benchmarks_with
 
-pytestmark = [pytest.mark.docker, pytest.mark.netns]
+pytestmark = [pytest.mark.soak, pytest.mark.docker, pytest.mark.netns]
 
 
 @pytest.mark.parametrize("name", benchmarks_with("REAL"))

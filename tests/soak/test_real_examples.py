@@ -14,7 +14,7 @@ import pytest
 from tests.real.inner_pytest import passed
 from tests.source import ROOT
 
-pytestmark = pytest.mark.netns
+pytestmark = [pytest.mark.soak, pytest.mark.netns]
 
 
 @pytest.mark.parametrize(

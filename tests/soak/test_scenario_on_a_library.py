@@ -12,6 +12,8 @@ import pytest
 
 from tests.chance import Unlucky
 
+pytestmark = pytest.mark.soak
+
 EXAMPLE = Path(__file__).parents[2] / "examples/pysyncobj"
 
 

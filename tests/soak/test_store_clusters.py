@@ -6,7 +6,7 @@ from tests.real.judged import judged, latest, verified
 from tests.real.test_described import write
 from tests.real.test_store_failovers import SMALL, of_leader
 
-pytestmark = pytest.mark.netns
+pytestmark = [pytest.mark.soak, pytest.mark.netns]
 
 SERVER = """[server]
 start = ["sh", "-c", "echo {db.endpoints}; [ {index} = 1 ] && echo leads; exec sleep 600"]

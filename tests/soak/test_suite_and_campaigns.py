@@ -12,6 +12,8 @@ from tests.chance import CAUSES, Unlucky
 from tests.real.inner_pytest import passed
 from tests.real.judged import COMMAND
 
+pytestmark = pytest.mark.soak
+
 MAIN = "register or lock or election or task-claim"
 LEFT_OUT = "lease or txn-register or bank"
 """etcd takes leases away too early. Of the workloads with transactions, one is enough here."""

@@ -17,6 +17,8 @@ from kingslayer.harness.subjects.cluster.registry import find_system, split_syst
 from tests.real.judged import judged
 from tests.real.waiting import until
 
+pytestmark = pytest.mark.soak
+
 PATIENCE_S: Final = 40.0
 OPERATION_S: Final = 2.0
 DIGEST_EVERY: Final = 128

@@ -20,6 +20,7 @@ from tests.source import ROOT
 PROGRAMS = postgres.programs()
 PYTHON = Path("/usr/bin/python3")
 pytestmark = [
+    pytest.mark.soak,
     pytest.mark.docker,
     pytest.mark.skipif(PROGRAMS is None or not PYTHON.exists(), reason="PostgreSQL or Python is not installed"),
 ]

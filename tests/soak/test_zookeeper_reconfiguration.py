@@ -6,7 +6,7 @@ import pytest
 
 from tests.real.judged import judged, latest, scheduled, verified
 
-pytestmark = pytest.mark.netns
+pytestmark = [pytest.mark.soak, pytest.mark.netns]
 LEADER = {"target": "leader", "nodes": ["leader"], "otherwise": "n1"}
 
 

@@ -25,7 +25,7 @@ from tests.unit.harness.batch.test_nothing_lost import LOCKS
 from tests.unit.harness.subjects.cluster.driving.test_progress import fault
 from tests.wording import gives
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.real]
 
 MEMORY = RunConfig(system="memory", time_limit_s=2.0, rate=50.0)
 BROKEN = """

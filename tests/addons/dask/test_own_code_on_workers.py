@@ -11,7 +11,7 @@ from tests.addons.dask.dask_fleet import local_scheduler
 from tests.simulated import own_system
 from tests.source import ROOT
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.real]
 
 DRAWS = """
 from kingslayer import Call, Verdict

@@ -14,7 +14,7 @@ from kingslayer.addons.libraries.shared.variation import VARIATION
 from kingslayer.harness.run.store import RunFolder
 from tests.real.conftest import MOSTLY_NETNS
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.real]
 
 SCRIPT = """
 import random, sys

@@ -24,7 +24,7 @@ from tests.addons.maelstrom.test_maelstrom_parts import NODE
 from tests.source import ROOT
 from tests.wording import gives
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.real]
 
 
 def program(name: str) -> tuple[str, ...]:

@@ -16,7 +16,7 @@ from kingslayer.harness.batch.children import COMMAND
 from tests.addons.maelstrom.test_maelstrom_parts import NODE
 from tests.real.waiting import until_now
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.real]
 
 
 @pytest.mark.parametrize("workload", WORKLOADS)

@@ -40,7 +40,7 @@ from tests.real.web_containers import IMAGE, ensure_image
 from tests.source import ROOT
 from tests.wording import gives
 
-pytestmark = [pytest.mark.slow, pytest.mark.docker]
+pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.docker]
 
 NAMES = ["lab1", "lab2", "lab3", "lab4", "lab5"]
 TESTS = """

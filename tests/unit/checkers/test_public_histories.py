@@ -15,6 +15,8 @@ import pytest
 from kingslayer.api.errors import HistoryError
 from kingslayer.harness.check import check
 
+pytestmark = pytest.mark.slow
+
 _NAMED = os.environ.get("KINGSLAYER_PUBLIC_HISTORIES")
 _FOLDER = Path(_NAMED or Path(__file__).parents[4] / "shared/data/histories")
 _LIMIT_S = 60.0

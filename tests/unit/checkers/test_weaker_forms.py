@@ -23,6 +23,8 @@ from tests.unit.checkers.drawn_tasks import draw
 from tests.unit.checkers.histories import Did, fault, history
 from tests.unit.checkers.lock_histories import Locks
 
+pytestmark = pytest.mark.slow
+
 OWNER = ["owner_check"]
 PROMISES = ["lasting_status", "exhaustive_claims"]
 TTL, LAST = 5, 30

@@ -26,6 +26,8 @@ from kingslayer.coordinator.node.recovery import BLOCK
 from tests.contract.local_node import LocalNode
 from tests.wording import gives
 
+pytestmark = pytest.mark.slow
+
 MEMBERS = "127.0.0.1:1,127.0.0.1:2"
 
 

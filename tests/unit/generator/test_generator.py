@@ -38,6 +38,8 @@ from kingslayer.history.op import NEMESIS, Call
 from tests.seeds import examples
 from tests.unit.harness.simulator import MS, Done, NeverEndsError, World
 
+pytestmark = pytest.mark.slow
+
 seeds = st.integers(0, 10_000)
 worlds = st.builds(
     World,

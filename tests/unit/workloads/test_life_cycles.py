@@ -18,6 +18,8 @@ from tests.unit.workloads.test_plain_services import config as of_form
 from tests.yardstick import locks, tasks
 from tests.yardstick.run import Served, everything, half, outcome
 
+pytestmark = pytest.mark.slow
+
 
 class OldTimerFrees(locks.Service):
     """The timer of the lock delay frees whoever has the lock by then."""

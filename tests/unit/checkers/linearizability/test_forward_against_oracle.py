@@ -34,6 +34,8 @@ from tests.unit.checkers.object_histories import is_explained, small_history, tr
 from tests.unit.checkers.object_specs import AppendSpec, CounterSpec, MutexSpec, QueueSpec, SetSpec, Spec
 from tests.unit.checkers.random_histories import small_history as register_history
 
+pytestmark = pytest.mark.slow
+
 _BATCH = 500
 _BATCHES = seed_count(3, gate=1)
 

@@ -22,6 +22,8 @@ from tests.unit.checkers.object_histories import crowded_history
 from tests.unit.checkers.object_specs import QueueSpec
 from tests.wording import gives
 
+pytestmark = pytest.mark.slow
+
 
 def _hard_key(key: str, first_process: int, writes: int = 12, read: int = 3) -> list[dict[str, Any]]:
     """Return overlapping writes, half of which complete while a read is open. They need thousands of configurations.

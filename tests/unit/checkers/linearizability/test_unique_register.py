@@ -26,6 +26,8 @@ from tests.unit.checkers.intervals import split
 from tests.unit.checkers.plain_search import search
 from tests.unit.checkers.random_histories import small_history
 
+pytestmark = pytest.mark.slow
+
 _EACH = 1_250
 _READINGS = {False: MODELS["cas-register"], True: COMPARING_CAS_REGISTER}
 _NO_LIMIT = SearchBudget(clock=lambda: 0.0, deadline_s=1.0, max_configurations=10**9)

@@ -18,6 +18,8 @@ from tests.seeds import examples
 from tests.unit.checkers.histories import NEVER, Did, fault
 from tests.unit.checkers.member_histories import explained, health, history, join, leave, members, small
 
+pytestmark = pytest.mark.slow
+
 NODES = "1:n1 2:n2"
 
 

@@ -14,6 +14,8 @@ from kingslayer.checkers import MODEL_NAMES, SYNONYMS
 from kingslayer.harness.cli.check import check
 from tests.source import ROOT
 
+pytestmark = pytest.mark.slow
+
 FOLDER = ROOT / "tests" / "data" / "models"
 EXPECTED = json.loads((FOLDER / "expected.json").read_text())
 

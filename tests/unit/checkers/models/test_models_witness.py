@@ -29,6 +29,8 @@ from tests.unit.checkers.object_specs import AppendSpec, CounterSpec, QueueSpec,
 from tests.unit.checkers.objects.test_kinds import invent_value, lose_write
 from tests.unit.checkers.plain_search import search
 
+pytestmark = pytest.mark.slow
+
 
 def _step_set(elements: frozenset[int], op: object) -> frozenset[int] | None:
     if op.f == "add":  # type: ignore[attr-defined]

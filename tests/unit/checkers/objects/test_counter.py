@@ -18,6 +18,8 @@ from tests.unit.checkers.drawn_history import draw
 from tests.unit.checkers.object_histories import is_explained, small_history, tries
 from tests.unit.checkers.object_specs import CounterSpec, Try
 
+pytestmark = pytest.mark.slow
+
 ANOMALIES = [
     (
         ["add 1 : [-]", "read 0 :    [-]"],

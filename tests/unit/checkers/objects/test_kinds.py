@@ -11,6 +11,8 @@ from kingslayer.checkers import checker_for
 from tests.unit.checkers import faulty_objects as objects
 from tests.unit.checkers.faulty_objects import FAIL, Fault, Kind, Moment, faulty_history
 
+pytestmark = pytest.mark.slow
+
 _READS = ("read", "get")
 _PUTS = ("write", "add", "append", "enqueue", "push", "put")
 _TAKES = ("dequeue", "pop")

@@ -19,6 +19,8 @@ from tests.unit.checkers.drawn_history import draw
 from tests.unit.checkers.object_histories import small_history, tries
 from tests.unit.checkers.object_specs import MutexSpec
 
+pytestmark = pytest.mark.slow
+
 SPECS = {"mutex": MutexSpec(), "owner": MutexSpec(owned=True), "fenced": MutexSpec(owned=True, fenced=True)}
 _NAMES = {"mutex": "mutex", "owner": "owner-mutex", "fenced": "fenced-mutex"}
 

@@ -12,6 +12,8 @@ from tests.unit.checkers.agreement import agree, agree_with_search, verdict_of
 from tests.unit.checkers.drawn_history import draw
 from tests.unit.checkers.object_specs import QueueSpec
 
+pytestmark = pytest.mark.slow
+
 _SPEC = QueueSpec()
 
 ANOMALIES = [

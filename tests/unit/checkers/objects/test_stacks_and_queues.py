@@ -14,6 +14,8 @@ from tests.unit.checkers.drawn_history import draw
 from tests.unit.checkers.model_specs import PriorityQueueSpec
 from tests.unit.checkers.object_specs import QueueSpec, StackSpec, UnorderedQueueSpec
 
+pytestmark = pytest.mark.slow
+
 SPECS = {"stack": StackSpec(), "priority-queue": PriorityQueueSpec(), "unordered-queue": UnorderedQueueSpec()}
 
 ANOMALIES = [

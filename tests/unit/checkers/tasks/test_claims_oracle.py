@@ -9,6 +9,8 @@ import pytest
 from kingslayer.checkers.tasks.checker import Claims
 from tests.unit.checkers.task_oracle import explained, random_history, tries
 
+pytestmark = pytest.mark.slow
+
 SIZE = 1_500
 
 

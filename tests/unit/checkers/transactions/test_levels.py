@@ -10,6 +10,8 @@ from tests.unit.checkers.transaction_histories import committed
 from tests.unit.checkers.transaction_oracle import CHECKERS, DEFINED, agree, allows, history_of, small_history
 from tests.unit.checkers.transactions.test_transactions import each
 
+pytestmark = pytest.mark.slow
+
 WITHOUT_ORACLE = {
     **dict.fromkeys(("monotonic-view", "monotonic-snapshot-read"), ("read-committed", "snapshot-isolation")),
     "forward-consistent-view": ("consistent-view", "snapshot-isolation"),

@@ -21,6 +21,8 @@ from tests.unit.checkers.transaction_histories import SEARCHED, simulated, try_o
 from tests.unit.checkers.transaction_oracle import Tried, agree, history_of, small_history
 from tests.unit.checkers.transactions.test_transactions import each
 
+pytestmark = pytest.mark.slow
+
 HALF: list[list[list[Any]]] = [
     [["w", "x", 1], ["w", "y", 1]],
     [["w", "x", 2], ["w", "y", 2]],

@@ -24,6 +24,8 @@ from kingslayer.clusters.systems.redis import install as redis
 from kingslayer.clusters.systems.zookeeper import install as zookeeper
 from tests.wording import gives
 
+pytestmark = pytest.mark.slow
+
 
 def archive(program: str) -> bytes:
     """Return an archive with one program, which is the same each time."""

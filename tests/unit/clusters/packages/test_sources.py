@@ -18,6 +18,8 @@ from kingslayer.clusters.packages.debian import ENDED_SUITES, Packages
 from kingslayer.clusters.packages.sources import Release, SourceError
 from kingslayer.clusters.packages.unpack import unpack
 
+pytestmark = pytest.mark.slow
+
 needs_apt = pytest.mark.skipif(shutil.which("apt-get") is None, reason="apt-get is not installed")
 
 

@@ -23,6 +23,8 @@ from kingslayer.history.verdict import Anomaly, OpCounts, Summary
 from kingslayer.options.config import RunConfig
 from tests.wording import gives
 
+pytestmark = pytest.mark.slow
+
 COMMAND = (sys.executable, "-c", "from kingslayer.harness.cli.main import main; main()", "campaign")
 BASE = {"seed": 4, "time_limit": 0.5}
 

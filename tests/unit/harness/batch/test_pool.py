@@ -24,6 +24,8 @@ from tests.real.waiting import until_now
 from tests.source import ROOT
 from tests.wording import gives
 
+pytestmark = pytest.mark.slow
+
 SYSTEM = """
 import os, signal, time
 from kingslayer.clusters.systems.memory import Memory

@@ -31,6 +31,8 @@ from kingslayer.harness.subjects.cluster.session import check_run
 from kingslayer.history.op import Op
 from kingslayer.options.config import RunConfig, RunRecord, pytest_words
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(autouse=True)
 def cache(tmp_path, monkeypatch):

@@ -12,6 +12,8 @@ from kingslayer.harness.cli.check import report
 from tests.source import ROOT
 from tests.unit.harness.plugin.test_session_page import links, status
 
+pytestmark = pytest.mark.slow
+
 pytest_plugins = ["pytester"]
 
 RECIPES = sorted((ROOT / "examples/ci").glob("*.yml"))

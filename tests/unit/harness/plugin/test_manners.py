@@ -19,6 +19,8 @@ from tests.core_workloads import CORE_WORKLOADS
 from tests.source import ROOT
 from tests.unit.harness.plugin.test_plugin_sessions import LIGHT, eventually
 
+pytestmark = pytest.mark.slow
+
 pytest_plugins = ["pytester"]
 
 UNSEEDED = ("--cluster=3", "--cluster-system=memory", "--cluster-time-limit=1", "--cluster-rate=100")

@@ -15,6 +15,8 @@ import pytest
 
 from tests.wording import gives
 
+pytestmark = pytest.mark.slow
+
 pytest_plugins = ["pytester"]
 
 MEMORY = ("--cluster=3", "--cluster-system=memory", "--cluster-seed=7", "-Werror")

@@ -22,6 +22,8 @@ from kingslayer.harness.plugin.tally import DESELECTED, UNREACHED
 from kingslayer.harness.subjects.cluster.registry import find_system
 from kingslayer.primitives.catalog import BUILT_IN
 
+pytestmark = pytest.mark.slow
+
 pytest_plugins = ["pytester"]
 
 MEMORY = ("--cluster=3", "--cluster-system=memory", "--cluster-seed=7", "--cluster-time-limit=3", "--cluster-rate=60")

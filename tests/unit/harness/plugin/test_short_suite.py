@@ -3,6 +3,8 @@
 import re
 from pathlib import Path
 
+import pytest
+
 from kingslayer.harness.batch.sessions.overview import Overview
 from kingslayer.harness.batch.sessions.record import read_record
 from kingslayer.harness.batch.sessions.situations import situation_rows
@@ -10,6 +12,8 @@ from kingslayer.harness.batch.suite.entry import LEFT, UNFIT
 from kingslayer.harness.batch.suite.selection import FREE_PLACES_MIN
 from kingslayer.promises.situations import skewed_failovers
 from tests.core_workloads import CORE_WORKLOADS
+
+pytestmark = pytest.mark.slow
 
 pytest_plugins = ["pytester"]
 

@@ -21,7 +21,7 @@ role = "/role"
 """
 
 pytest_plugins = ["pytester"]
-pytestmark = pytest.mark.netns
+pytestmark = [pytest.mark.slow, pytest.mark.netns]
 
 
 def listed(pytester, description, *words):

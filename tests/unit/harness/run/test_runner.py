@@ -30,6 +30,8 @@ from tests.unit.harness import virtual_runs
 from tests.unit.harness.memory_runs import config, run_one
 from tests.wording import gives
 
+pytestmark = pytest.mark.slow
+
 FAULTS = ("partition", "pause", "kill")
 
 

@@ -15,6 +15,8 @@ from tests.unit.harness.evidence_systems import HangsInChange, Intercepted, Memo
 from tests.unit.harness.subjects.cluster.driving import test_progress
 from tests.unit.harness.subjects.cluster.driving.test_progress import fault, kinds
 
+pytestmark = pytest.mark.slow
+
 run = partial(test_progress.run, module="run.test_wrong_verdicts", nodes=3)
 
 

@@ -35,6 +35,8 @@ from tests.addons.libraries.file_libraries import RecordLock
 from tests.source import ROOT
 from tests.wording import gives
 
+pytestmark = pytest.mark.slow
+
 NODE = ROOT / "examples/maelstrom_node.py"
 
 

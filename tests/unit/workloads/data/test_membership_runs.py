@@ -14,6 +14,8 @@ from kingslayer.options.config import RunConfig
 from tests.seeds import seed_count
 from tests.unit.harness import virtual_runs
 
+pytestmark = pytest.mark.slow
+
 FAULTS = ("partition", "pause", "kill")
 TIME_S = 8.0
 SEEDS_MAX = 20

@@ -13,6 +13,8 @@ from kingslayer.options.config import RunConfig
 from tests.seeds import seed_count
 from tests.unit.harness import virtual_runs
 
+pytestmark = pytest.mark.slow
+
 WORKLOADS = ("txn-append", "txn-register")
 ONLY_IN_LISTS = ("txn-double-appends", "txn-reordered-appends")
 SEEDS_MAX = 10

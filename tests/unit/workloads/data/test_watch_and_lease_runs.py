@@ -15,6 +15,8 @@ from kingslayer.options.config import RunConfig
 from tests.seeds import seed_count
 from tests.unit.harness import virtual_runs
 
+pytestmark = pytest.mark.slow
+
 FAULTS = ("partition", "pause", "kill")
 TIME_S = {"watch": 3.0, "lease": 12.0}
 BUGS = [

@@ -17,6 +17,8 @@ from tests.seeds import seed_count
 from tests.unit.harness.memory_runs import config, run_one
 from tests.unit.harness.virtual_runs import run
 
+pytestmark = pytest.mark.slow
+
 FAULTS = ("partition", "pause", "kill")
 
 

@@ -20,6 +20,8 @@ from tests import virtual_time
 from tests.seeds import seed_count
 from tests.unit.harness import virtual_runs
 
+pytestmark = pytest.mark.slow
+
 SEEDS_MAX = 20
 CORRECT_SEEDS = seed_count(5)
 

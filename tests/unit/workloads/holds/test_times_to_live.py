@@ -12,6 +12,8 @@ from kingslayer.options.config import RunConfig
 from tests.unit.harness.virtual_runs import run
 from tests.wording import gives
 
+pytestmark = pytest.mark.slow
+
 
 def summary_of(folder, workload, ttl_s, system="memory", time_limit_s=None, **options):
     config = RunConfig(

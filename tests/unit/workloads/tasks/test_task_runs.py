@@ -20,6 +20,8 @@ from kingslayer.options.config import RunConfig
 from tests.seeds import seed_count
 from tests.unit.harness import virtual_runs
 
+pytestmark = pytest.mark.slow
+
 FAULTS = ("partition", "pause", "kill")
 SEEDS_MAX = 20
 CORRECT_SEEDS = seed_count(8)

@@ -19,6 +19,8 @@ from kingslayer.options.config import RunConfig
 from tests.source import ROOT
 from tests.wording import gives
 
+pytestmark = pytest.mark.slow
+
 UNCOMPILED = """
 import sys
 from kingslayer.compat.plain_kernel import plain

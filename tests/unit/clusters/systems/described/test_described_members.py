@@ -28,6 +28,8 @@ from tests.real.stand_in import ADMIN, CLIENT, NO_CAS
 from tests.unit.clusters.systems.described.described import NODES, described
 from tests.wording import gives
 
+pytestmark = pytest.mark.slow
+
 SERVER = f"""{CLIENT}{NO_CAS}
 [server]
 first = "sleep found"

@@ -34,6 +34,8 @@ from kingslayer.options.config import RunConfig
 from tests.source import ROOT
 from tests.wording import gives
 
+pytestmark = pytest.mark.slow
+
 LATEST = Path("store/latest-night")
 OF_PAUSES = [name for name in scenarios.FILES if scenarios.shipped(name).families() == ["pause"]]
 

@@ -33,6 +33,8 @@ from kingslayer.options.config import RunConfig, Step, When
 from kingslayer.text import progress
 from tests.wording import gives
 
+pytestmark = pytest.mark.slow
+
 CONFIG = RunConfig(system="memory", workload="lock", nemesis=("partition", "pause", "kill", "clock"), time_limit_s=90)
 MIXED = Case(replace(CONFIG, nemesis=()), plan_run(CONFIG).steps)
 

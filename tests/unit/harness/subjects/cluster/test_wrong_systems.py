@@ -21,6 +21,8 @@ from tests.unit.harness.silent import Silent
 from tests.virtual_time import run
 from tests.wording import gives
 
+pytestmark = pytest.mark.slow
+
 HERE = "tests.unit.harness.wrong_systems"
 
 HABITS = [

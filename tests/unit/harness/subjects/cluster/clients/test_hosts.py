@@ -20,6 +20,8 @@ from kingslayer.harness.subjects.cluster.clients.processes.child import NodeAddr
 from kingslayer.options.config import RunConfig
 from tests.wording import gives
 
+pytestmark = pytest.mark.slow
+
 HELPERS = Path(__file__).parents[3]
 CONFIG = RunConfig(system="hosted_system:Hosted")
 

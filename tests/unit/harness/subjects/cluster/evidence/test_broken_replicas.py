@@ -16,6 +16,8 @@ from tests.unit.harness.plain_services import FORMS, Plain, Row
 from tests.unit.workloads.test_plain_services import config
 from tests.wording import gives
 
+pytestmark = pytest.mark.slow
+
 FAULTS = '[[fault]]\nkind = "pause"\nat = 10\nlasts = 1\nparams = { target = "one", nodes = ["n2"] }\n'
 BROKEN_S = 10.5
 ERROR = Indefinite("500")

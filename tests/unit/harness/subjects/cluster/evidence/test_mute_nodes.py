@@ -18,6 +18,8 @@ from kingslayer.harness.subjects.cluster.evidence import recovery
 from kingslayer.options.config import RunConfig
 from tests.unit.harness import virtual_runs
 
+pytestmark = pytest.mark.slow
+
 FAULTS = '[[fault]]\nkind = "pause"\nat = 1\nlasts = 0.2\nparams = { target = "one", nodes = ["n3"] }\n'
 TWO_KILLS = """
 [scenario]

@@ -25,6 +25,8 @@ from tests import virtual_time
 from tests.unit.harness import virtual_runs
 from tests.wording import gives
 
+pytestmark = pytest.mark.slow
+
 NAMES = ["n1", "n2", "n3"]
 PATIENCE_S = 30.0
 
