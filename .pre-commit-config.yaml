@@ -21,7 +21,7 @@ repos:
         pass_filenames: false
       - id: layers
         name: imports between folders
-        entry: .venv/bin/python -m pytest --quiet tests/test_layers.py
+        entry: .venv/bin/python -m pytest --quiet tests/repository/test_layers.py
         language: system
         types: [python]
         pass_filenames: false

@@ -106,21 +106,21 @@ wording: fetch  ## write the product's messages into the tests' snapshot files; 
 # The lines and branches of checkers/ that its tests miss (TESTS=…: other tests).
 coverage: .venv/.kernels
 	$(BIN)/coverage erase
-	$(BIN)/coverage run -m pytest $(PARALLEL) $(CORES) $(or $(TESTS),tests/unit/checkers)
+	$(BIN)/coverage run -m pytest $(PARALLEL) $(CORES) $(or $(TESTS),tests/checkers)
 	$(BIN)/coverage combine --quiet
 	$(BIN)/coverage report
 
 # Click through every page in Chromium, which must be installed.
 browser: .venv/.kernels
-	$(PYTEST) tests/pages/test_browser.py
+	$(PYTEST) tests/reports/test_browser.py
 
 docs: .venv/.stamp  ## build the documentation as a site in build/site; it needs no network
 	$(BIN)/zensical build --strict
 
 # Write docs/anomalies and the pictures of pages in docs/images; it needs Chromium.
 pictures: .venv/.kernels
-	$(BIN)/python -m tests.pages.anomalies
-	$(BIN)/python -m tests.pages.pictures
+	$(BIN)/python -m benchmarks.manual.anomalies
+	$(BIN)/python -m benchmarks.manual.pictures
 
 lint: .venv/.stamp  ## lint and format of all code, and the types of the source
 	$(BIN)/ruff check .
@@ -137,49 +137,49 @@ nemeses: .venv/.kernels
 
 # The coordinator in virtual time: 100 seeds of each workload, with all faults (RUNS=…: in all).
 seeds: .venv/.kernels
-	$(BIN)/python -m tests.simulated.runs $(or $(RUNS),1300)
+	$(BIN)/python -m benchmarks.simulated.runs $(or $(RUNS),1300)
 
 # Correct and broken servers under drawn circumstances, in virtual time: 1,000 draws (DRAWS=…).
 verdicts: .venv/.kernels
-	$(BIN)/python -m tests.simulated.matrix $(or $(DRAWS),1000)
+	$(BIN)/python -m benchmarks.simulated.matrix $(or $(DRAWS),1000)
 
 # Correct and wrong servers that are generated from the specifications, in virtual time (20 minutes).
 generated: .venv/.kernels
-	$(BIN)/python -m tests.generated
+	$(BIN)/python -m benchmarks.generated
 
 # How many mechanical mutants of a small lock service and a small task queue the suite fails (HALF=tuning).
 yardstick: .venv/.kernels
-	$(BIN)/python -m tests.yardstick.run $(HALF)
+	$(BIN)/python -m benchmarks.yardstick.run $(HALF)
 
 # 10,000 simulated runs (RUNS=…); then simulated Raft, and the checkers against their oracle, for SECONDS=… or until it is interrupted.
 fuzz: .venv/.kernels
-	$(BIN)/python -m tests.simulated.runs $(RUNS)
-	$(BIN)/python -m tests.simulated $(SECONDS) & $(BIN)/python -m tests.unit.checkers.fuzz $(SECONDS); code=$$?; \
+	$(BIN)/python -m benchmarks.simulated.runs $(RUNS)
+	$(BIN)/python -m benchmarks.simulated $(SECONDS) & $(BIN)/python -m benchmarks.searches.fuzz_checkers $(SECONDS); code=$$?; \
 	wait $$! && exit $$code
 
 # Fuzz the readers of EDN, CSV, JSON, logs and holds with atheris, each for ten minutes (SECONDS=…).
 readers: .venv/.kernels
 	$(UV_INSTALL) --quiet --group fuzz
 	for reader in edn csv json log holds; do \
-	$(BIN)/python -m tests.addons.histories.fuzz_readers $$reader $(or $(SECONDS),600) || exit; done
+	$(BIN)/python -m benchmarks.searches.fuzz_readers $$reader $(or $(SECONDS),600) || exit; done
 
 # Small mistakes in the contract, the evidence, some checkers, the judge and the plan, each of which must fail a test (PART=contract JOBS=1).
 mutants: .venv/.kernels
 	for part in $(or $(PART),contract checkers plan); do \
-	$(BIN)/python -m tests.mutants $$part $(if $(JOBS),--jobs $(JOBS)) || exit; done
+	$(BIN)/python -m benchmarks.searches.mutants $$part $(if $(JOBS),--jobs $(JOBS)) || exit; done
 
 # 200 runs with odd settings, which must accuse nobody, and 100 kills, which must leave nothing (2 hours, as root).
 attacks: .venv/.kernels
-	$(BIN)/python -m tests.attacks.odd_runs 200 1
-	$(BIN)/python -m tests.attacks.kills 100 1
+	$(BIN)/python -m benchmarks.attacks.odd_runs 200 1
+	$(BIN)/python -m benchmarks.attacks.kills 100 1
 
 # How soon the workloads find each deliberate bug, as docs/bugs.md (4 hours; it can be interrupted).
 bugs: .venv/.kernels
-	$(BIN)/python -m tests.attacks.bugs
+	$(BIN)/python -m benchmarks.attacks.bugs
 
 # Which published bugs of released systems a hunt finds (75 minutes; it resumes; ROWS=etcd-14370 MINUTES=20 SCHEDULER=…).
 known-bugs: .venv/.kernels
-	$(BIN)/python -m tests.attacks.known_bugs $(ROWS) $(if $(MINUTES),--minutes $(MINUTES)) $(if $(SCHEDULER),--scheduler $(SCHEDULER))
+	$(BIN)/python -m benchmarks.attacks.known_bugs $(ROWS) $(if $(MINUTES),--minutes $(MINUTES)) $(if $(SCHEDULER),--scheduler $(SCHEDULER))
 
 # Each valid run leaves a file, so the next call goes on where the last one stopped. `make -k -j 4` does four at a time.
 SEEDS ?= 50
@@ -203,7 +203,7 @@ matrix: .venv/.kernels
 
 # 500 skews of a busy server's clock, and 500 kills of the injector.
 skews: .venv/.kernels
-	KINGSLAYER_SKEW_CYCLES=500 $(PYTEST) tests/real/test_clock_survival.py --timeout=0
+	KINGSLAYER_SKEW_CYCLES=500 $(PYTEST) tests/clusters/agent/test_clock_survival.py --timeout=0
 
 # Resolve requirements.lock anew.
 lock: .venv/.stamp

@@ -1,5 +1,7 @@
 """The benchmarks. docs/benchmarks.md shows their results.
 
+The folders here hold the long searches, which README.md lists.
+
 Each module whose name has no leading underscore is one benchmark. It has:
 
 - `main`, which prints the figures. Without arguments it measures at full size.
@@ -16,4 +18,5 @@ import pkgutil
 
 def names() -> list[str]:
     """Return the names of the benchmarks' modules."""
-    return [f"{__name__}.{found.name}" for found in pkgutil.iter_modules(__path__) if not found.name.startswith("_")]
+    modules = (found.name for found in pkgutil.iter_modules(__path__) if not found.ispkg)
+    return [f"{__name__}.{name}" for name in modules if not name.startswith("_")]

@@ -15,7 +15,7 @@ import time
 from pathlib import Path
 
 from benchmarks.run import show
-from tests.real.second_engine import second_engine
+from tests.support.real.second_engine import second_engine
 
 REAL = True
 LONG = True

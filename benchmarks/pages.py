@@ -9,7 +9,7 @@ from pathlib import Path
 from statistics import median
 from urllib.request import urlopen
 
-from tests.pages import stage
+from tests.reports import stage
 
 BROWSER = True
 TINY = {"operations": 2_000, "runs": 100}

@@ -1,7 +1,7 @@
 """Tells bad luck from a failure. It is also a plugin of pytest, which notes the bad luck of each test in its report.
 
 A run in real time may miss a planted race, or have too few operations. In the gate that fails the test, like any other
-error. `make soak` counts it in a rate: see tests/soak/rates.py.
+error. `make soak` counts it in a rate: see tests/rates.py.
 """
 
 from __future__ import annotations

@@ -49,9 +49,10 @@ def pytest_configure(config: pytest.Config) -> None:
     config.pluginmanager.import_plugin("tests.wording")
     config.pluginmanager.import_plugin("tests.tiers")
     config.pluginmanager.import_plugin("tests.costs")
+    config.pluginmanager.import_plugin("tests.support.real.backends")
     config.pluginmanager.register(failed_runs)
     config.pluginmanager.import_plugin("tests.chance")
-    config.pluginmanager.import_plugin("tests.soak.rates" if config.getoption("soak") else "tests.gate")
+    config.pluginmanager.import_plugin("tests.rates" if config.getoption("soak") else "tests.gate")
     if config.getoption("soak"):
         settings.load_profile("soak")
     else:

@@ -16,7 +16,7 @@ from kingslayer.clusters.packages import images
 from kingslayer.clusters.packages.sources import SourceError
 from kingslayer.harness.subjects.cluster.registry import make_system, split_system
 from tests.addons.ssh import ssh_hosts
-from tests.real import probe_image, web_containers
+from tests.support.real import probe_image, web_containers
 from tests.versions import KEPT
 
 SYSTEMS = ("etcd", "etcd:3.4.23", "zookeeper", "consul", "nats", "redis", "coordinator")

@@ -37,7 +37,7 @@ Why each step is sound and complete:
 
 The kernel does not decide a key on which a value is written twice, or the initial value is written again (INELIGIBLE).
 At most four events prove an INVALID key. The operations with these events are an anomaly by themselves, even if all
-other outcomes are unknown. The brute-force oracle in tests/unit/checkers tests all of this.
+other outcomes are unknown. The brute-force oracle in tests/checkers tests all of this.
 """
 
 from __future__ import annotations

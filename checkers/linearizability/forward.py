@@ -55,7 +55,7 @@ completed to a linearization, then one that is kept can, too.
 
 Rules 5, 8 and 9 need one more fact: rules 1 to 4 hold for every configuration, even for one that no history leads to.
 Each of them compares ways to complete a configuration, not ways to reach it. The brute-force oracle in
-tests/unit/checkers tests all rules together, for every model.
+tests/checkers tests all rules together, for every model.
 
 **Strategy.**
 

@@ -11,10 +11,10 @@ from pathlib import Path
 import pytest
 
 from tests.addons.serve.test_server import ask
-from tests.pages import stage
 from tests.platforms import SYSTEMS, environment
-from tests.real.waiting import until_now
+from tests.reports import stage
 from tests.source import ROOT
+from tests.support.real.waiting import until_now
 from tests.wording import gives
 
 pytestmark = pytest.mark.slow
@@ -163,13 +163,13 @@ def test_a_pause_does_not_accuse_a_maelstrom_program_on_macos(tmp_path: Path) ->
 
 @pytest.mark.soak
 @pytest.mark.timeout(1800)
-@pytest.mark.parametrize("tests", ["tests/unit/checkers", "tests/addons/histories"])
+@pytest.mark.parametrize("tests", ["tests/checkers", "tests/addons/histories"])
 @pytest.mark.parametrize("system", SYSTEMS)
 def test_unit_tests_pass(system: str, tests: str) -> None:
     """Checkers and formats give the same results everywhere."""
     # The imitation itself imports asyncio, and the tests of interrupts use SIGALRM.
     chosen = "not loads_no_slow_module" + (" and not test_interrupts" if system == "windows" else "")
-    argv = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "-k", chosen, tests]
+    argv = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "-m", "not real", "-k", chosen, tests]
     env = environment(system) | {"PYTHONUTF8": "1", "PYTHONIOENCODING": "utf-8"}  # tests read their files as UTF-8
     done = subprocess.run(argv, cwd=ROOT, env=env, capture_output=True, text=True)
     assert done.returncode == 0, done.stdout[-5000:] + done.stderr

@@ -168,12 +168,12 @@ follower_lines = ["following"]
 """
 REPLICAS = "run --backend simulated --nodes 3 --concurrency 3 --rate 10 --time-limit 4 --seed 1"
 EVENTS = {
-    "replicas-valid": "tests.unit.harness.replica_systems:BriefLeaders --nemesis kill --interval 2",
-    "replicas-invalid": "tests.unit.harness.replica_systems:OneWrongEntry --nemesis none",
-    "waits-invalid": "tests.unit.harness.evidence_systems:HangsAfterRestart --nemesis kill --interval 2 --rate 3",
-    "ends-invalid": "tests.unit.harness.evidence_systems:Crashes --nemesis none",
-    "guesses-valid": "tests.simulated.without_status:Logging --nemesis leader-wakes-alone",
-    "turns-valid": "tests.simulated.without_status:Mute --nemesis leader-wakes-alone --rate 3",
+    "replicas-valid": "tests.harness.replica_systems:BriefLeaders --nemesis kill --interval 2",
+    "replicas-invalid": "tests.harness.replica_systems:OneWrongEntry --nemesis none",
+    "waits-invalid": "tests.harness.evidence_systems:HangsAfterRestart --nemesis kill --interval 2 --rate 3",
+    "ends-invalid": "tests.harness.evidence_systems:Crashes --nemesis none",
+    "guesses-valid": "tests.support.simulated.without_status:Logging --nemesis leader-wakes-alone",
+    "turns-valid": "tests.support.simulated.without_status:Mute --nemesis leader-wakes-alone --rate 3",
 }
 SESSION = "--cluster=3 --cluster-system=memory --cluster-seed=1 --cluster-rate=10 --cluster-time-limit=2"
 WITHOUT_FAULTS = "run memory --nodes 3 --rate 50 --time-limit 3 --seed 1 --nemesis none"

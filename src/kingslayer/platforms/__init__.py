@@ -1,7 +1,8 @@
 """What differs between Linux, macOS and Windows. docs/platforms.md says what works where.
 
-Other modules use the standard library only as far as all three have it, unless tests/test_platform_names.py lists them.
-These modules look for a feature, and not at `sys.platform`, so that tests can imitate a system by removing features.
+Other modules use the standard library only as far as all three have it, unless tests/platforms/test_platform_names.py
+lists them. These modules look for a feature, and not at `sys.platform`, so that tests can imitate a system by removing
+features.
 """
 
 from __future__ import annotations

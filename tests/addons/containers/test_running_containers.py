@@ -19,9 +19,9 @@ import pytest
 from kingslayer import ClusterError, Containers, FaultError, UsageError
 from kingslayer.clusters.backends import engine
 from kingslayer.clusters.packages import images
-from tests.real.inner_pytest import run_pytest
-from tests.real.waiting import until_now
-from tests.real.web_containers import PORT, docker, web_container, web_containers
+from tests.support.real.inner_pytest import run_pytest
+from tests.support.real.waiting import until_now
+from tests.support.real.web_containers import PORT, docker, web_container, web_containers
 from tests.wording import gives
 
 pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.docker]

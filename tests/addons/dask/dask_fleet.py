@@ -17,8 +17,8 @@ import distributed
 from kingslayer.clusters.packages import images
 from kingslayer.harness.batch.build_inputs import PACKAGE
 from kingslayer.harness.batch.children import ending_with_us
-from tests.real.waiting import until_now
 from tests.source import ROOT
+from tests.support.real.waiting import until_now
 
 _RIGHTS = ("--cap-add=SYS_ADMIN", "--cap-add=NET_ADMIN", "--security-opt=apparmor=unconfined")
 _UNTIL_STDIN_ENDS = 'cd /tmp; exec 3<&0; cat <&3 >/dev/null & "$@" & wait -n'

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from benchmarks.searches import rough_night
 from kingslayer import RunConfig, UsageError
 from kingslayer.addons.dask import archive
 from kingslayer.api.errors import ClusterError
@@ -19,10 +20,9 @@ from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.place import ExecutorConfig
 from kingslayer.harness.run.store import RunFolder
 from tests.addons.dask.dask_fleet import Loopback, loopback
-from tests.real import rough_night
-from tests.real.waiting import until_now
-from tests.unit.harness.batch.test_nothing_lost import LOCKS
-from tests.unit.harness.subjects.cluster.driving.test_progress import fault
+from tests.harness.batch.test_nothing_lost import LOCKS
+from tests.harness.subjects.cluster.driving.test_progress import fault
+from tests.support.real.waiting import until_now
 from tests.wording import gives
 
 pytestmark = [pytest.mark.slow, pytest.mark.real]

@@ -8,8 +8,8 @@ import pytest
 
 from kingslayer.harness.batch.children import COMMAND
 from tests.addons.dask.dask_fleet import local_scheduler
-from tests.simulated import own_system
 from tests.source import ROOT
+from tests.support.simulated import own_system
 
 pytestmark = [pytest.mark.slow, pytest.mark.real]
 

@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 
-from tests.real.judged import COMMAND
+from tests.support.real.judged import COMMAND
 
 pytestmark = pytest.mark.slow
 

@@ -8,10 +8,10 @@ from random import Random
 
 import pytest
 
+from benchmarks.searches.fuzz_readers import SEEDS, hold_check
 from kingslayer.addons.histories import detect, server_logs
 from kingslayer.api.errors import HistoryError, UsageError
 from kingslayer.text import text_files
-from tests.addons.histories.fuzz_readers import SEEDS, hold_check
 from tests.addons.histories.saved_records import FORMS, as_events, as_lines, in_turn
 from tests.wording import gives
 

@@ -11,7 +11,7 @@ from kingslayer.addons.libraries.checkers.reach import Reach
 from kingslayer.addons.libraries.checkers.renewals import Renewal
 from kingslayer.addons.libraries.checkers.workers import AGAIN
 from tests.addons.libraries.test_function_checkers import REFUSALS, did, gone, kinds
-from tests.unit.checkers.histories import Did, fault, history, outage, stall
+from tests.checkers.histories import Did, fault, history, outage, stall
 
 EMPTY = [Did("claim", None, None, "fail", None, at, at + 0.5, 9) for at in range(30, 42)]
 

@@ -14,8 +14,8 @@ from kingslayer.addons.libraries.checkers.delivery import Delivery, NextHolder
 from kingslayer.addons.libraries.checkers.holders import OneHolder
 from kingslayer.addons.libraries.checkers.outcomes import Outcomes
 from kingslayer.history.op import OPEN_TIMED_OUT, TIMED_OUT
+from tests.checkers.histories import NO_CALL, SECOND_NS, Did, fault, history
 from tests.seeds import examples
-from tests.unit.checkers.histories import NO_CALL, SECOND_NS, Did, fault, history
 
 pytestmark = pytest.mark.slow
 

@@ -14,7 +14,7 @@ from kingslayer.addons.libraries.job_checkers.repeats import AtMostOnce, NeverAt
 from kingslayer.api.errors import HistoryError
 from kingslayer.history.history import History
 from kingslayer.history.op import ENDED
-from tests.unit.checkers.histories import NEVER, NO_CALL, SECOND_NS, Did, fault, history
+from tests.checkers.histories import NEVER, NO_CALL, SECOND_NS, Did, fault, history
 
 AT_LEAST_ONCE = AtLeastOnce(10, ["w1", "w2"])
 

@@ -8,7 +8,7 @@ from kingslayer.addons.libraries.job_checkers.periods import SPARE, EveryPeriod,
 from kingslayer.api.errors import HistoryError
 from kingslayer.history.op import WATCHED
 from tests.addons.libraries.test_jobs import drawn, run, submit
-from tests.unit.checkers.histories import NO_CALL, Did, fault, stall
+from tests.checkers.histories import NO_CALL, Did, fault, stall
 
 ONCE, EVERY = OncePerPeriod(1), EveryPeriod(1, wait_s=2)
 

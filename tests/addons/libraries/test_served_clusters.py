@@ -12,7 +12,7 @@ import pytest
 
 from kingslayer.addons.libraries.shared.variation import VARIATION
 from kingslayer.harness.run.store import RunFolder
-from tests.real.conftest import MOSTLY_NETNS
+from tests.support.real.backends import MOSTLY_NETNS
 
 pytestmark = [pytest.mark.slow, pytest.mark.real]
 

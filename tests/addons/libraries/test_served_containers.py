@@ -10,7 +10,7 @@ import pytest
 from kingslayer import Server, UsageError
 from kingslayer.addons.libraries.shared.served import server_faults, serving
 from kingslayer.nemesis import family
-from tests.real.web_containers import PORT, docker, ensure_image, web_container
+from tests.support.real.web_containers import PORT, docker, ensure_image, web_container
 
 pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.docker]
 

@@ -10,8 +10,8 @@ from kingslayer.addons.libraries.checkers.delivery import NextHolder
 from kingslayer.addons.libraries.checkers.permits import AllPermits
 from kingslayer.addons.libraries.checkers.shared import READ, WRITE, AtMostHolders, ReadersOrWriter
 from tests.addons.libraries.test_function_checkers import REFUSALS, did, gone, kinds
+from tests.checkers.histories import fault, history, outage
 from tests.seeds import examples
-from tests.unit.checkers.histories import fault, history, outage
 
 pytestmark = pytest.mark.slow
 

@@ -26,8 +26,8 @@ from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.signals.stop import Stop
 from kingslayer.harness.subjects.kinds import kind_of
 from kingslayer.history.op import Call
+from tests.checkers.histories import Did, history
 from tests.source import ROOT
-from tests.unit.checkers.histories import Did, history
 from tests.wording import gives
 
 pytestmark = pytest.mark.slow

@@ -14,7 +14,7 @@ from kingslayer.addons.maelstrom.fixture import Maelstrom
 from kingslayer.addons.maelstrom.workloads import WORKLOADS
 from kingslayer.harness.batch.children import COMMAND
 from tests.addons.maelstrom.test_maelstrom_parts import NODE
-from tests.real.waiting import until_now
+from tests.support.real.waiting import until_now
 
 pytestmark = [pytest.mark.slow, pytest.mark.real]
 

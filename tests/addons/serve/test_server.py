@@ -15,8 +15,8 @@ import pytest
 from kingslayer.addons.serve.index import Index
 from kingslayer.harness.run.store import VERDICT
 from kingslayer.history.verdict import Summary
-from tests.pages import stage
-from tests.pages.stage import Server
+from tests.reports import stage
+from tests.reports.stage import Server
 
 pytestmark = pytest.mark.slow
 

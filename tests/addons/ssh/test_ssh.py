@@ -27,17 +27,18 @@ from kingslayer.harness.subjects.cluster.reach import LISTENING, ports, unreacha
 from kingslayer.history.op import Call
 from kingslayer.nemesis import Nemesis
 from tests.addons.ssh.ssh_hosts import docker, ssh_hosts
-from tests.pages.test_samples import shows
-from tests.real import test_backends, test_clients_links, test_file_points, test_function_points, test_processes
-from tests.real.conftest import USUAL
-from tests.real.judged import COMMAND, judged, under
-from tests.real.ordinary_user import edit, new_system
-from tests.real.servers import Servers
-from tests.real.test_each_backend import assert_valid
-from tests.real.test_foreign_images import lives_in_its_image
-from tests.real.waiting import until, until_now
-from tests.real.web_containers import IMAGE, ensure_image
+from tests.clusters.backends import test_backends
+from tests.clusters.backends.test_each_backend import assert_valid
+from tests.clusters.backends.test_foreign_images import lives_in_its_image
+from tests.nemesis.families import test_clients_links, test_file_points, test_function_points, test_processes
+from tests.repository.test_samples import shows
 from tests.source import ROOT
+from tests.support.real.backends import USUAL
+from tests.support.real.judged import COMMAND, judged, under
+from tests.support.real.ordinary_user import edit, new_system
+from tests.support.real.servers import Servers
+from tests.support.real.waiting import until, until_now
+from tests.support.real.web_containers import IMAGE, ensure_image
 from tests.wording import gives
 
 pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.docker]

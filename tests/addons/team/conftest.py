@@ -1,5 +1,5 @@
-"""These tests get their servers as those of tests/contract do."""
+"""These tests get their servers as those of tests/clusters/systems do."""
 
-from tests.contract.conftest import coordinator, etcd, key
+from tests.clusters.systems.conftest import coordinator, etcd, key
 
 __all__ = ["coordinator", "etcd", "key"]

@@ -17,7 +17,7 @@ from unittest.mock import patch
 from click.testing import CliRunner
 
 from kingslayer.harness.cli.main import run_command
-from tests.contract.local_node import LocalNode
+from tests.support.local.local_node import LocalNode
 
 PATIENCE_S = 90.0
 

@@ -17,8 +17,8 @@ import pytest
 
 from kingslayer.clusters.agent.processes import thread_states
 from tests.addons.team.shell import PATIENCE_S, Shell, reached
-from tests.contract.local_node import LocalNode
 from tests.source import ROOT
+from tests.support.local.local_node import LocalNode
 from tests.wording import gives
 
 pytestmark = pytest.mark.slow

@@ -14,7 +14,7 @@ from kingslayer.clusters.systems.coordinator.connection import SECRET
 from kingslayer.clusters.systems.coordinator.system import Coordinator
 from kingslayer.clusters.systems.etcd.system import Etcd
 from kingslayer.team import connect
-from tests.contract.local_node import booted
+from tests.support.local.local_node import booted
 
 pytestmark = pytest.mark.slow
 

@@ -20,8 +20,8 @@ from kingslayer.clusters.systems.coordinator.connection import SECRET
 from kingslayer.clusters.systems.coordinator.system import Coordinator
 from kingslayer.team import HeldError, SteppedDownError, connect, connect_sync
 from tests.addons.team.shell import PATIENCE_S, reached
-from tests.contract.local_node import booted
 from tests.source import ROOT
+from tests.support.local.local_node import booted
 from tests.wording import gives
 
 pytestmark = pytest.mark.slow

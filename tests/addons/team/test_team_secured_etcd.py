@@ -28,7 +28,7 @@ from kingslayer.clusters.systems.etcd.watch import EtcdWatch
 from kingslayer.clusters.systems.etcd.wire.kv import after
 from kingslayer.team import UnreachableError, connect
 from tests.addons.team.shell import reached
-from tests.contract.local_node import LocalNode
+from tests.support.local.local_node import LocalNode
 
 pytestmark = pytest.mark.slow
 

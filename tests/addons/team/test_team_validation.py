@@ -23,7 +23,7 @@ from kingslayer.clusters.systems.coordinator.system import Coordinator
 from kingslayer.clusters.systems.etcd.system import Etcd
 from kingslayer.team import connect
 from tests.addons.team.shell import PATIENCE_S, Shell
-from tests.contract.local_node import booted
+from tests.support.local.local_node import booted
 from tests.wording import gives
 
 pytestmark = [pytest.mark.slow, pytest.mark.real]

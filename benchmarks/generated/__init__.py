@@ -1,0 +1,1 @@
+"""Searches on servers that are generated from the specifications, in virtual time."""

@@ -1,0 +1,1 @@
+"""Programs that write pages and pictures of the manual."""

@@ -1,0 +1,1 @@
+"""Searches for mistakes in kingslayer's own code and tests."""

@@ -1,0 +1,102 @@
+"""The checker of a leader's work: each anomaly beside its valid twin, and against an oracle."""
+
+from __future__ import annotations
+
+from itertools import combinations, groupby
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from kingslayer.checkers.elections.work import NOTICE_NS, TURN_NS_MAX, TURNS, SingleWorker
+from kingslayer.history.op import WORK
+from tests.checkers.histories import NO_CALL, SECOND_NS, Did, fault, history, stall
+from tests.seeds import examples
+
+TWO = "two nodes work at once"
+LOOK_S = 0.1
+
+
+def work(letters, step_s):
+    """Return one action for each digit, which is the number of its node. A space is a step without work."""
+    actions = []
+    for step, letter in enumerate(letters, 1):
+        value = {"since_ns": round((step * step_s - LOOK_S) * SECOND_NS), "line": "working"}
+        if letter != " ":
+            actions.append(
+                Did(WORK, None, None, "ok", value, NO_CALL, step * step_s, f"{WORK}:n{letter}", f"n{letter}")
+            )
+    return actions
+
+
+def with_effects(kind, begin, end, *effects, **params):
+    inject, heal = fault(kind, begin, end, ["n1"])
+    value = inject.value | {"effects": effects} | params
+    return [inject._replace(value=value, answer=value), heal]
+
+
+def found(letters, *more, step_s=0.5, **promised):
+    verdict = SingleWorker(**promised).check(history([work(letters, step_s), *more]))
+    return ", ".join(anomaly.kind for anomaly in verdict.anomalies) or verdict.status
+
+
+@pytest.mark.parametrize(
+    ("letters", "more", "expected"),
+    [
+        ("1111212121212121", [], TWO),
+        ("1111222222222222", [], "valid"),
+        ("1111221222222222", [], "valid"),  # one late action
+        ("1111212122222222", [], "valid"),  # the old leader notices in time
+        ("1111        2222", [], "valid"),  # it merely hangs
+        ("1111212121212121", [stall(4.6, 5.4)], "valid"),
+        ("1111212121212121", [stall(8.1, 9.5)], TWO),
+        ("1111212121212121", [with_effects("service-cut", 1, 9, "cuts-links", "loses-service")], TWO),
+        ("1111212121212121", [with_effects("clock", 1, 9, "skews-clocks")], "valid"),
+        ("1111212121212121", [with_effects("statement", 1, 9, "loses-service")], "valid"),
+        ("1111212121212121", [with_effects("statement", 1, 1.2, "loses-service", once=True)], "valid"),
+        ("1111" + "21" * 9, [with_effects("statement", 1, 1.2, "loses-service", once=True)], TWO),
+        ("", [], "unknown"),
+    ],
+)
+def test_only_lasting_work_side_by_side_is_an_anomaly(letters, more, expected):
+    assert found(letters, *more) == expected
+
+
+def test_a_declared_tolerance_replaces_the_default():
+    assert (found("1111212121212121", tolerance_s=6), found("1111212121212121", tolerance_s=3)) == ("valid", TWO)
+
+
+@pytest.mark.parametrize(
+    ("kind", "letters", "is_fenced", "expected"),
+    [
+        ("query-pause", "11    222212222", True, "unfenced work"),
+        ("query-pause", "11    222212222", False, "valid"),
+        ("query-pause", "11    222222222", True, "valid"),
+        ("query-pause", "11    222211111", True, "valid"),  # it may have won the lease back
+        ("pause", "11    222212222", True, "valid"),  # the store may have accepted the write before the pause
+    ],
+)
+def test_one_late_action_breaks_only_the_promise_of_fencing(kind, letters, is_fenced, expected):
+    assert found(letters, with_effects(kind, 1.2, 5.2, "pauses"), is_fenced=is_fenced) == expected
+
+
+def works_side_by_side(letters, step_s):
+    """Try each stretch of the work of each pair of nodes."""
+    for pair in combinations("123", 2):
+        own = [(letter, step * step_s) for step, letter in enumerate(letters, 1) if letter in pair]
+        turns = [[at_s for _, at_s in turn] for _, turn in groupby(own, lambda action: action[0])]
+        for first, end in combinations(range(len(turns) + 1), 2):
+            stretch = turns[first:end]
+            if len(stretch) < TURNS:
+                continue
+            rests_s = [later[0] - earlier[-1] for earlier, later in zip(stretch, stretch[2:], strict=False)]
+            overlap_s = stretch[-2][-1] - LOOK_S - stretch[1][0]
+            if max(rests_s) <= TURN_NS_MAX / SECOND_NS and overlap_s > NOTICE_NS / SECOND_NS:
+                return True
+    return False
+
+
+@settings(max_examples=examples(200))
+@given(st.text("1122 3", min_size=1, max_size=24).filter(str.strip), st.sampled_from([0.25, 0.5, 2.0]))
+def test_the_checker_agrees_with_the_oracle(letters, step_s):
+    assert found(letters, step_s=step_s) == (TWO if works_side_by_side(letters, step_s) else "valid")

@@ -1,0 +1,5 @@
+"""These tests get their servers as those of tests/clusters/systems do."""
+
+from tests.clusters.systems.conftest import coordinator, key
+
+__all__ = ["coordinator", "key"]

@@ -1,1 +1,0 @@
-"""The tests of `make soak`: real races, other people's servers under faults, and older versions."""

@@ -1,0 +1,1 @@
+"""Servers, systems and clusters that the tests of several folders share."""
