@@ -53,7 +53,7 @@ def script_json(value: Any) -> Markup:
 @cache
 def _environment() -> jinja2.Environment:
     environment = jinja2.Environment(
-        loader=jinja2.PackageLoader("kingslayer.reports"),
+        loader=jinja2.ChoiceLoader([*map(jinja2.PackageLoader, ("kingslayer.reports", "kingslayer.addons.serve"))]),
         autoescape=True,
         finalize=lambda value: visible(value) if type(value) is str else value,
         undefined=jinja2.StrictUndefined,

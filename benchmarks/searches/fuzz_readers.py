@@ -73,10 +73,10 @@ def hold(data, form, folder):
 
 def hold_check(data, reader, folder):
     """Check that some bytes get a clear refusal, or a verdict that can be shown: alone, and joined with a copy."""
+    from kingslayer.addons.histories.check import check
     from kingslayer.addons.histories.detect import FormatChoices
     from kingslayer.addons.histories.text_logs import compiled
     from kingslayer.api.errors import HistoryError
-    from kingslayer.harness.check import check
     from kingslayer.reports.text import explain
 
     paths = [folder / "one", folder / "two"]

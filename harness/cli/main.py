@@ -44,12 +44,12 @@ _SECTIONS: Final = {
     "Test a system": {"run": ".run:run", "campaign": ".run:campaign", "hunt": ".hunt:hunt"},
     "Work with results": {
         "serve": "kingslayer.addons.serve.command:serve", "shrink": ".findings:shrink",
-        "triage": ".findings:triage", "replay": ".replay:replay", "report": ".check:report",
+        "triage": ".findings:triage", "replay": ".replay:replay", "report": "kingslayer.addons.histories.command:report",
     },
     "List the choices": {"systems": ".lists:systems", "workloads": ".lists:workloads", "nemeses": ".lists:nemeses"},
     "Look after this machine": {"doctor": ".doctor:doctor", "clean": ".run:clean"},
     "Other uses": {
-        "check": ".check:check", "export": ".check:export",
+        "check": "kingslayer.addons.histories.command:check", "export": "kingslayer.addons.histories.command:export",
         "maelstrom": "kingslayer.addons.maelstrom.command:maelstrom",
         "team": "kingslayer.addons.team.cli.main:team",
     },

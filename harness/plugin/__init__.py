@@ -79,7 +79,7 @@ def pytest_configure(config: pytest.Config) -> None:
     runs_no_tests = config.option.help or config.option.version
     if runs_no_tests or not options.value(config, "--cluster"):
         return
-    from kingslayer.addons.libraries.plugin import has_workers
+    from kingslayer.harness.plugin.described import has_workers
 
     if has_workers(config):
         _configure_for_workers(config)
@@ -89,7 +89,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 def _configure_for_workers(config: pytest.Config) -> None:
     """Make a description of worker programs the session's test. Such programs need no cluster."""
-    from kingslayer.addons.libraries.plugin import DescribedWorkers
+    from kingslayer.harness.plugin.described import DescribedWorkers
 
     workers = DescribedWorkers(config)
     config.pluginmanager.register(workers, "kingslayer-workers")

@@ -1,6 +1,7 @@
 # The public names, one on each line. Type checkers read this file, and so does __init__.py.
 
 from kingslayer.addons.containers.api import Containers as Containers
+from kingslayer.addons.histories.check import check as check
 from kingslayer.addons.libraries.job import run_job as run_job
 from kingslayer.addons.libraries.job import run_job_async as run_job_async
 from kingslayer.addons.libraries.jobs.run import JobQueue as JobQueue
@@ -67,7 +68,6 @@ from kingslayer.api.protocols import System as System
 from kingslayer.api.protocols import Unavailable as Unavailable
 from kingslayer.api.system_info import SystemInfo as SystemInfo
 from kingslayer.checkers import checker_for as checker_for
-from kingslayer.harness.check import check as check
 from kingslayer.harness.plugin.runs import RunWorkload as RunWorkload
 from kingslayer.harness.run.judge import judge as judge
 from kingslayer.harness.run.observer import Observer as Observer

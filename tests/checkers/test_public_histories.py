@@ -12,8 +12,8 @@ from typing import Any
 
 import pytest
 
+from kingslayer.addons.histories.check import check
 from kingslayer.api.errors import HistoryError
-from kingslayer.harness.check import check
 
 pytestmark = pytest.mark.slow
 

@@ -8,8 +8,8 @@ from random import Random
 
 import pytest
 
+from kingslayer.addons.histories.check import check
 from kingslayer.api.errors import HistoryError
-from kingslayer.harness.check import check
 from kingslayer.options.config import RunConfig
 from tests.harness import virtual_runs
 from tests.wording import gives

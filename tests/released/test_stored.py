@@ -21,6 +21,7 @@ import msgspec
 import pytest
 
 from kingslayer import check
+from kingslayer.addons.histories.check import report_text
 from kingslayer.addons.libraries.described import Described
 from kingslayer.clusters.systems.described.description import read_description
 from kingslayer.clusters.systems.shared.members import MemberSystem
@@ -29,7 +30,6 @@ from kingslayer.harness.batch.journal import open_journal
 from kingslayer.harness.batch.sessions.overview import Overview
 from kingslayer.harness.batch.sessions.record import SessionRecord, read_record
 from kingslayer.harness.batch.sessions.situations import situation_rows
-from kingslayer.harness.check import report_text
 from kingslayer.harness.findings.cases import open_cases, read_case
 from kingslayer.harness.findings.sightings import sightings_of
 from kingslayer.harness.plugin.nightly import _Identity

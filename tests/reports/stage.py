@@ -13,7 +13,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from kingslayer.harness import check
+from kingslayer.addons.histories import check
 from kingslayer.harness.run.store import HISTORY, RUN, VERDICT, RunFolder
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.history.verdict import Summary

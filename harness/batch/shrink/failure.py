@@ -9,13 +9,13 @@ from typing import NamedTuple
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from kingslayer.addons.histories.check import check
 from kingslayer.api.errors import UsageError
 from kingslayer.compat.records import with_workloads_beside
 from kingslayer.harness.batch.shrink.anchors import ANCHOR_BYTES
 from kingslayer.harness.batch.shrink.cases import Case
 from kingslayer.harness.batch.shrink.guesses import as_played, guesses
 from kingslayer.harness.batch.shrink.trials import OK_MIN, Goal
-from kingslayer.harness.check import check
 from kingslayer.harness.findings.bug import Bug
 from kingslayer.harness.findings.checkout import portable, runnable, seen_from_here
 from kingslayer.harness.findings.named_code import require_named

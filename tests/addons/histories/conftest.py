@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from kingslayer.harness.cli.check import check
+from kingslayer.addons.histories.command import check
 
 
 @pytest.fixture

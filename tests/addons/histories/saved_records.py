@@ -6,9 +6,9 @@ import json
 
 import pytest
 
+from kingslayer.addons.histories.check import check
 from kingslayer.addons.histories.detect import FormatChoices
 from kingslayer.addons.histories.names import Renames
-from kingslayer.harness.check import check
 
 
 def as_lines(records):

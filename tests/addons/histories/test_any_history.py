@@ -7,10 +7,10 @@ from hypothesis import Phase, example, given, settings
 from hypothesis import strategies as st
 
 from benchmarks.searches.fuzz_readers import FORMATS, SEEDS, hold
+from kingslayer.addons.histories.check import check, export
 from kingslayer.addons.histories.detect import load
 from kingslayer.addons.histories.names import NO_RENAMES
 from kingslayer.api.errors import HistoryError, UsageError
-from kingslayer.harness.check import check, export
 from kingslayer.history.op import OF_CLIENTS
 from tests.seeds import examples
 

@@ -12,6 +12,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from msgspec import UNSET
 
+from kingslayer.addons.histories import check as checking
 from kingslayer.addons.histories.detect import load
 from kingslayer.addons.histories.export import export
 from kingslayer.addons.histories.reading import Imported
@@ -20,7 +21,6 @@ from kingslayer.api.protocols import Checker
 from kingslayer.formats.edn import Map
 from kingslayer.formats.edn_atoms import Keyword, Symbol
 from kingslayer.formats.values import to_json
-from kingslayer.harness import check as checking
 from kingslayer.history.history import History
 from kingslayer.history.op import Op
 

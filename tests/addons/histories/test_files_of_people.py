@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 
 from kingslayer.addons.histories import text
+from kingslayer.addons.histories.check import check
 from kingslayer.addons.histories.detect import FormatChoices
 from kingslayer.addons.histories.names import Renames
 from kingslayer.api.errors import HistoryError, UsageError
-from kingslayer.harness.check import check
 
 pytestmark = pytest.mark.slow
 

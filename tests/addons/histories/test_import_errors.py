@@ -10,9 +10,9 @@ import pytest
 from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
+from kingslayer.addons.histories.check import check
 from kingslayer.addons.histories.detect import FORMATS, load
 from kingslayer.api.errors import HistoryError
-from kingslayer.harness.check import check
 from kingslayer.history.history import HistoryWarning
 
 pytestmark = pytest.mark.slow

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
+from kingslayer.addons.histories.check import check
 from kingslayer.addons.histories.detect import load
 from kingslayer.addons.histories.reading import Imported
 from kingslayer.api.errors import UsageError
-from kingslayer.harness.check import check
 from kingslayer.history.op import Op
 
 pytestmark = pytest.mark.slow

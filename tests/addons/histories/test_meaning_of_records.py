@@ -11,11 +11,11 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from kingslayer.addons.histories import edn_events, jepsen_maps
+from kingslayer.addons.histories.check import check
 from kingslayer.addons.histories.detect import NO_CHOICES, FormatChoices
 from kingslayer.addons.histories.text import Text
 from kingslayer.api.errors import HistoryError, UsageError
 from kingslayer.formats.edn_writer import write
-from kingslayer.harness.check import check
 from kingslayer.history.verdict import Summary
 from tests import kernel_forms
 

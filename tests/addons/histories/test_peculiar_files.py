@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
+from kingslayer.addons.histories.check import check
 from kingslayer.addons.histories.detect import NO_CHOICES, FormatChoices
 from kingslayer.api.errors import HistoryError
-from kingslayer.harness.check import check
 from tests.addons.histories.test_meaning_of_records import checked, event
 
 pytestmark = pytest.mark.slow

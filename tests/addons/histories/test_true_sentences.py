@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 from msgspec import UNSET
 
+from kingslayer.addons.histories.check import check
 from kingslayer.addons.histories.detect import FormatChoices
-from kingslayer.harness.check import check
 from kingslayer.reports.data import build
 from kingslayer.reports.text import explain
 

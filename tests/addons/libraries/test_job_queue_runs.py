@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 
 from kingslayer import AnomalyFound, ContractError, Inconclusive, JobQueue, Server, UsageError, run_job, run_job_async
+from kingslayer.addons.histories.check import check
 from kingslayer.addons.libraries.jobs import subject
 from kingslayer.addons.libraries.shared.faults import chosen, worker_faults
-from kingslayer.harness.check import check
 from kingslayer.nemesis import roles
 from tests.addons.libraries import job_queue
 from tests.source import ROOT

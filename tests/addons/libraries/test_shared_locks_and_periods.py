@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from kingslayer import AnomalyFound, ContractError, JobQueue, UsageError, Workers
-from kingslayer.harness.check import check
+from kingslayer.addons.histories.check import check
 from tests.wording import gives
 
 pytestmark = pytest.mark.slow

@@ -17,7 +17,7 @@ from typing import Any
 import pytest
 
 from kingslayer import AnomalyFound, ContractError, Inconclusive, UsageError, Workers
-from kingslayer.harness.check import check, report
+from kingslayer.addons.histories.check import check, report
 from kingslayer.harness.run import runner
 from kingslayer.harness.run.store import RunFolder
 from tests.wording import gives

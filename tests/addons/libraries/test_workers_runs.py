@@ -14,9 +14,9 @@ from types import SimpleNamespace
 import pytest
 
 from kingslayer import AnomalyFound, Inconclusive, UsageError, Workers
+from kingslayer.addons.histories.check import check
 from kingslayer.addons.serve import listing
 from kingslayer.clusters.agent.processes import state_of
-from kingslayer.harness.check import check
 from kingslayer.harness.run.store import RunFolder
 from tests.addons.libraries.file_libraries import Elector, Guarded, Lease, Queue, RecordLock
 from tests.wording import gives

@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from kingslayer import workloads
+from kingslayer.addons.histories.check import check
 from kingslayer.addons.maelstrom import run
 from kingslayer.addons.maelstrom.client import Complaints, MaelstromConnection
 from kingslayer.addons.maelstrom.fixture import Maelstrom
@@ -21,7 +22,6 @@ from kingslayer.addons.maelstrom.services import services
 from kingslayer.addons.maelstrom.topology import topology
 from kingslayer.addons.maelstrom.workloads import Broadcast, MaelstromWorkload, TxnRwRegister, checkers_for
 from kingslayer.api.errors import AnomalyFound, ContractError, Inconclusive, OpError, UsageError
-from kingslayer.harness.check import check
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.signals.stop import Stop
 from kingslayer.harness.subjects.kinds import kind_of

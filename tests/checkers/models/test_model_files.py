@@ -9,9 +9,9 @@ from typing import Any
 import click
 import pytest
 
+from kingslayer.addons.histories.command import check
 from kingslayer.api.errors import UsageError
 from kingslayer.checkers import MODEL_NAMES, SYNONYMS
-from kingslayer.harness.cli.check import check
 from tests.source import ROOT
 
 pytestmark = pytest.mark.slow

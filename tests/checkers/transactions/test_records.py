@@ -4,8 +4,8 @@ import json
 
 import pytest
 
+from kingslayer.addons.histories.check import check
 from kingslayer.api.errors import HistoryError
-from kingslayer.harness.check import check
 from tests.wording import gives
 
 MODELS = ["list-append", "rw-register", "multi-register"]

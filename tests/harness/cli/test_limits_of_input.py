@@ -12,6 +12,7 @@ from random import Random
 
 import pytest
 
+from kingslayer.addons.histories.check import check, export
 from kingslayer.addons.maelstrom import processes
 from kingslayer.addons.ssh.hosts import read_hosts
 from kingslayer.addons.team.leaders import leader_state
@@ -22,7 +23,6 @@ from kingslayer.coordinator.node import http, requests, transaction_api
 from kingslayer.harness.batch.night.plan import Night, read_toml
 from kingslayer.harness.batch.results import formats
 from kingslayer.harness.batch.results.results import Results
-from kingslayer.harness.check import check, export
 from kingslayer.harness.findings.cases import read_case
 from kingslayer.harness.findings.known import Known, add_known, read_known
 from kingslayer.harness.signals import deadline

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from kingslayer.harness.check import report_text
+from kingslayer.addons.histories.check import report_text
 from kingslayer.harness.cli.main import cli
 from kingslayer.harness.findings import published
 from kingslayer.harness.findings.published import Published

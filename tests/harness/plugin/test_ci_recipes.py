@@ -8,7 +8,7 @@ import pytest
 import yaml
 from click.testing import CliRunner
 
-from kingslayer.harness.cli.check import report
+from kingslayer.addons.histories.command import report
 from tests.harness.plugin.test_session_page import links, status
 from tests.source import ROOT
 

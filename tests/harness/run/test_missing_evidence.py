@@ -9,9 +9,9 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from kingslayer import Cause, History
+from kingslayer.addons.histories.check import check, report_text
+from kingslayer.addons.histories.check import check as check_files
 from kingslayer.checkers.every_run.log_patterns import Searched
-from kingslayer.harness.check import check, report_text
-from kingslayer.harness.check import check as check_files
 from kingslayer.harness.run.judge import judge
 from kingslayer.harness.subjects.cluster.evidence import antithesis, logs
 from kingslayer.harness.subjects.criteria import criteria_of

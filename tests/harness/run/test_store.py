@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from kingslayer.addons.histories.check import load
 from kingslayer.api.errors import ClusterError, HistoryError
-from kingslayer.harness.check import load
 from kingslayer.harness.run.store import HISTORY, REPORT, RUN, VERDICT, RunFolder
 from kingslayer.history.verdict import Summary
 from kingslayer.options.config import RunConfig, RunRecord

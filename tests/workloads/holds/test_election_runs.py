@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
+from kingslayer.addons.histories.check import check
 from kingslayer.checkers.locks.kept import is_kept
 from kingslayer.clusters.systems.memory.bugs.election import ELECTION_BUGS
-from kingslayer.harness.check import check
 from kingslayer.history.history import History
 from kingslayer.history.verdict import Summary
 from kingslayer.options.config import RunConfig

@@ -14,9 +14,9 @@ from typing import Any
 
 import click
 
+from kingslayer.addons.histories.model_options import duration, model_options, take_model
 from kingslayer.api.errors import HarnessError, UsageError
 from kingslayer.harness.cli import options, output
-from kingslayer.harness.cli.model_options import duration, model_options, take_model
 from kingslayer.options.click_types import NumberRange
 from kingslayer.text import progress
 from kingslayer.text.printable import one_line
@@ -129,9 +129,9 @@ def check(
     with _fast_imports():
         from msgspec.structs import replace
 
+        from kingslayer.addons.histories.check import check, together, write_report
         from kingslayer.addons.histories.detect import FormatChoices, are_server_logs
         from kingslayer.addons.histories.names import Renames
-        from kingslayer.harness.check import check, together, write_report
 
     _show_progress()
     if report and report.exists() and any(path.exists() and report.samefile(path) for path in paths):
@@ -238,9 +238,9 @@ def export(path: Path, to: str, target: Path | None, form: str, renames: tuple[s
         output.Console()  # creating it prints log messages from now on
         say(one_line(str(exact.export(path, target))))
         return
+    from kingslayer.addons.histories.check import export
     from kingslayer.addons.histories.detect import FormatChoices
     from kingslayer.addons.histories.names import Renames
-    from kingslayer.harness.check import export
 
     say(one_line(str(export(path, to, target, form, output.warn, FormatChoices(renames=Renames.parse(renames))))))
 
@@ -260,8 +260,8 @@ def report(folders: tuple[Path, ...], target: Path | None) -> None:
     FOLDER is the folder of a run, such as store/latest, or of a pytest session. A store stands for its newest session.
     Several sessions, such as the shards of a CI job, get one page together.
     """
+    from kingslayer.addons.histories.check import report
     from kingslayer.harness.batch.sessions.record import sessions_in
-    from kingslayer.harness.check import report
 
     if target or len(folders) > 1 or sessions_in(folders[0]):
         from kingslayer.harness.batch.sessions import formats
