@@ -8,6 +8,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
 from kingslayer.api.errors import UsageError
+from kingslayer.border import ByName
 from kingslayer.checkers._kernels.forward import COMPILED
 from kingslayer.checkers.every_run.single_leader import SingleLeader
 from kingslayer.checkers.every_run.stats import Stats
@@ -20,10 +21,10 @@ if TYPE_CHECKING:
     from kingslayer.options.config import RunRecord
 
 
-def _create(location: str, *args: Any, **limits: Any) -> Checker:
+def _create(location: str, **limits: Any) -> Checker:
     """Return a checker of the class at "module:Class". A check loads only the module that it needs."""
     module, _, name = location.partition(":")
-    checker: Checker = getattr(import_module(module, __name__), name)(*args, **limits)
+    checker: Checker = getattr(import_module(f"{__name__}.{module}"), name)(**limits)
     return checker
 
 
@@ -52,20 +53,22 @@ _OBJECTS: Final = {
 """By the model's name: the checkers in `objects`, which need no search, or hardly ever."""
 
 TRANSACTIONS: Final[Mapping[str, Callable[..., Checker]]] = {
-    "list-append": partial(_create, ".transactions.checker:ListAppend"),
-    "rw-register": partial(_create, ".transactions.checker:RwRegister"),
-    "bank": partial(_create, ".transactions.bank:Bank"),
-    "long-fork": partial(_create, ".transactions.long_fork:LongFork"),
-    "keyspace": partial(_create, ".transactions.keyspace:KeyspaceChecker"),
-    "kafka": partial(_create, ".objects.kafka:Kafka"),
+    "list-append": partial(_create, "transactions.checker:ListAppend"),
+    "rw-register": partial(_create, "transactions.checker:RwRegister"),
+    "bank": partial(_create, "transactions.bank:Bank"),
+    "long-fork": partial(_create, "transactions.long_fork:LongFork"),
+    "keyspace": partial(_create, "transactions.keyspace:KeyspaceChecker"),
+    "kafka": partial(_create, "objects.kafka:Kafka"),
 }
 """The checkers of transactions over several keys."""
 
-_HOLDS: Final[Mapping[str, Callable[..., Checker]]] = {
-    "lock": partial(_create, "kingslayer.addons.histories.checkers.keyed:OneHolderPerKey", "acquire"),
-    "election": partial(_create, "kingslayer.addons.histories.checkers.elections:RecordedElections"),
-    "task-claim": partial(_create, "kingslayer.addons.histories.checkers.keyed:OneHolderPerKey", "claim"),
-}
+_HOLDS: Final = ByName["Callable[..., Checker]"](
+    {
+        "lock": "kingslayer.addons.histories.checkers.keyed:of_locks",
+        "election": "kingslayer.addons.histories.checkers.elections:RecordedElections",
+        "task-claim": "kingslayer.addons.histories.checkers.keyed:of_claims",
+    }
+)
 """The checkers of what clients hold for a time. They do not search, so they have no limits."""
 
 SYNONYMS: Final = {"lin-kv": "cas-register", "txn-list-append": "list-append", "txn-rw-register": "rw-register"}
@@ -93,7 +96,7 @@ def checker_for(name: str, **limits: Any) -> Checker:
         search_limits = ("time_limit_s", "max_configurations", "clock")
         return _HOLDS[name](**{option: value for option, value in limits.items() if option not in search_limits})
     if name in _OBJECTS:
-        return _create(f".objects.{_OBJECTS[name]}", **limits)
+        return _create(f"objects.{_OBJECTS[name]}", **limits)
     kind, _, permits = name.partition(":")
     if kind == "semaphore" and permits.isdecimal():
         return Linearizable(semaphore(int(permits)), **limits)

@@ -23,7 +23,7 @@ _STYLES: Final = ("theme.css", "page.css", "witness.css", "investigate.css", "ru
 
 def page(template: str, **values: Any) -> str:
     """Return the text that a file in templates/ gives for these values."""
-    return _environment().get_template(template).render(**values)
+    return shared_environment().get_template(template).render(**values)
 
 
 def asset(*names: str) -> str:
@@ -51,9 +51,10 @@ def script_json(value: Any) -> Markup:
 
 
 @cache
-def _environment() -> jinja2.Environment:
+def shared_environment() -> jinja2.Environment:
+    """Return the templates of templates/, with the filters and the assets of all pages."""
     environment = jinja2.Environment(
-        loader=jinja2.ChoiceLoader([*map(jinja2.PackageLoader, ("kingslayer.reports", "kingslayer.addons.serve"))]),
+        loader=jinja2.PackageLoader("kingslayer.reports"),
         autoescape=True,
         finalize=lambda value: visible(value) if type(value) is str else value,
         undefined=jinja2.StrictUndefined,

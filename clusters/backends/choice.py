@@ -2,22 +2,27 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from pkgutil import resolve_name
-from typing import Final
+from typing import Final, Protocol, runtime_checkable
 
 from kingslayer.api.errors import ClusterError, UsageError
 from kingslayer.api.protocols import Backend, System
 from kingslayer.api.system_info import info_of
+from kingslayer.border import ByName
 from kingslayer.platforms import IS_LINUX, IS_POSIX
 from kingslayer.platforms.needs import require_linux
 
-BACKENDS: Final[Mapping[str, str]] = {
-    "docker": "kingslayer.clusters.backends.docker:DockerBackend",
-    "netns": "kingslayer.clusters.backends.netns:NetnsBackend",
-    "ssh": "kingslayer.addons.ssh.backend:SshBackend",
-    "simulated": "kingslayer.clusters.backends.simulated.backend:SimulatedBackend",
-}
+BackendFactory = Callable[..., Backend]
+
+BACKENDS: Final = ByName[BackendFactory](
+    {
+        "docker": "kingslayer.clusters.backends.docker:DockerBackend",
+        "netns": "kingslayer.clusters.backends.netns:NetnsBackend",
+        "ssh": "kingslayer.addons.ssh.backend:SshBackend",
+        "simulated": "kingslayer.clusters.backends.simulated.backend:SimulatedBackend",
+    }
+)
 _WITHOUT_PROGRAMS: Final = "kingslayer.clusters.backends.in_process:MemoryBackend"
 """The backend `simulated` of a system that says `has_programs=False`: its servers are objects in this process."""
 
@@ -27,7 +32,16 @@ SSH: Final = "ssh"
 SIMULATED: Final = "simulated"
 """The backend whose time is virtual. Only there does a seed replay its run exactly."""
 
-BackendFactory = Callable[..., Backend]
+
+@runtime_checkable
+class HasHosts(Protocol):
+    """A backend whose machines are the user's own, and outlast a run."""
+
+    def host_count(self) -> int:
+        """Return the number of machines."""
+
+    def clean(self) -> tuple[list[str], list[str]]:
+        """Remove what runs have left on the machines. Return what was removed, and what an active run still uses."""
 
 
 def backend_name(name: str) -> str:
@@ -44,7 +58,7 @@ def find_backend(name: str) -> BackendFactory:
     if name in BACKENDS and name != SIMULATED and not IS_POSIX:  # Windows cannot even import it
         require_linux(f"the backend {name}")
     try:
-        factory: BackendFactory = resolve_name(BACKENDS[backend_name(name)])
+        factory = BACKENDS[backend_name(name)]
     except ModuleNotFoundError as error:
         raise UsageError(
             f"the backend {name} needs the Python package {error.name}", f"pip install {error.name}"
@@ -52,6 +66,17 @@ def find_backend(name: str) -> BackendFactory:
     except KeyError:
         raise UsageError(f"unknown backend {name!r}", f"choose one of {', '.join(BACKENDS)}") from None
     return factory
+
+
+def backend_on(hosts: str) -> HasHosts:
+    """Return the backend for the machines that `--hosts` names. It has not connected to them.
+
+    Raises:
+        UsageError: the list of hosts is wrong.
+    """
+    backend = find_backend(SSH)("", hosts)
+    assert isinstance(backend, HasHosts)
+    return backend
 
 
 def choose_backend(wanted: str, system: System, run_id: str, hosts: str = "") -> Backend:

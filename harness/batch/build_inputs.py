@@ -19,11 +19,11 @@ from pathlib import Path
 from typing import Final
 
 import kingslayer
-from kingslayer.addons.libraries.shared.kind import python_arguments
 from kingslayer.clusters.packages.project import Project
 from kingslayer.clusters.systems import SYSTEMS
 from kingslayer.clusters.systems.shared.choices import VERSION
 from kingslayer.harness.subjects.cluster.registry import find_system, system_of
+from kingslayer.harness.subjects.kinds import kind_of
 from kingslayer.options.config import CLUSTER, RunConfig
 
 PACKAGE: Final = Path(kingslayer.__file__).parent
@@ -113,7 +113,7 @@ class BuildInputs:
             self.images.add(target)
 
     def _add_maelstrom(self, config: RunConfig) -> None:
-        program = config.subject_options["bin"]
+        program = kind_of(config).entry_point(config)
         if not _INTERPRETER.fullmatch(Path(program).name):
             self._add_option("bin", program)
         self.paths.add(Path.cwd())
@@ -122,8 +122,7 @@ class BuildInputs:
 
     def _add_test(self, config: RunConfig) -> None:
         """Add a user's test file, the files that it names, and the folders from which it can import."""
-        argument = next(word for word in python_arguments(config) if word.startswith("./"))
-        source = Path(argument.partition("::")[0]).absolute()
+        source = Path(kind_of(config).entry_point(config)).absolute()
         self.paths.update((Path.cwd(), source.parent))
         self._add_source(source)
         self._add_import_roots()

@@ -10,13 +10,12 @@ from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from pathlib import Path
-from typing import Final
+from typing import Final, Protocol
 
 from msgspec.structs import replace
 
-from kingslayer.addons.libraries.reruns import Rerun
 from kingslayer.api.errors import UsageError
-from kingslayer.harness.batch.children import Child
+from kingslayer.border import ByName
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.pool import POLL_S
 from kingslayer.harness.batch.warm import Machines, Warm, machines_for
@@ -38,6 +37,33 @@ GRACE_S: Final = 60.0
 """The grace period for a stopped or timed-out run to heal and check its history, before it is killed."""
 IDLE_MAX: Final = 4
 """The maximum number of idle clusters that are kept for reuse."""
+
+
+class RunProcess(Protocol):
+    """A process that does a run."""
+
+    @property
+    def process(self) -> subprocess.Popen[bytes]:
+        """The process, to which the executor sends signals."""
+
+    def outcome(self, timeout_s: float) -> Outcome:
+        """Wait for the end of the run, and return its outcome. Raise TimeoutError if the run is still active."""
+
+    def close(self) -> None:
+        """End the process, and remove its files."""
+
+
+class Launcher(Protocol):
+    """Starts a new process for one run."""
+
+    def __call__(self, config: RunConfig, store: Path | None, *, shows_progress: bool) -> RunProcess:
+        """Start the run, which is saved in `store`. With `shows_progress`, it may write its progress to stderr."""
+
+
+LAUNCHERS: Final = ByName[Launcher](
+    {"command": "kingslayer.harness.batch.children:Child", "test": "kingslayer.addons.libraries.reruns:Rerun"}
+)
+"""By `SubjectKind.launch`. A warm process is not among them, because it does many runs."""
 
 
 def usual_jobs(configs: Iterable[RunConfig]) -> int:
@@ -105,11 +131,9 @@ class LocalExecutor:
         """Execute a run under a hard timeout."""
         if self.is_stopped:
             return None
-        if (launch := kind_of(config).launch(config)) == "test":
-            with closing(Rerun(config, self._store)) as rerun:
-                return self._await(config, rerun)
-        if launch == "command" and not self._reuses:
-            with closing(Child(config, self._store, shows_progress=self._shows_progress)) as child:
+        launch = kind_of(config).launch(config)
+        if launch == "test" or (launch == "command" and not self._reuses):
+            with closing(LAUNCHERS[launch](config, self._store, shows_progress=self._shows_progress)) as child:
                 return self._await(config, child)
         return self.run_with_riders(config, ())[0]
 
@@ -138,7 +162,7 @@ class LocalExecutor:
         warm.machines = machines
         return warm
 
-    def _await(self, config: RunConfig, runner: Child | Rerun | Warm) -> Outcome:
+    def _await(self, config: RunConfig, runner: RunProcess) -> Outcome:
         """Wait for a run until its hard timeout, and return its outcome with its duration."""
         start_s = time.monotonic()
         limit_s = hard_timeout_s(config)
@@ -156,7 +180,7 @@ class LocalExecutor:
             outcome = without_valid_files(outcome)
         return replace(outcome, seconds=round(time.monotonic() - start_s, 1))
 
-    def _outcome(self, config: RunConfig, runner: Child | Rerun | Warm, end_s: float) -> Outcome:
+    def _outcome(self, config: RunConfig, runner: RunProcess, end_s: float) -> Outcome:
         """Wait for a run's outcome. If the run ignores `stop`, its outcome is an error.
 
         Raises:
@@ -191,7 +215,7 @@ class LocalExecutor:
         self._idle.clear()
 
 
-def _ended(config: RunConfig, runner: Child | Rerun | Warm, why: str) -> Outcome:
+def _ended(config: RunConfig, runner: RunProcess, why: str) -> Outcome:
     """Interrupt a run that exceeded its hard timeout. Return an error outcome, unless the run found an anomaly."""
     runner.process.send_signal(signal.SIGINT)
     with suppress(TimeoutError):

@@ -5,16 +5,50 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
-from typing import NamedTuple
+from typing import Final, NamedTuple, Protocol
 
-from kingslayer.addons.dask.executor import DaskExecutor
-from kingslayer.addons.dask.fleet import DaskFleet
 from kingslayer.api.errors import ClusterError
+from kingslayer.border import ByName
 from kingslayer.compat import forwarding
 from kingslayer.harness.batch.local_executor import LocalExecutor
-from kingslayer.harness.batch.pool import MANY_RUNS, RunPool
+from kingslayer.harness.batch.outcome import Outcome
+from kingslayer.harness.batch.pool import MANY_RUNS, Executor, RunPool
 from kingslayer.options.config import RunConfig
 from kingslayer.platforms.needs import require_posix
+
+
+class RunExecutor(Executor, Protocol):
+    """An executor whose runs have one outcome each."""
+
+    def run(self, config: RunConfig) -> Outcome | None:
+        """Execute a run, and return its outcome; None if it was stopped without one."""
+
+
+class Fleet(Protocol):
+    """A connection to other machines that execute runs. All pools of a batch share it, and so test the same build."""
+
+    @property
+    def address(self) -> str:
+        """The address of the machines' scheduler."""
+
+    def read_build(self, config: RunConfig) -> None:
+        """Read the build of a run now, so that later edits do not change what is tested."""
+
+    def executor(self, store: Path | None, *, keeps_valid: bool, owns_fleet: bool) -> RunExecutor:
+        """Return an executor on these machines. With `owns_fleet`, closing the executor closes this connection."""
+
+    def close(self) -> None:
+        """Remove the builds from the machines, and disconnect."""
+
+
+FLEETS: Final = ByName[Callable[[str, Callable[[str], None]], Fleet]](
+    {"dask": "kingslayer.addons.dask.executor:DaskConnection"}
+)
+
+
+def connect(scheduler: str, log: Callable[[str], None]) -> Fleet:
+    """Connect to the scheduler at an address. Raise HarnessError if it cannot be used."""
+    return FLEETS["dask"](scheduler, log)
 
 
 class ExecutorConfig(NamedTuple):
@@ -22,7 +56,7 @@ class ExecutorConfig(NamedTuple):
 
     jobs: int
     scheduler: str = ""
-    fleet: DaskFleet | None = None
+    fleet: Fleet | None = None
     """An open connection to the scheduler. Without it, each pool opens its own."""
 
     @contextmanager
@@ -33,7 +67,7 @@ class ExecutorConfig(NamedTuple):
             return
 
         require_posix(MANY_RUNS)
-        with closing(DaskFleet(self.scheduler, log)) as fleet:
+        with closing(connect(self.scheduler, log)) as fleet:
             yield self._replace(fleet=fleet)
 
     def pool(
@@ -67,13 +101,13 @@ class ExecutorConfig(NamedTuple):
         planned: Iterable[RunConfig] = (),
         keeps_valid: bool = True,
         usual_parts: frozenset[str] | None = None,
-    ) -> DaskExecutor | LocalExecutor:
+    ) -> RunExecutor:
         """Return the executor of `pool`. Each reused cluster gets the `usual_parts`."""
         if self.scheduler:
-            fleet = self.fleet or DaskFleet(self.scheduler, log)
+            fleet = self.fleet or connect(self.scheduler, log)
             for config in planned:
-                fleet.snapshots.of(config)  # takes the snapshot now
-            return DaskExecutor(store, fleet, keeps_valid=keeps_valid, owns_fleet=self.fleet is None)
+                fleet.read_build(config)
+            return fleet.executor(store, keeps_valid=keeps_valid, owns_fleet=self.fleet is None)
         return LocalExecutor(store, slots or self.jobs, reuses=reuses, usual_parts=usual_parts, keeps_valid=keeps_valid)
 
     @contextmanager

@@ -25,7 +25,7 @@ _Running = Future[Outcome | list[Outcome] | None]
 
 
 class Executor(Protocol):
-    """Executes runs, either locally (local_executor.py) or on dask workers (dask_executor.py).
+    """Executes runs, either locally (local_executor.py) or on dask workers (addons/dask/).
 
     Attributes:
         is_stopped: `stop` was called.

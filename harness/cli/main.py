@@ -7,13 +7,12 @@ import io
 import os
 import sys
 import threading
-from collections import UserDict
-from importlib import import_module
 from itertools import takewhile
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 import click
 
+from kingslayer.border import ByName
 from kingslayer.harness.cli import completion, output
 from kingslayer.platforms import print_utf8
 from kingslayer.release import REPORT_IT, VERSION
@@ -29,46 +28,57 @@ THREAD_S = 1.0
 # Each command imports what it needs when it runs: --help must not wait for numpy.
 
 
-class _Commands(UserDict[str, Any]):
-    """The commands by their names. Each is given as "module:function", and imported when click asks for it."""
-
-    def __getitem__(self, name: str) -> Any:
-        if isinstance(import_path := self.data[name], str):
-            module, _, function = import_path.partition(":")
-            self.data[name] = getattr(import_module(module, __package__), function)
-        return self.data[name]
-
-
-_SECTIONS: Final = {
-    "Start here": {"docs": ".manual:docs", "new": ".new:new", "try": ".trial:trial"},
-    "Test a system": {"run": ".run:run", "campaign": ".run:campaign", "hunt": ".hunt:hunt"},
-    "Work with results": {
-        "serve": "kingslayer.addons.serve.command:serve", "shrink": ".findings:shrink",
-        "triage": ".findings:triage", "replay": ".replay:replay", "report": "kingslayer.addons.histories.command:report",
-    },
-    "List the choices": {"systems": ".lists:systems", "workloads": ".lists:workloads", "nemeses": ".lists:nemeses"},
-    "Look after this machine": {"doctor": ".doctor:doctor", "clean": ".run:clean"},
-    "Other uses": {
-        "check": "kingslayer.addons.histories.command:check", "export": "kingslayer.addons.histories.command:export",
+COMMANDS: Final = ByName[click.Command](
+    {
+        "docs": "kingslayer.harness.cli.manual:docs",
+        "new": "kingslayer.harness.cli.new:new",
+        "try": "kingslayer.harness.cli.trial:trial",
+        "run": "kingslayer.harness.cli.run:run",
+        "campaign": "kingslayer.harness.cli.run:campaign",
+        "hunt": "kingslayer.harness.cli.hunt:hunt",
+        "serve": "kingslayer.addons.serve.command:serve",
+        "shrink": "kingslayer.harness.cli.findings:shrink",
+        "triage": "kingslayer.harness.cli.findings:triage",
+        "replay": "kingslayer.harness.cli.replay:replay",
+        "report": "kingslayer.harness.cli.report:report",
+        "systems": "kingslayer.harness.cli.lists:systems",
+        "workloads": "kingslayer.harness.cli.lists:workloads",
+        "nemeses": "kingslayer.harness.cli.lists:nemeses",
+        "doctor": "kingslayer.harness.cli.doctor:doctor",
+        "clean": "kingslayer.harness.cli.run:clean",
+        "check": "kingslayer.addons.histories.command:check",
+        "export": "kingslayer.addons.histories.command:export",
         "maelstrom": "kingslayer.addons.maelstrom.command:maelstrom",
         "team": "kingslayer.addons.team.cli.main:team",
-    },
-}  # fmt: skip
-_COMMANDS = _Commands({name: home for section in _SECTIONS.values() for name, home in section.items()})
+    }
+)
+_SECTIONS: Final = {
+    "Start here": ("docs", "new", "try"),
+    "Test a system": ("run", "campaign", "hunt"),
+    "Work with results": ("serve", "shrink", "triage", "replay", "report"),
+    "List the choices": ("systems", "workloads", "nemeses"),
+    "Look after this machine": ("doctor", "clean"),
+    "Other uses": ("check", "export", "maelstrom", "team"),
+}
 
 
 class _Group(click.Group):
-    """A group whose help lists its commands by purpose."""
+    """A group whose help lists its commands by purpose. It lists no command of a missing add-on."""
+
+    def list_commands(self, ctx: click.Context) -> list[str]:
+        return sorted(filter(COMMANDS.is_installed, COMMANDS))
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        width = max(map(len, _COMMANDS))
+        width = max(map(len, COMMANDS))
         for title, names in _SECTIONS.items():
-            with formatter.section(title):
-                formatter.write_dl([(f"{name:{width}}", _COMMANDS[name].get_short_help_str(200)) for name in names])
+            installed = filter(COMMANDS.is_installed, names)
+            if rows := [(f"{name:{width}}", COMMANDS[name].get_short_help_str(200)) for name in installed]:
+                with formatter.section(title):
+                    formatter.write_dl(rows)
 
 
 @click.group(
-    cls=_Group, commands=_COMMANDS, context_settings={"help_option_names": ["-h", "--help"]}, no_args_is_help=True
+    cls=_Group, commands=COMMANDS, context_settings={"help_option_names": ["-h", "--help"]}, no_args_is_help=True
 )
 @click.version_option(VERSION)
 def cli() -> None:

@@ -109,7 +109,7 @@ def _concluded(result: Result, *, as_json: bool) -> int:
 
 def _run_workers(file: str, store: Path, as_json: bool, seconds: float | None, flags: dict[str, Any]) -> int:
     """Test the programs of a description. Only the flags that the user has typed replace its keys."""
-    from kingslayer.addons.libraries.described import Described
+    from kingslayer.harness.subjects.descriptions import DESCRIPTIONS
 
     if typed := [name for name in ("seeds", "reads") if options.is_typed(name)]:
         raise UsageError(
@@ -119,7 +119,7 @@ def _run_workers(file: str, store: Path, as_json: bool, seconds: float | None, f
     given = {key: value for key, value in flags.items() if options.is_typed(key)}
     if seconds is not None:
         given["time_limit"] = options.either(seconds, "time_limit", flags["time_limit"])
-    described = Described(file, _values(given), lambda option: option.flag)
+    described = DESCRIPTIONS["workers"](file, _values(given), lambda option: option.flag)
     return described.run(store, output.Console(as_json=as_json)).summary.exit_code
 
 
@@ -299,10 +299,9 @@ def clean(hosts: str) -> None:
     require_posix("kingslayer clean")
     if hosts:
         require_linux("the backend ssh")
-        from kingslayer.addons.ssh.hosts import read_hosts
-        from kingslayer.addons.ssh.machine import clean as clean_hosts
+        from kingslayer.clusters.backends.choice import backend_on
 
-        removed, kept = clean_hosts(read_hosts(hosts))
+        removed, kept = backend_on(hosts).clean()
     else:
         from kingslayer.clusters.backends.leftovers import clean
         from kingslayer.harness.exact import images

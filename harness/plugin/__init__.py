@@ -19,11 +19,11 @@ from typing import TYPE_CHECKING, Any, Final
 
 import pytest
 
+from kingslayer.border import ByName
 from kingslayer.harness.plugin import options
 from kingslayer.harness.plugin.options import NEEDED
 
 if TYPE_CHECKING:
-    from kingslayer.addons.containers.api import Containers
     from kingslayer.clusters.systems.kubernetes.local import ApiServer
     from kingslayer.harness.plugin.pacing import Pacing
     from kingslayer.harness.plugin.session import ClusterSession
@@ -33,6 +33,14 @@ EACH: Final = ("each_workload", "each_nemesis")
 """A test with both of these arguments runs once for each workload of the system."""
 SCENARIO: Final = ("each_workload", "each_scenario")
 """A test with both arguments runs once per scenario (scripted fault schedule) and workload that suits it."""
+
+FIXTURES: Final = ByName[Callable[[pytest.FixtureRequest], object]](
+    {
+        "containers": "kingslayer.addons.containers.fixture:create",
+        "maelstrom": "kingslayer.addons.maelstrom.fixture:create",
+    }
+)
+"""What creates each fixture of an add-on. This module declares them, so that only their tests load the add-on."""
 
 _SESSION: Final[pytest.StashKey[ClusterSession]] = pytest.StashKey()
 _PACING: Final[pytest.StashKey[Pacing]] = pytest.StashKey()
@@ -211,14 +219,10 @@ def _kingslayer_cluster(pytestconfig: pytest.Config) -> Iterator[StandingCluster
 
 
 @pytest.fixture
-def containers() -> Iterator[Containers]:
+def containers(request: pytest.FixtureRequest) -> object:
     """Injects faults into running containers: `with containers("db", "api").partition(): ...`."""
-    from kingslayer.addons.containers.api import Containers
-
     __tracebackhide__ = True
-    fixture = Containers()
-    yield fixture
-    fixture.close()
+    return FIXTURES["containers"](request)
 
 
 @pytest.fixture(scope="session")
@@ -231,13 +235,9 @@ def kube_apiserver(pytestconfig: pytest.Config, tmp_path_factory: pytest.TempPat
 
 
 @pytest.fixture
-def maelstrom(pytestconfig: pytest.Config, request: pytest.FixtureRequest) -> Callable[..., Any]:
+def maelstrom(request: pytest.FixtureRequest) -> object:
     """A function that tests a program that speaks Maelstrom's protocol, and raises unless the run is valid."""
-    from kingslayer.addons.maelstrom.fixture import Maelstrom
-
-    time_limit = options.value(pytestconfig, "--cluster-time-limit")
-    seed = options.value(pytestconfig, "--cluster-seed")
-    return Maelstrom(options.store(pytestconfig), request.session, time_limit=time_limit, seed=seed)
+    return FIXTURES["maelstrom"](request)
 
 
 @pytest.fixture

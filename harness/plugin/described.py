@@ -5,17 +5,15 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator
 from contextlib import suppress
-from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from kingslayer.addons.libraries.described import Described
-from kingslayer.addons.libraries.shared.checks import complete
 from kingslayer.api.errors import AnomalyFound, HarnessError, Inconclusive
 from kingslayer.harness.plugin import options
 from kingslayer.harness.plugin.log import PytestLog
+from kingslayer.harness.subjects.descriptions import DESCRIPTIONS, DescribedRun
 from kingslayer.options.settings_files import describes_workers
 
 
@@ -38,7 +36,7 @@ class DescribedWorkers:
         self.path = Path(os.path.abspath(file))
         try:
             values = options.of_runs(config, with_defaults=False)
-            self._described = Described(file, values, lambda option: option.pytest_flag)
+            self._described = DESCRIPTIONS["workers"](file, values, lambda option: option.pytest_flag)
         except HarnessError as error:
             raise pytest.UsageError(str(error)) from None
         if config.option.cluster_matrix:
@@ -57,7 +55,7 @@ class DescribedWorkers:
 class _File(pytest.File):
     """The description, as a file with one test."""
 
-    def __init__(self, *, described: Described, **keywords: Any) -> None:
+    def __init__(self, *, described: DescribedRun, **keywords: Any) -> None:
         super().__init__(**keywords)
         self.described = described
 
@@ -71,8 +69,7 @@ class _Check(pytest.Item):
     def runtest(self) -> None:
         """Run the worker programs under faults, and raise unless the run is valid."""
         assert isinstance(self.parent, _File)
-        # `depth` counts the calls up to the user's line that a warning should name. This test has no such line.
-        complete(partial(self.parent.described.prepare, options.store(self.config), PytestLog()), depth=0)
+        self.parent.described.test(options.store(self.config), PytestLog())
 
     def repr_failure(self, excinfo: pytest.ExceptionInfo[BaseException], style: Any = None) -> Any:
         """Show verdicts and harness errors without a traceback, which would contain none of the user's code."""

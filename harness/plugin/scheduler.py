@@ -9,16 +9,15 @@ from typing import Final
 
 import pytest
 
-from kingslayer.addons.dask.fleet import DaskFleet
 from kingslayer.api.errors import ClusterError, HarnessError
 from kingslayer.clusters.packages.shipment import UnlistedFiles
-from kingslayer.harness.batch.place import ExecutorConfig
+from kingslayer.harness.batch.place import ExecutorConfig, Fleet, connect
 from kingslayer.harness.batch.pool import MANY_RUNS
 from kingslayer.harness.plugin import options
 from kingslayer.platforms.needs import require_posix
 
 FLAG: Final = "--cluster-scheduler"
-_FLEET: Final = pytest.StashKey[DaskFleet]()
+_FLEET: Final = pytest.StashKey[Fleet]()
 
 
 def address_of(config: pytest.Config) -> str:
@@ -26,7 +25,7 @@ def address_of(config: pytest.Config) -> str:
     return options.value(config, FLAG) or ""
 
 
-def fleet_of(config: pytest.Config) -> DaskFleet | None:
+def fleet_of(config: pytest.Config) -> Fleet | None:
     """Return the session's dask workers; None if the runs stay on this machine."""
     return config.stash.get(_FLEET, None)
 
@@ -50,14 +49,14 @@ def require_scheduler(config: pytest.Config) -> None:
         raise pytest.UsageError(f"{FLAG} cannot be used with pytest-xdist\n  hint: add -n 0; dask shares the runs out")
     try:
         require_posix(MANY_RUNS)
-        fleet = DaskFleet(address_of(config), log)
+        fleet = connect(address_of(config), log)
     except HarnessError as error:
         raise pytest.UsageError(str(error).replace("--scheduler", FLAG)) from None
     config.stash[_FLEET] = fleet
     config.add_cleanup(fleet.close)
 
     try:
-        fleet.snapshots.of(config.stash[options.SESSION_CONFIG])
+        fleet.read_build(config.stash[options.SESSION_CONFIG])
     except UnlistedFiles as error:
         pytest.exit(str(error), returncode=error.exit_code)
     except HarnessError as error:

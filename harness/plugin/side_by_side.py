@@ -20,14 +20,12 @@ from typing import Final, NamedTuple, Self
 
 from msgspec.structs import replace
 
-from kingslayer.addons.dask.executor import DaskExecutor
-from kingslayer.addons.dask.fleet import DaskFleet
 from kingslayer.api.errors import ClusterError, HarnessError, UsageError, problem_of
 from kingslayer.harness.batch.driver import drive
 from kingslayer.harness.batch.headroom import Headroom, cpus
 from kingslayer.harness.batch.local_executor import LocalExecutor
 from kingslayer.harness.batch.outcome import Outcome
-from kingslayer.harness.batch.place import ExecutorConfig
+from kingslayer.harness.batch.place import ExecutorConfig, Fleet, RunExecutor
 from kingslayer.harness.batch.pool import RunPool
 from kingslayer.harness.batch.suite.planned_run import PlannedRun
 from kingslayer.harness.batch.suite.sharing import grouped, needs_own_cluster, with_shared_rate
@@ -90,7 +88,7 @@ class _Executor:
         riders: by the key of a run that has not begun, the runs that will share its cluster.
     """
 
-    def __init__(self, inner: DaskExecutor | LocalExecutor) -> None:
+    def __init__(self, inner: RunExecutor) -> None:
         self._inner = inner
         self.is_stopped = False
         self.has_signal = False
@@ -179,7 +177,7 @@ class SideBySide:
         until_s: float,
         watch: Callable[[SideBySide], None] = lambda runs: None,
         *,
-        fleet: DaskFleet | None = None,
+        fleet: Fleet | None = None,
         journal: SuiteJournal | None = None,
         further: Iterable[PlannedRun] = (),
         is_late: Callable[[], bool] = lambda: False,

@@ -2,22 +2,23 @@
 
 from __future__ import annotations
 
-from importlib import import_module
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable
+from typing import Final
 
 from kingslayer.api.errors import HistoryError
+from kingslayer.border import ByName
 from kingslayer.harness.run.judge import Criteria
+from kingslayer.options.config import RunRecord
 
-if TYPE_CHECKING:
-    from kingslayer.options.config import RunRecord
-
-SUBJECTS: Final = {
-    "cluster": "kingslayer.harness.subjects.cluster.judging.criteria",
-    "maelstrom": "kingslayer.addons.maelstrom.criteria",
-    "library": "kingslayer.addons.libraries.library.criteria",
-    "jobs": "kingslayer.addons.libraries.jobs.criteria",
-}
-"""The module with the function `criteria`, by kind of subject. A check loads only the one that it needs."""
+CRITERIA: Final = ByName[Callable[[RunRecord], Criteria]](
+    {
+        "cluster": "kingslayer.harness.subjects.cluster.judging.criteria:criteria",
+        "maelstrom": "kingslayer.addons.maelstrom.criteria:criteria",
+        "library": "kingslayer.addons.libraries.library.criteria:criteria",
+        "jobs": "kingslayer.addons.libraries.jobs.criteria:criteria",
+    }
+)
+"""By subject. They are apart from kinds.SUBJECTS, so that a check loads no code that starts a run."""
 
 
 def criteria_of(record: RunRecord) -> Criteria:
@@ -27,10 +28,9 @@ def criteria_of(record: RunRecord) -> Criteria:
         HistoryError: this release does not know its kind of subject.
     """
     kind = record.config.subject
-    if kind not in SUBJECTS:
+    if kind not in CRITERIA:
         raise HistoryError(
             f"the stored run is of the kind {kind!r}, which this version of kingslayer does not know",
             "use a newer kingslayer",
         )
-    found: Criteria = import_module(SUBJECTS[kind]).criteria(record)
-    return found
+    return CRITERIA[kind](record)

@@ -3,22 +3,14 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from importlib import import_module
 from typing import Final, Literal
 
 from kingslayer.api.errors import HistoryError
+from kingslayer.border import ByName
 from kingslayer.options.config import RunConfig
 
 Launch = Literal["command", "warm process", "test"]
 """How a run is done: by its command line, in a process that does many simulated runs, or by the user's own test."""
-
-_KINDS: Final = {
-    "cluster": "harness.subjects.cluster",
-    "maelstrom": "addons.maelstrom",
-    "library": "addons.libraries.shared",
-    "jobs": "addons.libraries.shared",
-}
-"""For each subject, the package whose module `kind` has its KIND."""
 
 
 class SubjectKind(ABC):
@@ -49,6 +41,10 @@ class SubjectKind(ABC):
     def node_names(self, config: RunConfig) -> list[str]:
         """Return the nodes that its faults can name."""
 
+    def entry_point(self, config: RunConfig) -> str:
+        """Return what the user named for the run to start: a system, a program, or the file of a test."""
+        return config.system
+
     def is_exclusive(self, config: RunConfig) -> bool:
         """Return whether it uses machines or servers of the user's, which serve one run at a time."""
         return False
@@ -58,17 +54,26 @@ class SubjectKind(ABC):
         return config
 
 
+SUBJECTS: Final = ByName[SubjectKind](
+    {
+        "cluster": "kingslayer.harness.subjects.cluster.kind:KIND",
+        "maelstrom": "kingslayer.addons.maelstrom.kind:KIND",
+        "library": "kingslayer.addons.libraries.shared.kind:KIND",
+        "jobs": "kingslayer.addons.libraries.shared.kind:KIND",
+    }
+)
+
+
 def kind_of(config: RunConfig) -> SubjectKind:
     """Return the kind of a run's subject.
 
     Raises:
         HistoryError: this release does not know it.
     """
-    if config.subject not in _KINDS:
+    if config.subject not in SUBJECTS:
         what = f"the stored run is of the kind {config.subject!r}, which this version of kingslayer does not know"
         raise HistoryError(what, "use a newer kingslayer")
-    found: SubjectKind = import_module(f"kingslayer.{_KINDS[config.subject]}.kind").KIND
-    return found
+    return SUBJECTS[config.subject]
 
 
 def is_simulated(config: RunConfig) -> bool:

@@ -11,6 +11,7 @@ from __future__ import annotations
 from importlib import import_module
 from typing import Any
 
+from kingslayer.border import load_module
 from kingslayer.compat import forwarding, old_names
 from kingslayer.release import VERSION as __version__  # noqa: F401, N811
 
@@ -29,7 +30,7 @@ def __getattr__(name: str) -> Any:
         return import_module(f"{__name__}.{name}")
     if name not in _HOMES:
         raise AttributeError(f"kingslayer has no attribute {name!r}; choose one of {', '.join(__all__)}")
-    value = getattr(import_module(_HOMES[name]), name)
+    value = getattr(load_module(_HOMES[name]), name)
     globals()[name] = value
     return value
 

@@ -48,7 +48,7 @@ NEED_POSIX = (
     "src/kingslayer/addons/maelstrom/*",
     "src/kingslayer/addons/libraries/shared/kind.py",
     "src/kingslayer/platforms/processes.py",
-    "team/*",
+    "src/kingslayer/addons/team/*",
 )
 """What leads into these modules first calls `require_linux` or `require_posix`."""
 

@@ -21,7 +21,6 @@ import msgspec
 import pytest
 
 from kingslayer import check
-from kingslayer.addons.histories.check import report_text
 from kingslayer.addons.libraries.described import Described
 from kingslayer.clusters.systems.described.description import read_description
 from kingslayer.clusters.systems.shared.members import MemberSystem
@@ -36,6 +35,7 @@ from kingslayer.harness.plugin.nightly import _Identity
 from kingslayer.harness.replays import replay
 from kingslayer.harness.run import last_phase
 from kingslayer.harness.run.store import RunFolder
+from kingslayer.harness.stored_runs import report_text
 from kingslayer.harness.subjects.cluster import fault_source, workload_subject
 from kingslayer.harness.subjects.cluster.driving import pace
 from kingslayer.harness.subjects.cluster.evidence.replicas.watch import ReplicaWatch

@@ -2,7 +2,7 @@
 
 import pytest
 
-from kingslayer.addons.team.facets import facet_factory
+from kingslayer.harness.subjects.cluster.clients.adapters import facet_factory
 
 
 def test_a_system_without_a_keyspace_gets_its_own_tasks():

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from kingslayer.addons.histories import check
 from kingslayer.harness.run.store import HISTORY, RUN, VERDICT, RunFolder
+from kingslayer.harness.stored_runs import report
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.history.verdict import Summary
 from kingslayer.options.config import RunConfig, RunRecord
@@ -109,5 +110,5 @@ def long_run(store: Path, count: int) -> RunFolder:
                     f'{{{when},"type":"{kind}","f":"{f}","node":"n{number % 5 + 1}","key":"k{number // 200}"{shown}}}\n'
                 )
     folder.write_json(VERDICT, check.check(folder.path, "", None, print)[0])
-    check.report(folder.path, print)
+    report(folder.path, print)
     return folder

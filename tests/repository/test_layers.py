@@ -21,18 +21,24 @@ MAY_IMPORT = {
     "clusters": {"coordinator"},
     "reports": {"nemesis"},
     "workloads": {"checkers"},
-    "team": {"clusters", "coordinator"},
-    "harness": {"workloads", "team", "coordinator", *PARTS},
+    "harness": {"workloads", "coordinator", *PARTS},
+    "addons": {"harness", "workloads", "coordinator", *PARTS},
+    "team": {"addons"},
 }
-"""For each folder, the others that it may import besides the kernel (src/kingslayer/)."""
+"""For each folder, the others that it may import besides the kernel, which is the rest of src/kingslayer/.
+
+`team` has only the public names of its add-on. So no part of the core imports an add-on.
+"""
+ADDON_MAY_IMPORT = {"histories": {"libraries"}, "libraries": {"containers"}, "maelstrom": {"serve"}}
+"""The add-ons that import other add-ons."""
 
 KERNEL_LIBRARIES = {"msgspec", "numpy", "cython"}
 PUBLIC = Path("src/kingslayer/__init__.py")
 """The public names: the one module that names every layer. Only users import it."""
 
 MODULES = {module_name(path) for path in product_files()}
-UNPREFIXED = re.compile(rf"(?<![\w./-])(?:{'|'.join(set(FOLDERS) - {'team'})})(?:\.[a-z_]+)+(?::\w+)?")
-"""A module's name without "kingslayer.", as one word of a string. `team` was never a package at the top."""
+UNPREFIXED = re.compile(rf"(?<![\w./-])(?:{'|'.join(FOLDERS)})(?:\.[a-z_]+)+(?::\w+)?")
+"""A module's name without "kingslayer.", as one word of a string."""
 
 
 def folder_of(module: str) -> str:
@@ -40,7 +46,12 @@ def folder_of(module: str) -> str:
     if f"{module}.".startswith("kingslayer.compat.harness."):
         return "harness"
     name = module.split(".")[1] if "." in module else ""
-    return name if name in FOLDERS else "kernel"
+    return name if name in MAY_IMPORT else "kernel"
+
+
+def addon_of(module: str) -> str:
+    """Return the add-on of a module; "" for a module of the core."""
+    return module.split(".")[2] if module.startswith("kingslayer.addons.") else ""
 
 
 def own_imports(path: Path) -> set[str]:
@@ -48,9 +59,9 @@ def own_imports(path: Path) -> set[str]:
     return imports(path) & MODULES
 
 
-@pytest.mark.parametrize("folder", ["kernel", *FOLDERS])
+@pytest.mark.parametrize("folder", MAY_IMPORT)
 def test_imports_go_one_way(folder: str) -> None:
-    """Each folder imports itself, the kernel, and the folders below it."""
+    """Each folder imports itself, the kernel, and the folders below it. Imports for types count, too."""
     allowed = MAY_IMPORT[folder] | {folder, "kernel"}
     against = {
         f"{path} imports {name}"
@@ -62,13 +73,42 @@ def test_imports_go_one_way(folder: str) -> None:
     assert against == set()
 
 
-def test_no_subject_imports_another() -> None:
-    """What two of them need lies in `shared`, or further down."""
-    subjects = {f"kingslayer.harness.subjects.{name}." for name in ("cluster", "jobs", "library", "maelstrom")}
+def test_an_addon_imports_few_others() -> None:
+    """Each such import is listed in ADDON_MAY_IMPORT."""
     against = {
         f"{path} imports {name}"
         for path in product_files()
-        if module_name(path).startswith(("kingslayer.addons.libraries.shared.", *subjects))
+        if (addon := addon_of(module_name(path)))
+        for name in own_imports(path)
+        if addon_of(name) not in {"", addon, *ADDON_MAY_IMPORT.get(addon, ())}
+    }
+    assert against == set()
+
+
+def test_teams_need_no_harness() -> None:
+    """An agent that uses a team loads nothing that runs tests."""
+    folders = {
+        folder_of(name)
+        for path in product_files()
+        if addon_of(module_name(path)) == "team"
+        for name in own_imports(path)
+    }
+    assert folders <= {"kernel", "addons", "team", "clusters", "coordinator"}
+
+
+def test_no_subject_imports_another() -> None:
+    """What two of them need lies in `shared`, or further down."""
+    libraries = "kingslayer.addons.libraries"
+    subjects = {
+        "kingslayer.harness.subjects.cluster.",
+        "kingslayer.addons.maelstrom.",
+        f"{libraries}.jobs.",
+        f"{libraries}.library.",
+    }
+    against = {
+        f"{path} imports {name}"
+        for path in product_files()
+        if module_name(path).startswith((f"{libraries}.shared.", *subjects))
         for name in own_imports(path)
         if any(f"{name}.".startswith(each) and not module_name(path).startswith(each) for each in subjects)
     }
@@ -76,11 +116,11 @@ def test_no_subject_imports_another() -> None:
 
 
 def test_the_team_speaks_to_facets() -> None:
-    """One module of team/ knows which systems there are. All others use only the facets."""
+    """One module of teams knows which systems there are. All others use only the facets."""
     users = {
         str(path)
         for path in product_files()
-        if module_name(path).startswith("kingslayer.team")
+        if module_name(path).startswith("kingslayer.addons.team")
         if any(name.startswith("kingslayer.clusters.systems") for name in imports(path))
     }
     assert users <= {"src/kingslayer/addons/team/service/engines.py"}
@@ -89,10 +129,10 @@ def test_the_team_speaks_to_facets() -> None:
 def test_the_kernel_needs_few_libraries() -> None:
     """The kernel imports the standard library, msgspec, numpy, and cython for its loops.
 
-    Formats may need more, and what the commands share needs click.
+    What the commands share also needs click.
     """
     for path in product_files():
-        own = "formats" in path.parts or path.name in ("terminal.py", "click_types.py")
+        own = path.name in ("terminal.py", "click_types.py")
         if folder_of(module_name(path)) == "kernel" and not own:
             others = {name.split(".")[0] for name in imports(path)} - set(sys.stdlib_module_names) - {"kingslayer"}
             assert others <= KERNEL_LIBRARIES, path
@@ -100,12 +140,13 @@ def test_the_kernel_needs_few_libraries() -> None:
 
 @pytest.mark.parametrize("folder", ["cli", "plugin"])
 def test_nothing_imports_the_entry_points(folder: str) -> None:
-    """Only users start the command line and the pytest plugin."""
+    """Only users start the command line and the pytest plugin. The commands and fixtures of add-ons are their parts."""
     package = f"kingslayer.harness.{folder}"
     users = {
         str(path)
         for path in product_files()
         if path != PUBLIC and package not in module_name(path)
+        if not (addon_of(module_name(path)) and path.stem in ("command", "model_options", "fixture"))
         if any(name == package or name.startswith(f"{package}.") for name in own_imports(path))
     }
     assert users == set()
@@ -118,12 +159,12 @@ def test_no_imports_go_round() -> None:
 
 
 def test_the_folders_of_the_harness_form_no_cycle() -> None:
-    """No chain of imports leads back to its folder. Imports by name, with `import_module`, count too."""
+    """No chain of imports leads back to its folder. Imports by name, with `import_module` or `ByName`, count too."""
     prefix, graph = "kingslayer.harness.", dict[str, set[str]]()
     for path in product_files():
         if (module := module_name(path)).startswith(prefix):
             names, text, folder = own_imports(path), (ROOT / path).read_text(), module.split(".")[2]
-            if "import_module(" in text:
+            if "import_module(" in text or "ByName[" in text:
                 names |= set(re.findall(r"kingslayer[\w.]+", text)) & MODULES
             imported = {name.split(".")[2] for name in names if name.startswith(prefix)}
             graph.setdefault(folder, set()).update(imported - {folder})

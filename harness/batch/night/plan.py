@@ -5,9 +5,8 @@ from __future__ import annotations
 import heapq
 import itertools
 import math
-import os
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from random import Random
 from typing import Annotated, Any, Final, NamedTuple, TypeVar
@@ -16,9 +15,8 @@ import msgspec
 from msgspec import Meta
 from msgspec.structs import replace
 
-from kingslayer.addons.libraries.shared.kind import whole_test
-from kingslayer.addons.maelstrom import options as maelstrom
 from kingslayer.api.errors import UsageError
+from kingslayer.border import ByName
 from kingslayer.harness.batch import campaign
 from kingslayer.harness.batch.outcome import combination
 from kingslayer.harness.subjects.cluster.configure import read_options
@@ -55,6 +53,12 @@ class Runs(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     faults: Names = ("common",)
     seeds: Count | None = None
     weight: Positive = 1.0
+
+
+OTHER_TABLES: Final = ByName[Callable[[Runs, Path], Iterator[RunConfig]]](
+    {"tests": "kingslayer.addons.libraries.night:runs_of", "maelstrom": "kingslayer.addons.maelstrom.night:runs_of"}
+)
+"""For each key that can stand in place of `systems`, what yields the table's runs. Paths are relative to a folder."""
 
 
 class Night(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -142,13 +146,7 @@ def _others(runs: Runs, table: Mapping[str, object], folder: Path) -> Iterator[R
             f"`{cluster_keys[0]}` applies only to a [[runs]] table with `systems`",
             "remove the key here, and set the option in the test's own code or in the `maelstrom` table",
         )
-    for test in runs.tests:
-        file, colons, name = test.partition("::")
-        yield whole_test(os.path.relpath(folder / file) + colons + name)
-    if given := runs.maelstrom:
-        known = maelstrom.OPTIONS
-        given = {key: _as_typed(known[key], value, folder) if key in known else value for key, value in given.items()}
-        yield maelstrom.Options.parse(given | {"seed": 0}).config()
+    yield from OTHER_TABLES["tests" if runs.tests else "maelstrom"](runs, folder)
 
 
 def _configs(runs: Runs, values: Mapping[str, Any], folder: Path) -> Iterator[RunConfig]:
@@ -158,7 +156,7 @@ def _configs(runs: Runs, values: Mapping[str, Any], folder: Path) -> Iterator[Ru
             "the table combines `systems` with `tests` or `maelstrom`",
             "put each of these keys in a separate [[runs]] table",
         )
-    values = {key: _as_typed(OPTIONS[key], value, folder) for key, value in values.items()}
+    values = {key: as_typed(OPTIONS[key], value, folder) for key, value in values.items()}
     faults = [(str(folder / text),) if text.endswith(SUFFIX) else families(text) for text in runs.faults]
     systems = [str(folder / text) if SUFFIX in text else text for text in runs.systems]
     for system in systems:
@@ -167,7 +165,7 @@ def _configs(runs: Runs, values: Mapping[str, Any], folder: Path) -> Iterator[Ru
         yield from (replace(config, version=version) for config in configs)
 
 
-def _as_typed(option: Option, value: Any, folder: Path) -> Any:
+def as_typed(option: Option, value: Any, folder: Path) -> Any:
     """Convert a TOML value to its command-line form. Paths are relative to `folder`."""
     if option.kind is dict:
         return {name: str(item) for name, item in msgspec.convert(value, dict[str, str | int | float]).items()}

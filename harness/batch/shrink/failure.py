@@ -9,7 +9,6 @@ from typing import NamedTuple
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from kingslayer.addons.histories.check import check
 from kingslayer.api.errors import UsageError
 from kingslayer.compat.records import with_workloads_beside
 from kingslayer.harness.batch.shrink.anchors import ANCHOR_BYTES
@@ -21,6 +20,7 @@ from kingslayer.harness.findings.checkout import portable, runnable, seen_from_h
 from kingslayer.harness.findings.named_code import require_named
 from kingslayer.harness.findings.sightings import BugSighting, grouped, sightings_of
 from kingslayer.harness.run.store import RunFolder
+from kingslayer.harness.stored_runs import check_run
 from kingslayer.harness.subjects.cluster.beside import with_scenario_options
 from kingslayer.harness.subjects.cluster.registry import find_workload
 from kingslayer.history.history import History
@@ -76,7 +76,7 @@ def read_failure(path: Path, kind: Choice, warn: Callable[[str], None], *, runs_
     require_named(record.config, path)
     if record.config.subject == CLUSTER:  # its runs will need the code of a user's workload, and so does this check
         find_workload(record.config.system, record.config.workload)
-    summary, history = check(path, "", None, warn)
+    summary, history = check_run(path, warn)
     if not summary.anomalies:
         raise UsageError(f"the verdict of {path} is {summary.verdict}", "only an invalid run can be shrunk")
 

@@ -12,9 +12,8 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from kingslayer.addons.dask.fleet import DaskFleet
 from kingslayer.harness.batch.local_executor import GRACE_S
-from kingslayer.harness.batch.place import ExecutorConfig
+from kingslayer.harness.batch.place import ExecutorConfig, Fleet
 from kingslayer.harness.batch.pool import RunPool
 from kingslayer.harness.batch.scratch import scratch_folder
 from kingslayer.harness.batch.shrink.failure import Choice, FailedRun, read_failure
@@ -77,7 +76,7 @@ def shrink(
     minutes: float,
     jobs: int,
     scheduler: str = "",
-    fleet: DaskFleet | None = None,
+    fleet: Fleet | None = None,
     overrun_s: float | None = None,
     keeps_rare: bool = False,
 ) -> Shrunk:
@@ -189,7 +188,7 @@ def shrink_script(
         return _shrink_scripts(failure, quick, pool, until_s, to, log, seen)
 
 
-def _executor(failure: FailedRun, jobs: int, scheduler: str = "", fleet: DaskFleet | None = None) -> ExecutorConfig:
+def _executor(failure: FailedRun, jobs: int, scheduler: str = "", fleet: Fleet | None = None) -> ExecutorConfig:
     """Return where the trials run. Raise UsageError if they are not possible there."""
     config = failure.case.config
     # An exclusive run needs something that runs cannot share, such as the user's own hosts.

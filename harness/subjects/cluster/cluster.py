@@ -17,7 +17,6 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 import msgspec
 
-from kingslayer.addons.team.facets import facet_factory
 from kingslayer.api.capabilities import PreparesReplacement, ProbesFacets, leader_in, services_of
 from kingslayer.api.errors import (
     ClusterError,
@@ -60,6 +59,7 @@ from kingslayer.clusters.systems.shared.server import log_tail
 from kingslayer.harness.signals.hooks import LIMITS_S, TookTooLong, call, hook, is_users, limited
 from kingslayer.harness.signals.interrupt import certainly, unless
 from kingslayer.harness.signals.stop import Stop
+from kingslayer.harness.subjects.cluster.clients.adapters import facet_factory
 from kingslayer.harness.subjects.cluster.clients.checked_facets import checked
 from kingslayer.harness.subjects.cluster.clients.processes import Hosts
 from kingslayer.harness.subjects.cluster.clients.processes.child import NodeAddress

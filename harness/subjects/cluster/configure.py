@@ -11,7 +11,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from kingslayer import workloads
-from kingslayer.addons.ssh.hosts import read_hosts
+from kingslayer.clusters.backends.choice import backend_on
 from kingslayer.harness.subjects.cluster.driving.scenario import suited
 from kingslayer.harness.subjects.cluster.registry import find_workload, node_count, nodes_min, split_system
 from kingslayer.nemesis import FAMILIES
@@ -82,7 +82,7 @@ def _default_nodes(config: RunConfig) -> int:
     if count := node_count(config.system):
         return count
     if config.hosts:
-        return len(read_hosts(config.hosts))
+        return backend_on(config.hosts).host_count()
     return max(config.nodes, nodes_min(config.system))
 
 

@@ -9,7 +9,8 @@ import sys
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final
+from types import ModuleType
+from typing import Any, Final, Protocol, runtime_checkable
 
 from kingslayer import workloads
 from kingslayer.api.errors import ClusterError, HarnessError, UsageError, describe
@@ -25,13 +26,20 @@ _DESCRIBED: Final = "kingslayer.clusters.systems.described.system:system_class"
 
 _SHIPPED: Final = "kingslayer.clusters.systems.shared.server:ServerSystem"
 _UPGRADING: Final = "kingslayer.clusters.systems.shared.upgrades:UpgradeSystem"
-_SYSTEM_OF_WORKERS: Final = "kingslayer.addons.libraries.recipes.system:system_in"
 
 OF_WORKERS: Final[dict[str, Any]] = {}
 """The classes that this process has made of `Workers`, by the name of the system."""
 UNNAMED: Final = "Workers-"
 """Begins the name of `Workers` that no other process can import."""
 NAMING_HINT: Final = "make the Workers and their primitive variables of the test's module, and run the test again"
+
+
+@runtime_checkable
+class MakesSystem(Protocol):
+    """A variable that can be named in place of a system's class, as `Workers` can."""
+
+    def __kingslayer_system__(self, module: ModuleType) -> type:
+        """Return the class of the system. `module` has the variable."""
 
 
 def split_system(text: str) -> tuple[str, str]:
@@ -90,8 +98,8 @@ def _class_named(name: str) -> Any:
     except (Exception, SystemExit) as error:  # the user's module may raise anything
         message = f"cannot import the system {name!r}: {describe(error)}"
         raise UsageError(message, "give module:Class; the module must be importable from the current folder") from error
-    if not callable(found) and (made := _load(_SYSTEM_OF_WORKERS)(sys.modules[name.partition(":")[0]], found)):
-        OF_WORKERS[name] = made
+    if not callable(found) and isinstance(found, MakesSystem):
+        OF_WORKERS[name] = found.__kingslayer_system__(sys.modules[name.partition(":")[0]])
     return OF_WORKERS.get(name, found)
 
 

@@ -19,7 +19,6 @@ from typing import Any, Final, TypeVar
 import msgspec
 
 from kingslayer import workloads
-from kingslayer.addons.team.facets import KINDS, facet_factory
 from kingslayer.api.capabilities import services_of
 from kingslayer.api.errors import ContractError, UsageError
 from kingslayer.api.parts import UNPRIVILEGED
@@ -43,6 +42,7 @@ from kingslayer.harness.signals.interrupt import run as run_loop
 from kingslayer.harness.signals.stop import Stop
 from kingslayer.harness.signals.watchdog import BLOCKED_S
 from kingslayer.harness.subjects.cluster.beside import check_beside, configs_beside, options_offered
+from kingslayer.harness.subjects.cluster.clients.adapters import ADAPTERS, facet_factory
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.configure import as_stored, read_options, with_options
 from kingslayer.harness.subjects.cluster.default_backend import best_backend
@@ -544,8 +544,8 @@ def check_facets(config: RunConfig, workload: workloads.Workload, system: System
             )
             raise UsageError(what, f"choose another --workload ({fitting}); the facets of {system.name} are {known}")
 
-    # KINDS are the varieties that kingslayer.team builds from a system's registers, such as "lock=team".
-    uses_team_library = any(config.facet(name) in KINDS for name in workload.facets)
+    # ADAPTERS are the varieties that kingslayer.team builds from a system's registers, such as "lock=team".
+    uses_team_library = any(config.facet(name) in ADAPTERS for name in workload.facets)
     needs_cas = uses_team_library or config.workload in workloads.BUILT_ON_CAS
     shortcoming = _cas_shortcoming(system)
     if shortcoming and needs_cas:

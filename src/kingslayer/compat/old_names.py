@@ -546,6 +546,10 @@ NAMES: dict[str, str | Adapted] = {
     # 0.6.0
     "kingslayer.api.relays:Link": "kingslayer.api.relays:ClientLink",
     "kingslayer.history.history:Operation": "kingslayer.history.history:RecordedOperation",
+    # 0.10.0
+    "kingslayer.addons.histories.check:report": "kingslayer.harness.stored_runs:report",
+    "kingslayer.addons.histories.check:report_text": "kingslayer.harness.stored_runs:report_text",
+    "kingslayer.addons.histories.command:report": "kingslayer.harness.cli.report:report",
 }
 """Functions, classes and constants that moved, as `module:name`, and renamed members, as `module:Class.member`.
 

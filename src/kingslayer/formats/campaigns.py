@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 from itertools import groupby, pairwise
 from typing import Final, NamedTuple
 
-from kingslayer.addons.histories.identities import Origin, is_loopback
+from kingslayer.formats.line_origins import Origin, is_loopback
 from kingslayer.formats.times import TIME_OF_DAY, read_time
 
 KINDS: Final = ("follower", "candidate", "won", "leader")

@@ -6,9 +6,9 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
-from kingslayer.addons.histories.identities import BY_NAME, Naming, Origin, process_of, stamp_of
-from kingslayer.addons.histories.records import FileLine
+from kingslayer.api.errors import HistoryError
 from kingslayer.formats.campaigns import LibraryLine, wins_in
+from kingslayer.formats.line_origins import BY_NAME, Naming, Origin, process_of, stamp_of
 from kingslayer.options.limits import cut
 
 GROUPS: Final = ("term", "leader", "node", "key")
@@ -116,7 +116,7 @@ class LeaderLines:
                 term, leader, node, key = map({"term": "0", **match.groupdict()}.get, GROUPS)
                 if not re.fullmatch(r"\s*[0-9]{1,30}\s*", term or ""):
                     reason = f"the pattern matched the term {cut(term or '')!r}, which is not a number"
-                    raise FileLine(self._path, number).error(reason, r"write the group as (?P<term>\d+)")
+                    raise HistoryError(f"{self._path}:{number}: {reason}", r"write the group as (?P<term>\d+)")
                 if leader is None or leader.lower() not in _NOBODY:
                     key = key if self._naming is _AS_WRITTEN else self._naming.group(line, key or "")
                     elected = self._elected(number, match, int(term or ""), leader, node, key)

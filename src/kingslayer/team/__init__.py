@@ -2,13 +2,14 @@
 
     from kingslayer.team import connect
 
-docs/team.md shows how to use it.
+docs/team.md shows how to use it. This module has only the public names. Their code is in addons/team/.
 """
 
 from __future__ import annotations
 
-from importlib import import_module
 from typing import TYPE_CHECKING, Any
+
+from kingslayer.border import load_module
 
 if TYPE_CHECKING:
     from kingslayer.addons.team.holds.holds import HeldError
@@ -40,4 +41,4 @@ def __getattr__(name: str) -> Any:
     """Load a name when it is first used: the command line imports this package, and must be fast."""
     if name not in _MODULES:
         raise AttributeError(f"kingslayer.team has no {name!r}")
-    return getattr(import_module(f"kingslayer.addons.team.{_MODULES[name]}"), name)
+    return getattr(load_module(f"kingslayer.addons.team.{_MODULES[name]}"), name)

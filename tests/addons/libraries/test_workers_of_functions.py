@@ -17,9 +17,10 @@ from typing import Any
 import pytest
 
 from kingslayer import AnomalyFound, ContractError, Inconclusive, UsageError, Workers
-from kingslayer.addons.histories.check import check, report
+from kingslayer.addons.histories.check import check
 from kingslayer.harness.run import runner
 from kingslayer.harness.run.store import RunFolder
+from kingslayer.harness.stored_runs import report
 from tests.wording import gives
 
 pytestmark = pytest.mark.slow

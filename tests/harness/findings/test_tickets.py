@@ -6,11 +6,11 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from kingslayer.addons.histories.check import report_text
 from kingslayer.harness.cli.main import cli
 from kingslayer.harness.findings import published
 from kingslayer.harness.findings.published import Published
 from kingslayer.harness.run.store import KNOWN, REPORT
+from kingslayer.harness.stored_runs import report_text
 from kingslayer.reports import html  # noqa: F401 (inner sessions must find numpy loaded)
 from tests.reports import stage
 

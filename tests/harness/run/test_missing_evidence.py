@@ -9,10 +9,11 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from kingslayer import Cause, History
-from kingslayer.addons.histories.check import check, report_text
+from kingslayer.addons.histories.check import check
 from kingslayer.addons.histories.check import check as check_files
 from kingslayer.checkers.every_run.log_patterns import Searched
 from kingslayer.harness.run.judge import judge
+from kingslayer.harness.stored_runs import report_text
 from kingslayer.harness.subjects.cluster.evidence import antithesis, logs
 from kingslayer.harness.subjects.criteria import criteria_of
 from kingslayer.reports.text import explain

@@ -23,6 +23,7 @@ from kingslayer.addons.dask.snapshots import BuildSnapshot
 from kingslayer.api.errors import describe
 from kingslayer.harness.batch.local_executor import hard_timeout_s
 from kingslayer.harness.batch.outcome import Outcome
+from kingslayer.harness.batch.place import Fleet
 from kingslayer.harness.subjects.cluster.evidence.certainty import KNOWN_BUGS
 from kingslayer.nemesis.schedule.language import SUFFIX
 from kingslayer.options.config import RunConfig
@@ -40,6 +41,30 @@ class _Abandoned(Exception):
 
 class _TaskFailed(Exception):
     """A task has raised its `__cause__`, or has not ended in time."""
+
+
+class DaskConnection(Fleet):
+    """The workers of a dask scheduler, as a batch uses them. It raises what DaskFleet raises."""
+
+    def __init__(self, address: str, log: Callable[[str], None]) -> None:
+        self._fleet = DaskFleet(address, log)
+
+    @property
+    def address(self) -> str:
+        """The address of the scheduler."""
+        return self._fleet.address
+
+    def read_build(self, config: RunConfig) -> None:
+        """Take the snapshot of a run's build."""
+        self._fleet.snapshots.of(config)
+
+    def executor(self, store: Path | None, *, keeps_valid: bool, owns_fleet: bool) -> DaskExecutor:
+        """Return an executor on these workers."""
+        return DaskExecutor(store, self._fleet, keeps_valid=keeps_valid, owns_fleet=owns_fleet)
+
+    def close(self) -> None:
+        """Tell the workers to remove their copies of the builds, and disconnect."""
+        self._fleet.close()
 
 
 class DaskExecutor:

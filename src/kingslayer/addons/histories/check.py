@@ -1,11 +1,10 @@
-"""Checks, exports and reports recorded histories."""
+"""Checks and exports the histories of other tools, and passes the folders of runs on to the core."""
 
 from __future__ import annotations
 
 import time
 import warnings
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -24,10 +23,10 @@ from kingslayer.addons.histories.reading import Imported
 from kingslayer.api.errors import HistoryError, UsageError
 from kingslayer.checkers.every_run.stats import unread
 from kingslayer.checkers.models import COMPARING_CAS_REGISTER
+from kingslayer.compat import forwarding
 from kingslayer.harness.run.judge import judge
-from kingslayer.harness.run.store import HISTORY, REPORT, VERDICT, RunFolder
-from kingslayer.harness.signals.deadline import limited
-from kingslayer.harness.subjects.criteria import criteria_of
+from kingslayer.harness.run.store import HISTORY, RunFolder
+from kingslayer.harness.stored_runs import check_run, load_run, no_model, warnings_to, watched
 from kingslayer.history.causes import Cause, gravest
 from kingslayer.history.checks import not_checked
 from kingslayer.history.columns import NULL
@@ -36,12 +35,10 @@ from kingslayer.history.kinds import about
 from kingslayer.history.op import ANSWERS, FINAL_READ, GIVES, INITIAL, STATUS
 from kingslayer.history.verdict import WORST_FIRST, Anomaly, OpCounts, Seconds, Summary
 from kingslayer.text import progress
-from kingslayer.text.printable import one_line
 from kingslayer.text.text_files import STANDARD_INPUT, name_of
 
 if TYPE_CHECKING:
     from kingslayer.api.protocols import Checker
-    from kingslayer.options.config import RunRecord
 
 _REGISTERS: Final = ("register", "cas-register", "multi-register")
 _MISSING: Final = ("comments", "sequential")
@@ -88,45 +85,35 @@ def check(
     if model:
         _known(model, **checker_args)  # report a wrong name before reading a long file
 
-    folder = RunFolder(path) if path.is_dir() else None
+    if path.is_dir():
+        if choices != detect.NO_CHOICES or model in OPERATIONS:
+            what = "--model" if model in OPERATIONS else "those options"
+            hint = f"remove {what}, or give a history file instead of the folder"
+            raise UsageError(f"{path} is a stored run, so options for imported files do not apply", hint)
+
+        def of_model(history: History) -> Sequence[Checker]:
+            return checkers_of(Imported(history, detect.OWN), model, **checker_args)
+
+        return check_run(path, warn, time_limit_s, of_model if model else None)
+
     start = time.perf_counter()
     progress.begin(f"reading {name_of(path)}")
-    if folder and (choices != detect.NO_CHOICES or model in OPERATIONS):
-        what = "--model" if model in OPERATIONS else "those options"
-        hint = f"remove {what}, or give a history file instead of the folder"
-        raise UsageError(f"{path} is a stored run, so options for imported files do not apply", hint)
     choices = replace(
         choices, model=model, needs_real_time=_needs_real_time(model, consistency), ttl_s=checker_args.get("ttl_s")
     )
-    if not folder:
-        choices, checker_args = _for_files(model, choices, checker_args)
-    source = load_run(path, warn) if folder else load(paths, warn, form, choices)
+    choices, checker_args = _for_files(model, choices, checker_args)
+    source = load(paths, warn, form, choices)
     parse_s = time.perf_counter() - start
-    if folder is None and not len(source.history.columns) and model != "election":
+    if not len(source.history.columns) and model != "election":
         hint = "it has only events of the nemesis or of nodes; --model election checks the statuses of nodes"
         raise HistoryError(f"{path}: the history has no client operations", hint)
 
-    record = folder.record() if folder else None
-    criteria = criteria_of(record) if record else None
-    summary = judge(
-        source.history,
-        _watched(checkers_of(source, model, record, **checker_args), source.history, time_limit_s),
-        of_run=folder is not None,
-        stats=criteria.stats if criteria else None,
-        remarks=criteria.remarks if criteria and not model else source.remarks,
-        promises=criteria.promises if criteria and not model else None,
-        own_promises=criteria.own_promises if criteria and not model else None,
-        design=criteria.design if criteria and not model else None,
-        parse_s=parse_s,
-        seed=record.config.seed if record else None,
-        store=path if folder else None,
-        warn=warn,
-    )
+    chosen_checkers = watched(checkers_of(source, model, **checker_args), source.history, time_limit_s)
+    summary = judge(source.history, chosen_checkers, of_run=False, remarks=source.remarks, parse_s=parse_s, warn=warn)
     progress.begin("")
 
-    if folder is None:
-        has_initial = choices.initial is not UNSET or "initial" in checker_args
-        summary = _of_file(_settled(summary, source, choices), source, model or source.model, has_initial)
+    has_initial = choices.initial is not UNSET or "initial" in checker_args
+    summary = _of_file(_settled(summary, source, choices), source, model or source.model, has_initial)
     return summary, source.history
 
 
@@ -245,13 +232,6 @@ def _for_files(
     return choices, checker_args
 
 
-def _watched(chosen_checkers: Sequence[Checker], history: History, time_limit_s: float | None) -> Sequence[Checker]:
-    """Show that a check begins, and return its checkers, held to the time limit."""
-    at_most = "" if time_limit_s is None else f", for at most {time_limit_s:g} s"
-    progress.begin(f"checking {len(history.columns):,} operations{at_most}; Ctrl-C stops it")
-    return limited(chosen_checkers, time_limit_s)
-
-
 def _history_or_run(path: Path) -> Path:
     """Return the history file in a folder of Jepsen's store; for any other path, the path itself."""
     history_file = history_in(path) if path.is_dir() and not (path / HISTORY).exists() else None
@@ -364,43 +344,9 @@ def export(
             f"{target} is the input file, so the export would overwrite the history itself",
             "choose another file with --output",
         )
-    source = load_run(path, warn) if path.is_dir() else load(history, warn, form, choices)
+    source = Imported(load_run(path, warn), detect.OWN) if path.is_dir() else load(history, warn, form, choices)
     formats.export(source, to, target)
     return target
-
-
-def report(path: Path, warn: Callable[[str], None]) -> Path:
-    """Write the HTML report of a run again, and return its path. It raises what `report_text` does."""
-    return RunFolder(path).write(REPORT, report_text(path, warn))
-
-
-def report_text(path: Path, warn: Callable[[str], None]) -> str:
-    """Return the HTML report of a run. If the run has no verdict, check it first.
-
-    Raises:
-        UsageError: the path is not the folder of a run.
-        HistoryError: a file in the folder is corrupt.
-    """
-    if not (path / HISTORY).is_file():
-        raise UsageError(
-            f"{path} is not the folder of a run: it has no {HISTORY}", "give a folder such as store/latest"
-        )
-    folder = RunFolder(path)
-    summary = folder.summary()
-    history = load_run(path, warn).history
-    if summary is None:
-        warn(f"the run has no {VERDICT}, so its history is checked now")
-        summary, history = check(path, "", None, warn)
-    from kingslayer.harness.findings.tickets import published_tickets  # a check must not wait for these imports
-    from kingslayer.reports.html import render
-
-    has_moved = summary.store and Path(summary.store).resolve() != path.resolve()  # for example, as a CI artifact
-    if has_moved:
-        summary = msgspec.structs.replace(summary, store=str(path))
-
-    record = folder.record()
-    tickets = folder.tickets() or (published_tickets(record, history, summary) if record else ())
-    return render(record, history, summary, folder.logs(), tickets=tickets)
 
 
 def write_report(path: Path, target: Path, history: History, summary: Summary, command: str) -> None:
@@ -422,26 +368,6 @@ def write_report(path: Path, target: Path, history: History, summary: Summary, c
     RunFolder(target.parent).write(target.name, render(record, history, summary, logs, command))
 
 
-def load_run(path: Path, warn: Callable[[str], None]) -> Imported:
-    """Return the history in the folder of a run.
-
-    Raises:
-        HistoryError: the history is corrupt or empty, or events are missing at its beginning or in the middle.
-    """
-    with _warnings_to(warn):
-        history = RunFolder(path).history()
-    # Indexes always increase, so no event is missing if the first index is 0 and the last one fits the length.
-    if history.events[0].index or history.events[-1].index != len(history.events) - 1:
-        row, index = next((row, event.index) for row, event in enumerate(history.events) if event.index != row)
-        message = (
-            f"{path / HISTORY}:{row + 1}: events are missing: this line has the index {index}, but {row} was expected"
-        )
-        raise HistoryError(
-            message, "to check a partial history, copy the file out of the run's folder, and check the copy"
-        )
-    return Imported(history, detect.OWN)
-
-
 def load(
     path: Path | list[Path], warn: Callable[[str], None], form: str, choices: detect.FormatChoices = detect.NO_CHOICES
 ) -> Imported:
@@ -461,17 +387,8 @@ def load(
         if file.is_char_device() or file.is_block_device():
             hint = "save the history in a file first, or give - for standard input"
             raise UsageError(f"{file} is a device, not a regular file", hint)
-    with _warnings_to(warn):
+    with warnings_to(warn):
         return detect.load(path, form, choices)
-
-
-@contextmanager
-def _warnings_to(warn: Callable[[str], None]) -> Iterator[None]:
-    with warnings.catch_warnings(record=True) as caught:
-        warnings.simplefilter("always", HistoryWarning)
-        yield
-    for warning in caught:
-        warn(one_line(str(warning.message)))
 
 
 def _known(model: str, **limits: Any) -> None:
@@ -481,13 +398,12 @@ def _known(model: str, **limits: Any) -> None:
     checkers.checker_for(model, **limits)
 
 
-def checkers_of(source: Imported, model: str, record: RunRecord | None = None, **limits: Any) -> Sequence[Checker]:
+def checkers_of(source: Imported, model: str, **limits: Any) -> Sequence[Checker]:
     """Return the checkers for a history.
 
     Args:
         source: the history, and how it was read.
-        model: its name; "" takes the model of the format, or the checkers of the run's workload.
-        record: the record of the run; None for a file.
+        model: its name; "" takes the model of the format.
         limits: time_limit_s and max_configurations, see checkers.Linearizable.
 
     Raises:
@@ -503,13 +419,9 @@ def checkers_of(source: Imported, model: str, record: RunRecord | None = None, *
         claim.answer and claim.answer.value is None for claim in source.history.operations(["claim"])
     ):
         raise HistoryError(f"{source.history.source}: a claim has no epoch", "for such claims, use --model task-claim")
-    if name:
-        return (checkers.checker_for(name, **limits),)
-    if record is None:
-        known = ", ".join(checkers.MODEL_NAMES)
-        raise UsageError("no model was given to check the history against", f"name it with --model, one of {known}")
-    if record.config.workload_file():
-        from kingslayer.harness.findings.named_code import load_workload_of  # it imports all of a cluster run
+    if not name:
+        raise no_model()
+    return (checkers.checker_for(name, **limits),)
 
-        load_workload_of(record.config)
-    return criteria_of(record).checkers()
+
+forwarding.restore(__name__)

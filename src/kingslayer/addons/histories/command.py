@@ -1,4 +1,4 @@
-"""Commands on recorded runs and history files."""
+"""The commands `check` and `export`."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ import click
 
 from kingslayer.addons.histories.model_options import duration, model_options, take_model
 from kingslayer.api.errors import HarnessError, UsageError
+from kingslayer.compat import forwarding
 from kingslayer.harness.cli import options, output
 from kingslayer.options.click_types import NumberRange
 from kingslayer.text import progress
@@ -245,28 +246,4 @@ def export(path: Path, to: str, target: Path | None, form: str, renames: tuple[s
     say(one_line(str(export(path, to, target, form, output.warn, FormatChoices(renames=Renames.parse(renames))))))
 
 
-@click.command("report")
-@click.argument("folders", metavar="FOLDER...", nargs=-1, required=True, type=click.Path(path_type=Path))
-@click.option(
-    "--output",
-    "target",
-    metavar="DIR",
-    type=click.Path(path_type=Path),
-    help="The folder for the page of pytest sessions. Default: the session's own, or all-sessions for several.",
-)
-def report(folders: tuple[Path, ...], target: Path | None) -> None:
-    """Write the HTML report of a run or of pytest sessions, and print its path.
-
-    FOLDER is the folder of a run, such as store/latest, or of a pytest session. A store stands for its newest session.
-    Several sessions, such as the shards of a CI job, get one page together.
-    """
-    from kingslayer.addons.histories.check import report
-    from kingslayer.harness.batch.sessions.record import sessions_in
-
-    if target or len(folders) > 1 or sessions_in(folders[0]):
-        from kingslayer.harness.batch.sessions import formats
-
-        path = formats.report(folders, target, output.warn)
-    else:
-        path = report(folders[0], output.warn)
-    say(one_line(str(path)))
+forwarding.restore(__name__)

@@ -17,7 +17,6 @@ from kingslayer.addons.histories.clocks import assumed_unit, joined, refuse_wrap
 from kingslayer.addons.histories.grants import OPERATIONS, change_of_holds
 from kingslayer.addons.histories.identities import (
     ClientNumbers,
-    Naming,
     assumptions,
     guess_about_copies,
     may_name_clients,
@@ -29,6 +28,7 @@ from kingslayer.addons.histories.records import HINT, Records
 from kingslayer.addons.histories.text import Text
 from kingslayer.addons.histories.unknown_members import USUAL_NAMES
 from kingslayer.api.errors import HistoryError, UsageError
+from kingslayer.formats.line_origins import Naming
 from kingslayer.formats.times import is_infinite
 from kingslayer.history.columns import NULL, OK
 from kingslayer.history.history import History, NotInOrder

@@ -9,21 +9,12 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 from zlib import crc32
 
-from kingslayer.addons.histories.identities import (
-    BY_FILE,
-    BY_NAME,
-    BY_PREFIX,
-    ONE_SERVER_EACH,
-    Naming,
-    Origin,
-    guess_about_rivals,
-    is_loopback,
-    writers_of,
-)
+from kingslayer.addons.histories.identities import ONE_SERVER_EACH, guess_about_rivals, writers_of
 from kingslayer.addons.histories.reading import APART_NS, Imported
 from kingslayer.api.errors import HistoryError
 from kingslayer.formats.campaigns import LibraryLine, wins_in
 from kingslayer.formats.leader_lines import Elected, LeaderLines
+from kingslayer.formats.line_origins import BY_FILE, BY_NAME, BY_PREFIX, Naming, Origin, is_loopback
 from kingslayer.history.history import History
 from kingslayer.history.op import STATUS, Op
 from kingslayer.options.limits import cut

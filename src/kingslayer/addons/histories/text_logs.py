@@ -9,7 +9,6 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from kingslayer.addons.histories.identities import prefix_of
 from kingslayer.addons.histories.maps import Maps
 from kingslayer.addons.histories.names import Renames
 from kingslayer.addons.histories.records import Records
@@ -19,6 +18,7 @@ from kingslayer.addons.histories.text import Text
 from kingslayer.api.errors import HistoryError, UsageError
 from kingslayer.formats.json_values import checked
 from kingslayer.formats.leader_lines import GROUPS
+from kingslayer.formats.line_origins import prefix_of
 from kingslayer.text.text_files import read_pieces
 
 _COLOUR: Final = re.compile(r"\x1b\[[0-9;]*m")

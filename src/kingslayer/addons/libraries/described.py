@@ -8,6 +8,7 @@ from __future__ import annotations
 import dataclasses
 import os
 from collections.abc import Callable, Collection, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Annotated, Any, Final, Literal
 
@@ -19,6 +20,7 @@ from kingslayer.addons.libraries.jobs.subject import QueueSubject
 from kingslayer.addons.libraries.library.programs import WorkerCommand
 from kingslayer.addons.libraries.library.run import Workers, library_of
 from kingslayer.addons.libraries.library.subject import LEADER, LOCK, SEMAPHORE, Library
+from kingslayer.addons.libraries.shared import checks
 from kingslayer.addons.libraries.shared.commands import SERVER, complete
 from kingslayer.addons.libraries.shared.server import NODES, Address, Server, addressed
 from kingslayer.addons.libraries.shared.variation import replay_of
@@ -31,6 +33,7 @@ from kingslayer.harness.run.observer import Observer, Result
 from kingslayer.harness.run.runner import Run
 from kingslayer.harness.signals import interrupt
 from kingslayer.harness.signals.watchdog import BLOCKED_S
+from kingslayer.harness.subjects.descriptions import DescribedRun
 from kingslayer.options.config import OPTIONS
 from kingslayer.options.option import Option
 from kingslayer.options.settings_files import read_toml
@@ -92,7 +95,7 @@ class _ServerTable(msgspec.Struct, kw_only=True):
     setup: Words | None = None
 
 
-class Described:
+class Described(DescribedRun):
     """The workers of a description, with the options of one run.
 
     Args:
@@ -137,6 +140,11 @@ class Described:
     def check(self) -> str:
         """What is checked: leader, lock, semaphore or jobs."""
         return self._table.check
+
+    def test(self, store: Path, observer: Observer) -> None:
+        """Do the run, and raise AnomalyFound or Inconclusive unless it is valid."""
+        # `depth` counts the calls up to the user's line that a warning should name. This test has no such line.
+        checks.complete(partial(self.prepare, store, observer), depth=0)
 
     def run(self, store: Path, observer: Observer) -> Result:
         """Build the program, and do one run.

@@ -24,9 +24,9 @@ from kingslayer.options.config import RunConfig
 
 
 class Rerun:
-    """A subprocess that reruns the user's test or script. It has the same interface as children.Child."""
+    """A subprocess that reruns the user's test or script. It shows no progress: the output is the test's."""
 
-    def __init__(self, config: RunConfig, store: Path | None = None) -> None:
+    def __init__(self, config: RunConfig, store: Path | None = None, *, shows_progress: bool = False) -> None:
         self._config = config
         self._store = store
         self._files = ExitStack()

@@ -10,6 +10,7 @@ import pytest
 from kingslayer.addons.maelstrom.options import Options
 from kingslayer.addons.maelstrom.run import MaelstromResult, run
 from kingslayer.api.errors import HarnessError
+from kingslayer.harness.plugin import options
 from kingslayer.harness.plugin.log import PytestLog
 from kingslayer.harness.plugin.runs import passing_on_signals, require_valid
 from kingslayer.harness.signals.interrupt import Interrupted
@@ -64,3 +65,10 @@ class Maelstrom:
         if self._session is None:
             pytest.exit(why, returncode=pytest.ExitCode.INTERRUPTED)
         self._session.shouldstop = why
+
+
+def create(request: pytest.FixtureRequest) -> Maelstrom:
+    """Return the fixture's value, with the session's options as its defaults."""
+    time_limit = options.value(request.config, "--cluster-time-limit")
+    seed = options.value(request.config, "--cluster-seed")
+    return Maelstrom(options.store(request.config), request.session, time_limit=time_limit, seed=seed)

@@ -25,6 +25,9 @@ class _Programs(SubjectKind):
     def node_names(self, config: RunConfig) -> list[str]:
         return Options.of(config).names
 
+    def entry_point(self, config: RunConfig) -> str:
+        return str(config.subject_options["bin"])
+
     def respelled(self, config: RunConfig) -> RunConfig:
         return Options.of(config).config()
 

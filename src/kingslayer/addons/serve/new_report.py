@@ -5,8 +5,8 @@ from __future__ import annotations
 import sys
 from pathlib import Path
 
-from kingslayer.addons.histories.check import report_text
 from kingslayer.api.errors import HarnessError
+from kingslayer.harness.stored_runs import report_text
 
 if __name__ == "__main__":
     try:

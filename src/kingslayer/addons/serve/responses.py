@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import os
+from functools import cache
 from pathlib import Path
 from typing import Any
 
+import jinja2
 from starlette.exceptions import HTTPException
 from starlette.requests import Request
 from starlette.responses import HTMLResponse, Response
@@ -20,12 +22,12 @@ def html(text: str, status: int = 200, *, is_report: bool = False) -> Response:
     A stored report may have come from somebody else. The policy in the header lets no script in it run but ours.
     """
     headers = {"Content-Security-Policy": f"{pages.policy()}; frame-ancestors 'none'", "Cache-Control": "no-cache"}
-    return HTMLResponse(text.replace("<!--menu-->", pages.page("menu.html", is_report=is_report), 1), status, headers)
+    return HTMLResponse(text.replace("<!--menu-->", _render("menu.html", is_report=is_report), 1), status, headers)
 
 
 def page(template: str, status: int = 200, **values: Any) -> Response:
     """Return the page that a template gives for these values."""
-    return html(pages.page(template, **values), status)
+    return html(_render(template, **values), status)
 
 
 def folder_of(request: Request, path: str | None = None) -> RunFolder:
@@ -51,3 +53,14 @@ def number(text: str) -> int:
     if not text.isdecimal() or len(text) > 12:
         raise HTTPException(400, f"{text[:40]!r} in the URL is not a number.")
     return int(text)
+
+
+def _render(template: str, **values: Any) -> str:
+    return _environment().get_template(template).render(**values)
+
+
+@cache
+def _environment() -> jinja2.Environment:
+    """Return the server's own templates, together with those of the reports."""
+    loaders = [jinja2.PackageLoader(package) for package in ("kingslayer.addons.serve", "kingslayer.reports")]
+    return pages.shared_environment().overlay(loader=jinja2.ChoiceLoader(loaders))

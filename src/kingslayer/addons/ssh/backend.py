@@ -16,10 +16,11 @@ from pathlib import Path
 from typing import Final
 
 from kingslayer.addons.ssh.hosts import read_hosts
-from kingslayer.addons.ssh.machine import ProbedHost, look_at
+from kingslayer.addons.ssh.machine import ProbedHost, clean, look_at
 from kingslayer.api.errors import ClusterError, UsageError
 from kingslayer.api.protocols import Node, Unavailable
 from kingslayer.clusters.backends.agent_connection import AgentConnection
+from kingslayer.clusters.backends.choice import HasHosts
 from kingslayer.clusters.backends.endpoint import HarnessEndpoint
 from kingslayer.clusters.backends.remote_backend import RemoteBackend
 from kingslayer.clusters.backends.remote_node import RemoteNode, check_cluster
@@ -31,7 +32,7 @@ RENEW_S: Final = 1.0
 CLOCK_LOOKS: Final = 5
 
 
-class SshBackend(RemoteBackend):
+class SshBackend(RemoteBackend, HasHosts):
     """Implements kingslayer.api.protocols.Backend with the user's own machines.
 
     Args:
@@ -47,6 +48,14 @@ class SshBackend(RemoteBackend):
         self._machines: list[ProbedHost] = []
         self._renewals: list[asyncio.Task[None]] = []
         self._clocks_ms: list[float] = []
+
+    def host_count(self) -> int:
+        """Return the number of hosts that the user has named."""
+        return len(self._hosts)
+
+    def clean(self) -> tuple[list[str], list[str]]:
+        """Remove everything of this project from the hosts; see `machine.clean`."""
+        return clean(self._hosts)
 
     def probe(self) -> Unavailable | None:
         """Connect to every host, and find out what all of them can do."""

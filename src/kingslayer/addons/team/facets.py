@@ -32,18 +32,15 @@ from kingslayer.addons.team.tasks.card_index import CardIndex, NoTaskError, Tick
 from kingslayer.addons.team.tasks.claiming import Claimer, NotFreeError
 from kingslayer.addons.team.tasks.claims import ClaimedTask, ClaimKeys
 from kingslayer.api.errors import Definite, Indefinite, UsageError
-from kingslayer.api.facets import Claim, ElectionEvent, Facet, Grant, Leadership, Task, TaskStatus
-from kingslayer.api.protocols import Node
+from kingslayer.api.facets import Claim, ElectionEvent, Grant, Leadership, Task, TaskStatus
+from kingslayer.api.protocols import FacetFactory, Node
 from kingslayer.clusters.systems.shared.elections import Won, changes_of_leader
 
 POLL_S: Final = 0.05
 """How often a client that waits for a lock or a leader asks again."""
-SUFFIX: Final = "=team"
 PROJECT: Final = "workload"
 PID: Final = 1
 """A hold stores its agent's PID. The real one would give each simulated run other data."""
-
-FacetFactory = Callable[[Any, Mapping[str, Any]], Facet]
 
 
 class _TeamFacet:
@@ -57,6 +54,11 @@ class _TeamFacet:
 
     def __init__(self, facets: Mapping[str, FacetFactory], node: Node, options: Mapping[str, Any]) -> None:
         self._calls = {name: FacetClients([partial(facets[name], node, options)], node.name) for name in self.needs}
+
+    @classmethod
+    def factory(cls, facets: Mapping[str, FacetFactory]) -> FacetFactory | None:
+        """Return the factory of this client; None if the system lacks one of `needs`."""
+        return partial(cls, facets) if all(needed in facets for needed in cls.needs) else None
 
     async def open(self) -> None:
         """Force the library's lazy connections open with a dummy read."""
@@ -166,6 +168,18 @@ class TeamTasks(_TeamFacet):
     """A task queue client that uses kingslayer.team. Claims are never renewed, so they time out."""
 
     needs = ("register", "leases", "keyspace")
+
+    @classmethod
+    def factory(cls, facets: Mapping[str, FacetFactory]) -> FacetFactory | None:
+        """Return the factory of this client. A system that lacks one of `needs` gets its own facet "tasks"."""
+        adapted = super().factory(facets)
+        if adapted or "tasks=team" in facets or "tasks" not in facets:
+            return adapted
+
+        missing = " and ".join(repr(needed) for needed in cls.needs if needed not in facets)
+        message = f"tasks=team on a system without {missing} is deprecated, and tests only its facet 'tasks': use that"
+        warnings.warn(message, DeprecationWarning, stacklevel=3)
+        return facets["tasks"]
 
     def __init__(self, facets: Mapping[str, FacetFactory], node: Node, options: Mapping[str, Any]) -> None:
         super().__init__(facets, node, options)
@@ -288,28 +302,3 @@ def _as_op_errors() -> Iterator[None]:
         raise Indefinite(error.message) from None
     except (NotFreeError, UsageError, cards.LostError) as error:
         raise Definite(str(error).partition("\n")[0]) from None
-
-
-KINDS: Final[Mapping[str, type[_TeamFacet]]] = {
-    f"lock{SUFFIX}": TeamLock,
-    f"election{SUFFIX}": TeamElection,
-    f"tasks{SUFFIX}": TeamTasks,
-}
-
-
-def facet_factory(facets: Mapping[str, FacetFactory], name: str) -> FacetFactory | None:
-    """Return the factory for the client called `name`: the system's own, or a kingslayer.team adapter; or None.
-
-    Release 0.1 ran "tasks=team" on the facet "tasks". A system that lacks what the library needs gets that facet.
-
-    Args:
-        name: such as "lock" or "lock=team".
-    """
-    if name in KINDS and all(needed in facets for needed in KINDS[name].needs):
-        return partial(KINDS[name], facets)
-    if name == f"tasks{SUFFIX}" and name not in facets and "tasks" in facets:
-        missing = " and ".join(repr(needed) for needed in TeamTasks.needs if needed not in facets)
-        message = f"{name} on a system without {missing} is deprecated, and tests only its facet 'tasks': use that"
-        warnings.warn(message, DeprecationWarning, stacklevel=2)
-        return facets["tasks"]
-    return facets.get(name)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Mapping
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -103,7 +102,7 @@ class Several(Memory):
 @pytest.fixture
 def broken(monkeypatch: pytest.MonkeyPatch) -> None:
     """A second backend, which does not work."""
-    backends: Mapping[str, str] = {"broken": f"{__name__}:Broken", "simulated": BACKENDS["simulated"]}
+    backends = {"broken": Broken, "simulated": BACKENDS["simulated"]}
     monkeypatch.setattr(choice, "BACKENDS", backends)
 
 

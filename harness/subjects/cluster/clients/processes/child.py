@@ -12,10 +12,10 @@ import sys
 from collections.abc import AsyncIterator, Mapping
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, cast
 
-from kingslayer.addons.team.facets import facet_factory
 from kingslayer.api.capabilities import KnowsNodes
+from kingslayer.api.protocols import Node
 from kingslayer.clusters.processes.channel import Callee
 from kingslayer.clusters.processes.frames import (
     ALIVE,
@@ -26,6 +26,7 @@ from kingslayer.clusters.processes.frames import (
     encode,
 )
 from kingslayer.harness.signals.hooks import contained
+from kingslayer.harness.subjects.cluster.clients.adapters import facet_factory
 from kingslayer.harness.subjects.cluster.registry import make_system
 
 
@@ -95,7 +96,7 @@ class _Child:
             name, node = ask.args
             make = facet_factory(self._system_facets, name)
             assert make is not None, "the session has checked the name"
-            facet = make(self._setting.nodes[node], self._setting.options)
+            facet = make(cast(Node, self._setting.nodes[node]), self._setting.options)
             self._facets[ask.facet] = facet
             return await facet.open()
 

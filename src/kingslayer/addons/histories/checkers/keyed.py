@@ -10,6 +10,7 @@ import re
 from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 from itertools import pairwise
 from typing import Final
 
@@ -365,3 +366,7 @@ def _twice(history: History, verb: str, first: RecordedOperation, second: Record
     first_at, second_at = moments(history, first.events[-1], second.events[-1])
     summary = f"{first.who} {verb} the task {task}{first_at}, and {second.who} {verb} it again{second_at}"
     return Finding("job ran twice", summary, events_of(first, second), task, wrong=second, why=f"But {rule}.")
+
+
+of_locks: Final = partial(OneHolderPerKey, "acquire")
+of_claims: Final = partial(OneHolderPerKey, "claim")

@@ -8,6 +8,7 @@ from dataclasses import KW_ONLY, dataclass
 from functools import partial
 from pathlib import Path
 from pkgutil import resolve_name
+from types import ModuleType
 from typing import Annotated, cast
 
 from kingslayer.addons.libraries.library.instance import Connect, Refusal, WorkerRecipe
@@ -97,6 +98,11 @@ class Workers:
         __tracebackhide__ = True
         check = resolve_name("kingslayer.addons.libraries.workers_check:check")  # other checks need no cluster code
         return cast(Summary, check(self, primitive, sys._getframe(1).f_globals))  # noqa: SLF001 - documented
+
+    def __kingslayer_system__(self, module: ModuleType) -> type:
+        """Return the System of these workers, for a run that names their variable in `module` as its system."""
+        system_in = resolve_name("kingslayer.addons.libraries.recipes.system:system_in")  # as in `check`
+        return cast(type, system_in(module, self))
 
     def check_claims(self) -> Summary:
         """Check that each task is handed out, to one worker at a time, and never after its completion.

@@ -103,10 +103,8 @@ class _WithInstances(_Servers):
         return Addresses(",".join(f"{member.ip}:{self.port}" for member in (node, *others)))
 
 
-def system_in(module: ModuleType, value: object) -> type | None:
-    """Return the System of a module's variable, with the primitives that fit. None if it is no `Workers`."""
-    if not isinstance(value, Workers):
-        return None
+def system_in(module: ModuleType, value: Workers) -> type:
+    """Return the System of a module's variable, with the primitives that fit."""
     primitives = primitives_in(vars(module), value)
     if not primitives:
         what = f"{module.__name__} has no Primitive whose operations are methods of {name_of(value)}"

@@ -89,6 +89,10 @@ class _Tests(SubjectKind):
     def node_names(self, config: RunConfig) -> list[str]:
         return [f"w{number + 1}" for number in range(config.nodes)]
 
+    def entry_point(self, config: RunConfig) -> str:
+        argument = next(word for word in python_arguments(config) if word.startswith("./"))
+        return argument.partition("::")[0]
+
     def is_exclusive(self, config: RunConfig) -> bool:
         return True
 
@@ -99,4 +103,4 @@ class _Tests(SubjectKind):
         return config if is_single_check else replace(config, replay=replay)
 
 
-KIND = _Tests()
+KIND: Final[SubjectKind] = _Tests()
