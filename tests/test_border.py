@@ -19,10 +19,19 @@ pytestmark = pytest.mark.slow
 
 MAY_NAME_ADDONS = ("kingslayer.addons", "kingslayer.border", "kingslayer.compat.old_names", "kingslayer.team")
 COMMAND = ("-c", "from kingslayer.harness.cli.main import main; main()")
-SESSION = ("-m", "pytest", "--cluster=3", "--cluster-system=memory", "--cluster-time-limit=1", "-k", "register")
+SESSION = (
+    "-m",
+    "pytest",
+    "--cluster=3",
+    "--cluster-system=memory",
+    "--cluster-time-limit=1",
+    "--cluster-jobs=2",
+    "-k",
+    "register",
+)
 BUGGY_RUN = (
-    "run", "coordinator", "--backend=simulated", "--nodes=3", "--workload=register", "--nemesis=partition",
-    "--option=bug=stale-reads", "--time-limit=10", "--rate=100", "--seed=1", "--seeds=10",
+    "run", "memory", "--nodes=3", "--workload=register", "--nemesis=partition",
+    "--option=bug=stale-reads", "--time-limit=10", "--rate=100", "--seed=1",
 )  # fmt: skip
 NOTE_IMPORTS = """
 import sys

@@ -59,7 +59,7 @@ def own_imports(path: Path) -> set[str]:
     return imports(path) & MODULES
 
 
-@pytest.mark.parametrize("folder", MAY_IMPORT)
+@pytest.mark.parametrize("folder", sorted(MAY_IMPORT))
 def test_imports_go_one_way(folder: str) -> None:
     """Each folder imports itself, the kernel, and the folders below it. Imports for types count, too."""
     allowed = MAY_IMPORT[folder] | {folder, "kernel"}
@@ -116,14 +116,14 @@ def test_no_subject_imports_another() -> None:
 
 
 def test_the_team_speaks_to_facets() -> None:
-    """One module of teams knows which systems there are. All others use only the facets."""
+    """One module of teams knows which systems there are. All others use only the facets, or adapt teams to them."""
     users = {
         str(path)
         for path in product_files()
         if module_name(path).startswith("kingslayer.addons.team")
         if any(name.startswith("kingslayer.clusters.systems") for name in imports(path))
     }
-    assert users <= {"src/kingslayer/addons/team/service/engines.py"}
+    assert users <= {"src/kingslayer/addons/team/service/engines.py", "src/kingslayer/addons/team/facets.py"}
 
 
 def test_the_kernel_needs_few_libraries() -> None:
