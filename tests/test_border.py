@@ -25,10 +25,10 @@ SESSION = (
     "--cluster=3",
     "--cluster-system=memory",
     "--cluster-time-limit=1",
-    "--cluster-jobs=2",
     "-k",
     "register",
 )
+CAMPAIGN = (*COMMAND, "campaign", "memory", "--workload=lock", "--nemesis=kill", "--time-limit=5")
 BUGGY_RUN = (
     "run", "memory", "--nodes=3", "--workload=register", "--nemesis=partition",
     "--option=bug=stale-reads", "--time-limit=10", "--rate=100", "--seed=1",
@@ -36,13 +36,12 @@ BUGGY_RUN = (
 NOTE_IMPORTS = """
 import sys
 
-class Notes:
-    def find_spec(self, name, *rest):
-        if name.startswith("kingslayer."):
-            with open({file!r}, "a") as file:
-                print(name, file=file)
+def note(event, arguments):
+    if event == "exec" and "/kingslayer/" in (source := getattr(arguments[0], "co_filename", "")):
+        with open({file!r}, "a") as file:
+            print(source.rpartition("/kingslayer/")[2], file=file)
 
-sys.meta_path.insert(0, Notes())
+sys.addaudithook(note)
 """
 
 
@@ -119,12 +118,13 @@ def test_a_session_imports_no_addon(tmp_path: Path) -> None:
     """Neither pytest nor the processes of its runs load an add-on."""
     imported = tmp_path / "imported.txt"
     (tmp_path / "sitecustomize.py").write_text(NOTE_IMPORTS.format(file=str(imported)))
-    done = python(*SESSION, cwd=tmp_path, path=tmp_path)
-    assert done.returncode == 0, done.stdout
+    for argv in (SESSION, CAMPAIGN):  # a session does simulated runs in its own process, and a campaign does not
+        done = python(*argv, cwd=tmp_path, path=tmp_path)
+        assert done.returncode == 0, done.stdout
 
     modules = imported.read_text().split()
-    assert modules.count("kingslayer.harness.run.runner") > 1, "the runs' processes take notes, too"
-    assert [name for name in modules if name.startswith("kingslayer.addons")] == []
+    assert modules.count("harness/run/runner.py") > 2, "the runs' processes take notes, too"
+    assert [name for name in modules if name.startswith("addons/")] == []
 
 
 def test_the_core_finds_and_shrinks_a_bug_alone(core: Path, tmp_path: Path) -> None:
