@@ -8,7 +8,7 @@ import pytest
 import yaml
 from click.testing import CliRunner
 
-from kingslayer.addons.histories.command import report
+from kingslayer.harness.cli.report import report
 from tests.harness.plugin.test_session_page import links, status
 from tests.source import ROOT
 
