@@ -7,7 +7,7 @@ Each module whose name has no leading underscore is one benchmark. It has:
 - `main`, which prints the figures. Without arguments it measures at full size.
 - `TINY`, the keywords with which a test calls `main`: so small that it takes about a second.
 - `REAL = True`, if it starts real clusters. Then `make soak` tests it.
-- `BROWSER = True`, if it needs Chromium. Then `make browser` tests it.
+- `BROWSER = True`, if it needs Chromium. Then tests/reports/test_browser.py tests it.
 - `LONG = True`, if even the tiny size takes too long for the gate. Then `make soak` tests it.
 """
 

@@ -1,4 +1,4 @@
-"""Fetches the servers and builds the images that the gate needs, because its tests may not: `make fetch`.
+"""Fetches the servers and builds the images that the gate needs, because its tests may not.
 
 With the names of systems as arguments, it fetches only those.
 """

@@ -13,7 +13,7 @@ from kingslayer.harness.run.judge import CRASH_LOG
 
 LOCAL = "localhost,127.0.0.1,127.0.0.0/8"
 LOG = pytest.StashKey[Path]()
-HINT = "A test of the gate may not download. Run `make fetch` first; tests/fetch.py lists what it fetches."
+HINT = "A test of the gate may not download. Run `python -m tests.fetch` first."
 
 
 @pytest.fixture(scope="session", autouse=True)

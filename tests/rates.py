@@ -2,6 +2,10 @@
 
 Each test has a lowest rate: RATE, or that of its mark `soak(rate=0.4)`. The session fails if a test passed so rarely
 that luck does not explain it. One miss decides nothing, so a test that misses gets more runs, and all of them count.
+A false accusation or an error of the harness is never bad luck. A run that misses a planted race or a fault's moment
+is, and so is one with too few operations.
+
+One round can take several hours on two cores. More processes than cores make the tests miss their races.
 """
 
 from __future__ import annotations

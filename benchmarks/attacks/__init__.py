@@ -1,1 +1,1 @@
-"""Long attacks on the harness itself: `make attacks`."""
+"""Long attacks on the harness itself, and searches for known bugs."""

@@ -51,7 +51,8 @@ The systems `coordinator` and `memory` have bugs that `--option bug=NAME` switch
 bug.
 
 The first table shows what the suite finds by itself. The others give a workload and faults that were chosen for each
-bug. `make bugs` writes this page. It searches five times for each bug, with new seeds until a run is invalid. A bug
+bug. `python -m benchmarks.attacks.bugs` writes this page. It searches five times for each bug, with new seeds
+until a run is invalid. A bug
 without a count was found by all five searches of 0.2.0. `benchmarks/attacks/bugs.jsonl` has the times and
 the anomalies.
 """

@@ -40,7 +40,7 @@ from tests.checkers.models import test_examples_of_the_page as models
 from tests.source import ROOT
 
 FOLDER = ROOT / "docs" / "anomalies"
-MADE = "<!-- Written by `make pictures`, from src/kingslayer/history/kinds.toml. -->\n"
+MADE = "<!-- Written by benchmarks/manual/anomalies.py, from src/kingslayer/history/kinds.toml. -->\n"
 CHECKERS = {
     "jobs": [AtLeastOnce(10, ["w1"]), AtMostOnce(), NeverAtTheSameTime()],
     "periodic": [OncePerPeriod(1), EveryPeriod(1, wait_s=1)],

@@ -1,4 +1,4 @@
-"""Runs the examples of this folder, each in an environment of its own. Run: make libraries
+"""Runs the examples of this folder, each in an environment of its own. Arguments name some of them.
 
     python examples/libraries/run.py [NAME | NAME/requirements-X.txt]... [-- options of pytest]
 

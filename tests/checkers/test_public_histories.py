@@ -1,6 +1,13 @@
 """Recorded histories of real systems get the verdict that their source gives.
 
-They are not part of the project. CONTRIBUTING.md says where they come from, and how to lay them out.
+They have their own licences, and are not part of the project. Without them the test is skipped. They are test data of
+Knossos (https://github.com/jepsen-io/knossos), Porcupine (https://github.com/anishathalye/porcupine) and elle-cli
+(https://github.com/ligurio/elle-cli).
+
+Set KINGSLAYER_PUBLIC_HISTORIES to a folder with one folder for each source; Porcupine's logs of Jepsen go into
+porcupine/jepsen. In each, a file expected.json gives the verdicts of that project's own tests:
+
+    {"files": {"cas-register/bad/cas-failure.edn": {"model": "cas-register", "expected": false}}}
 """
 
 from __future__ import annotations
@@ -39,7 +46,7 @@ _WRONGLY_PASSED = {"rw-register.json"}
 _WITHOUT_CLIENTS = {"mongodb-v0-ack-rollback-.edn"}
 """The file has events of the nemesis alone."""
 
-_ABSENT = pytest.param(None, "", None, marks=pytest.mark.skip("no public histories: see CONTRIBUTING.md"))
+_ABSENT = pytest.param(None, "", None, marks=pytest.mark.skip("no public histories: see this file's docstring"))
 _ENTRIES = _entries() or [_ABSENT]
 assert not _NAMED or _ENTRIES != [_ABSENT], f"KINGSLAYER_PUBLIC_HISTORIES: {_FOLDER} has no */expected.json"
 

@@ -1,4 +1,4 @@
-"""The first seeds of `make seeds`."""
+"""The first seeds of `python -m benchmarks.simulated.runs`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A real browser clicks through every page: `make browser`."""
+"""A real browser clicks through every page."""
 
 from __future__ import annotations
 

@@ -56,7 +56,8 @@ from tests.type_check import assert_typed
 NODES = ["n1", "n2", "n3"]
 REPORTS = [ROOT / name for name in re.findall(r"`(examples/\S+\.md)`", (ROOT / "docs/findings.md").read_text())]
 """The bug reports that lie beside their scripts."""
-PAGES = sorted({*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), *REPORTS} - {*ROOT.glob("docs/anomalies/[a-z]*.md")})
+GUIDES = {*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), ROOT / "benchmarks/README.md"}
+PAGES = sorted({*GUIDES, *REPORTS} - {*ROOT.glob("docs/anomalies/[a-z]*.md")})
 """Without those that a program writes: tests/repository/test_anomaly_pages.py checks them."""
 PLACEHOLDER = re.compile(r"[A-Z]{1,}…?|.*…")
 
@@ -424,13 +425,14 @@ def test_all_choices_are_described(name: str, choices: Callable[[], set[str]]) -
     assert choices() - set(re.findall(r"[\w:-]+", " ".join(map("".join, entries)))) == set()
 
 
-def test_every_target_of_make_can_be_found() -> None:
-    """CONTRIBUTING.md names each target that `make` alone does not list."""
-    unlisted = re.findall(r"^([a-z-]+):(?!.*## )", (ROOT / "Makefile").read_text(), re.MULTILINE)
-    assert set(unlisted) <= {words[0] for words in commands(ROOT / "CONTRIBUTING.md", "make")}
-
-
 def test_the_help_is_in_the_reference() -> None:
     """Each command is in the table of commands."""
     text = (ROOT / "docs" / "reference.md").read_text()
     assert [name for name in cli.commands if f"kingslayer {name}" not in text and f"`{name}`" not in text] == []
+
+
+def test_every_target_of_make_can_be_found() -> None:
+    """`make` alone lists each target of the Makefile, and they stay few."""
+    makefile = (ROOT / "Makefile").read_text()
+    assert re.findall(r"^([a-z-]+):(?!.*## )", makefile, re.MULTILINE) == []
+    assert len(re.findall(r"^[a-z-]+:", makefile, re.MULTILINE)) <= 12

@@ -1,1 +1,1 @@
-"""How many published bugs of released systems does the general search find? `make known-bugs` says."""
+"""How many published bugs of released systems does the general search find?"""

@@ -18,7 +18,7 @@ SOURCES: Final[Mapping[str, Sequence[ArchiveSource]]] = {
 }
 
 WITH_PUBLISHED_BUGS: Final = ("2.11.1", "2.11.2", "2.12.0", "2.12.1", "2.14.0", "2.14.5", "2.15.0")
-"""The bad and fixed versions of `make known-bugs` that Debian and conda-forge lack. Their last source is the wheel,
+"""The bad and fixed versions of published bugs that Debian and conda-forge lack. Their last source is the wheel,
 which is not upstream's own. SHA256SUMS has them for x86_64."""
 
 VERSIONS: Final = tuple(SOURCES)

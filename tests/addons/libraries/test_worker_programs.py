@@ -303,5 +303,5 @@ def test_an_option_of_clusters_is_refused(wording):
 
 @pytest.mark.parametrize("file", sorted((ROOT / "examples/libraries").glob("*/*.toml")), ids=lambda file: file.stem)
 def test_the_examples_are_descriptions(file):
-    """Their runs need Java or Go, so `make libraries` does them."""
+    """Their runs need Java or Go, so `python examples/libraries/run.py` does them."""
     assert Described(str(file), {}, lambda option: option.flag).check in ("leader", "lock")

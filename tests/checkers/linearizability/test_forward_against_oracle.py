@@ -119,7 +119,7 @@ def test_small_histories_get_the_oracles_verdict(name: str, request: pytest.Fixt
     """1,000 histories of each model, and 3,000 in the soak, get the verdict that trying every order gives.
 
     Half of them with beams that do, half with beams that do not; 500 of each half in the kernel's plain form too.
-    Far more are tried by `make fuzz`; that fewer notice a broken engine is shown by test_forward_mutations.py.
+    fuzz_checkers.py tries far more; that fewer notice a broken engine is shown by test_forward_mutations.py.
     """
     rng = random.Random(request.node.name)
     verdicts = []

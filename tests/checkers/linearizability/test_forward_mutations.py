@@ -22,7 +22,7 @@ from tests.checkers.linearizability.test_forward_against_oracle import (
 )
 from tests.seeds import seed_count
 
-pytestmark = pytest.mark.soak  # like `make mutants`, it tests the tests
+pytestmark = pytest.mark.soak  # like `python -m benchmarks.searches.mutants`, it tests the tests
 
 _LAYERS = ("configs", "steps", "frontier", "moves", "forward")
 NAMES = [*REGISTERS, *OBJECTS]

@@ -1,4 +1,7 @@
-"""The faults that depend on the CPU, on a real ARM kernel in an emulator."""
+"""The faults that depend on the CPU, on a real ARM kernel in an emulator.
+
+The kernel is Debian's. The tests need the package qemu-system-arm.
+"""
 
 from __future__ import annotations
 

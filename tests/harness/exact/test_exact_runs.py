@@ -1,4 +1,9 @@
-"""Runs in the emulator. Their times are virtual, so no test here depends on the load of this machine."""
+"""Runs in the emulator. Their times are virtual, so no test here depends on the load of this machine.
+
+One test compares an exact run on this CPU with the stored one. It is skipped if this Python, Debian's packages or the
+path of the cache give another history. An export has no such limit: set KINGSLAYER_EXACT_EXPORT to one from another
+machine.
+"""
 
 from __future__ import annotations
 

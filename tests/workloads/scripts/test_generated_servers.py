@@ -27,7 +27,7 @@ SUBTLE = [
     "tasks, fullest: status EXPIRED gone NONE",
     "tasks, fullest: heartbeat DEAD no RENEW",
 ]
-"""Each of these needs a script of its own. `make generated` runs all servers."""
+"""Each of these needs a script of its own. `python -m benchmarks.generated` runs all servers."""
 
 
 @pytest.mark.parametrize("name", SUBTLE)

@@ -39,7 +39,7 @@ def test_the_rows_name_what_exists():
         for topic in tomllib.loads((ROOT / "src/kingslayer/history/kinds.toml").read_text()).values()
         for kind in topic
     }
-    page = (ROOT / "docs/findings.md").read_text().partition("make known-bugs")[2]
+    page = (ROOT / "docs/findings.md").read_text().partition("python -m benchmarks.attacks.known_bugs")[2]
     for row in read_rows():
         fits = row.fits
         assert fits != Fits()

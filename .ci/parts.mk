@@ -1,0 +1,28 @@
+# The parts of `make test` and `make test-all`, which run side by side. CI gives some of them a machine of their own.
+# The tests that start no cluster. Some of them wait, so they get more processes than there are cores.
+LOCAL := $(PARALLEL) $(shell expr $(CORES) + 2)
+# Each process has one cluster at a time.
+CLUSTERS := $(PARALLEL) 3
+SYNC := $(if $(filter output-sync,$(.FEATURES)),--output-sync)
+
+.PHONY: fetch quick rest rest-local rest-real
+
+# Fetch the servers and build the images that `make test-all` needs; its tests download nothing.
+fetch: .venv/.kernels
+	$(BIN)/python -m tests.fetch
+
+# `make test` without lint and types.
+quick: .venv/.kernels
+	$(BIN)/python -m tests.fetch etcd
+	$(PYTEST) $(PARALLEL) $(CORES) -m 'not slow'
+
+# The parts run side by side, because the tests on real nodes mostly wait. Each prints its output when it ends.
+# What `make test-all` adds to `make test`.
+rest: .venv/.kernels
+	$(BIN)/python -m tests.same_host $(BESIDE) $(SYNC) rest-real rest-local docs
+
+rest-local: fetch
+	$(PYTEST) $(LOCAL) -m 'slow and not real'
+
+rest-real: fetch
+	$(PYTEST) $(CLUSTERS) -m 'slow and real'
