@@ -61,7 +61,9 @@ def together(history):
 class HardCases(Memory):
     name = "hard"
     info = replace(
-        Memory.info, options={"mistake": ()}, extends=[window, payments, pool, barrier, "../../examples/own/bucket.py"]
+        Memory.info,
+        options={"mistake": ()},
+        extends=[window, payments, pool, barrier, "../../../examples/own/bucket.py"],
     )
 
     def __init__(self, version, options):

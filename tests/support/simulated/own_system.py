@@ -13,7 +13,7 @@ class Semaphores(Memory):
     """The server of examples/own/semaphore, with its bugs."""
 
     name = "semaphores"
-    info = replace(Memory.info, options={"mistake": ()}, extends="../../examples/own/semaphore/checks.py")
+    info = replace(Memory.info, options={"mistake": ()}, extends="../../../examples/own/semaphore/checks.py")
 
     def __init__(self, version, options):
         super().__init__(version, options)
