@@ -49,7 +49,8 @@ def pytest_configure(config: pytest.Config) -> None:
     config.pluginmanager.import_plugin("tests.wording")
     config.pluginmanager.import_plugin("tests.tiers")
     config.pluginmanager.import_plugin("tests.costs")
-    config.pluginmanager.import_plugin("tests.support.real.backends")
+    if hasattr(os, "fork"):  # on Windows, only the tests that need no nodes can run
+        config.pluginmanager.import_plugin("tests.support.real.backends")
     config.pluginmanager.register(failed_runs)
     config.pluginmanager.import_plugin("tests.chance")
     config.pluginmanager.import_plugin("tests.rates" if config.getoption("soak") else "tests.gate")
