@@ -31,8 +31,8 @@ def store_named(system: object, name: object) -> Store:
     return stores[str(name)]
 
 
-def check_machines(system: object, params: Mapping[str, Any]) -> None:
-    """Raise UsageError if a fault names a store, or a member of one, that the system lacks."""
+def check_machines(system: object, params: Mapping[str, Any], nodes: Sequence[str]) -> None:
+    """Raise UsageError if a fault names a store, a member of one, or the end of a link that the system lacks."""
     stores = [store_named(system, params[GROUP])] if GROUP in params else stores_of(system).values()
     members = [member for store in stores for member in store.members]
     named = [*params.get("beside", ()), *(params.get(MEMBERS, ()) if GROUP in params else ())]
@@ -41,6 +41,14 @@ def check_machines(system: object, params: Mapping[str, Any]) -> None:
         raise UsageError(f"a fault names {unknown[0]!r}, which is not a member of its store", hint)
     if GROUP in params:
         with_targets(params, members)
+
+    machines = [machine for store in stores for machine in store.machines]
+    links = params.get("links")
+    ends = [name for link in links for name in link] if isinstance(links, list | tuple) else []
+    if strangers := [name for name in ends if name not in (*machines, *nodes)]:
+        raise UsageError(
+            f"a link ends at {strangers[0]!r}, which is no machine", f"choose from {', '.join((*nodes, *machines))}"
+        )
 
 
 def with_targets(params: Mapping[str, Any], members: Sequence[str]) -> dict[str, Any]:

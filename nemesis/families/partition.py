@@ -30,7 +30,7 @@ HINT = "the firewall rules do not work as they should: try --backend netns, and 
 SHAPED_POLLS_MAX = POLLS_MAX + int(2 * DELAY_MS_MAX / 1000 / PAUSE_S)
 """Enough polls for the longest delay of packets, with its jitter."""
 
-_NOT_LISTED = ("heal", "unheard", "shares", "zones", "beside")
+_NOT_LISTED = ("heal", "unheard", "shares", "zones", "beside", "links")
 
 T = TypeVar("T")
 
@@ -48,6 +48,7 @@ class PartitionParams(Params, frozen=True):
         zones: the machines of all other groups stand with the best connected side, as when a zone is lost. Otherwise
             they keep all their links.
         beside: members of stores that stand with the first node, or with the leader that is isolated.
+        links: pairs of a sender and a receiver, among nodes and members of stores. Only these are cut, one way.
     """
 
     shape: Shape
@@ -58,9 +59,12 @@ class PartitionParams(Params, frozen=True):
     members: tuple[str, ...] | UnsetType = UNSET
     zones: bool | UnsetType = UNSET
     beside: tuple[str, ...] | UnsetType = UNSET
+    links: tuple[tuple[str, str], ...] | UnsetType = UNSET
 
     def __post_init__(self) -> None:
-        if not self.group:
+        if self.links is not UNSET and (not self.links or any(sender == receiver for sender, receiver in self.links)):
+            raise ValueError("`links` needs pairs of different machines")
+        if not (self.group or self.links):
             check_order(self.shape, self.order)
         if self.members and not self.group:
             raise ValueError("`members` needs the `group` to which they belong")
@@ -177,6 +181,9 @@ class Partition(Cut):
         If the fault aims at the leader and none is known, the first of the order takes its place.
         """
         params = self._params
+        if params.links:
+            return await self._cut_links(params.links)
+
         divided = self._group
         order = params.order
         if params.group:
@@ -198,6 +205,21 @@ class Partition(Cut):
         if aims_at_leader:
             details |= {"leader": leader} if leader else {"note": f"{NO_LEADER}, hit {first}"}
         return details
+
+    async def _cut_links(self, links: Collection[tuple[str, str]]) -> dict[str, Any]:
+        """Cut single links. A member of a store is lost if it no longer reaches any node, or any other member."""
+        cut = {name: frozenset(sender for sender, receiver in links if receiver == name) for name in self._machines}
+
+        def is_apart(member: str, others: Collection[str]) -> bool:
+            return bool(others) and all(other in cut[member] or member in cut[other] for other in others)
+
+        lost_members = [
+            member
+            for store in stores_of(self._cluster.system).values()
+            for member in store.members
+            if is_apart(member, self._group.nodes) or is_apart(member, {*store.members} - {member})
+        ]
+        return {"shape": "links"} | self._unheard(cut) | await self.make(cut, lost_members)
 
     def _unheard(self, cut: Grudge) -> dict[str, Any]:
         """Return the cut links between nodes, from which checkers find majorities, and apart from them all links."""

@@ -261,7 +261,7 @@ def _step(table: FaultTable, nodes: Sequence[str], time_limit_s: float, random: 
 
     For a fault with a trigger event, the step spans the whole window: from the start of the wait to the latest heal.
     """
-    params = _completed_params(table.kind, table.params, nodes, random)
+    params = completed_params(table.kind, table.params, nodes, random)
     if table.when:
         if table.at is not None:
             raise UsageError("the fault has both `at` and `when`", "give only one of them")
@@ -304,7 +304,7 @@ def _step(table: FaultTable, nodes: Sequence[str], time_limit_s: float, random: 
     return step
 
 
-def _completed_params(kind: str, explicit: dict[str, Any], nodes: Sequence[str], random: Random) -> dict[str, Any]:
+def completed_params(kind: str, explicit: dict[str, Any], nodes: Sequence[str], random: Random) -> dict[str, Any]:
     """Complete the parameters of a fault.
 
     If the file gives no parameters, all are random. Otherwise only the target nodes and a partition's node order are

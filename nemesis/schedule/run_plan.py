@@ -289,7 +289,7 @@ def check_possible(schedule: Schedule, config: RunConfig, backend: Backend, syst
         UsageError: one is not possible; the message says which and why.
     """
     for step in schedule.steps:
-        check_machines(system, step.params)
+        check_machines(system, step.params, config.node_names())
         # Without statuses, a new leader can still be read from the logs, or be guessed in an episode.
         visible_without_status = (
             (LOG_LINE, BECAME_LEADER) if step.episode or info_of(system).leader_lines else (LOG_LINE,)

@@ -26,7 +26,7 @@ HOW_TO_CHOOSE: Final = (
 def open_partitions(schedule: Schedule) -> list[Step]:
     """Return the partitions of the nodes that do not say what happens to the links to the store."""
     partitions = (step for step in schedule.steps if step.kind == PARTITION)
-    return [step for step in partitions if step.params.keys().isdisjoint((ZONES, GROUP, "beside"))]
+    return [step for step in partitions if step.params.keys().isdisjoint((ZONES, GROUP, "beside", "links"))]
 
 
 def played_twice(schedule: Schedule, length_s: float) -> Schedule:
