@@ -7,7 +7,7 @@ long histories quickly.
 from __future__ import annotations
 
 import itertools
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from random import Random
 from types import MappingProxyType
@@ -59,13 +59,18 @@ class RegisterClient(FacetClient):
 
     _facet: Register
 
+    def __init__(self, facet: Register, own_keys: Collection[Any] = ()) -> None:
+        super().__init__(facet)
+        self._own_keys = own_keys
+
     async def invoke(self, call: Call) -> Any:
         """Do one call; return the value that was read, or else the value of the call."""
-        if type(call.key) is str and call.key.startswith(BIG):
+        is_free = call.key in self._own_keys  # a test may write any value
+        if type(call.key) is str and call.key.startswith(BIG) and not is_free:
             return await self._invoke_padded(call)
         if call.f == "read":
             value = await self._facet.read(call.key)
-            require(_is_possible_value(value), "register.read", value, VALUES, ImpossibleValue)
+            require(is_free or _is_possible_value(value), "register.read", value, VALUES, ImpossibleValue)
             return value
         if call.f == "write" and call.value is None:
             await cast(Deletes, self._facet).delete(call.key)
@@ -80,7 +85,11 @@ class RegisterClient(FacetClient):
                 observed = reason.observed
                 rule = f"as the observed value, {VALUES}"
                 require(
-                    observed is UNSET or _is_possible_value(observed), "register.cas", observed, rule, ImpossibleValue
+                    is_free or observed is UNSET or _is_possible_value(observed),
+                    "register.cas",
+                    observed,
+                    rule,
+                    ImpossibleValue,
                 )
                 raise
         else:
@@ -200,6 +209,7 @@ class RegisterWorkload:
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         self._used: list[str] = []
+        self._own_keys: set[Any] = set()
         self._has_cas = options.get("cas") != "no"
         self._writes_fresh_keys = options.get("witnesses") == "yes"
         # The subclasses store lists, whose models have no delete.
@@ -210,7 +220,7 @@ class RegisterWorkload:
 
     def client(self, facet: Register) -> Client:
         """Return a client that performs this workload's operations through the system's register client."""
-        return RegisterClient(facet)
+        return RegisterClient(facet, self._own_keys)
 
     def generator(self) -> Generator:
         """Return an infinite generator of operations, which moves through a series of fresh keys."""
@@ -234,6 +244,12 @@ class RegisterWorkload:
     def checkers(self) -> Sequence[Checker]:
         """Return the checkers for each key's consistency, and for liveness after the last heal."""
         return (checker_for(self.model), Liveness((READ.f, self.traits.stores[0]), STUCK_S))
+
+    def add_own_key(self, key: Any) -> None:
+        """Note a key that a test uses, so that it is read at the end, too."""
+        if key not in self._own_keys:
+            self._own_keys.add(key)
+            self._used.append(key)
 
     def on_key(self, key: str) -> Generator:
         """Return a generator of OPS_PER_KEY reads, writes and compare-and-sets on one key."""

@@ -111,6 +111,10 @@ class OwnKeys:
         self._by_task[key.name] = key
         return key
 
+    def named(self, name: str) -> Key:
+        """Return the key that a test calls by this name."""
+        return self._by_task.setdefault(name, Key(name))
+
     def has_free_ttl(self, f: str) -> bool:
         """Return whether kingslayer chooses the time to live of an operation."""
         operation = self.signatures[f].operation

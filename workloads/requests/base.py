@@ -1,0 +1,154 @@
+"""What the clients of a test have in common: the answer to a request, and the memory of their grants."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
+
+from kingslayer.api.errors import UsageError
+from kingslayer.api.features import Features
+from kingslayer.history.op import HOLDER, Call, EventType
+from kingslayer.workloads.workload import Workload
+
+
+@dataclass(frozen=True)
+class Answer:
+    """How a request of a test has ended. It is true only if the operation certainly happened.
+
+    A release or a renewal to which the service said no is false, too.
+
+    Attributes:
+        outcome: "ok"; "fail" if it certainly had no effect; "info" if it may have had one, as after a timeout.
+        value: what the operation returns, such as the value of a read or a Grant. None unless the outcome is "ok".
+        error: why it is not true.
+    """
+
+    outcome: EventType
+    value: Any = None
+    error: str = ""
+
+    def __bool__(self) -> bool:
+        return self.outcome == "ok" and not self.error
+
+    def __repr__(self) -> str:
+        return f"<{self.outcome}: {self.error or repr(self.value)}>"
+
+
+class Sent(NamedTuple):
+    """A call that has ended.
+
+    Attributes:
+        recorded: its result in the history.
+        returned: what the system's client returned last, such as a Grant.
+    """
+
+    outcome: EventType
+    error: str
+    recorded: Any
+    returned: Any
+    process: int
+
+    def answer(self, value: Any = None) -> Answer:
+        """Return the answer with this value, unless the call has failed."""
+        return Answer("ok", value) if self.outcome == "ok" else Answer(self.outcome, None, self.error)
+
+    def answer_about_hold(self) -> Answer:
+        """Return the answer to a request about a hold, to which the service says yes or no."""
+        if self.outcome == "ok" and not self.recorded["held"]:
+            return Answer("ok", False, "the service says that it has ended")
+        return self.answer(True)
+
+
+class Channel(Protocol):
+    """One recorded client at one node. After an unknown outcome, it goes on as a new process."""
+
+    node: str
+
+    @property
+    def process(self) -> int:
+        """The process of its next call."""
+
+    def send(self, call: Call, holder: int | None = None) -> Sent:
+        """Perform and record a call. `holder` is the process that got the grant which the call is about."""
+
+
+@dataclass
+class Granted:
+    """A grant that a test's client has got.
+
+    Attributes:
+        given: the object that the test has.
+        details: what the requests about it need besides.
+    """
+
+    given: Any
+    key: Any
+    process: int
+    channel: Channel
+    details: Any = None
+    is_ended: bool = False
+
+
+@dataclass
+class Memory:
+    """What all clients of one test share.
+
+    Attributes:
+        moves_holders: a holder keeps its grant on a new connection.
+        names: maps the test's own keys to those of the history.
+    """
+
+    workload: Workload
+    features: Features
+    moves_holders: bool
+    grants: list[Granted] = field(default_factory=list)
+    names: dict[Any, str] = field(default_factory=dict)
+
+
+class Requests:
+    """A test's client. Each public method sends one request, once, and returns its Answer."""
+
+    def __init__(self, channel: Channel, memory: Memory) -> None:
+        self._channel = channel
+        self._memory = memory
+
+    def __repr__(self) -> str:
+        return f"<client at {self._channel.node}>"
+
+    if TYPE_CHECKING:  # a test does not know the class, which depends on the workload
+
+        def __getattr__(self, name: str) -> Any: ...
+
+    def _send(self, f: str, key: Any = None, value: Any = None, lasts_s: float = 0.0) -> Sent:
+        return self._channel.send(Call(f, key, value, lasts_s))
+
+    def _remember(self, sent: Sent, given: Any, key: Any, details: Any = None) -> Answer:
+        """Return the answer to a request for a grant, and remember the grant."""
+        if sent.outcome == "ok":
+            self._memory.grants.append(Granted(given, key, sent.process, self._channel, details))
+        return sent.answer(given)
+
+    def _granted(self, given: Any) -> Granted:
+        """Return what is known about a grant. Raise UsageError if no client of this test has got it."""
+        if isinstance(given, Answer):
+            raise UsageError("a request needs the grant, and not the whole answer", "pass the answer's `value`")
+        latest_first = self._memory.grants[::-1]
+        same = [granted for granted in latest_first if granted.given is given]
+        equal = [granted for granted in latest_first if granted.given == given]
+        if not equal:
+            raise UsageError(f"no client of this test has got {given!r}", "assert that the request for it was granted")
+        return (same or equal)[0]
+
+    def _send_as_holder(self, granted: Granted, call: Call) -> Sent:
+        """Send a call about a grant. Another process may have got it, if the service lets a holder move."""
+        if granted.process == self._channel.process:
+            return self._channel.send(call)
+
+        if self._memory.moves_holders:
+            moved = Call(call.f, call.key, {**(call.value or {}), HOLDER: granted.process})
+            return self._channel.send(moved, granted.process)
+        if granted.channel is not self._channel:
+            hint = "send the request through the client that has got the grant"
+            raise UsageError("a grant of this service belongs to its client, so no other client can use it", hint)
+        error = "not sent: the grant belongs to a connection that this client has lost"
+        return Sent("fail", error, None, None, self._channel.process)

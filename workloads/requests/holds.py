@@ -1,0 +1,128 @@
+"""A test's requests about locks, elections and leases."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from kingslayer.api.errors import UsageError
+from kingslayer.api.facet_values import Grant, Leadership
+from kingslayer.history.op import AGAIN, FORMER, Call
+from kingslayer.primitives import roles
+from kingslayer.workloads.requests.base import Answer, Granted, Requests
+
+
+class _HoldRequests(Requests):
+    def _ask(self, f: str, given: Any, ttl_s: float | None = None) -> Answer:
+        """Send a request about a hold, also about one that has ended or was replaced."""
+        granted = self._granted(given)
+        value = self._mark_of(granted)
+        if value is None and ttl_s not in (None, granted.details):
+            value = {"ttl_s": ttl_s}
+
+        sent = self._send_as_holder(granted, Call(f, granted.key, value))
+        if f in roles.HOLD_ENDS and sent.outcome == "ok":
+            granted.is_ended = True
+        return sent.answer_about_hold()
+
+    def _mark_of(self, granted: Granted) -> dict[str, Any] | None:
+        """Return how the history names a grant that is not its holder's current one."""
+        of_holder = [
+            other for other in self._memory.grants if (other.process, other.key) == (granted.process, granted.key)
+        ]
+        if granted is of_holder[-1]:
+            return AGAIN if granted.is_ended else None
+        if granted is not of_holder[-2] or of_holder[-1].is_ended:
+            raise UsageError("a client remembers only its last two grants of a key", "use a new client for each grant")
+        return FORMER
+
+
+class LockRequests(_HoldRequests):
+    """Locks with a time to live. Nothing renews a test's lock but its own requests."""
+
+    def acquire(self, key: str, ttl_s: float) -> Answer:
+        """Wait for the lock until the request times out. The answer's value is a Grant."""
+        return self._take("acquire", key, ttl_s)
+
+    def try_acquire(self, key: str, ttl_s: float) -> Answer:
+        """Take the lock if it is free. The answer's value is a Grant."""
+        return self._take("try_acquire", key, ttl_s)
+
+    def extend(self, grant: Grant, ttl_s: float) -> Answer:
+        """Let the grant live for `ttl_s` from now."""
+        return self._ask("extend", grant, self._memory.features.allowed_ttl_s(ttl_s))
+
+    def release(self, grant: Grant) -> Answer:
+        """Give the lock back."""
+        return self._ask("release", grant)
+
+    def is_held(self, grant: Grant) -> Answer:
+        """Ask whether the grant is still valid."""
+        return self._ask("is_held", grant)
+
+    def _take(self, f: str, key: str, ttl_s: float) -> Answer:
+        allowed_s = self._memory.features.allowed_ttl_s(ttl_s)
+        sent = self._send(f, key, {"ttl_s": allowed_s})
+        return self._remember(sent, sent.returned, key, details=allowed_s)
+
+
+class ElectionRequests(_HoldRequests):
+    """Elections with one leader at a time."""
+
+    def campaign(self, election: str, candidate: str, ttl_s: float) -> Answer:
+        """Wait to be elected until the request times out. The answer's value is a Leadership."""
+        sent = self._send("campaign", election, {"id": candidate, "ttl_s": self._memory.features.allowed_ttl_s(ttl_s)})
+        return self._remember(sent, sent.returned, election)
+
+    def renew(self, election: str, leadership: Leadership) -> Answer:
+        """Keep the leadership for another time to live."""
+        return self._ask("renew", leadership)
+
+    def resign(self, election: str, leadership: Leadership) -> Answer:
+        """Step down."""
+        return self._ask("resign", leadership)
+
+    def leader(self, election: str) -> Answer:
+        """Ask who leads. The answer's value is a Leadership, or None."""
+        sent = self._send("leader", election)
+        return sent.answer(sent.returned)
+
+
+class LeaseRequests(Requests):
+    """Leases, each with at most one key. Any client can use a lease, by its id or by the Lease itself."""
+
+    def grant(self, ttl_s: float) -> Answer:
+        """Ask for a new lease. The answer's value is a Lease."""
+        names = self._memory.names
+        name = f"own{len(names)}"
+        names[name, "lease"] = name
+        sent = self._send("grant", name, {"ttl_s": self._memory.features.allowed_ttl_s(ttl_s)})
+        return self._remember(sent, sent.returned, name)
+
+    def keep_alive(self, lease: Any) -> Answer:
+        """Let the lease live for its whole time again."""
+        return self._send("keep_alive", self._name_of(lease)).answer_about_hold()
+
+    def revoke(self, lease: Any) -> Answer:
+        """End the lease, and remove its key."""
+        return self._send("revoke", self._name_of(lease)).answer_about_hold()
+
+    def attach(self, key: str, value: Any, lease: Any) -> Answer:
+        """Set a key that is removed when the lease ends. On the servers, the key is named after its lease."""
+        name = self._name_of(lease)
+        names = self._memory.names
+        has_key = any(other == name for other_key, other in names.items() if isinstance(other_key, str))
+        if (key in names or has_key) and names.get(key) != name:
+            raise UsageError("in a test, each lease has one key, and each key one lease", "grant another lease")
+        names[key] = name
+        return self._send("attach", name, value).answer()
+
+    def read(self, key: str) -> Answer:
+        """Read a key that was attached. The answer's value is None if the key is gone."""
+        if key not in self._memory.names:
+            raise UsageError(f"the test has not attached the key {key!r} to a lease")
+        sent = self._send("read", self._memory.names[key])
+        return sent.answer(sent.recorded)
+
+    def _name_of(self, lease: Any) -> str:
+        by_id = (granted.given for granted in self._memory.grants if granted.given.id == lease)
+        return str(self._granted(next(by_id, lease)).key)

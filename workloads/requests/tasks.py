@@ -1,0 +1,72 @@
+"""A test's requests to a task queue."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+import msgspec
+
+from kingslayer.api.errors import UsageError
+from kingslayer.api.facet_values import Claim, Task
+from kingslayer.history.op import AGAIN, Call
+from kingslayer.workloads.requests.base import Answer, Requests, Sent
+from kingslayer.workloads.tasks.client import naming
+
+
+class TaskRequests(Requests):
+    """Tasks and claims. The load's workers take any task that they find, so most tests want `load=False`."""
+
+    def submit(self, task: Task) -> Answer:
+        """Add a task with a new id."""
+        self._memory.names[task.id] = task.id
+        sent = self._send("submit", task.id, msgspec.to_builtins(task))
+        return sent.answer(sent.returned)
+
+    def claim(self, worker: str, capabilities: Sequence[str] = (), task: str | None = None) -> Answer:
+        """Claim this task, or any. The answer's value is a Claim."""
+        asked = {"worker": worker, "capabilities": [*capabilities]}
+        return self._claimed(self._send("claim", task and self._submitted(task), asked))
+
+    def complete(self, claim: Claim, result: Any = None) -> Answer:
+        """Report the result of a task."""
+        return self._report("complete", claim, {"result": result}, ends=True).answer()
+
+    def fail(self, claim: Claim, error: str = "failed") -> Answer:
+        """Report that the worker has failed."""
+        return self._report("fail", claim, {"error": error}, ends=True).answer()
+
+    def heartbeat(self, claim: Claim) -> Answer:
+        """Keep the claim for another timeout."""
+        return self._report("heartbeat", claim, {}, ends=False).answer()
+
+    def status(self, task: str) -> Answer:
+        """Ask for the status of a task. The answer's value is a TaskStatus, or None."""
+        sent = self._send("status", self._submitted(task))
+        return sent.answer(sent.returned)
+
+    def offer(self, claim: Claim, worker: str) -> Answer:
+        """Hand a claimed task over to another worker."""
+        return self._claimed(self._report("offer", claim, {"to": worker}, ends=False))
+
+    def steal(self, claim: Claim, worker: str, capabilities: Sequence[str] = ()) -> Answer:
+        """Take a task away from the worker with this claim."""
+        asked = naming(claim) | {"to": worker, "capabilities": [*capabilities]}
+        return self._claimed(self._send("steal", claim.task, asked))
+
+    def _submitted(self, task: str) -> str:
+        if task not in self._memory.names:
+            raise UsageError(f"the test has not submitted the task {task!r}")
+        return task
+
+    def _claimed(self, sent: Sent) -> Answer:
+        claim = msgspec.convert(sent.recorded, Claim) if sent.outcome == "ok" else None
+        return self._remember(sent, claim, claim and claim.task)
+
+    def _report(self, f: str, claim: Claim, details: dict[str, Any], *, ends: bool) -> Sent:
+        granted = self._granted(claim)
+        mark = AGAIN if granted.is_ended else {}
+        sent = self._send_as_holder(granted, Call(f, claim.task, naming(claim) | details | mark))
+        if ends and sent.outcome == "ok":
+            granted.is_ended = True
+        return sent
