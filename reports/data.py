@@ -55,6 +55,7 @@ class Headline:
         checked: the same in one line.
         known: which anomalies are known bugs, with their tickets.
         next_command: shrinks the first anomaly that is not known; empty if no stored run has one.
+        repeated_by: repeats the test that directed the run, if one did.
     """
 
     status: str
@@ -66,6 +67,7 @@ class Headline:
     checked: str = ""
     known: tuple[str, ...] = ()
     next_command: str = ""
+    repeated_by: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -264,7 +266,7 @@ def _headline(summary: Summary, history: History, duration_s: float, tickets: Se
     known_numbers = {ticket.anomaly for ticket in tickets}
     new_numbers = [number for number in range(1, len(summary.anomalies) + 1) if number not in known_numbers]
     next_command = ""
-    if new_numbers and summary.store:
+    if new_numbers and summary.store and not summary.repeated_by:
         next_command = shrink_command(summary.store, main_anomaly(summary, history, new_numbers))
 
     # Whoever has filed a bug has decided that it is not by design.
@@ -280,6 +282,7 @@ def _headline(summary: Summary, history: History, duration_s: float, tickets: Se
         checked=text.checked(summary),
         known=known_lines(summary.anomalies, tickets),
         next_command=next_command,
+        repeated_by=summary.repeated_by or "",
     )
 
 

@@ -40,6 +40,10 @@ def new_findings(folder: Path) -> list[FoundBug]:
     Raises:
         HarnessError: the folder has no such results, or they are damaged.
     """
+    return [finding for finding in _all_new_findings(folder) if finding.can_be_marked]
+
+
+def _all_new_findings(folder: Path) -> list[FoundBug]:
     if (folder / sessions.RECORD).exists():
         return Overview([sessions.read_record(folder.resolve())]).results.new
     if (folder / RUN).exists():
@@ -60,11 +64,13 @@ def new_findings(folder: Path) -> list[FoundBug]:
 
 
 def file_without_case(finding: FoundBug, folder: Path) -> Path | None:
-    """Return the known.toml in which to list a bug whose runs are gone; None if a run is left to make a case from.
+    """Return the known.toml in which to list a bug that has no run to make a case from; otherwise None.
 
     Raises:
         UsageError: the results in `folder` name a file that `triage` must not change.
     """
+    if finding.repeated_by:  # no case has the steps of an experiment
+        return KNOWN_FILE
     if _folders_of(finding):
         return None
     if (folder / sessions.RECORD).exists():

@@ -171,7 +171,7 @@ def sightings_in(
         )
         suspects = _suspects(config, neighbours)
         excuses = (entry for entry in entries for run in suspects if entry.excuses(traits, anomaly, run, history))
-        excuse = next(excuses, None)
+        excuse = None if about(anomaly.kind).is_of_test else next(excuses, None)
         if excuse is None and with_published and published_bug and published_bug.is_in(tested_config):
             excuse = Known(
                 system=config.system, version=config.version, note=published_bug.note, source=published.SOURCE

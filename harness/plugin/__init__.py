@@ -14,6 +14,7 @@ import argparse
 import functools
 import os
 from collections.abc import Callable, Generator, Iterator
+from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -27,7 +28,9 @@ if TYPE_CHECKING:
     from kingslayer.clusters.systems.kubernetes.local import ApiServer
     from kingslayer.harness.plugin.pacing import Pacing
     from kingslayer.harness.plugin.session import ClusterSession
+    from kingslayer.harness.subjects.cluster.experiment.api import Experiment
     from kingslayer.harness.subjects.cluster.standing import StandingCluster
+    from kingslayer.options.config import RunConfig
 
 EACH: Final = ("each_workload", "each_nemesis")
 """A test with both of these arguments runs once for each workload of the system."""
@@ -194,9 +197,15 @@ def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_runtest_makereport() -> Generator[None, pytest.TestReport, pytest.TestReport]:
-    """Strip the exception's class name from an anomaly's message, so that pytest's short summary shows its kind."""
+def pytest_runtest_makereport(
+    item: pytest.Item, call: pytest.CallInfo[None]
+) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    """Add a test's failure to its runs, and let pytest's short summary begin with the kind of an anomaly."""
     report = yield
+    if report.failed and call.when == "call" and call.excinfo and options.REPEATED_BY in item.stash:
+        from kingslayer.harness.plugin.late_failures import add_to_runs
+
+        add_to_runs(item, report, call.excinfo.value, item.stash[options.REPEATED_BY])
     if crash := getattr(report.longrepr, "reprcrash", None):
         crash.message = crash.message.removeprefix("kingslayer.api.errors.AnomalyFound: ")
     return report
@@ -259,8 +268,43 @@ def run_workload(request: pytest.FixtureRequest) -> Callable[..., Any]:
     return session.runner(request.node)
 
 
+@pytest.fixture
+def experiment(request: pytest.FixtureRequest) -> Callable[..., AbstractContextManager[Experiment]]:
+    """A function whose `with` block is a run: in it, the test injects faults and sends requests under a light load."""
+    session = request.config.stash.get(_SESSION, None)
+    if session is None:
+        return functools.partial(_experiment_without_cluster, request)
+    from kingslayer.harness.plugin.collection import start_cluster
+
+    start_cluster(request)
+    return session.experimenter(request.node).experiment
+
+
 def _without_cluster(request: pytest.FixtureRequest, *args: Any, backend: str = "", **run_options: Any) -> Any:
-    """Implement `run_workload` without `--cluster`: run on the simulated backend if asked to, or else skip the test."""
+    """Implement `run_workload` without `--cluster`."""
+    __tracebackhide__ = True
+    config = _simulated_config(request, backend)
+    from kingslayer.harness.plugin.runs import RunWorkload
+
+    interval_s = options.of_runs(request.config).get("interval")
+    run = RunWorkload(config, request.node, options.store(request.config), interval_s=interval_s)
+    return run(*args, backend=backend, **run_options)
+
+
+def _experiment_without_cluster(
+    request: pytest.FixtureRequest, *args: Any, backend: str = "", **run_options: Any
+) -> AbstractContextManager[Experiment]:
+    """Implement `experiment` without `--cluster`."""
+    __tracebackhide__ = True
+    config = _simulated_config(request, backend)
+    from kingslayer.harness.plugin.experiments import RunExperiment
+
+    run = RunExperiment(config, request.node, options.store(request.config))
+    return run.experiment(*args, backend=backend, **run_options)
+
+
+def _simulated_config(request: pytest.FixtureRequest, backend: str) -> RunConfig:
+    """Return the defaults of a test's runs in a session without a cluster. Skip the test unless it simulates."""
     __tracebackhide__ = True
     from kingslayer.clusters.backends.choice import SIMULATED, backend_name, find_backend
 
@@ -268,10 +312,6 @@ def _without_cluster(request: pytest.FixtureRequest, *args: Any, backend: str = 
         if backend:
             find_backend(backend)  # a misspelt name must not skip the test
         pytest.skip(NEEDED)
-    from kingslayer.harness.plugin.runs import RunWorkload
     from kingslayer.harness.subjects.cluster.configure import configure
 
-    values = options.of_runs(request.config)
-    config = configure(options.system(request.config), values)
-    run = RunWorkload(config, request.node, options.store(request.config), interval_s=values.get("interval"))
-    return run(*args, backend=backend, **run_options)
+    return configure(options.system(request.config), options.of_runs(request.config))

@@ -42,7 +42,7 @@ def needs_cluster(item: pytest.Item) -> bool:
     """Return whether a test is a regression case, or has a fixture that uses the cluster."""
     if isinstance(item, CaseTest):
         return True
-    return uses_fixture(item, "cluster") or uses_fixture(item, "run_workload")
+    return any(uses_fixture(item, name) for name in ("cluster", "run_workload", "experiment"))
 
 
 def _is_own_cluster_test(item: pytest.Item) -> bool:

@@ -82,7 +82,9 @@ class LiveProgress:
         """Note the tests that have runs."""
         for item in session.items:
             # "Shipped" tests are those of kingslayer's built-in suite.
-            has_runs = is_shipped(item) or "run_workload" in getattr(item, "fixturenames", ())
+            has_runs = is_shipped(item) or not {"run_workload", "experiment"}.isdisjoint(
+                getattr(item, "fixturenames", ())
+            )
             if has_runs and not item.get_closest_marker("skip"):
                 self._unfinished_tests.add(item.nodeid)
 

@@ -19,6 +19,8 @@ if TYPE_CHECKING:
     from kingslayer.harness.findings.known import Known
 
 NEEDED: Final = "needs a cluster: give --cluster=N, such as --cluster=5"
+REPEATED_BY: Final = pytest.StashKey[str]()
+"""Marks a user's test that has runs, with the command that repeats it."""
 SESSION_CONFIG: Final[pytest.StashKey[RunConfig]] = pytest.StashKey()
 """The key of what the options of a session with `--cluster` have resolved to."""
 

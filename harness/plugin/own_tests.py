@@ -19,11 +19,11 @@ import pytest
 
 from kingslayer.workloads import suite
 
-_FIXTURE: Final = re.compile(rb"(def \w+|usefixtures|getfixturevalue)\([^)]*\b(cluster|run_workload)\b")
+_FIXTURE: Final = re.compile(rb"(def \w+|usefixtures|getfixturevalue)\([^)]*\b(cluster|run_workload|experiment)\b")
 
 
 def may_use_cluster(config: pytest.Config) -> bool:
-    """Return whether a selected test file or a conftest.py asks for the fixture `cluster` or `run_workload`."""
+    """Return whether a selected test file or a conftest.py asks for a fixture that uses the cluster."""
     files = [config.rootpath / "conftest.py"]
     for argument in config.args:
         name = argument.partition("::")[0]

@@ -5,7 +5,7 @@ from __future__ import annotations
 import inspect
 import sys
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final
@@ -29,6 +29,8 @@ from kingslayer.harness.plugin import options
 from kingslayer.harness.plugin.log import PytestLog
 from kingslayer.harness.plugin.text import describe, failure_text, stopped_text, test_command, verdict_text
 from kingslayer.harness.run.observer import Result
+from kingslayer.harness.run.own_checks import Check, amended, read_checks, results_of
+from kingslayer.harness.run.problems import end_event, has_completed
 from kingslayer.harness.signals.interrupt import Interrupted, require_plain_caller
 from kingslayer.harness.signals.watchdog import Watchdog
 from kingslayer.harness.subjects.cluster import session
@@ -40,6 +42,7 @@ from kingslayer.harness.subjects.cluster.standing import StandingCluster
 from kingslayer.history.verdict import Summary
 from kingslayer.nemesis.scenarios import scenario_in
 from kingslayer.options.config import OPTIONS, RunConfig
+from kingslayer.text.quoting import command_line
 
 _SIMULATE: Final = f'add backend="{SIMULATED}", or configure the shared cluster with the --cluster options of pytest'
 
@@ -75,6 +78,8 @@ class RunWorkload:
 
     # Whether the bugs in docs/findings.md count as expected failures.
     _knows_published = False
+    # Whether a later failure of the test is added to its runs.
+    _is_users = True
 
     def __init__(
         self,
@@ -94,9 +99,16 @@ class RunWorkload:
         self._given = given
         self._interval_s = interval_s
         self._runs = 0
+        self._checks: Sequence[Check] = ()
 
     def __call__(
-        self, workload: str = "register", *, system: str | None = None, seeds: int = 1, **given: Any
+        self,
+        workload: str = "register",
+        *,
+        system: str | None = None,
+        seeds: int = 1,
+        checks: Check | Iterable[Check] = (),
+        **given: Any,
     ) -> Result:
         """Start the system without data, run a workload on it under faults, and check what the clients saw.
 
@@ -104,6 +116,7 @@ class RunWorkload:
             workload: the name of the workload.
             system: with `backend="simulated"`, this system is simulated, and needs no `--cluster`.
             seeds: do simulated runs with this many seeds, from `seed` on, until one is invalid.
+            checks: your own functions, which get the Recording of the run. What they find is an anomaly.
             given: options of `kingslayer run`, such as `nemesis="partition,kill"`, `time_limit=20` or
                 `options={"keys": 1}`. The options of pytest give the defaults. By default the `seed` follows from
                 `--cluster-seed` and the test's id, and the `interval` is short enough to give each family its turn.
@@ -122,10 +135,11 @@ class RunWorkload:
         require_plain_caller("run_workload")
         values = read_options(given | {"workload": workload}, any_time=True)
         config = self._configure(values)
+        self._checks = read_checks(checks)
         self._runs += 1
         if backend_name(values.get("backend", "")) == SIMULATED:
             return self._simulate(config, system or config.system, seeds)
-        _refuse_cluster_options(values, system, seeds)
+        refuse_cluster_options(values, system, seeds)
         return self._run(suited(config), self._on_cluster, self._replay())
 
     def _configure(self, values: Mapping[str, Any]) -> RunConfig:
@@ -181,11 +195,30 @@ class RunWorkload:
 
     def _search(self, config: RunConfig, seeds: int) -> Result:
         """Return the first invalid run among `seeds` successive seeds, or else the run of the first seed."""
+        if seeds > 1 and self._checks:
+            return self._search_with_checks(config, seeds)
         if seeds > 1:
             invalid = search.search(config, seeds, self._store, PytestLog())
             if invalid:
                 return invalid
         return self._run_alone(config)
+
+    def _search_with_checks(self, config: RunConfig, seeds: int) -> Result:
+        """Return what `_search` does. The test's checks exist only in this process, so the seeds run one by one."""
+        first = self._checked(self._run_alone(config))
+        result = first
+        for seed in range(config.seed + 1, config.seed + seeds):
+            if result.summary.verdict == "invalid" or result.summary.interrupted:
+                break
+            result = self._checked(self._run_alone(msgspec.structs.replace(config, seed=seed)))
+        return result if result.summary.verdict == "invalid" or result.summary.interrupted else first
+
+    def _checked(self, result: Result) -> Result:
+        """Return a run with the results of the test's own checks. A run that has ended early would mislead them."""
+        __tracebackhide__ = True
+        if not self._checks or result.record.own_checks or not has_completed(end_event(result.history)):
+            return result
+        return amended(result, results_of(self._checks, result), self._repeated_by())
 
     def _run(self, config: RunConfig, execute: Callable[[RunConfig], Result], replay: str) -> Result:
         """Execute a run, attach it to the test's report, and turn its end into the outcome of the test.
@@ -195,9 +228,12 @@ class RunWorkload:
         __tracebackhide__ = True
         start_s = time.monotonic()
         result = None
+        if self._is_users:
+            self._item.stash[options.REPEATED_BY] = self._repeated_by()
         try:
             with passing_on_signals(self._stop_session):
                 result = execute(config)
+            result = self._checked(result)
         except Interrupted as error:
             self._stop_session(error.message)
             pytest.skip(error.message)
@@ -265,8 +301,14 @@ class RunWorkload:
         """Return the pytest command that repeats this test with the same seed."""
         return test_command(self._test(), self._pyargs, self._config, self._given)
 
+    def _repeated_by(self) -> str:
+        """Return that command also in a session without a cluster."""
+        if self._cluster:
+            return self._replay()
+        return command_line(["pytest", self._test(), f"--cluster-seed={self._config.seed}"])
 
-def _refuse_cluster_options(values: Mapping[str, Any], system: str | None, seeds: int) -> None:
+
+def refuse_cluster_options(values: Mapping[str, Any], system: str | None, seeds: int) -> None:
     """Raise UsageError if a run on the shared cluster has arguments that only a simulation can obey."""
     __tracebackhide__ = True
     # `of_cluster` marks the options that choose the machines or the server's program.

@@ -32,6 +32,7 @@ from kingslayer.harness.batch.suite.planned_run import PlannedRun
 from kingslayer.harness.findings.known import shared_with_runs
 from kingslayer.harness.plugin import options
 from kingslayer.harness.plugin.downloads import Downloads
+from kingslayer.harness.plugin.experiments import RunExperiment
 from kingslayer.harness.plugin.items import is_shipped
 from kingslayer.harness.plugin.last_failed import LastFailed
 from kingslayer.harness.plugin.live import LiveProgress
@@ -254,6 +255,11 @@ class ClusterSession:
         scenarios = self.tests_of(item, of_scenarios=True) if all(made_from) else []
         planned = next((test for test in scenarios if (test.workload, test.faults) == made_from), None)
         return RunWorkload(config, item, self._store, self._cluster, self._given, self._interval_s, planned)
+
+    def experimenter(self, item: pytest.Item) -> RunExperiment:
+        """Return the function with which a test starts experiments."""
+        config = replace(self.config, seed=self.seed_of(item.nodeid))
+        return RunExperiment(config, item, self._store, self._cluster, self._given)
 
     def suite_runner(self, item: pytest.Item, run: PlannedRun, suite_runs: SuiteRuns) -> RunShipped:
         """Return the `run_workload` function that reports a planned run under `item`."""

@@ -73,6 +73,7 @@ class RunShipped(RunWorkload):
     """
 
     _knows_published = True
+    _is_users = False
 
     def __init__(
         self,

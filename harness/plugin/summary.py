@@ -192,7 +192,8 @@ class SessionSummary:
     def _next_steps(self, overview: Overview) -> Iterator[str]:
         """Yield the commands to try next."""
         if overview.results.new:
-            yield f"to mark bugs as known: {command_line(['kingslayer', 'triage', near(self._folder)])}"
+            if any(bug.can_be_marked for bug in overview.results.new):
+                yield f"to mark bugs as known: {command_line(['kingslayer', 'triage', near(self._folder)])}"
             yield f"next: {overview.results.new[0].next_command()}"
         elif self._is_short and self._full_suite_has_more():
             yield "more: -v lists each promise and run; --cluster-full runs the full suite"

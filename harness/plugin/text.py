@@ -104,6 +104,11 @@ def with_verdict(run: RunProperties, summary: Summary) -> RunProperties:
     )
 
 
+def without_runs(properties: Iterable[tuple[str, object]]) -> list[tuple[str, object]]:
+    """Return the properties that other plugins have given a test."""
+    return [(name, value) for name, value in properties if not name.startswith(_PREFIX)]
+
+
 def runs_of(properties: Iterable[tuple[str, object]]) -> list[RunProperties]:
     """Return the runs in a test's properties, which may hold other plugins' properties, too."""
     values = [str(value) for name, value in properties if name.startswith(_PREFIX)]
@@ -139,6 +144,8 @@ def verdict_text(result: Result, replay_test: str, new: Sequence[int] = (), next
     if result.record.shared_with:
         lines.append(f"on one cluster with: {', '.join(result.record.shared_with)}")
     commands = [f"next: {next_command}"] if next_command else [f"next: {step}", *replay]
+    if summary.repeated_by:
+        commands = [*_replay_lines(summary.repeated_by)]
     return visible("\n".join([*lines, f"report: {near(result.folder.path / REPORT)}", *commands]))
 
 

@@ -44,7 +44,7 @@ def with_contract(summary: Summary, freedoms: Freedoms) -> Summary:
     explained = {id(charge): found for found in explanations(charges) for charge in found.charges}
     anomalies = [_with_blame(charge.anomaly, explained[id(charge)], freedoms.timeline) for charge in charges]
 
-    notes = [advice(charges)] if charges else []
+    notes = filter(None, [advice(charges)])
     return replace(
         summary, anomalies=tuple(anomalies), withdrawn=_withdrawn(freedoms), reasons=(*summary.reasons, *notes)
     )

@@ -74,6 +74,9 @@ CUT_AGAIN_S: Final = 0.5
 CUTS_MAX: Final = 3
 """The number of attempts to cancel an overdue operation, after which the run fails with a client error."""
 
+EXTRA_CLIENTS_MAX: Final = 10_000
+"""Up to this many clients from `Drive.with_one_client` never share a process number."""
+
 ClientFactory = Callable[[str], Client]
 """Makes a client of the node with this name; the client is not opened yet."""
 Listener = Callable[[Call, str, int, EventType], None]
@@ -134,6 +137,7 @@ class Worker:
         deadline_ns: when the present operation is cancelled; 0 while there is none.
         timeout_ns: the timeout for future operations.
         listener: called after each operation.
+        must_reconnect: it goes on as a new client before its next operation.
     """
 
     def __init__(
@@ -146,6 +150,7 @@ class Worker:
     ) -> None:
         self.context = context
         self.deadline_ns = 0
+        self.must_reconnect = False
         self._route = route
         self._node = None if route is None else route.node
         self._make_client = client
@@ -188,9 +193,13 @@ class Worker:
             ContractError: the client broke its protocol, and what it returned is not recorded; or the System's own code
                 fails when a fault is healed.
         """
+        if self.must_reconnect:
+            self.must_reconnect = False
+            await self._retire()
         if self._client is None and not await self._reconnect(call):
             self.context.failure = Failure.NOT_SENT
             self.context.was_answered = False
+            self.context.result = None
             return "fail"
         assert self._client is not None
         process = self.context.process
@@ -221,6 +230,7 @@ class Worker:
             cause = failed.cause if failed else None
             failed = _Failed("info", TIMED_OUT, cause=cause, failure=Failure.TIMEOUT)
         self.context.result = result
+        self.context.error = failed.error if failed else ""
         self.context.failure = failed.failure if failed else None
         self.context.was_answered = failed is None or failed.observed is not UNSET
         if failed:
@@ -381,6 +391,7 @@ class Worker:
             error = cause.error
         elif isinstance(reason, Exception) and is_unexpected(reason):
             error = f"open raised {describe(reason)}"
+        self.context.error = error
         record(process, "fail", call.f, self._node, call.key, call.value, msgspec.UNSET, error, Failure.NOT_SENT)
         if isinstance(reason, Exception):
             self._record_exception("open", reason, error)
@@ -474,6 +485,23 @@ class Drive:
             context.process = len(self._clients) + context.worker * workers
             context.workers = clients * workers
         return drive
+
+    def with_one_client(self, number: int, node: str, client: ClientFactory, timeout_s: float) -> Drive:
+        """Return a Drive with one additional client, which stays at a node. Each needs its own `number`, from 0.
+
+        Its process numbers are those of the nemesis's first worker, as in `beside`.
+        """
+        workers = len(self._workers)
+        drive = Drive(self._recorder, [node], client, None, 1, timeout_s)
+        (context,) = drive.contexts
+        context.process = len(self._clients) + number * workers
+        context.workers = EXTRA_CLIENTS_MAX * workers
+        return drive
+
+    def reconnect(self) -> None:
+        """Let each client make a new connection before its next operation."""
+        for worker in self._clients:
+            worker.must_reconnect = True
 
     async def move(self, worker: int, node: str) -> None:
         """Let an idle worker go on as a new client that stays at this node."""

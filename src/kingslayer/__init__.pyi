@@ -73,6 +73,10 @@ from kingslayer.harness.run.judge import judge as judge
 from kingslayer.harness.run.observer import Observer as Observer
 from kingslayer.harness.run.observer import Progress as Progress
 from kingslayer.harness.run.observer import Result as Result
+from kingslayer.harness.run.own_checks import RecordedFault as RecordedFault
+from kingslayer.harness.run.own_checks import Recording as Recording
+from kingslayer.harness.subjects.cluster.experiment.api import ActiveFault as ActiveFault
+from kingslayer.harness.subjects.cluster.experiment.api import Experiment as Experiment
 from kingslayer.harness.subjects.cluster.session import run as run
 from kingslayer.harness.subjects.cluster.standing import StandingCluster as StandingCluster
 from kingslayer.history.causes import Cause as Cause
@@ -94,6 +98,7 @@ from kingslayer.primitives.requests import Broken as Broken
 from kingslayer.primitives.requests import Kept as Kept
 from kingslayer.primitives.requests import Request as Request
 from kingslayer.primitives.requests import Requests as Requests
+from kingslayer.workloads.requests.base import Answer as Answer
 from kingslayer.workloads.workload import Workload as Workload
 
 __version__: str

@@ -12,6 +12,7 @@ from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.subjects.cluster.judging.promised import NOT_WITH_BUILT_IN
 from kingslayer.history.evidence import NO_FAULT
 from kingslayer.primitives.catalog import BUILT_IN
+from kingslayer.promises.row import OWN_TEST
 from kingslayer.promises.standing import (
     PromiseRun,
     PromiseState,
@@ -126,6 +127,7 @@ def in_state(own: Sequence[Standing], state: PromiseState) -> list[Standing]:
 def by_primitive(own: Sequence[Standing]) -> dict[str, list[Standing]]:
     """Group standings under headings such as "Lock"."""
     built_in = {row: name for name, primitive in BUILT_IN.items() for row in primitive.promises}
+    built_in[OWN_TEST] = "your tests"
     groups = defaultdict(list)
     for standing in own:
         promise = standing.promise

@@ -21,6 +21,7 @@ from kingslayer.harness.findings.chances import could_show
 from kingslayer.harness.findings.known import Known
 from kingslayer.harness.findings.published import resemblance
 from kingslayer.harness.findings.sightings import BugSighting, SightedBug, grouped
+from kingslayer.history.kinds import about
 from kingslayer.history.verdict import EXIT_CODES, WORST_FIRST
 from kingslayer.options.limits import cut
 from kingslayer.reports.failure import shrink_command
@@ -63,6 +64,7 @@ class FoundBug(Known, frozen=True, kw_only=True):
         name: what a description calls the system, if not by the name of its file.
         excused: the number of reported anomalies that its mark has excused.
         case: the file of the case to which the batch has shrunk it.
+        repeated_by: repeats the test that directed the run of the first occurrence, if one did.
     """
 
     hits: int = 0
@@ -74,11 +76,17 @@ class FoundBug(Known, frozen=True, kw_only=True):
     name: str = ""
     excused: int = 0
     case: str = ""
+    repeated_by: str = ""
 
     @property
     def title(self) -> str:
         """The title of `Known`, with the system's `name` in place of its file, if it has a name."""
         return super().title.replace(self.system, self.name or self.system, 1)
+
+    @property
+    def can_be_marked(self) -> bool:
+        """Whether `triage` can mark it as known. What a test has found by itself is marked with pytest's xfail."""
+        return not about(self.kind).is_of_test
 
     @property
     def resemblance(self) -> str:
@@ -91,10 +99,10 @@ class FoundBug(Known, frozen=True, kw_only=True):
         return f"{self.title}, in {self.hits} of {amount(self.runs, 'run')}{excused}"
 
     def next_command(self) -> str:
-        """Return what to type about a new bug: replay its case, or else shrink its run."""
+        """Return what to type about a new bug: replay its case, repeat its test, or else shrink its run."""
         if self.source or self.case:
             return command_line(["kingslayer", "replay", self.source or os.path.relpath(self.case)])
-        return shrink_command(os.path.relpath(self.store or "."), self.anomaly)
+        return self.repeated_by or shrink_command(os.path.relpath(self.store or "."), self.anomaly)
 
 
 class Results(msgspec.Struct, frozen=True, kw_only=True):
@@ -307,5 +315,6 @@ def _finding(entry: Known, group: SightedBug, outcomes: Sequence[Outcome]) -> Fo
         store=example.summary.store or "",
         stores=tuple(dict.fromkeys(sighting.summary.store or "" for sighting in group.sightings)),
         anomaly=example.number,
+        repeated_by=example.summary.repeated_by or "",
         excused=sum(sighting.known is not None for sighting in group.sightings),
     )

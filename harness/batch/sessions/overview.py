@@ -73,7 +73,7 @@ class Overview:
         self._marked = {name for entry in known if entry.bug for name in entry.bug.promises}
         # Only a user's system can withdraw promises with `without`.
         declarable = [seen for seen in sightings if not seen.known and seen.summary.withdrawn is not UNSET]
-        self.by_design = advice(seen.charge for seen in declarable) if declarable else ""
+        self.by_design = advice(seen.charge for seen in declarable)
 
         has_tested = self.judged or any(test.state == "passed" for test in self.cases)
         results = results_of(

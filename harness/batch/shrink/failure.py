@@ -24,6 +24,7 @@ from kingslayer.harness.stored_runs import check_run
 from kingslayer.harness.subjects.cluster.beside import with_scenario_options
 from kingslayer.harness.subjects.cluster.registry import find_workload
 from kingslayer.history.history import History
+from kingslayer.history.kinds import about
 from kingslayer.history.onset import onset
 from kingslayer.options.config import CLUSTER, RunRecord
 
@@ -61,6 +62,15 @@ def read_record(path: Path) -> RunRecord:
     return with_workloads_beside(replace(record, config=config))
 
 
+def _repeatable_record(path: Path) -> RunRecord:
+    """Return what `read_record` does. Raise UsageError for an experiment, whose steps only its test knows."""
+    record = read_record(path)
+    if record.config.subject == CLUSTER and record.test:
+        what = f"{path} is an experiment, so only its test can repeat it"
+        raise UsageError(what, f"run {record.test} with the command that the run's report shows")
+    return record
+
+
 def read_failure(path: Path, kind: Choice, warn: Callable[[str], None], *, runs_here: bool = False) -> FailedRun:
     """Load a stored run, and find the earliest anomaly of the chosen bug.
 
@@ -72,7 +82,7 @@ def read_failure(path: Path, kind: Choice, warn: Callable[[str], None], *, runs_
     Raises:
         UsageError: it is not an invalid run, lacks that bug, or would load code that only the run names.
     """
-    record = read_record(path)
+    record = _repeatable_record(path)
     require_named(record.config, path)
     if record.config.subject == CLUSTER:  # its runs will need the code of a user's workload, and so does this check
         find_workload(record.config.system, record.config.workload)
@@ -88,6 +98,8 @@ def read_failure(path: Path, kind: Choice, warn: Callable[[str], None], *, runs_
         kinds = ", ".join(sorted({anomaly.kind for anomaly in summary.anomalies}))
         hint = f"choose a number up to {len(sightings)}" if isinstance(kind, int) else f"choose one of {kinds}"
         raise UsageError(f"{path} has no anomaly {str(kind)!r}", hint)
+    if about(of_bug[0].anomaly.kind).is_of_test:
+        raise UsageError(f"only its test can find that anomaly of {path} again", "run that test; the report says how")
 
     case = _with_played_faults(record, history)
     if runs_here:
@@ -131,7 +143,7 @@ def unshrunk(path: Path) -> Case:
     Built-in faults and fault sequences stay names in `nemesis`, so the case needs no steps. The seed then plans the
     same faults, at the pace of the new cluster. In any other run, the faults are spelled out.
     """
-    record = read_record(path)
+    record = _repeatable_record(path)
     config = record.config
     require_named(config, path)
     has_file = config.schedule or any(name.endswith(".toml") for name in config.nemesis)

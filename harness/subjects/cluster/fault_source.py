@@ -10,7 +10,9 @@ from msgspec.structs import replace
 
 from kingslayer.generator import Generator
 from kingslayer.harness.run.runner import Run
+from kingslayer.harness.run.worker import Drive
 from kingslayer.harness.subjects.cluster.driving.aim import Aim
+from kingslayer.harness.subjects.cluster.driving.pace import Pace
 from kingslayer.harness.subjects.cluster.driving.spent_growth import SpentGrowth
 from kingslayer.harness.subjects.cluster.planning import END_MARGIN_S, Measurements, Plan
 from kingslayer.nemesis import MomentWatcher
@@ -45,17 +47,22 @@ class FaultSource(Protocol):
     """Decides which faults a run has, and when.
 
     Attributes:
-        families: those that it may inject.
-        workers: how many of its calls may be under way at once.
+        families: those that it has planned, or has injected so far.
+        workers: how many of its calls may be under way at once; 0 if it has none.
         gates: let the run hold its faults back. The clients go on while a fault is ahead.
     """
 
-    families: Collection[str]
     workers: int
     gates: Gates
 
+    @property
+    def families(self) -> Collection[str]: ...
+
     def calls(self, is_settled: Callable[[], bool]) -> Generator:
         """Return the calls of the nemesis. `is_settled` says whether the cluster has recovered from earlier faults."""
+
+    async def direct(self, drive: Drive, pace: Pace) -> None:
+        """Return when the clients may stop, as far as the gates do not say that."""
 
     def shortened(self, faults_done: int, *, has_stuck_replica: bool) -> float | None:
         """Return the run's new time limit if the remaining faults are skipped, and otherwise None."""
@@ -70,7 +77,7 @@ class PlannedFaults:
     def __init__(self, run: Run, setting: Setting) -> None:
         plan = setting.plan
         self.families: Collection[str] = families_of(plan.schedule)
-        self.workers = workers_needed(plan.schedule)
+        self.workers = workers_needed(plan.schedule) if plan.schedule.steps else 0
         self.gates = Gates.of(plan.schedule, plan.config.time_limit_s)
         self._setting = setting
         self._plan = plan
@@ -80,6 +87,9 @@ class PlannedFaults:
 
     def calls(self, is_settled: Callable[[], bool]) -> Generator:
         return follow(self._plan.schedule, is_settled, self.gates)
+
+    async def direct(self, drive: Drive, pace: Pace) -> None:
+        """Return at once: the run opens the gates."""
 
     def shortened(self, faults_done: int, *, has_stuck_replica: bool) -> float | None:
         """Decide once for each fault, so that all runs on the cluster get the same answer."""

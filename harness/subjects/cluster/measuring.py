@@ -105,7 +105,10 @@ class Measuring:
         )
 
     async def _find_leader(self) -> None:
-        self.aim = Aim(self._run, self._cluster, self._scenario, self._asked.draft)
+        # Faults that repeat in episodes name nodes by role. Other faults use a guess only if the user gave patterns.
+        has_episodes = any(step.episode for step in self._asked.draft.steps)
+        wants_leader = has_episodes or bool(self._families and self._cluster.info.leader_lines)
+        self.aim = Aim(self._run, self._cluster, self._scenario, wants_leader=wants_leader)
         await self.aim.look()
 
     async def _find_takeover(self) -> Takeover:

@@ -29,6 +29,8 @@ from kingslayer.harness.signals.interrupt import (
 )
 from kingslayer.harness.signals.stop import Stop
 from kingslayer.harness.subjects.cluster.cluster import Cluster
+from kingslayer.harness.subjects.cluster.experiment.running import DirectedRun
+from kingslayer.harness.subjects.cluster.experiment.subject import ExperimentSubject
 from kingslayer.harness.subjects.cluster.open_files import allow_open_files
 from kingslayer.harness.subjects.cluster.prepared import Prepared
 from kingslayer.harness.subjects.cluster.registry import system_of
@@ -36,7 +38,8 @@ from kingslayer.harness.subjects.cluster.rider import run_together
 from kingslayer.harness.subjects.cluster.sandboxed.choice import sandbox_of
 from kingslayer.harness.subjects.cluster.session import Session, subject_of
 from kingslayer.harness.subjects.cluster.session import run as run_alone
-from kingslayer.nemesis.schedule.run_plan import families_of
+from kingslayer.history.effects import GROW
+from kingslayer.nemesis.schedule.run_plan import families_of, impossible
 from kingslayer.options.config import RunConfig
 
 T = TypeVar("T")
@@ -55,6 +58,8 @@ class StandingCluster:
 
     Attributes:
         last_result: the result of the latest run, even if a test's timeout ended that run.
+        is_booted_by_hand: the servers were started by `boot`, and not by a run.
+        before_erasing: is called before their data and logs are erased.
     """
 
     def __init__(
@@ -69,6 +74,8 @@ class StandingCluster:
         self._runner = asyncio.Runner(loop_factory=lambda: session.backend.new_loop(config.seed or 0))
         self._closed = False
         self.last_result: Result | None = None
+        self.is_booted_by_hand = False
+        self.before_erasing: Callable[[], None] = lambda: None
         self._cluster = Cluster(session.backend, session.system, config.node_names())
         self._options = dict(self._config.options)  # those of the running system
 
@@ -86,6 +93,11 @@ class StandingCluster:
     def nodes(self) -> Mapping[str, Node]:
         """The machines by name: n1, n2, …"""
         return self._cluster.nodes
+
+    @property
+    def loop(self) -> asyncio.AbstractEventLoop:
+        """The event loop to which the machines belong."""
+        return self._runner.get_loop()
 
     def up(self) -> None:
         """Start the machines.
@@ -105,7 +117,9 @@ class StandingCluster:
             UsageError: an option is wrong.
             ClusterError: the system does not serve in time.
         """
+        self._give_up_servers()
         self._renew_system(self._config, self._config.options | options)
+        self.is_booted_by_hand = True
         self.wait(self._cluster.boot())
 
     def leader(self) -> str | None:
@@ -184,6 +198,22 @@ class StandingCluster:
 
         return self._with_machines(prepared, execute, erases=erases)
 
+    def direct(self, config: RunConfig, test: str, is_failure: Callable[[BaseException], bool]) -> DirectedRun:
+        """Equip the machines for every possible fault, and return a run that a test is to direct."""
+        prepared = self._session.prepare(config, self._observer)
+        unsupported = impossible(config, self.backend, self._session.system)
+        possible = [
+            name
+            for name, family in nemesis.FAMILIES.items()
+            if name not in (*unsupported, GROW) and (name in self._config.nemesis or not family.needs_next_version)
+        ]
+        stop = Stop()
+        self._give_up_servers()
+        self.wait_stoppably(lambda: self._make_ready(prepared.config, self._parts_for(possible), stop), stop)
+
+        subject = ExperimentSubject(self._cluster, prepared, test, possible)
+        return DirectedRun(Run(subject, self._store, self._observer, stop), subject, self, is_failure)
+
     def run_together(self, configs: Sequence[RunConfig]) -> list[Result | Exception]:
         """Run several workloads under the same faults, as rider.py describes, and leave the machines idle."""
         prepared = [self._session.prepare(config, self._observer) for config in configs]
@@ -196,22 +226,36 @@ class StandingCluster:
     def _with_machines(self, prepared: Prepared, work: Callable[[Stop], Awaitable[T]], *, erases: bool) -> T:
         """Equip the machines for a run, and do the work. A signal or a test's timeout sets its Stop."""
         stop = Stop()
-        config = prepared.config
-        allow_open_files(config)
         parts = self._parts_for(families_of(prepared.schedule))
+        self._give_up_servers()
 
         async def equip_and_run() -> T:
-            with stopped_by_signals(stop, self._observer.warn, may_block_s(self.system)):
-                await self._equip(config.node_names(), parts, stop)
-                self._renew_system(config, config.options)
-                result = await work(stop)
-                if erases and not stop.is_set():
-                    await asyncio.gather(
-                        *(node.wipe() for node in self._cluster.machines.values()), return_exceptions=True
-                    )
-                return result
+            await self._make_ready(prepared.config, parts, stop)
+            result = await work(stop)
+            if erases and not stop.is_set():
+                await asyncio.gather(*(node.wipe() for node in self._cluster.machines.values()), return_exceptions=True)
+            return result
 
-        return self._wait(equip_and_run(), stop)
+        return self.wait_stoppably(equip_and_run, stop)
+
+    def _give_up_servers(self) -> None:
+        if self.is_booted_by_hand:
+            self.before_erasing()
+        self.is_booted_by_hand = False
+
+    async def _make_ready(self, config: RunConfig, parts: frozenset[str], stop: Stop) -> None:
+        allow_open_files(config)
+        await self._equip(config.node_names(), parts, stop)
+        self._renew_system(config, config.options)
+
+    def wait_stoppably(self, work: Callable[[], Coroutine[Any, Any, T]], stop: Stop) -> T:
+        """Run a coroutine of a run. A signal or a test's timeout sets `stop`."""
+
+        async def guarded() -> T:
+            with stopped_by_signals(stop, self._observer.warn, may_block_s(self.system)):
+                return await work()
+
+        return self._wait(guarded(), stop)
 
     def restore_size(self) -> None:
         """Restore the default number of machines after a run that resized the cluster."""

@@ -6,7 +6,7 @@ step a short grace period.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from contextlib import asynccontextmanager, nullcontext, suppress
 from functools import partial
 from typing import Final
@@ -72,6 +72,7 @@ class ClusterSubject(WorkloadSubject):
         make_source: returns the source of the faults, once the run is planned.
 
     Attributes:
+        possible_families: those of the faults for which the cluster is booted.
         riders: the subjects of the other runs that use this cluster and its faults; see rider.py.
         late_nodes: the nodes that do not serve after the last heal; None until the final operations may begin.
         is_inspected: the nodes' data was compared after the final operations.
@@ -89,6 +90,7 @@ class ClusterSubject(WorkloadSubject):
         self.riders: list[WorkloadSubject] = []
         self.late_nodes: list[str] | None = None
         self.is_inspected = False
+        self.possible_families: Collection[str] = families_of(schedule)
         self._make_source = make_source
         self._have_clients_stopped = False
         self._replicas: ReplicaWatch | None = None
@@ -102,7 +104,7 @@ class ClusterSubject(WorkloadSubject):
 
         setting = await self._measure_and_plan(run)
         source = self._make_source(run, setting)
-        self.shared = Shared(setting, source, self._nemesis(setting) if source.families else None)
+        self.shared = Shared(setting, source, self._nemesis(setting) if source.workers else None)
 
         started = self._started()
         if started.settings:
@@ -132,7 +134,7 @@ class ClusterSubject(WorkloadSubject):
             promises_failover=promises_failover(cluster.system),
         )
         facets = [facet for subject in (self, *self.riders) for facet in subject.workload.facets]
-        measuring = Measuring(run, cluster, asked, facets, families_of(self.schedule))
+        measuring = Measuring(run, cluster, asked, facets, self.possible_families)
         await measuring.boot()
         await self._set_up_workload(run)
         await self._reach(Stage.HAS_WORKLOAD)

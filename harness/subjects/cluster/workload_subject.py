@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from kingslayer import nemesis, workloads
 from kingslayer.api.capabilities import DrawsSettings, HasBuilds
+from kingslayer.api.facets import Facet
 from kingslayer.api.features import Features
 from kingslayer.api.protocols import Client
 from kingslayer.checkers.every_run.serving import node_bound_s, stuck_bound_s
@@ -267,8 +268,8 @@ class WorkloadSubject(Subject):
         return backoff_s + stuck_bound_s(self.plan.failover_s, grace_s) + PROOF_MARGIN_S
 
     def _may_have(self, effect: Effect) -> bool:
-        """Return whether any fault of the run can have this effect."""
-        return any(effect in nemesis.FAMILIES[name].effects for name in self.shared.source.families)
+        """Return whether any planned fault can have this effect."""
+        return any(effect in nemesis.FAMILIES[step.kind].effects for step in self.plan.schedule.steps)
 
     def _has_scripts_across_faults(self) -> bool:
         return self.player is not None and self.player.source.mode in ACROSS_FAULTS
@@ -288,9 +289,14 @@ class WorkloadSubject(Subject):
         return self._client_of(self.workload, node)
 
     def _client_of(self, workload: Workload, node: str) -> Client:
+        return self._client_through(workload, self._facets_of(workload, node))
+
+    def _facets_of(self, workload: Workload, node: str) -> list[Facet]:
         config = self.config
-        names = map(config.facet, workload.facets)
-        client = workload.client(*(self._cluster.facet(name, node, config.options) for name in names))
+        return [self._cluster.facet(config.facet(name), node, config.options) for name in workload.facets]
+
+    def _client_through(self, workload: Workload, facets: Sequence[Facet]) -> Client:
+        client = workload.client(*facets)
         # The client of a TOML file may misread a response. The wrapper makes an impossible value an unknown outcome.
         return DescribedClient(client) if self._cluster.info.is_described else client
 
@@ -323,7 +329,8 @@ class WorkloadSubject(Subject):
                 await unless(run.stop, drive.connect())
             jobs.append(self._pace.follow_cluster())
         await self._reach(Stage.CONNECTED)
-        return [self._pace.lead(drive, partial(self.shortened, run)), self._pace.play_scripts(drive), *jobs]
+        leading = self._pace.lead(drive, partial(self.shortened, run), self.shared.source.direct)
+        return [leading, self._pace.play_scripts(drive), *jobs]
 
     @abstractmethod
     def shortened(self, run: Run, faults_done: int) -> float | None:

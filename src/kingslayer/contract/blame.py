@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 from kingslayer.contract.terms import Contract
 from kingslayer.contract.withdrawal import Withdrawal
-from kingslayer.history.kinds import Freedom
+from kingslayer.history.kinds import Freedom, about
 from kingslayer.history.timeline import CLOCK, CRASH, FAILOVER, KILL, PARTITION, PAUSE, POWER, RESTART
 from kingslayer.history.verdict import Anomaly
 from kingslayer.promises import cluster
@@ -180,7 +180,14 @@ def _smallest_weakness(charge: Charge, occasion: str, all_charges: Sequence[Char
 
 
 def advice(charges: Iterable[Charge]) -> str:
-    """Return a sentence with the narrowest declarations under which some anomalies would be by design."""
+    """Return a sentence with the narrowest declarations under which some anomalies would be by design.
+
+    It is empty if there are no anomalies that a declaration can allow.
+    """
+    charges = [charge for charge in charges if not about(charge.anomaly.kind).is_of_test]
+    if not charges:
+        return ""
+
     limits_s = defaultdict(list)
     others = []
     for charge in charges:

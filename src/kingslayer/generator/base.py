@@ -31,6 +31,7 @@ class Context:
             a function while it answers.
         result, failure: what the worker's last call has returned, or how it went wrong.
         was_answered: whether the service has said yes or no to that call.
+        error: why that call did not succeed; empty if it did.
     """
 
     worker: int
@@ -43,6 +44,7 @@ class Context:
     result: Any = None
     failure: Failure | None = None
     was_answered: bool = False
+    error: str = ""
 
 
 @dataclass(frozen=True, slots=True)

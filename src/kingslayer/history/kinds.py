@@ -29,6 +29,7 @@ class AnomalyKind(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
         doubts: the kinds of doubt about a set-up with which a correct server can show it.
         shows_loss: after a restart, lost data is its most likely cause.
         is_crash: a server has died.
+        is_of_test: a user's test has found it. Only that test repeats it, and nothing but pytest's xfail allows it.
         is_timeless: in an imported file, no wrong clock and no expiry explains it.
         is_certain: neither does a refusal or a key that the reader has overlooked.
         is_redelivery: at-least-once delivery explains it.
@@ -44,6 +45,7 @@ class AnomalyKind(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     doubts: tuple[str, ...] = ()
     shows_loss: bool = False
     is_crash: bool = False
+    is_of_test: bool = False
     is_timeless: bool = False
     is_certain: bool = False
     is_redelivery: bool = False

@@ -139,6 +139,11 @@ EXCEPTION = "exception"
 """Process and `f` of the events with an unexpected exception in the code of a system or of its clients. The value says
 `during` which call it came, and has the `traceback`. Only the first one of each kind is recorded."""
 
+TEST = "test"
+"""The process of the events that the code of a test causes."""
+ASSERT = "assert"
+"""An assertion of the test has failed. The key is its place in the test, and `error` is its message."""
+
 DISCONNECT = "disconnect"
 """The operation by which a client closes its connection, and opens a new one."""
 UNANSWERED = (DISCONNECT, "drain")

@@ -278,6 +278,7 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
         episodes: the conditions of each drawn episode that took place, such as "leader+paused".
         sites: by site that the servers have reached, how many faults struck there; only if the run traced them.
         is_rider: present if another run on the same cluster injected the faults. Totals count them only there.
+        repeated_by: present if a test directed the run: the command that repeats that test.
     """
 
     verdict: Literal["valid", "invalid", "unknown", "error"]
@@ -307,6 +308,7 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
     episodes: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
     sites: dict[str, int] | msgspec.UnsetType = msgspec.UNSET
     is_rider: bool | msgspec.UnsetType = msgspec.UNSET
+    repeated_by: str | msgspec.UnsetType = msgspec.UNSET
 
     @classmethod
     def of_problem(cls, problem: Problem, seed: int | None = None) -> Summary:

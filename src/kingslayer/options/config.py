@@ -430,6 +430,26 @@ class Expected(msgspec.Struct, frozen=True, kw_only=True):
     boot_s: float = 0.0
 
 
+class OwnFinding(msgspec.Struct, frozen=True):
+    """What a user's check has found: a sentence, and the indexes of the events that show it."""
+
+    sentence: str
+    witness: tuple[int, ...] = ()
+
+
+class OwnCheck(msgspec.Struct, frozen=True):
+    """The result of a user's check of a finished run.
+
+    Attributes:
+        name: that of its function; empty for the test itself, if that failed after the run.
+        error: why there is no result.
+    """
+
+    name: str
+    findings: tuple[OwnFinding, ...] = ()
+    error: str = ""
+
+
 class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
     """The content of run.json.
 
@@ -447,6 +467,7 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
         expected: None if it is not recorded, as for any subject but a cluster.
         commit, folder: the git commit of the tested checkout, if it is known, and the current folder of the run.
         shared_with: the other workloads that ran on the same cluster, under the same faults.
+        own_checks: what the run's test has found afterwards.
     """
 
     subject: str = ""
@@ -463,6 +484,7 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
     commit: str = ""
     folder: str = ""
     shared_with: tuple[str, ...] = ()
+    own_checks: tuple[OwnCheck, ...] = ()
 
     def settings_as(self, kind: type[T]) -> T:
         """Return the settings as an object.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kingslayer.history.kinds import Freedom, plain_name
 from kingslayer.promises.code import Code
@@ -116,12 +116,21 @@ def own_row(name: str, sentence: str, *rules: Rule) -> Promise:
     )
 
 
+OWN_TEST: Final = Promise(
+    name="test.assertions",
+    sentence="What the test asserts is true",
+    situation="",
+    broken_by=("failed test", "failed check"),
+)
+"""No table lists it, because it is the promise of a test, and not of a service."""
+
+
 def row_broken_by(rows: Sequence[Promise], kind: str, checker: str = "", named: str = "") -> Promise:
     """Return the first row that an anomaly names, or else that lists its checker or its kind, or else a new one."""
     kind = plain_name(kind)
     rows_by_name = [row for row in rows if row.name == named]
     rows_by_checker = [row for row in rows if checker in row.checks]
-    rows_by_kind = [row for row in rows if kind in row.broken_by]
+    rows_by_kind = [row for row in (*rows, OWN_TEST) if kind in row.broken_by]
 
     fallback = Promise(name=f"other.{kind}", sentence=f'No run shows the anomaly "{kind}"', situation="")
     return next(iter(rows_by_name + rows_by_checker + rows_by_kind), fallback)

@@ -13,7 +13,7 @@ from kingslayer.harness.subjects.cluster.driving.leader_guess import POLL_S, Lea
 from kingslayer.history.op import GUESS, RUN, TURN
 from kingslayer.nemesis.scenarios import Scenario
 from kingslayer.nemesis.schedule.moments import LOG_LINE, MomentWatcher
-from kingslayer.options.config import Schedule, When
+from kingslayer.options.config import When
 
 FIRST_LINE_S: Final = 5.0
 """How long to wait for a new cluster to log a line that matches `leader_lines`."""
@@ -30,15 +30,13 @@ class Aim:
             unknown.
     """
 
-    def __init__(self, run: Run, cluster: Cluster, scenario: Scenario | None, schedule: Schedule) -> None:
+    def __init__(self, run: Run, cluster: Cluster, scenario: Scenario | None, *, wants_leader: bool) -> None:
         self._run = run
         self._cluster = cluster
         self._scenario = scenario
         self.has_taken_turns = False
 
-        # Faults that repeat in episodes name nodes by role. Other faults use a guess only if the user gave patterns.
-        is_wanted = any(step.episode or cluster.info.leader_lines for step in schedule.steps)
-        needs_guess = is_wanted and not cluster.has_status and len(cluster.names) > 1
+        needs_guess = wants_leader and not cluster.has_status and len(cluster.names) > 1
         self.guess = LeaderGuess(cluster) if needs_guess else None
 
     @property

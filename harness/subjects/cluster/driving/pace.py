@@ -16,7 +16,7 @@ from __future__ import annotations
 import asyncio
 import itertools
 import math
-from collections.abc import Callable, Collection, Coroutine, Sequence
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -191,11 +191,14 @@ class Pace:
         await self._has_settled.wait()
         await self.load.follow(self._apply_load)
 
-    async def lead(self, drive: Drive, shortened: Callable[[int], float | None]) -> None:
+    async def lead(
+        self, drive: Drive, shortened: Callable[[int], float | None], direct: Callable[[Drive, Pace], Awaitable[None]]
+    ) -> None:
         """Measure the healthy cluster, then let each fault start once the cluster has recovered from earlier ones.
 
         Args:
             shortened: called with the number of finished faults. It returns a new time limit to skip the rest.
+            direct: see FaultSource.
         """
         begin_s = self._now_s()
         self._drive = drive
@@ -204,6 +207,7 @@ class Pace:
             await self._settle_load()
 
         await self._release_faults(begin_s, shortened)
+        await direct(drive, self)
 
         self.rests_from_s = math.inf
         await self._gather_evidence()
@@ -230,7 +234,7 @@ class Pace:
             if step.fault not in self.gates.closed:
                 continue
             if position == 0:
-                await self._unless_certain(self._await_baseline())
+                await self.await_baseline()
             else:
                 await self._await_recovery(self._steps[:position])
 
@@ -341,10 +345,14 @@ class Pace:
         generous_s = max(FINAL_TIMEOUT_S * self._slowdown(), FINAL_TIMEOUT_FACTOR * self.load.latency_s)
         return max(self.load.timeout_s, round(min(generous_s, RESTART_S), 1))
 
-    async def _await_baseline(self) -> None:
+    async def await_baseline(self) -> None:
         """Wait until clients have stored data, and each operation with a liveness check has succeeded once."""
         wanted = [traits_of(self._workload).stores, *([f] for f in must_recover(self._workload))]
-        await self._await_successes(wanted, 0, "before the first fault", PATIENCE_S)
+        await self._unless_certain(self._await_successes(wanted, 0, "before the first fault", PATIENCE_S))
+
+    async def await_service(self, after: str) -> None:
+        """Wait until restarted servers are back, and clients have stored something new. `after` is for a message."""
+        await self._unless_certain(self._await_service(0, self._run.recorder.now_ns(), after))
 
     async def _await_recovery(self, earlier: Sequence[Step]) -> None:
         """Wait until these faults are healed, restarted servers are back, and clients have stored something new."""

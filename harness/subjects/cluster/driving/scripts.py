@@ -62,7 +62,7 @@ def player_of(workload: Workload, config: RunConfig, system: System, run: Run) -
     player = Player(source, workers, config.seed, HistoryJournal(run))
     player.asks_sides = asks_both_sides(config) or any(script.has_sides for script in player.given)
     wants_moves = (source.has_conditions or player.asks_sides) and source.mode in ACROSS_FAULTS
-    source.moves_holders = wants_moves and _can_move_holders(system, config, workload)
+    source.moves_holders = wants_moves and can_move_holders(system, config, workload)
     return player
 
 
@@ -72,7 +72,7 @@ def described_refusals(system: System, primitive: str) -> tuple[str, ...] | None
     return next((table.refusable for table in tables if table.primitive.name == primitive and table.requests), None)
 
 
-def _can_move_holders(system: System, config: RunConfig, workload: Workload) -> bool:
+def can_move_holders(system: System, config: RunConfig, workload: Workload) -> bool:
     """Return whether a holder keeps its grant on a new connection.
 
     It does if any client can use a grant, or if kingslayer makes the HTTP requests and so knows all that they send.

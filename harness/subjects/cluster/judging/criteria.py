@@ -20,6 +20,7 @@ from kingslayer.checkers.elections.succession import Succession
 from kingslayer.checkers.elections.work import SingleWorker
 from kingslayer.checkers.every_run.availability import Availability
 from kingslayer.checkers.every_run.errors import NoErrors
+from kingslayer.checkers.every_run.own_assertions import OwnAssertions, OwnChecks
 from kingslayer.checkers.every_run.progress import RunProgressed
 from kingslayer.checkers.every_run.starvation import Starvation
 from kingslayer.checkers.every_run.statements import StatementCoverage
@@ -66,6 +67,8 @@ def criteria(record: RunRecord, workload: workloads.Workload | None = None) -> C
         scripts = given_in(config.options)
         return (
             *([GivenScripts(scripts)] if scripts else []),
+            *([OwnAssertions()] if record.test else []),
+            *([OwnChecks(record.own_checks)] if record.own_checks else []),
             *chosen.checkers(),
             *omission_checkers,
             *_of_every_run(record, chosen),

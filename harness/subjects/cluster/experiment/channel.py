@@ -1,0 +1,130 @@
+"""The connection of a test's client: it performs calls as the workers of the load do, and records them."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+from collections import defaultdict
+from collections.abc import Awaitable, Callable
+from typing import Any, cast
+
+from kingslayer.api.errors import ContractError
+from kingslayer.api.facets import Facet
+from kingslayer.api.holders import HOLDER_CLIENTS
+from kingslayer.api.protocols import Client
+from kingslayer.generator import sequence
+from kingslayer.harness.run.runner import Run
+from kingslayer.harness.run.worker import Drive
+from kingslayer.harness.subjects.cluster.experiment.loops import Wait
+from kingslayer.harness.subjects.cluster.experiment.subject import ExperimentSubject
+from kingslayer.history.op import Call, EventType
+from kingslayer.workloads.requests.base import Sent
+
+
+class Channels:
+    """Makes the channels of one test."""
+
+    def __init__(self, run: Run, subject: ExperimentSubject, wait: Wait) -> None:
+        self.run = run
+        self.subject = subject
+        self.wait = wait
+        self.holder_clients: dict[int, dict[type, Any]] = defaultdict(dict)
+        self._count = 0
+
+    async def open(self, node: str, through: object, timeout_s: float) -> NodeChannel:
+        """Return a new channel to a node. It connects at its first call."""
+        self._count += 1
+        return NodeChannel(self, node, through, timeout_s, self._count - 1)
+
+
+class NodeChannel:
+    """Implements Channel. It stays at its node, whatever that answers."""
+
+    def __init__(self, channels: Channels, node: str, through: object, timeout_s: float, number: int) -> None:
+        subject = channels.subject
+        self.node = node
+        self._channels = channels
+        self._through = through
+        self._returned: Any = None
+        self._outcome: EventType = "fail"
+        self._drive: Drive = subject.source.drive.with_one_client(number, node, self._new_client, timeout_s)
+        self._drive.observe(self._note_outcome)
+        subject.at_end.push_async_callback(self._drive.close)
+
+    @property
+    def process(self) -> int:
+        return cast(int, self._drive.contexts[0].process)
+
+    def send(self, call: Call, holder: int | None = None) -> Sent:
+        return self._channels.wait(self._perform(call, holder))
+
+    async def _perform(self, call: Call, holder: int | None) -> Sent:
+        run = self._channels.run
+        process = self.process
+        self._outcome = "fail"  # the listener hears nothing of a call that found no connection
+        self._returned = None
+        HOLDER_CLIENTS.set(self._channels.holder_clients[process if holder is None else holder])
+        await self._drive.run(sequence([call]), run.random, run.stop)
+
+        context = self._drive.contexts[0]
+        return Sent(self._outcome, context.error, context.result, self._returned, process)
+
+    def _note_outcome(self, call: Call, node: str, began_ns: int, outcome: EventType) -> None:
+        self._outcome = outcome
+
+    def _note_result(self, returned: Any) -> None:
+        self._returned = returned
+
+    def _new_client(self, node: str) -> Client:
+        subject = self._channels.subject
+        facets = subject.facets_at(node) if self._through is None else [cast(Facet, _OwnLibrary(self._through))]
+        return subject.client_through([cast(Facet, _Overheard(facet, self._note_result)) for facet in facets])
+
+
+class _Overheard:
+    """Passes calls on to a facet, and tells what they return. The history has only a part of a grant."""
+
+    def __init__(self, facet: Facet, tell: Callable[[Any], None]) -> None:
+        self._facet = facet
+        self._tell = tell
+
+    def __getattr__(self, name: str) -> Any:
+        member = getattr(self._facet, name)
+        if not callable(member) or name in ("open", "close", "alive"):
+            return member
+
+        async def told(pending: Awaitable[Any]) -> Any:
+            returned = await pending
+            self._tell(returned)
+            return returned
+
+        def call(*arguments: Any, **named: Any) -> Any:
+            result = member(*arguments, **named)
+            return told(result) if inspect.isawaitable(result) else result  # a watch returns an iterator
+
+        return call
+
+
+class _OwnLibrary:
+    """Makes a facet of a test's object. Its methods may be plain functions, and the test opens and closes it."""
+
+    def __init__(self, target: object) -> None:
+        self._target = target
+
+    async def open(self) -> None:
+        """Do nothing."""
+
+    async def close(self) -> None:
+        """Do nothing."""
+
+    def __getattr__(self, name: str) -> Any:
+        if name.startswith("_") or name == "alive":
+            raise AttributeError(name)
+        method = getattr(self._target, name, None)
+        if method is None:
+            raise ContractError(
+                f"the object in `through` has no method {name}", "add it, with the primitive's arguments"
+            )
+        if inspect.iscoroutinefunction(method) or inspect.isasyncgenfunction(method):
+            return method
+        return lambda *arguments: asyncio.to_thread(method, *arguments)

@@ -1,0 +1,424 @@
+"""The fixture `experiment` on the simulator: what a test can do in its block, and what becomes of a failure."""
+
+from __future__ import annotations
+
+import json
+import textwrap
+from pathlib import Path
+
+import pytest
+
+from kingslayer.api.errors import UsageError
+from kingslayer.harness.batch.shrink.failure import read_failure
+from kingslayer.harness.run.store import RunFolder
+from kingslayer.harness.stored_runs import check_run
+
+pytest_plugins = ["pytester"]
+
+HEAD = """
+import functools
+import pytest
+from kingslayer import Broken, Task, UsageError
+
+@pytest.fixture
+def simulated(experiment):
+    return functools.partial(experiment, system="coordinator", backend="simulated", nodes=3)
+"""
+
+OLD_LEADER = """
+def test_it(simulated):
+    with simulated("register", options={"bug": "%s"}) as run:
+        old = run.leader()
+        assert run.client(old).write("x", 1)
+        with run.partition(old):
+            with run.pause(old):
+                new = run.client(run.leader(but=old))
+                run.eventually(lambda: new.write("x", 2))
+            run.client(old).read("x")
+"""
+
+
+class Played:
+    """An inner session of pytest with the tests in some text, and the runs that it has stored."""
+
+    def __init__(self, pytester, text, *arguments):
+        pytester.makepyfile(test_it=HEAD + textwrap.dedent(text))
+        before = {*pytester.path.glob("store/*/2*")}
+        self.result = pytester.runpytest("--cluster-seed=1", *arguments)
+        self.output = self.result.stdout.str()
+        self.runs = [RunFolder(path) for path in sorted({*pytester.path.glob("store/*/2*")} - before)]
+
+    @property
+    def run(self):
+        (run,) = self.runs
+        return run
+
+    def kinds(self):
+        return [anomaly.kind for anomaly in self.run.summary().anomalies]
+
+    def report(self):
+        return (self.run.path / "report.html").read_text()
+
+
+def passes(pytester, text):
+    played = Played(pytester, text)
+    played.result.assert_outcomes(passed=1)
+    assert {run.summary().verdict for run in played.runs} == {"valid"}
+    return played
+
+
+def test_a_correct_server_passes_with_its_faults_verified(pytester):
+    played = passes(pytester, OLD_LEADER % "none")
+    assert [(fault.kind, fault.verified) for fault in played.run.summary().faults] == [
+        ("partition", True),
+        ("pause", True),
+    ]
+    assert [step.kind for step in played.run.record().schedule.steps] == ["partition", "pause"]
+
+
+def test_the_checkers_judge_the_requests_of_the_test(pytester):
+    played = Played(pytester, OLD_LEADER % "read-by-belief")
+    played.result.assert_outcomes(failed=1)
+    assert "stale read" in played.kinds()
+    assert "pytest test_it.py::test_it --cluster-seed=1" in played.output
+    assert "kingslayer shrink" not in played.output + played.report()
+
+
+def test_a_simulated_experiment_repeats_exactly_and_takes_no_time_between_calls(pytester):
+    text = OLD_LEADER % "none" + "        now_s = run.now_s; __import__('time').sleep(0.05); assert run.now_s == now_s"
+    first, second = (passes(pytester, text).run.path / "history.jsonl" for _ in range(2))
+    assert first.read_bytes() == second.read_bytes()
+
+
+def test_a_failed_assertion_is_recorded_under_its_faults(pytester):
+    played = Played(
+        pytester,
+        """
+        def test_it(simulated):
+            with simulated("register") as run:
+                old = run.leader()
+                with run.partition(old), run.clock("n2", offset_s=-60):
+                    assert run.client(old).write("x", 1), "no <write>"
+        """,
+    )
+    played.result.assert_outcomes(failed=1)
+    summary = played.run.summary()
+    history = played.run.history()
+    (anomaly,) = summary.anomalies
+    moment_ns = history.events[anomaly.witness[0]].time
+
+    assert (summary.verdict, anomaly.kind) == ("invalid", "failed test")
+    assert [fault.active_ns <= moment_ns <= fault.heal_ns for fault in history.faults] == [True, True]
+    assert "no &lt;write&gt;" in played.report()
+    assert check_run(played.run.path, print)[0].verdict == "invalid"
+    with pytest.raises(UsageError, match="only its test") as refusal:
+        read_failure(played.run.path, "", print)
+    assert "test_it.py::test_it" in refusal.value.hint
+
+
+def test_an_assertion_that_the_test_catches_is_no_anomaly(pytester):
+    passes(
+        pytester,
+        """
+        def test_it(simulated):
+            with simulated("register") as run:
+                with pytest.raises(AssertionError), run.pause("n1", "n2", "n3"):
+                    assert run.client("n1").write("x", 1)
+                run.eventually(lambda: run.client(run.leader()).write("x", 2))
+        """,
+    )
+
+
+def test_any_other_exception_stays_the_tests_own(pytester):
+    played = Played(
+        pytester,
+        """
+        def test_it(simulated):
+            with simulated("register") as run, run.kill("n1"):
+                {}["oops"]
+        """,
+    )
+    played.result.assert_outcomes(failed=1)
+    played.result.stdout.fnmatch_lines(["FAILED*KeyError: 'oops'*"])
+    assert (played.run.summary().verdict, played.kinds()) == ("error", [])
+    assert all(fault.gone for fault in played.run.history().faults)
+
+
+@pytest.mark.parametrize(
+    ("wait", "seen"),
+    [
+        ("run.leader(within_s=2)", "n1 gives no answer"),
+        ("run.wait_for_log('never', 'n3', within_s=2)", "n3 logged"),
+        ("run.eventually(lambda: run.client('n3').write('x', 1), within_s=2)", "last saw: <"),
+    ],
+)
+def test_a_wait_that_times_out_says_what_it_saw(pytester, wait, seen):
+    played = Played(
+        pytester,
+        f"""
+        def test_it(simulated):
+            with simulated("register") as run:
+                run.kill("n1", "n2", "n3")
+                {wait}
+        """,
+    )
+    played.result.assert_outcomes(failed=1)
+    assert played.kinds() == ["failed test"]
+    assert seen in played.run.summary().anomalies[0].summary
+
+
+@pytest.mark.parametrize(
+    ("partition", "links"),
+    [
+        ('"n1"', {"n1>n2", "n1>n3", "n2>n1", "n3>n1"}),
+        ('"n1", "n2"', {"n1>n2", "n2>n1"}),
+        ('"n1", others="n3"', {"n1>n3", "n3>n1"}),
+        ('["n1", "n2"], ["n3"]', {"n1>n3", "n2>n3", "n3>n1", "n3>n2"}),
+        ('links=[("n1", "n2"), ("n1", "n3")]', {"n1>n2", "n1>n3"}),
+    ],
+)
+def test_a_partition_cuts_the_links_that_it_names(pytester, partition, links):
+    played = passes(
+        pytester,
+        f"""
+        def test_it(simulated):
+            with simulated("register") as run:
+                run.partition({partition})
+        """,
+    )
+    (fault,) = played.run.history().faults
+    dropped = fault.links("unheard")
+    assert {f"{sender}>{receiver}" for receiver in dropped for sender in dropped[receiver]} == links
+    assert fault.verified
+
+
+def test_rounds_repeat_steps_and_members_come_and_go(pytester):
+    played = passes(
+        pytester,
+        """
+        def test_it(simulated):
+            with simulated("register") as run:
+                for number in run.rounds(3):
+                    assert run.eventually(lambda: run.client(run.leader()).write("x", number))
+                    run.kill(run.leader())
+                run.heal()
+                run.wait_for_recovery()
+                run.remove("n3")
+                run.add("n3")
+                assert run.eventually(lambda: run.client("n3").read("x")).value == 3
+        """,
+    )
+    assert [fault.kind for fault in played.run.summary().faults] == ["kill", "kill", "kill", "membership"]
+
+
+@pytest.mark.parametrize(
+    ("workload", "steps"),
+    [
+        (
+            "lock",
+            """
+            grant = client.try_acquire("x", ttl_s=20).value
+            other = run.client(run.leader())
+            assert not other.try_acquire("x", 5)
+            assert client.extend(grant, 20) and client.release(grant)
+            assert not client.release(grant)
+            assert other.try_acquire("x", 1).value.token > grant.token
+            """,
+        ),
+        (
+            "election",
+            """
+            won = client.campaign("e", "me", 5).value
+            assert client.leader("e").value == won
+            assert client.renew("e", won) and client.resign("e", won)
+            """,
+        ),
+        (
+            "lease",
+            """
+            lease = client.grant(2).value
+            assert client.attach("k", "v", lease.id)
+            assert client.read("k").value == "v"
+            run.sleep(8)
+            assert client.read("k").value is None
+            assert not client.keep_alive(lease)
+            """,
+        ),
+        (
+            "task-claim",
+            """
+            assert client.submit(Task("mine", timeout_s=10, retries_max=2))
+            claim = client.claim("w", task="mine").value
+            assert not client.claim("v", task="mine")
+            assert run.client(run.leader()).complete(claim, 5)
+            """,
+        ),
+    ],
+)
+def test_a_client_has_the_operations_of_its_primitive(pytester, workload, steps):
+    head = f"def test_it(simulated):\n    with simulated({workload!r}, load=False) as run:\n"
+    body = "client = run.client(run.leader())" + textwrap.dedent(steps)
+    passes(pytester, head + textwrap.indent(body, " " * 8))
+
+
+def test_the_calls_of_an_own_client_are_recorded_and_judged(pytester):
+    played = Played(
+        pytester,
+        """
+        class Cache:
+            def __init__(self):
+                self.values = {}
+            async def write(self, key, value):
+                self.values.setdefault(key, value)
+            async def read(self, key):
+                return self.values.get(key)
+
+        def test_it(simulated):
+            with simulated("register") as run:
+                client = run.client("n1", through=Cache())
+                assert client.write("x", 1) and client.write("x", 2)
+                assert client.read("x")
+        """,
+    )
+    played.result.assert_outcomes(failed=1)
+    assert played.kinds() == ["stale read"]
+
+
+@pytest.mark.parametrize(
+    ("call", "named"),
+    [
+        ("run.kill('n9')", "n9"),
+        ("run.kill()", "at least one node"),
+        ("run.fault('meteor', 'n1')", "meteor"),
+        ("run.partition(links=[('n1', 'n1')])", "different machines"),
+        ("run.add('n1')", "remove"),
+        ("run.client('db')", "db"),
+        ("run.wait_for_log('(')", "regular expression"),
+    ],
+)
+def test_a_wrong_call_is_refused_before_the_history_has_it(pytester, call, named):
+    played = passes(
+        pytester,
+        f"""
+        def test_it(simulated):
+            with simulated() as run, pytest.raises(UsageError, match={named!r}):
+                {call}
+        """,
+    )
+    assert not played.run.history().faults
+
+
+def test_an_experiment_on_real_nodes_is_skipped_without_a_cluster(pytester):
+    played = Played(pytester, "def test_it(experiment):\n    with experiment(): pass")
+    played.result.assert_outcomes(skipped=1)
+
+
+# Own checks
+
+RUN = 'run_workload("register", system="coordinator", backend="simulated", nodes=3, time_limit=6, rate=20, %s)'
+
+
+def test_what_an_own_check_finds_is_an_anomaly_with_its_operations(pytester):
+    played = Played(
+        pytester,
+        f"""
+        def no_write_during_a_fault(run):
+            assert {{*run.logs}} == {{"n1", "n2", "n3"}}
+            for write in run.requests.ok("write"):
+                if any(fault.overlaps(write) for fault in run.faults):
+                    yield Broken("a write got through", write)
+
+        def test_it(run_workload):
+            {RUN % 'nemesis="pause", interval=1, checks=[no_write_during_a_fault]'}
+        """,
+    )
+    played.result.assert_outcomes(failed=1)
+    anomaly = played.run.summary().anomalies[0]
+    events = played.run.history().events
+
+    assert {*played.kinds()} == {"failed check"}
+    assert [(events[index].f, events[index].type) for index in anomaly.witness] == [
+        ("write", "invoke"),
+        ("write", "ok"),
+    ]
+    assert "no_write_during_a_fault" in anomaly.summary
+    assert "a write got through" in played.report()
+    assert check_run(played.run.path, print)[0].verdict == "invalid"
+    with pytest.raises(UsageError, match="test"):
+        read_failure(played.run.path, "", print)
+
+
+@pytest.mark.parametrize(
+    ("body", "verdict"),
+    [
+        ("assert run.requests.ok('read')", "valid"),
+        ("return True", "valid"),
+        ("return []", "valid"),
+        ("assert not run.faults", "invalid"),
+        ("return False", "invalid"),
+        ("return 'wrong'", "invalid"),
+        ("return 1 / 0", "unknown"),
+        ("yield 5", "unknown"),
+    ],
+)
+def test_a_run_is_valid_only_if_its_own_check_has_passed(pytester, body, verdict):
+    played = Played(
+        pytester,
+        f"""
+        def check(run):
+            {body}
+
+        def test_it(simulated):
+            with simulated(checks=[check]) as run, run.pause("n1"):
+                pass
+        """,
+    )
+    played.result.assert_outcomes(**{"passed" if verdict == "valid" else "failed": 1})
+    assert played.run.summary().verdict == check_run(played.run.path, print)[0].verdict == verdict
+
+
+def test_own_checks_see_each_seed(pytester):
+    played = Played(
+        pytester,
+        f"""
+        seen = []
+        def test_it(run_workload):
+            {RUN % 'nemesis="none", seed=1, seeds=5, checks=lambda run: seen.append(run) or len(seen) < 3'}
+        """,
+    )
+    played.result.assert_outcomes(failed=1)
+    assert [(run.record().config.seed, run.summary().verdict) for run in played.runs] == [
+        (1, "valid"),
+        (2, "valid"),
+        (3, "invalid"),
+    ]
+
+
+@pytest.mark.parametrize(
+    ("ending", "verdict"),
+    [
+        ("assert False, 'my own rule'", "invalid"),
+        ("raise KeyError('my own rule')", "unknown"),
+        ("pytest.skip()", "valid"),
+    ],
+)
+def test_a_run_is_never_valid_beside_its_failed_test(pytester, ending, verdict):
+    played = Played(
+        pytester,
+        f"""
+        def test_it(run_workload):
+            {RUN % 'nemesis="none"'}
+            {ending}
+        """,
+        "--junitxml=out.xml",
+    )
+    assert json.loads((played.run.path / "verdict.json").read_text())["verdict"] == verdict
+    assert f'name="kingslayer.verdict" value="{verdict}"' in Path("out.xml").read_text()
+    assert ("my own rule" in played.report()) == (verdict != "valid")
+    assert "without = " not in played.report()
+
+
+def test_a_known_bug_does_not_excuse_a_failed_test(pytester):
+    pytester.makefile(".toml", known='[[known]]\nsystem = "coordinator"\nkind = "failed test"\nnote = "x"')
+    played = Played(pytester, "def test_it(simulated):\n    with simulated():\n        assert False")
+    played.result.assert_outcomes(failed=1)
