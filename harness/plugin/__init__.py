@@ -110,6 +110,7 @@ def _configure_for_workers(config: pytest.Config) -> None:
 
 def _configure_for_cluster(config: pytest.Config) -> None:
     """Register the plugins that collect, schedule and report the tests of a cluster."""
+    from kingslayer.harness.plugin.booted_by_hand import BootedByHand
     from kingslayer.harness.plugin.collection import Collection, NeverEmpty
     from kingslayer.harness.plugin.further_seeds import FurtherSeeds
     from kingslayer.harness.plugin.pacing import Pacing
@@ -128,6 +129,7 @@ def _configure_for_cluster(config: pytest.Config) -> None:
     config.stash[_PACING] = pacing
     for plugin in (Collection(session), pacing, FurtherSeeds(session, pacing), SessionSummary(session, config)):
         config.pluginmanager.register(plugin)
+    config.pluginmanager.register(BootedByHand(options.store(config)))
     config.pluginmanager.register(session.live, "kingslayer-live")
     # A session that tests no cluster fails, unless only the ini setting `cluster` has asked for one.
     if config.option.cluster:
