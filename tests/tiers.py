@@ -43,7 +43,14 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
-    """Leave a test's further seeds and most cases of a long series to the soak."""
+    """Leave a test's further seeds and most cases of a long series to the soak.
+
+    Raises:
+        pytest.UsageError: only the test has the mark `real`. One part would skip its file, and the other the test.
+    """
+    if item.get_closest_marker("real") and "real" not in marks_of(item.path):
+        raise pytest.UsageError(f"{item.nodeid}: the mark `real` must be in the line `pytestmark = …` of its file")
+
     for values in ([*each.args[1]] for each in item.iter_markers("parametrize") if each.args[0] == "seed"):
         if item.callspec.params["seed"] in values[min(GATE_SEEDS, (len(values) + 1) // 2) :]:
             item.add_marker("soak")
