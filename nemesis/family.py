@@ -86,6 +86,7 @@ class Family:
         check_servers: raises UsageError if the booted servers cannot have faults with these parameters.
         role: restricts the targets to workers or to servers; see roles.py. None for ordinary cluster faults.
         wording: how reports describe its faults.
+        is_own: a user has defined it; see own/. `build` then gets a Cluster.
     """
 
     name: str
@@ -111,11 +112,13 @@ class Family:
     check_servers: Callable[[Cluster, Sequence[Any]], Awaitable[None]] | None = None
     role: Role | None = None
     wording: Wording = field(default_factory=Wording)
+    is_own: bool = False
 
     @property
     def fits_any_node(self) -> bool:
         """Whether this family targets individual nodes, and needs no special support from the system or the backend."""
-        return issubclass(self.params, TargetParams) and not (self.needs or self.uses or self.may_use)
+        needs_cluster = self.needs or self.uses or self.may_use or self.is_own
+        return issubclass(self.params, TargetParams) and not needs_cluster
 
     @property
     def disturbs_servers(self) -> bool:

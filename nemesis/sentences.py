@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from typing import Any, Final
 
-from kingslayer.history.history import FaultWindow
+from kingslayer.history.history import UNPROVEN, FaultWindow
 from kingslayer.text.short_forms import cut, plain
 
 _COMMON: Final = frozenset({"evidence", "logs", "moment", "nodes", "note", "order", "otherwise", "shape", "target"})
@@ -50,7 +50,7 @@ def listing(fault: FaultWindow, *more: str, but: Collection[str] = (), where: st
         where = plain(params.get("nodes"))
     targets = ": ".join(filter(None, (" ".join(head), where)))
 
-    texts = {name: plain(item) for name, item in params.items() if name not in {*_COMMON, *_OF_STORES, *but}}
+    texts = {name: plain(item) for name, item in params.items() if name not in {*_COMMON, *_OF_STORES, UNPROVEN, *but}}
     other_params = (f"{name.replace('_', ' ')} {text}" for name, text in texts.items() if text)
     return joined(targets, moment(params), *other_params, *more, plain(params.get("note")))
 

@@ -303,6 +303,9 @@ def _fault(fault: FaultWindow, tints: Mapping[str, int], nodes: list[str], *, me
     if not measured:
         status = "recorded"
         detail = "by another tool; whether it took effect is not known"
+    elif fault.outcome.is_done:
+        status = "done"
+        detail = f"whether it took effect is not known: {fault.why_unproven}"
     elif fault.verified:
         status = "verified"
         detail = evidence or "measured to take effect and to end"

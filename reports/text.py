@@ -173,6 +173,9 @@ def faults(summary: Summary, history: History) -> str:
     )
     count = len(summary.faults)
     verified = sum(fault.verified for fault in summary.faults)
+    done = sum(bool(fault.is_done) for fault in summary.faults)
+    if done:
+        return f"Faults: {listed}; {verified} verified, {done} done without proof."
     if verified < count:
         share = f"only {verified} of {count}"
     elif count > 1:

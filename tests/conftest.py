@@ -14,6 +14,7 @@ from collections.abc import Generator, Iterator
 import pytest
 from hypothesis import HealthCheck, settings
 
+from kingslayer.nemesis import FAMILIES
 from kingslayer.platforms.signals import STOPPING
 from kingslayer.primitives.registry import LOADED, OWN
 from tests import failed_runs
@@ -113,7 +114,8 @@ def pytest_sessionstart(session: pytest.Session) -> None:
 
 @pytest.fixture(autouse=True)
 def _no_own_primitives():
-    """Keep the primitives that a test has loaded out of the lists of workloads and promises that others compare."""
+    """Keep the primitives and faults that a test has loaded out of the lists that others compare."""
     yield
     OWN.clear()
     LOADED.clear()
+    FAMILIES.use({})

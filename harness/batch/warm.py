@@ -28,7 +28,7 @@ from kingslayer.harness.batch.children import processor_s
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.run.observer import Quiet, Result
 from kingslayer.harness.subjects.cluster import session
-from kingslayer.harness.subjects.cluster.registry import is_simulated
+from kingslayer.harness.subjects.cluster.registry import find_faults, is_simulated
 from kingslayer.harness.subjects.cluster.standing import StandingCluster
 from kingslayer.history.verdict import Summary
 from kingslayer.nemesis import parts_for
@@ -47,6 +47,7 @@ def machines_for(config: RunConfig, usual_parts: frozenset[str] | None = None) -
     """Return the cluster that a run needs as (node count, fault-injection features), or None if it is simulated."""
     if is_simulated(config):
         return None
+    find_faults(config.system)
     return config.nodes, parts_for(families_of(plan_run(config)), lacks=()).union(usual_parts or ())
 
 

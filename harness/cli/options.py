@@ -59,7 +59,7 @@ LOAD = click.option(
     default=None,
     expose_value=False,
     callback=_load,
-    help="Load a workload (module:Class) or a description with `extends` that only the stored run names.",
+    help="Load a workload (module:Class) or a description that only the stored run names, or your faults in FILE.py.",
 )
 ANOMALY = click.option(
     "--anomaly",

@@ -45,6 +45,7 @@ if TYPE_CHECKING:
     "anomaly. Needs --backend simulated or --exact.",
 )
 @options.budget("Another way to set --time-limit. With --seeds, it limits the total time of all runs instead.")
+@options.LOAD
 @options.STORE
 @options.AS_JSON
 @click.option("--adapt", hidden=True, help="For the runs of a batch: the keys whose given values may still adapt.")

@@ -8,8 +8,8 @@ from __future__ import annotations
 import os
 import re
 import textwrap
-from collections.abc import Callable, Iterable, Sequence
-from contextlib import chdir, suppress
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import chdir, contextmanager, suppress
 from itertools import count
 from pathlib import Path
 from typing import Annotated, Any, Final, Literal, NamedTuple
@@ -30,6 +30,7 @@ from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.cluster.configure import as_stored
 from kingslayer.harness.subjects.cluster.given_scripts import check_scripts, playing, workload_of
 from kingslayer.harness.subjects.cluster.registry import (
+    find_faults,
     find_system,
     node_count,
     nodes_min,
@@ -38,6 +39,7 @@ from kingslayer.harness.subjects.cluster.registry import (
 )
 from kingslayer.history.op import SCRIPT
 from kingslayer.history.scripts import Lines, lines_of
+from kingslayer.nemesis.families import FAMILIES, is_built_in
 from kingslayer.nemesis.scenarios import NODES_FOR_FAILOVER
 from kingslayer.nemesis.schedule.script_faults import tells_nodes_apart
 from kingslayer.nemesis.schedule.write import table
@@ -161,7 +163,8 @@ def read_case(path: Path, near: Path | None = None) -> RegressionCase:
 
     file = read_toml(path, _File, HINT)
     _own_workloads(near or path.parent, file)  # this loads the promises that the case may name
-    check_names(path, file.bug)
+    with _own_faults(near or path.parent, file):
+        check_names(path, file.bug)
     faults = upgraded_faults(file.bug.faults, file.fault)
     file.bug = upgraded_bug(replace(file.bug, faults=faults, cause=upgraded_cause(file.bug.cause, file.bug.trace)))
     if file.known:
@@ -180,7 +183,7 @@ def read_case(path: Path, near: Path | None = None) -> RegressionCase:
             script = lines_of(file.script)
         except UsageError as error:
             raise UsageError(f"{path}: {error.message}", error.hint) from None
-        with located(path, script):
+        with located(path, script), _own_faults(near or path.parent, file):
             config = _with_script(path, file, config, script)
         return RegressionCase(path.resolve(), file.bug, config, file.found, file.known, script)
 
@@ -215,6 +218,21 @@ def _own_workloads(near: Path, file: _File) -> list[str]:
     with suppress(UsageError), chdir(project_of(config, near)):
         return load_primitives(find_system(config.system))
     return []
+
+
+@contextmanager
+def _own_faults(near: Path, file: _File) -> Iterator[None]:
+    """Let the block know the own faults of a case's system, if the case may name one. A session may test another."""
+    run = _OF_SCRIPTS | file.run
+    named = [*file.bug.faults, *filter(None, [file.bug.under])]
+    may_name_own_fault = file.script or not all(map(is_built_in, named))
+    with FAMILIES.restored():
+        if may_name_own_fault and run.get("subject", CLUSTER) == CLUSTER:
+            config = RunConfig(system=str(run["system"]))
+            # The run itself reports a description that is missing or wrong.
+            with suppress(UsageError), chdir(project_of(config, near)):
+                find_faults(config.system)
+        yield
 
 
 def _with_script(path: Path, file: _File, config: RunConfig, script: Lines) -> RunConfig:

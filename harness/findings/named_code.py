@@ -1,4 +1,4 @@
-"""Keeps a stored run from loading a workload or an `extends` that neither the checkout nor the command names.
+"""Keeps a stored run from loading a workload, an `extends` or a fault that neither the checkout nor the command names.
 
 A downloaded artifact often lies inside the checkout, and may have any files. So a file in a subfolder speaks for the
 checkout only if git tracks it, or if it is a regression case.
@@ -18,7 +18,9 @@ from kingslayer.api.errors import HarnessError, UsageError
 from kingslayer.harness.findings import cases
 from kingslayer.harness.run.commits import git
 from kingslayer.harness.run.store import HISTORY, RUN
+from kingslayer.harness.subjects.cluster.own_faults import load_file
 from kingslayer.harness.subjects.cluster.registry import find_system, split_system
+from kingslayer.nemesis.families.admin import ACTIONS
 from kingslayer.options.config import DESCRIPTION, RunConfig
 from kingslayer.options.settings_files import read_toml
 from kingslayer.primitives.registry import LOADED
@@ -32,14 +34,17 @@ _WORD: Final = re.compile(r"""[^\s"',=\[\]]+""")
 
 
 def load_named(name: str) -> None:
-    """Load a description or a workload that the command names. Raise UsageError if there is none."""
+    """Load a description, a workload or a file of faults that the command names. Raise UsageError if there is none."""
     if name.endswith(".toml"):
         find_system(name)
+    elif name.endswith(".py"):
+        load_file(Path(name))
     elif ":" in name:
         load_class(name)
     else:
         raise UsageError(
-            f"--load {name} is not valid", "give a description as FILE.toml, or a workload as module:Class"
+            f"--load {name} is not valid",
+            "give a description as FILE.toml, a workload as module:Class, or faults as FILE.py",
         )
 
 
@@ -54,7 +59,7 @@ def require_named(config: RunConfig, run: Path) -> None:
 
     if unnamed:
         flags = command_line([f"--load={name}" for name in unnamed])
-        what = f"{run} needs the Python code of {' and '.join(unnamed)}, which no file of this checkout names"
+        what = f"{run} needs the code of {' and '.join(unnamed)}, which no file of this checkout names"
         raise UsageError(what, f"if you trust that code, repeat the command with {flags}")
 
 
@@ -70,8 +75,8 @@ def _is_workload_allowed(name: str) -> bool:
 
 
 def _is_description_allowed(path: Path) -> bool:
-    """Return whether a description has no `extends`, is already loaded, or is in or named by the checkout's files."""
-    if not _content(path).get("extends"):
+    """Return whether a description has no code, is already loaded, or is in or named by the checkout's files."""
+    if not _has_own_code(_content(path)):
         return True
     if str(_place(path)) in LOADED:
         return True
@@ -83,6 +88,13 @@ def _is_description_allowed(path: Path) -> bool:
         if _place(path) in map(_place, (file, *named)):
             return True
     return False
+
+
+def _has_own_code(description: Mapping[str, Any]) -> bool:
+    """Return whether a description has `extends` or own faults."""
+    actions = description.get("actions")
+    has_short_form = isinstance(actions, Mapping) and not actions.keys() <= {*ACTIONS}
+    return bool(description.get("extends") or description.get("faults") or has_short_form)
 
 
 def _place(path: Path) -> Path:

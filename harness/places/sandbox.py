@@ -27,6 +27,7 @@ class SandboxJob(msgspec.Struct, frozen=True):
         answers: see clusters/packages/answers.py.
         services: the names of the machines besides the nodes.
         known: the caller's value of the variable KNOWN_BUGS. An exact run never ends early, and needs none.
+        fault_files: those of `user_files` that have the functions of own faults.
     """
 
     config: RunConfig
@@ -38,6 +39,7 @@ class SandboxJob(msgspec.Struct, frozen=True):
     answers: bytes
     services: tuple[str, ...] = ()
     known: str | msgspec.UnsetType = msgspec.UNSET
+    fault_files: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
 
 
 class Sandbox(ABC):

@@ -14,7 +14,7 @@ import argparse
 import functools
 import os
 from collections.abc import Callable, Generator, Iterator
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, ExitStack
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -23,6 +23,7 @@ import pytest
 from kingslayer.border import ByName
 from kingslayer.harness.plugin import options
 from kingslayer.harness.plugin.options import NEEDED
+from kingslayer.harness.plugin.own_faults import faults_supplied
 
 if TYPE_CHECKING:
     from kingslayer.clusters.systems.kubernetes.local import ApiServer
@@ -87,6 +88,10 @@ def pytest_load_initial_conftests(early_config: pytest.Config) -> Generator[None
 @pytest.hookimpl(tryfirst=True)
 def pytest_configure(config: pytest.Config) -> None:
     """With `--cluster`, choose the system and the backend. The machines start when the first test needs them."""
+    of_session = ExitStack()
+    of_session.enter_context(faults_supplied(config))
+    config.add_cleanup(of_session.close)
+
     runs_no_tests = config.option.help or config.option.version
     if runs_no_tests or not options.value(config, "--cluster"):
         return
@@ -189,11 +194,14 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object]:
-    """Set KINGSLAYER_TEST to the test's id, relative to the working directory, for the commands that replay it."""
+    """Set KINGSLAYER_TEST to the test's id, relative to the working directory, for the commands that replay it.
+
+    Its runs may name the faults in its file.
+    """
     path = os.path.relpath(item.path, item.config.invocation_params.dir)
     _, separator, name = item.nodeid.partition("::")
     name = name.replace("\0", "")  # a parameter's id may contain NUL, but an environment variable cannot
-    with pytest.MonkeyPatch.context() as patch:
+    with pytest.MonkeyPatch.context() as patch, faults_supplied(item.config, item):
         patch.setenv("KINGSLAYER_TEST", path + separator + name)
         return (yield)
 

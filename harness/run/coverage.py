@@ -46,7 +46,7 @@ def coverage(history: History) -> tuple[Coverage, ...]:
     rows: dict[str, Coverage] = {}
     for fault in faults:
         row = rows.setdefault(fault.kind, Coverage(kind=fault.kind))
-        if fault.verified:
+        if fault.verified and not fault.why_unproven:
             rows[fault.kind] = _plus(
                 row, _coverage_of(fault, reported, nodes, faults, recovery_periods, leaderless_times)
             )

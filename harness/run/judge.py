@@ -209,7 +209,8 @@ def _run_checks(
     passing = [checks.passed("operations", **_evidence(history, "successes", history.counts().ok))]
     if of_run:
         count = sum(fault.verified for fault in history.fault_outcomes())
-        passing.append(checks.passed("faults", verified=count) if count else checks.not_applicable("faults", "none"))
+        why_none = "none was verified" if any(fault.is_done for fault in history.fault_outcomes()) else "none"
+        passing.append(checks.passed("faults", verified=count) if count else checks.not_applicable("faults", why_none))
         passing.append(checks.passed("whole run", events=len(history)))
     missing_names = {check.name for check in missing}
     passing = [check for check in passing if check.name not in missing_names]

@@ -72,7 +72,7 @@ def exception_remarks(history: History) -> list[str]:
 
 
 def missed_remarks(history: History) -> list[str]:
-    """Return a remark for each planned fault that was not injected, or did not strike.
+    """Return a remark for each planned fault that was not injected, did not strike, or is not known to have.
 
     A fault does not strike if no server reaches its failpoint, or confirms its admin action.
     """
@@ -82,7 +82,12 @@ def missed_remarks(history: History) -> list[str]:
         for fault in history.faults
         if fault.why_harmless
     ]
-    return [*_first_of(missed, "were not injected"), *_first_of(harmless, "did not strike")]
+    unproven = dict.fromkeys(
+        f"the fault {fault.kind} was done, but not verified: {fault.why_unproven}"
+        for fault in history.faults
+        if fault.outcome.is_done
+    )
+    return [*_first_of(missed, "were not injected"), *_first_of(harmless, "did not strike"), *unproven]
 
 
 def _first_of(remarks: list[str], what: str) -> list[str]:

@@ -10,13 +10,19 @@ from kingslayer.api.errors import UsageError
 from kingslayer.api.nodes import Role
 from kingslayer.api.parts import PARTS
 from kingslayer.nemesis.family import Family, Wording
+from kingslayer.nemesis.own.table import Families
 from kingslayer.nemesis.roles import ONLY_OF_WORKERS, PARTITION_SERVER, on_role
 
-FAMILIES: dict[str, Family] = {
-    module.name.replace("_", "-"): import_module(f"{__name__}.{module.name}").FAMILY
-    for module in iter_modules(__path__)
-}
-"""The families by name, in alphabetical order."""
+FAMILIES = Families(
+    {
+        module.name.replace("_", "-"): import_module(f"{__name__}.{module.name}").FAMILY
+        for module in iter_modules(__path__)
+    }
+)
+"""The built-in families by name, in alphabetical order, and then the user's own."""
+OWN_HINT = (
+    "a fault of your own must be in the description or in conftest.py; for one in another file, add --load FILE.py"
+)
 
 
 def family(name: str) -> Family:
@@ -25,7 +31,19 @@ def family(name: str) -> Family:
     Raises:
         UsageError: there is no such family.
     """
-    if exact_match := FAMILIES.get(name) or ONLY_OF_WORKERS.get(name):
+    found = _built_in(name) or FAMILIES.get(name)
+    if found is None:
+        raise UsageError(f"unknown fault {name!r}", f"choose from {', '.join(FAMILIES)}; {OWN_HINT}")
+    return found
+
+
+def is_built_in(name: str) -> bool:
+    """Return whether a name means a family that comes with kingslayer."""
+    return _built_in(name) is not None
+
+
+def _built_in(name: str) -> Family | None:
+    if exact_match := FAMILIES.built_in.get(name) or ONLY_OF_WORKERS.get(name):
         return exact_match
     base, _, role = name.rpartition("-")
     # Tests of libraries have two roles, worker and server. Both can get the faults that need no support from the system
@@ -33,18 +51,16 @@ def family(name: str) -> Family:
     has_role_variant = base in FAMILIES and (FAMILIES[base].fits_any_node or name == PARTITION_SERVER)
     if has_role_variant and role in tuple(Role):
         return on_role(FAMILIES[base], Role(role))
-    raise UsageError(f"unknown fault {name!r}", f"choose from {', '.join(FAMILIES)}")
+    return None
 
 
 def wording_of(kind: str) -> Wording:
-    """Return how reports describe a kind of fault. Unknown kinds get the default wording.
+    """Return how reports describe a kind of fault. Own and unknown kinds get the default wording.
 
     An imported history may name faults that kingslayer does not have.
     """
-    try:
-        return family(kind).wording
-    except UsageError:
-        return Wording()
+    found = _built_in(kind)
+    return found.wording if found else Wording()
 
 
 def parts_for(names: Iterable[str], lacks: Collection[str] = PARTS) -> frozenset[str]:

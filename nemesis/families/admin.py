@@ -148,7 +148,7 @@ FAMILY = Family(
     cluster_wide=True,
     nodes_min=2,
     needs=HasAdministration,
-    tables="[actions]",
+    tables="[actions] with snapshot, compact, defragment or move-leader",
     why_not_in_all="after a compaction, etcd's own checksums cannot be compared; ask for it by name",
     wording=Wording(partial(sentences.listing, but=["actions", "shares"])),
 )

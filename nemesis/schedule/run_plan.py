@@ -34,11 +34,11 @@ from kingslayer.units import USUAL_FAILOVER_S
 
 CONNECTIONS: Final = "connections"
 GROUPS: Final[Mapping[str, Collection[str]]] = {
-    language.ALL: tuple(FAMILIES),
+    language.ALL: tuple(FAMILIES.built_in),
     "common": ("partition", "pause", "kill"),
     CONNECTIONS: tuple(name for name, fault_family in FAMILIES.items() if fault_family.needs_relays),
 }
-"""The group names that `--nemesis` accepts, with their families. All but CONNECTIONS skip unsupported families."""
+"""The groups of `--nemesis`, with their built-in families. All but CONNECTIONS skip unsupported families."""
 AT_POINTS: Final = tuple(
     name for name, fault_family in FAMILIES.items() if issubclass(fault_family.params, PointParams)
 )
@@ -103,7 +103,8 @@ def expand(nemesis: Iterable[str], missing: Collection[str] = ()) -> list[str]:
     names: dict[str, None] = {}
     for name in nemesis:
         skipped = missing if name in GROUPS and name != CONNECTIONS else ()
-        names |= dict.fromkeys(member for member in GROUPS.get(name, [name]) if member not in skipped)
+        members = FAMILIES.unasked() if name == language.ALL else GROUPS.get(name, [name])
+        names |= dict.fromkeys(member for member in members if member not in skipped)
     return list(names)
 
 

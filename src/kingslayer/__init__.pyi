@@ -57,9 +57,13 @@ from kingslayer.api.facets import Tasks as Tasks
 from kingslayer.api.facets import TaskStatus as TaskStatus
 from kingslayer.api.facets import Transactions as Transactions
 from kingslayer.api.facets import Watch as Watch
+from kingslayer.api.fault_nodes import AsyncFaultNode as AsyncFaultNode
+from kingslayer.api.fault_nodes import FaultNode as FaultNode
 from kingslayer.api.features import Features as Features
 from kingslayer.api.nodes import Node as Node
 from kingslayer.api.nodes import Root as Root
+from kingslayer.api.own_faults import OwnFault as OwnFault
+from kingslayer.api.own_faults import fault as fault
 from kingslayer.api.protocols import Backend as Backend
 from kingslayer.api.protocols import Checker as Checker
 from kingslayer.api.protocols import Client as Client

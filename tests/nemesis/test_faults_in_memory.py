@@ -268,7 +268,7 @@ def test_misuse_is_told_apart(wording) -> None:
     async def story(cluster: Cluster, nemesis: Nemesis) -> None:
         with wording.raises(UsageError, "fire") as caught:
             await nemesis.invoke(inject({"kind": "fire"}))
-        assert caught.value.hint == f"choose from {', '.join(FAMILIES)}"
+        assert caught.value.hint.startswith(f"choose from {', '.join(FAMILIES)};")
         with wording.raises(UsageError, "kill", "n9"):
             await nemesis.invoke(inject({"kind": "kill", "target": "one", "nodes": ["n9"]}))
         with wording.raises(UsageError, "pause"):

@@ -91,6 +91,7 @@ READERS: dict[str, Callable[[Path], object]] = {
     "runs": lambda path: series_of(read_toml(path, Night), path),
     "finding": read_known,
     "services": read_described,
+    "faults": read_described,
     **dict.fromkeys(("server", "client", "status", "members", "digest", "actions", "upgrade", "files"), read_described),
 }
 """Of the TOML files that are no schedules, by the name of their tables."""

@@ -14,7 +14,6 @@ from kingslayer.clusters.systems.described.exchanges import excerpt
 from kingslayer.clusters.systems.described.members import DescribedMembers, MembershipHost
 from kingslayer.clusters.systems.described.status import StatusFetcher
 from kingslayer.clusters.systems.described.steps import SendStep, step_of
-from kingslayer.clusters.systems.described.tables import require_keys
 
 MOVE_LEADER: Final = "move-leader"
 NAMES: Final = ("snapshot", "compact", "defragment", MOVE_LEADER)
@@ -28,16 +27,16 @@ Action = Callable[[Any, Node], Awaitable[dict[str, Any]]]
 def actions_of(
     description: Description, status: StatusFetcher | None, members: DescribedMembers | None
 ) -> Mapping[str, Action]:
-    """Parse the [actions] table into callables, by action name.
+    """Parse the entries of [actions] that the family `admin` knows into callables. faults.py reads the others.
 
     Raises:
         UsageError: the description is wrong.
     """
-    raw = description.actions
     where = description.where("actions")
-    require_keys(raw, NAMES, (), where)
     actions: dict[str, Action] = {}
-    for name, raw_step in raw.items():
+    for name, raw_step in description.actions.items():
+        if name not in NAMES:
+            continue
         if name != MOVE_LEADER:
             actions[name] = partial(_run_action, step_of(raw_step, description, f"{where} {name}"))
         elif status is None:

@@ -22,7 +22,7 @@ from kingslayer.clusters.systems.described.requests import HttpDefaults
 from kingslayer.clusters.systems.described.tables import NAME, PAGE, VERSION, require_known, table
 from kingslayer.options.settings_files import read_toml
 from kingslayer.primitives.catalog import BUILT_IN
-from kingslayer.primitives.loading import primitives_of
+from kingslayer.primitives.loading import faults_in_files, primitives_of
 from kingslayer.text.secrets import CHARS_MIN, keep_secret
 
 OF_ONE_NODE: Final = ("name", "ip", "index", "index0", "folder")
@@ -144,7 +144,8 @@ class _File(msgspec.Struct, kw_only=True):
     status: Any = None
     members: Any = None
     digest: Any = None
-    actions: Any = None
+    actions: dict[str, Any] = {}
+    faults: dict[str, Any] = {}
     upgrade: Any = None
     files: dict[Literal["log", "database"], list[str]] = {}
 
@@ -167,7 +168,8 @@ class Description:
         defaults: the value of each option that `--option` does not set.
         info: the system's declared properties, including the allowed values of each option.
         requests: the table of HTTP requests for each client interface, such as "lock".
-        status, members, digest, actions, upgrade: the raw optional tables, or None.
+        status, members, digest, upgrade: the raw optional tables, or None.
+        actions, faults: the raw entries of these tables, by name.
         files: the globs of the files that the fault `damage` may corrupt, by kind of file.
         renamed: the table and key names to show in errors, if `server` was built from a [services.NAME] table.
         secrets: the environment variable of each secret placeholder.
@@ -188,7 +190,7 @@ class Description:
     status: Any
     members: Any
     digest: Any
-    actions: Any
+    actions: Mapping[str, Any]
     upgrade: Any
     files: Mapping[str, Sequence[str]]
     services: Mapping[str, ServiceTable] = field(default_factory=dict)
@@ -197,6 +199,7 @@ class Description:
     own: Sequence[OwnTable] = ()
     used_placeholders: frozenset[str] = frozenset()
     leaves_expiry_open: bool = False
+    faults: Mapping[str, Any] = field(default_factory=dict)
 
     @property
     def options(self) -> Mapping[str, Sequence[str]]:
@@ -331,6 +334,7 @@ def read_description(file: str) -> Description:
             features=features,
             digest_lines=digest_lines,
             extends=primitives,
+            own_faults=faults_in_files(document.extends or (), Path(file).parent),
         ),
         server=server,
         client=client,
@@ -339,6 +343,7 @@ def read_description(file: str) -> Description:
         members=document.members,
         digest=document.digest,
         actions=document.actions,
+        faults=document.faults,
         upgrade=document.upgrade,
         files=dict(document.files.items()),
         services=_services(document, file),

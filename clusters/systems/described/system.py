@@ -12,6 +12,7 @@ import asyncio
 import logging
 import os
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Mapping, Sequence
+from dataclasses import replace
 from functools import cached_property, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar, Final, cast
@@ -33,6 +34,7 @@ from kingslayer.clusters.systems.described.description import (
     read_description,
 )
 from kingslayer.clusters.systems.described.digests import Digests
+from kingslayer.clusters.systems.described.faults import faults_of, host_steps
 from kingslayer.clusters.systems.described.first_calls import PATIENCE_S, complete_old_tasks, require_answers
 from kingslayer.clusters.systems.described.idle_keys import idle_keys
 from kingslayer.clusters.systems.described.members import DescribedMembers
@@ -82,7 +84,8 @@ def system_class(file: str) -> type[DescribedSystem]:
         UsageError: the file is wrong.
     """
     description = read_description(file)
-    members = {"description": description, "name": description.name, "info": description.info}
+    info = replace(description.info, own_faults=[*faults_of(description), *description.info.own_faults])
+    members = {"description": description, "name": description.name, "info": info}
     return type(file, (DescribedSystem,), members)  # messages name a system by its class
 
 
@@ -181,8 +184,8 @@ class DescribedSystem:
         self._digests = None if description.digest is None else Digests(description, self.values)
         if self._digests is not None:
             self.digest = self._digests.ask
-        if description.actions:
-            self.actions = actions_of(description, self._status, self._members)
+        if actions := actions_of(description, self._status, self._members):
+            self.actions = actions
 
         self._upgrades = None if description.upgrade is None else Upgrades(description, self.version, upgrade_to)
         if self._upgrades is not None:
@@ -254,6 +257,7 @@ class DescribedSystem:
         """Whether a command that runs on this host may use a node's folder, such as a Unix socket in it."""
         description = self.description
         steps = [description.status, description.members, description.digest, description.actions]
+        steps += host_steps(description)
         steps += [description.server.ready, description.server.setup, description.client.program]
         return "folder" in templates.names_in(steps)
 

@@ -164,7 +164,7 @@ class Chooser:
 
         usual = [
             name
-            for name, fault_family in FAMILIES.items()
+            for name, fault_family in FAMILIES.unasked().items()
             if self.base.upgrade_to or not fault_family.needs_next_version
         ]
         usual = [name for name in usual if Effect.DAMAGES_DATA not in family(name).effects and name not in OF_LOAD]

@@ -22,10 +22,12 @@ from kingslayer.harness.findings.sightings import BugSighting, grouped, sighting
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.stored_runs import check_run
 from kingslayer.harness.subjects.cluster.beside import with_scenario_options
-from kingslayer.harness.subjects.cluster.registry import find_workload
+from kingslayer.harness.subjects.cluster.registry import find_faults, find_workload
 from kingslayer.history.history import History
 from kingslayer.history.kinds import about
 from kingslayer.history.onset import onset
+from kingslayer.nemesis.families import family, is_built_in
+from kingslayer.nemesis.schedule.run_plan import families_of
 from kingslayer.options.config import CLUSTER, RunRecord
 
 Choice = str | int | Bug
@@ -86,6 +88,7 @@ def read_failure(path: Path, kind: Choice, warn: Callable[[str], None], *, runs_
     require_named(record.config, path)
     if record.config.subject == CLUSTER:  # its runs will need the code of a user's workload, and so does this check
         find_workload(record.config.system, record.config.workload)
+        _require_faults(record)
     summary, history = check_run(path, warn)
     if not summary.anomalies:
         raise UsageError(f"the verdict of {path} is {summary.verdict}", "only an invalid run can be shrunk")
@@ -110,6 +113,15 @@ def read_failure(path: Path, kind: Choice, warn: Callable[[str], None], *, runs_
     smaller = guesses(case, history, onset(of_bug[0].anomaly, history), RunFolder(path).logs(ANCHOR_BYTES))
     chosen_by_number = [sighting for sighting in of_bug if sighting.number == kind]
     return FailedRun(record, bug, (chosen_by_number or of_bug)[0], case, goal, smaller, history)
+
+
+def _require_faults(record: RunRecord) -> None:
+    """Raise UsageError unless this checkout has each own fault that a cluster's run names."""
+    own_names = [name for name in families_of(record.schedule) if not is_built_in(name)]
+    if own_names:
+        find_faults(record.config.system)
+    for name in own_names:
+        family(name)
 
 
 def _chosen(sightings: Sequence[BugSighting], choice: Choice) -> Bug | None:

@@ -90,7 +90,7 @@ class Catalog:
                 excluded.update(scenarios.shipped(test.scenario).families())
 
         remaining = []
-        for name, family in nemesis.FAMILIES.items():
+        for name, family in nemesis.FAMILIES.unasked().items():
             needs_opt_in = family.needs_next_version or Effect.DAMAGES_DATA in family.effects
             if name in excluded or needs_opt_in:
                 continue

@@ -73,7 +73,7 @@ def scope_of(system: System, impossible: Mapping[str, str], nodes: int | None = 
     # Each table maps a name to the reason why it cannot run, or to "".
     return Scope(
         workloads={name: "" if name in fitting else lacking for name in (*workloads.WORKLOADS, *fitting)},
-        families={name: reasons.get(name, "") for name in FAMILIES if name not in OF_LOAD},
+        families={name: reasons.get(name, "") for name in FAMILIES.unasked() if name not in OF_LOAD},
         scenarios={name: "" for name, scenario in shipped.items() if is_in_suite(scenario, system)},
         additions=_additions(system, nodes) if info_of(system).is_described else (),
     )

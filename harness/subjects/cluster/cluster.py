@@ -48,6 +48,7 @@ from kingslayer.api.protocols import (
 )
 from kingslayer.api.system_info import info_of
 from kingslayer.api.topology import topology_of
+from kingslayer.clusters.backends.choice import SIMULATED, backend_name
 from kingslayer.clusters.backends.remote_backend import RemoteBackend
 from kingslayer.clusters.backends.remote_node import RemoteNode
 from kingslayer.clusters.backends.subnets import NODES_MAX
@@ -372,6 +373,11 @@ class Cluster:
             has_not_started = node.starts == starts_before
             if has_not_started or is_unexpected(cause):
                 raise
+
+    @property
+    def is_simulated(self) -> bool:
+        """Whether the nodes are objects in this process, in virtual time."""
+        return backend_name(self.backend.name) == SIMULATED
 
     @property
     def membership(self) -> HasMembership | None:

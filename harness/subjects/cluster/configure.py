@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from kingslayer import workloads
 from kingslayer.clusters.backends.choice import backend_on
 from kingslayer.harness.subjects.cluster.driving.scenario import suited
-from kingslayer.harness.subjects.cluster.registry import find_workload, node_count, nodes_min, split_system
+from kingslayer.harness.subjects.cluster.registry import find_faults, find_workload, node_count, nodes_min, split_system
 from kingslayer.nemesis import FAMILIES
 from kingslayer.nemesis.scenarios import FILES, Scenario, scenario_in, shipped
 from kingslayer.nemesis.schedule.language import SUFFIX
@@ -48,6 +48,7 @@ def configure(system: str, values: Mapping[str, Any]) -> RunConfig:
     config = RunConfig(system=name, version=version, **{OPTIONS[key].field: value for key, value in values.items()})
     config = replace(config, adapts=left_open(values))
     find_workload(name, config.workload)
+    find_faults(name)
     if config.exact:
         config = replace(config, **{key: value for key, value in EXACT.items() if key not in values})
     if "seed" not in values:

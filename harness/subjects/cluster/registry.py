@@ -18,6 +18,7 @@ from kingslayer.api.system_info import info_of
 from kingslayer.clusters.backends.choice import SIMULATED, backend_name
 from kingslayer.clusters.systems import SYSTEMS
 from kingslayer.harness.signals.hooks import hook, is_users
+from kingslayer.harness.subjects.cluster.own_faults import use_faults_of
 from kingslayer.options.config import DESCRIPTION, RunConfig
 from kingslayer.primitives.loading import load_primitives
 from kingslayer.primitives.registry import LOADED, OWN
@@ -65,6 +66,15 @@ def find_system(name: str) -> Any:
     system_class = _class_named(name)
     load_primitives(system_class)
     return system_class
+
+
+def find_faults(system: str) -> None:
+    """Let this thread's names of faults mean those of a system. Raises as `use_faults_of` does.
+
+    A built-in system has none of its own, and is not imported. Its run reports a system that is unknown.
+    """
+    is_of_user = system.endswith(".toml") or ":" in system or system in OF_WORKERS
+    use_faults_of(find_system(system) if is_of_user else None)
 
 
 def find_workload(system: str, name: str) -> workloads.WorkloadFactory:
@@ -165,10 +175,13 @@ def is_simulated(config: RunConfig) -> bool:
 def system_of(config: RunConfig) -> Any:
     """Instantiate a run's system with its seed, its options, and the user's build if there is one.
 
+    From now on, this thread's names of faults mean those of that system.
+
     Raises:
         UsageError: as `make_system`; or the system would ignore the build.
     """
     system_class = find_system(config.system)
+    use_faults_of(system_class)
     builds = {key: getattr(config, key) for key in ("binary", "image", "upgrade_to") if getattr(config, key)}
     if config.binary and config.image:
         raise UsageError(

@@ -57,8 +57,10 @@ from kingslayer.harness.subjects.cluster.driving.scenario import (
 from kingslayer.harness.subjects.cluster.evidence.certainty import KNOWN_BUGS
 from kingslayer.harness.subjects.cluster.given_scripts import check_scripts, with_own_faults
 from kingslayer.harness.subjects.cluster.open_files import allow_open_files
+from kingslayer.harness.subjects.cluster.own_faults import fault_files, use_faults_of
 from kingslayer.harness.subjects.cluster.prepared import Prepared
 from kingslayer.harness.subjects.cluster.registry import (
+    find_faults,
     find_system,
     find_workload,
     missing_client,
@@ -203,10 +205,12 @@ class Session:
 
     def left_out(self, config: RunConfig) -> dict[str, str]:
         """Return the fault families that groups such as `all` omit, each with the reason."""
+        use_faults_of(self.system)
         return {**info_of(self.system).not_in_all, **left_out(config, self.backend, self.system)}
 
     def impossible(self, config: RunConfig) -> dict[str, str]:
         """Return the fault families that scenarios cannot use on this system and backend, each with the reason."""
+        use_faults_of(self.system)
         return {**info_of(self.system).not_in_all, **impossible(config, self.backend, self.system)}
 
     def fill(self, config: RunConfig) -> RunConfig:
@@ -647,6 +651,7 @@ def run(
     """
     if observer is None:
         observer = Quiet(_log.warning)
+    find_faults(config.system)
     plan_run(config)  # report a mistake before anything is installed
     _workload(config)  # validates the options
     # A sandbox cannot ask this host's Docker or look for its programs. It gets the answers that are recorded here.
@@ -671,13 +676,16 @@ def _job(testbed: Session, prepared: Prepared, store: Path, answered: answers.An
     if description.suffix == ".toml" and description.parent.resolve() != description.absolute().parent:
         config = msgspec.structs.replace(config, system=str(description.parent.resolve() / description.name))
     files = files_for(config, testbed.system, testbed.paths, store)
+    names_own_fault = any(FAMILIES[name].is_own for name in families_of(prepared.schedule))
+    of_faults = fault_files() if names_own_fault else []
     return SandboxJob(
         config=config,
         known=msgspec.UNSET if config.exact else os.environ.get(KNOWN_BUGS, msgspec.UNSET),
         folder=str(Path.cwd()),
         cache=str(cache_folder().parent),
         server_files=tuple(map(str, files.of_servers)),
-        user_files=tuple(map(str, files.of_user)),
+        user_files=tuple(map(str, dict.fromkeys([*files.of_user, *of_faults]))),
+        fault_files=tuple(map(str, of_faults)) or msgspec.UNSET,
         parts=tuple(sorted(testbed.parts(prepared))),
         answers=answers.encode(answered),
         services=tuple(services_of(testbed.system)),

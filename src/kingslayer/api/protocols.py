@@ -254,6 +254,10 @@ class Cluster(NodeGroup[Node], Protocol):
     """A running cluster, as faults see it."""
 
     @property
+    def is_simulated(self) -> bool:
+        """Whether the nodes are objects in this process, in virtual time."""
+
+    @property
     def traffic(self) -> Traffic:
         """The switch that stops the clients."""
 

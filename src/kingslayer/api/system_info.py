@@ -12,6 +12,7 @@ from typing import Final
 
 from kingslayer.api.errors import ContractError
 from kingslayer.api.features import FULL, Features, is_full_name, with_short_names
+from kingslayer.api.own_faults import OwnFault
 from kingslayer.compat.system_attributes import ONLY_IN_INFO, stated_in_attributes
 from kingslayer.primitives.primitive import Primitive
 
@@ -63,6 +64,7 @@ class SystemInfo:
         has_programs: False if its servers are objects in the harness, for the backend `simulated`.
         is_described: whether the class was made from a user's kingslayer.toml.
         keeps_removals: whether a majority confirms the removal of a member, and only a request adds it again.
+        own_faults: functions that `kingslayer.fault` decorates. `--nemesis all` and the suite include them.
     """
 
     summary: str = ""
@@ -100,6 +102,7 @@ class SystemInfo:
     work_lines: Sequence[str] = ()
     fencing: bool = False
     keeps_removals: bool = False
+    own_faults: Sequence[OwnFault] = ()
 
     def withdrawn(self) -> tuple[str, ...]:
         """Return the entries of `without`, and those of the facets that give the full name of a promise."""

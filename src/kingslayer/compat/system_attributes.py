@@ -22,6 +22,7 @@ ONLY_IN_INFO: Final = (
     "no_errors",
     "work_lines",
     "fencing",
+    "own_faults",
 )
 """An older class may use these names for something else, so its attributes of these names only get a warning."""
 

@@ -29,8 +29,8 @@ class Effect(StrEnum):
         SKEWS_CLOCKS: servers see a wrong time.
         LOSES_SERVICE: servers lose a shared service, such as their database. They may stop, then or at a later query.
         LOSES_LEASE: a leader may lose its lease in a store, and may stop when it notices. The nemesis adds this effect.
-        HOLDS_THREADS: a thread of a server may be held in the middle of a change. No fault records this effect: it
-            follows from the family.
+        HOLDS_THREADS: a thread of a server may be held in the middle of a change. Only own faults record this effect:
+            otherwise it follows from the family.
     """
 
     RESTARTS = "restarts"

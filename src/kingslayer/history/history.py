@@ -38,6 +38,10 @@ class NotInOrder(HistoryError):
     """The lines of a history contradict their indexes or times."""
 
 
+UNPROVEN: Final = "unproven"
+"""Under this name, the injection of an own fault records why nothing shows that it took effect."""
+
+
 class HistoryWarning(UserWarning):
     """A defect of a history that did not prevent reading it."""
 
@@ -52,7 +56,8 @@ class FaultWindow:
         params: as planned, with the names of the nodes that it hit, and with the measured evidence.
         inject_ns, active_ns: when the injection began, and when the fault was verified to be active (None: never).
         heal_ns, end_ns: when the heal began and ended (None: not before the end of the history).
-        verified: the fault was measured to take effect, and to end after its heal.
+        verified: the fault was measured to take effect, and to end after its heal. For an own fault it says only
+            that no step failed; see `why_unproven`.
         gone: it was measured to have ended, whether or not it had taken effect.
         error: why it was not verified.
         effects: the values of Effect that it had, or may have had. None if the history does not record them.
@@ -77,7 +82,7 @@ class FaultWindow:
     def has(self, effect: Effect) -> bool:
         """Return whether the fault may have had this effect."""
         if effect is Effect.HOLDS_THREADS:
-            return self.kind in HOLDING_THREADS
+            return self.kind in HOLDING_THREADS or effect in (self.effects or ())
         effects = effects_by_name(self.kind) if self.effects is None else self.effects
         return effect in effects and not is_ruled_out(effect, self.kind, self.params)
 
@@ -100,7 +105,14 @@ class FaultWindow:
     def outcome(self) -> FaultOutcome:
         """What a verdict says about it."""
         acts_as = msgspec.UNSET if self.names == (self.kind,) else self.names
+        if self.verified and self.why_unproven:
+            return FaultOutcome(self.kind, verified=False, acts_as=acts_as, is_done=True)
         return FaultOutcome(self.kind, self.verified and not self.why_harmless, acts_as)
+
+    @property
+    def why_unproven(self) -> str:
+        """Why an own fault is only done, and not verified. Otherwise ""."""
+        return str(self.params.get(UNPROVEN, ""))
 
     @property
     def why_harmless(self) -> str:
@@ -117,7 +129,7 @@ class FaultWindow:
     @property
     def was_felt(self) -> bool:
         """Whether it was verified, and the servers can have noticed it. Only then is it evidence of anything."""
-        return self.verified and not self.why_harmless and not self.healed.get("is_unfelt")
+        return self.outcome.verified and not self.healed.get("is_unfelt")
 
     @property
     def sizes_before(self) -> dict[str, int]:

@@ -213,11 +213,13 @@ class FaultOutcome(msgspec.Struct, frozen=True):
     """A fault that was injected. It is verified if it was measured to strike, and to end after its heal.
 
     `acts_as` has the families that name what it did, if those are not just its own; see `FaultWindow.names`.
+    An own fault `is_done` if its steps succeeded, but no proof shows that it took effect.
     """
 
     kind: str
     verified: bool
     acts_as: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
+    is_done: bool | msgspec.UnsetType = msgspec.UNSET
 
 
 class Coverage(msgspec.Struct, frozen=True, kw_only=True):

@@ -11,6 +11,7 @@ from pathlib import Path
 from types import ModuleType
 
 from kingslayer.api.errors import UsageError
+from kingslayer.api.own_faults import OwnFault, faults_in
 from kingslayer.api.system_info import info_of
 from kingslayer.primitives.classes import ClassPrimitive, class_in
 from kingslayer.primitives.mistakes import mistakes_in
@@ -50,6 +51,12 @@ def primitives_of(extends: str | Sequence[str | Primitive], folder: Callable[[],
     return primitives
 
 
+def faults_in_files(extends: str | Sequence[str], folder: Path) -> list[OwnFault]:
+    """Return the faults in the files of an `extends` that `primitives_of` has accepted."""
+    entries = [extends] if isinstance(extends, str) else extends
+    return [fault for entry in entries if entry.endswith(".py") for fault in faults_in(module_at(folder / entry))]
+
+
 def _workload_in(folder: Path, name: str, where: str) -> Primitive:
     """Load a workload such as "mine:Class" from a file in `folder`, and wrap it as a primitive."""
     module_name = name.rpartition(":")[0]
@@ -71,7 +78,7 @@ def primitives_in(path: Path, where: str) -> list[Primitive]:
         raise UsageError(f"{where}: {path} is not a Python file", 'name a file beside this one, such as "checks.py"')
     values = vars(module_at(path)).values()
     primitives = [*dict.fromkeys(value for value in values if isinstance(value, Primitive))]
-    if not primitives:
+    if not (primitives or faults_in(module_at(path))):
         raise UsageError(f"{where}: {path.name} has no variable that is a Primitive", HINT)
     _check(primitives, path.name)
     return primitives

@@ -328,7 +328,7 @@ def test_an_interrupt_is_exit_130(kingslayer: Kingslayer, monkeypatch: pytest.Mo
 
 
 @pytest.mark.parametrize(
-    ("command", "names"), [("systems", SYSTEMS), ("workloads", every()), ("nemeses", FAMILIES | scenarios.FILES)]
+    ("command", "names"), [("systems", SYSTEMS), ("workloads", every()), ("nemeses", [*FAMILIES, *scenarios.FILES])]
 )
 def test_lists(kingslayer: Kingslayer, command: str, names: dict[str, Any]) -> None:
     """Each thing there is has one line that begins with its name; what more is told of it is indented below."""

@@ -16,6 +16,7 @@ from types import TracebackType
 from typing import Any, Final, Self, TypeVar
 
 from kingslayer.api.errors import FaultError, ImpossibleFault, UsageError
+from kingslayer.api.own_faults import OwnFault
 from kingslayer.harness.run.own_checks import first_lines
 from kingslayer.harness.run.runner import Run
 from kingslayer.harness.signals.interrupt import Interrupted, unless
@@ -25,6 +26,7 @@ from kingslayer.harness.subjects.cluster.experiment.source import Done
 from kingslayer.harness.subjects.cluster.experiment.subject import ExperimentSubject
 from kingslayer.harness.subjects.cluster.experiment.targets import Machines, Names, fault_params, partition_params
 from kingslayer.harness.subjects.cluster.experiment.watching import Logs, leader_among
+from kingslayer.harness.subjects.cluster.own_faults import add_to_test
 from kingslayer.history.effects import GROW
 from kingslayer.history.op import ASSERT, TEST
 from kingslayer.nemesis import family
@@ -147,16 +149,21 @@ class Experiment:
         __tracebackhide__ = True
         return self.fault("clock", *self._some(nodes), shape="offset", offset_ms=round(1000 * offset_s))
 
-    def fault(self, kind: str, /, *nodes: Names, **params: Any) -> ActiveFault:
+    def fault(self, kind: str | OwnFault, /, *nodes: Names, **params: Any) -> ActiveFault:
         """Inject any fault of `kingslayer nemeses`, or one of your own, with the parameters of a schedule.
 
-        Without parameters, they are drawn from the seed.
+        Without parameters, they are drawn from the seed. `kind` is a name, or a function that `fault` decorates.
 
         Raises:
             UsageError: the fault is unknown, wrong, or impossible here.
             FaultError: it did not take effect.
         """
         __tracebackhide__ = True
+        if isinstance(kind, OwnFault):
+            add_to_test(kind)
+            kind = kind.name
+        elif not isinstance(kind, str):
+            raise UsageError(f"{kind!r} is not a fault", "give a name, or decorate the function with @kingslayer.fault")
         return self._inject(
             kind, fault_params(kind, self._machines.named(*nodes), params, self._machines, self._random)
         )
@@ -358,7 +365,7 @@ class Experiment:
         fault_family = family(kind)
         check_machines(cluster.system, params, self.nodes)
         fault_family.check(params, self.nodes)
-        if kind not in self._subject.possible_families:
+        if kind not in self._subject.possible_families and not fault_family.is_own:
             why = fault_family.why_impossible(cluster.backend, cluster.system) or _why_unequipped(kind)
             what = (
                 f"the fault `{kind}` is not available for {cluster.system.name} on the backend {cluster.backend.name}"

@@ -28,6 +28,7 @@ from kingslayer.harness.run.runner import Run, Subject
 from kingslayer.harness.run.store import HISTORY
 from kingslayer.harness.signals.computing import computing
 from kingslayer.harness.signals.stop import Stop
+from kingslayer.harness.subjects.cluster import own_faults
 from kingslayer.harness.subjects.cluster.evidence.certainty import KNOWN_BUGS
 from kingslayer.harness.subjects.cluster.session import Session
 
@@ -51,6 +52,8 @@ def serve(job: SandboxJob, backend: Backend, send: Callable[[bytes], None], want
     os.environ.update({answers.VARIABLE: str(store / "answers"), "XDG_CACHE_HOME": job.cache})
     if job.known:
         os.environ[KNOWN_BUGS] = job.known
+    if job.fault_files:
+        os.environ[own_faults.FILES] = "\n".join(job.fault_files)
     os.makedirs(job.folder, exist_ok=True)
     os.chdir(job.folder)
     sender = _Sender(send, store)

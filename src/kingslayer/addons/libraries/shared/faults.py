@@ -40,7 +40,9 @@ OF_MESSAGES: Final = ("lose-request", "lose-answer", "cut")
 
 def on(role: Role) -> list[str]:
     """Return the families that can hit any kind of node, named for one role, such as "kill-worker"."""
-    return [f"{name}-{role}" for name, fault_family in reversed(FAMILIES.items()) if fault_family.fits_any_node]
+    return [
+        f"{name}-{role}" for name, fault_family in reversed(FAMILIES.built_in.items()) if fault_family.fits_any_node
+    ]
 
 
 def groups() -> dict[str, Sequence[str]]:

@@ -1,0 +1,1 @@
+"""Turns a fault of the user's into an ordinary family."""

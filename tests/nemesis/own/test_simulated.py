@@ -1,0 +1,143 @@
+"""Own faults as functions, on the simulator: what counts as verified, who finds a function, and what is stored."""
+
+from __future__ import annotations
+
+import os
+import textwrap
+from pathlib import Path
+
+import pytest
+
+import kingslayer
+from kingslayer import RunConfig, UsageError
+from kingslayer.harness.batch.shrink.failure import read_failure
+from kingslayer.harness.findings.named_code import load_named
+from kingslayer.harness.stored_runs import check_run
+from kingslayer.harness.subjects.cluster.own_faults import FILES
+from kingslayer.nemesis import FAMILIES
+from kingslayer.nemesis.schedule.run_plan import expand
+
+HEAD = "import kingslayer\nmarked = set()\n"
+MARK = """
+@kingslayer.fault(target="majority")
+def mark(node):
+    marked.add(node.name)
+
+@mark.heal
+async def unmark(node):
+    marked.discard(node.name)
+"""
+PROOF = "@mark.took\ndef is_marked(node):\n    return %s\n"
+
+
+@pytest.fixture(autouse=True)
+def _in_project(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv(FILES, "")
+
+
+def run(code, nemesis=("mark",), file="conftest.py", **settings):
+    Path(file).write_text(HEAD + textwrap.dedent(code))
+    config = RunConfig(system="memory", nodes=3, nemesis=nemesis, time_limit_s=8, interval_s=2, rate=100, **settings)
+    return kingslayer.run(config)
+
+
+def columns(summary):
+    return {column for cells in summary.evidence.values() for column in cells}
+
+
+def test_a_proof_that_comes_true_verifies_a_fault_and_gives_it_a_column():
+    result = run(MARK + PROOF % "node.name in marked")
+    assert result.summary.verdict == "valid"
+    assert [fault.verified for fault in result.summary.faults] == [True] * 3
+    assert {len(fault.params["nodes"]) for fault in result.history.faults} == {2}
+    assert "mark" in columns(result.summary)
+
+
+@pytest.mark.parametrize("proof", ["", PROOF % "True"], ids=["no proof", "true anyway"])
+def test_without_a_telling_proof_a_fault_is_done_and_is_no_evidence(proof):
+    summary = run(MARK + proof).summary
+    assert summary.verdict == "valid"
+    assert {(fault.verified, fault.is_done) for fault in summary.faults} == {(False, True)}
+    assert "mark" not in columns(summary)
+
+
+def test_a_proof_may_compare_with_the_result_of_the_action():
+    code = """
+    @kingslayer.fault
+    def mark(node):
+        marked.add(len(marked))
+        return len(marked) - 1
+
+    @mark.took
+    def has_grown(node, before):
+        return len(marked) > before
+    """
+    assert [fault.verified for fault in run(code).summary.faults] == [True] * 3
+
+
+@pytest.mark.parametrize(
+    ("code", "fact"),
+    [
+        (MARK.replace("marked.add(node.name)", "1 / 0"), "action"),
+        (MARK + PROOF % "False", "proof"),
+        (MARK.replace("marked.discard(node.name)", "1 / 0"), "heal"),
+        (MARK.replace("marked.add(node.name)", "node.run('true')"), "simulator"),
+    ],
+    ids=["action", "proof", "heal", "command"],
+)
+def test_a_step_that_fails_makes_the_run_an_error(code, fact):
+    summary = run(code).summary
+    assert (summary.verdict, summary.anomalies) == ("error", ())
+    assert fact in summary.error
+
+
+def test_a_stored_run_opens_without_its_fault_and_is_not_shrunk_without_it():
+    result = run(MARK, ("mark", "partition"), options={"bug": "stale-reads"})
+    assert result.summary.verdict == "invalid"
+    folder = result.folder.path
+    assert not any(b"marked" in path.read_bytes() for path in folder.rglob("*") if path.is_file())
+
+    os.rename("conftest.py", "mine.py")
+    FAMILIES.use({})
+    assert check_run(folder, print)[0].faults == result.summary.faults
+    with pytest.raises(UsageError, match="mark") as refused:
+        read_failure(folder, "", print)
+    assert "--load" in refused.value.hint
+
+    load_named("mine.py")
+    assert "mark" in {step.kind for step in read_failure(folder, "", print).case.steps}
+
+
+def test_a_conftest_is_not_executed_if_it_has_no_fault_or_lies_in_a_stored_run(monkeypatch):
+    folder = run("raise SystemExit", ("kill",)).folder.path.resolve()
+    monkeypatch.chdir(folder)
+    with pytest.raises(UsageError, match="unknown fault"):
+        run(MARK)
+
+
+def test_a_function_of_no_system_is_not_in_all():
+    run(MARK)
+    assert "mark" in FAMILIES
+    assert "mark" not in expand(["all"])
+
+
+@pytest.mark.parametrize(
+    ("settings", "fact"),
+    [
+        *((f"name={name!r}", name) for name in ("kill", "kill-worker", "all", "none", "restart", "blackout", "a,b")),
+        ("effects='explodes'", "explodes"),
+        ("target=['one', 'some']", "some"),
+        ("timeout_s=0", "timeout_s"),
+        ("while_stopped=True, shares='servers'", "share"),
+        ("'mark'", "function"),
+    ],
+)
+def test_a_wrong_setting_is_refused(settings, fact):
+    with pytest.raises(UsageError, match=fact):
+        run(f"@kingslayer.fault({settings})\ndef mark(node): ...")
+
+
+def test_two_functions_cannot_have_one_name():
+    with pytest.raises(UsageError, match="twice"):
+        run(MARK + "@kingslayer.fault(name='mark')\ndef other(node): ...")
