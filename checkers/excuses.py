@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 
 from kingslayer.checkers.findings import Finding
 from kingslayer.history.causes import Cause
-from kingslayer.history.effects import Effect
+from kingslayer.history.effects import LEAVES_DAMAGE, Effect
 from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History
 from kingslayer.history.op import GIVES
 from kingslayer.primitives import roles
@@ -201,7 +201,9 @@ def excuse_for(history: History, symptom: Symptom) -> tuple[Excuse, FaultWindow 
             is_hit = any(fault.may_affect(node, effect) for node in symptom.nodes for effect in excuse.effects)
             if excuse.effects == (Effect.RESTARTS,):  # a change of members also restarts other members that crash
                 is_hit = is_hit or any(node in fault.healed.get("crashed", ()) for node in symptom.nodes)
-            if not (is_hit and _is_within(excuse.window, fault, symptom)):
+            # Each later start meets the same damaged files.
+            is_lasting = Effect.DAMAGES_DATA in excuse.effects and fault.params.get(LEAVES_DAMAGE)
+            if not (is_hit and _is_within(Window.LATER if is_lasting else excuse.window, fault, symptom)):
                 continue
             if Effect.LOSES_LEASE in excuse.effects and _is_crash_with_lease(fault, symptom):
                 continue

@@ -9,12 +9,14 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from typing import Any, Final
 
+from kingslayer.history.effects import LEAVES_DAMAGE
 from kingslayer.history.history import UNPROVEN, FaultWindow
 from kingslayer.text.short_forms import cut, plain
 
 _COMMON: Final = frozenset({"evidence", "logs", "moment", "nodes", "note", "order", "otherwise", "shape", "target"})
 _OF_STORES: Final = frozenset({"all_unheard", "members", "store", "without_store"})
 """The fault parameters that reports omit from the generic "name value" list, such as the targets."""
+_OF_OWN_FAULTS: Final = frozenset({UNPROVEN, LEAVES_DAMAGE})
 
 _SHAPES: Final = {
     "halves": "into halves",
@@ -50,7 +52,9 @@ def listing(fault: FaultWindow, *more: str, but: Collection[str] = (), where: st
         where = plain(params.get("nodes"))
     targets = ": ".join(filter(None, (" ".join(head), where)))
 
-    texts = {name: plain(item) for name, item in params.items() if name not in {*_COMMON, *_OF_STORES, UNPROVEN, *but}}
+    texts = {
+        name: plain(item) for name, item in params.items() if name not in {*_COMMON, *_OF_STORES, *_OF_OWN_FAULTS, *but}
+    }
     other_params = (f"{name.replace('_', ' ')} {text}" for name, text in texts.items() if text)
     return joined(targets, moment(params), *other_params, *more, plain(params.get("note")))
 

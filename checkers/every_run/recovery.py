@@ -19,6 +19,7 @@ from kingslayer.checkers.symptoms import judged
 from kingslayer.checkers.words import seconds
 from kingslayer.history import checks
 from kingslayer.history.causes import Cause
+from kingslayer.history.effects import LEAVES_DAMAGE
 from kingslayer.history.history import History
 from kingslayer.history.op import CONDITION, READY, UNANSWERED, Op
 from kingslayer.history.unexpected import mistakes
@@ -77,6 +78,7 @@ class Recovery:
     first fault, and that has done it before or has just granted the hold. It must work on another node now, and have
     worked on a majority. A refusal counts only from a node that granted the same keys side by side with others before
     the first fault, so it is neither a leader nor a shard. It also gets the longest time to live and the lock delay.
+    A node whose data an own fault has left damaged is undecided.
 
     Args:
         nodes: those that must have been asked after the last heal.
@@ -168,6 +170,9 @@ def _doubt(history: History, node: str, silence: Silence, silent_count: int) -> 
         return "a mistake in the system's code hides whether it serves"
     if not silence.member:
         return "it is no longer a member of the cluster"
+    # A server may refuse to start on damaged files, and the others may then lack a majority.
+    if any(fault.params.get(LEAVES_DAMAGE) and (silent_count > 1 or fault.may_hit(node)) for fault in faults):
+        return "a fault has damaged data, and has no heal that repairs it"
     if silence.may_stand_by:
         return "it answered no client before the first fault, so it may be a standby; a standby should say `not_leader`"
 

@@ -18,6 +18,7 @@ from kingslayer.history.scripts import Lines, ScriptMistake
 from kingslayer.history.timeline import FAILOVER, RESTART
 from kingslayer.history.verdict import LATE
 from kingslayer.nemesis import FAMILIES
+from kingslayer.nemesis.families import OWN_HINT
 from kingslayer.options.limits import cut
 from kingslayer.primitives.catalog import functions_of
 from kingslayer.primitives.classes import ClassPrimitive
@@ -92,4 +93,5 @@ def _check(path: Path, key: str, names: Sequence[str], valid: Collection[str]) -
     for name in names:
         if name not in valid:
             what = f"{path}:{line_number(path, key, [name])}: unknown name {name!r} in `{key}`"
-            raise UsageError(what, f"choose from {', '.join(dict.fromkeys(valid))}")
+            hint = f"choose from {', '.join(dict.fromkeys(valid))}"
+            raise UsageError(what, f"{hint}; {OWN_HINT}" if key == "faults" else hint)

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
+from functools import partial
 from importlib import import_module
 from pkgutil import iter_modules
 
 from kingslayer.api.errors import UsageError
 from kingslayer.api.nodes import Role
 from kingslayer.api.parts import PARTS
+from kingslayer.nemesis import sentences
 from kingslayer.nemesis.family import Family, Wording
 from kingslayer.nemesis.own.table import Families
 from kingslayer.nemesis.roles import ONLY_OF_WORKERS, PARTITION_SERVER, on_role
@@ -60,7 +62,7 @@ def wording_of(kind: str) -> Wording:
     An imported history may name faults that kingslayer does not have.
     """
     found = _built_in(kind)
-    return found.wording if found else Wording()
+    return found.wording if found else Wording(partial(sentences.listing, but=["shares"]))
 
 
 def parts_for(names: Iterable[str], lacks: Collection[str] = PARTS) -> frozenset[str]:

@@ -12,7 +12,7 @@ from kingslayer.api.errors import FaultError
 from kingslayer.api.fault_nodes import AsyncFaultNode
 from kingslayer.api.own_faults import FaultStep, OwnFault
 from kingslayer.api.protocols import Cluster
-from kingslayer.history.effects import Effect
+from kingslayer.history.effects import LEAVES_DAMAGE, Effect
 from kingslayer.history.history import UNPROVEN
 from kingslayer.nemesis.combining import Combining
 from kingslayer.nemesis.measure import log_sizes, require_running, restart_dead, signal_servers, states, wait_states
@@ -74,7 +74,8 @@ class Injection(Combining):
             await restart_dead(self._cluster, self._names)
 
         unproven = {UNPROVEN: self._why_unproven} if self._why_unproven else {}
-        return {"nodes": list(self._names)} | sizes | unproven
+        leaves_damage = Effect.DAMAGES_DATA in fault.effects and not fault.healing
+        return {"nodes": list(self._names)} | sizes | unproven | ({LEAVES_DAMAGE: True} if leaves_damage else {})
 
     async def verify(self) -> dict[str, Any]:
         """Return the nodes on which the proof has come true."""

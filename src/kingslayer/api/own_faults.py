@@ -113,6 +113,7 @@ def fault(
 
     A plain function gets a FaultNode, and an async function an AsyncFaultNode. The result has the decorators `heal`
     and `took`, whose functions get the node, and what the action returned if they have a second parameter.
+    An action that raises Definite, or whose connection is refused, is called again.
 
     Args:
         name: by default that of the function, with hyphens for underscores.

@@ -53,6 +53,8 @@ class Effect(StrEnum):
 
 CAME_BACK: Final = "came_back"
 """Under this name, the heal of a change of members records the removed nodes that were members again by themselves."""
+LEAVES_DAMAGE: Final = "leaves_damage"
+"""Under this name, an own fault records that it damages data, and has no heal that would repair the data."""
 GROW: Final = "grow"
 OF_LOAD: Final = ("idle", GROW)
 """The families that only stop or increase the clients' load. Each system survives them, and no grid lists them."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import textwrap
+import tomllib
 from pathlib import Path
 
 import pytest
@@ -16,6 +17,7 @@ from kingslayer.harness.stored_runs import check_run
 from kingslayer.harness.subjects.cluster.own_faults import FILES
 from kingslayer.nemesis import FAMILIES
 from kingslayer.nemesis.schedule.run_plan import expand
+from tests.clusters.systems.described.test_described import kingslayer as command
 
 HEAD = "import kingslayer\nmarked = set()\n"
 MARK = """
@@ -141,3 +143,43 @@ def test_a_wrong_setting_is_refused(settings, fact):
 def test_two_functions_cannot_have_one_name():
     with pytest.raises(UsageError, match="twice"):
         run(MARK + "@kingslayer.fault(name='mark')\ndef other(node): ...")
+
+
+@pytest.mark.parametrize(("effects", "verdict"), [((), "invalid"), ("damages-data", "unknown")])
+def test_a_server_may_refuse_files_that_a_fault_declares_to_damage(effects, verdict):
+    """The damage outlasts the fault, so later starts fail too."""
+    Path("conftest.py").write_text(
+        f"""import kingslayer, pathlib
+@kingslayer.fault(while_stopped=True, effects={effects!r})
+def scribble(node):
+    for path in pathlib.Path(node.folder).rglob("*"):
+        if path.is_file() and path.name != "server.log":
+            path.write_bytes(b"x" * 64 + path.read_bytes())
+"""
+    )
+    faults = {"nemesis": ("scribble",), "time_limit_s": 4, "interval_s": 3}
+    summary = kingslayer.run(RunConfig(system="coordinator", backend="simulated", nodes=3, rate=50, **faults)).summary
+    assert summary.verdict == verdict, summary
+
+
+@pytest.mark.slow
+def test_shrink_keeps_an_own_fault_and_its_case_has_only_the_name(tmp_path):
+    """The function is in a test file, so each command needs --load, and passes it on to the processes of its runs."""
+    Path("test_mine.py").write_text(
+        """import kingslayer, shutil
+@kingslayer.fault(while_stopped=True, target="all")
+def wipe(node):
+    shutil.rmtree(node.folder + "/data")
+"""
+    )
+    load = ("--load", "test_mine.py")
+    words = "run coordinator --backend simulated --nodes 3 --rate 50 --time-limit 9 --interval 3 --seed 1"
+    assert command(tmp_path, *words.split(), "--nemesis", "wipe,pause", *load).returncode == 1
+    command(tmp_path, "shrink", "store/latest", "--for", "8s", *load)
+
+    (case,) = Path("regressions").iterdir()
+    assert {fault["kind"] for fault in tomllib.loads(case.read_text())["fault"]} == {"wipe"}
+    assert "rmtree" not in case.read_text()
+    assert command(tmp_path, "replay", str(case), *load).returncode == 1
+    refused = command(tmp_path, "replay", str(case))
+    assert (refused.returncode, "--load" in refused.stderr) == (2, True)
