@@ -81,6 +81,8 @@ from kingslayer.harness.run.own_checks import RecordedFault as RecordedFault
 from kingslayer.harness.run.own_checks import Recording as Recording
 from kingslayer.harness.subjects.cluster.experiment.api import ActiveFault as ActiveFault
 from kingslayer.harness.subjects.cluster.experiment.api import Experiment as Experiment
+from kingslayer.harness.subjects.cluster.experiment.api import TimedOut as TimedOut
+from kingslayer.harness.subjects.cluster.experiment.pending import Pending as Pending
 from kingslayer.harness.subjects.cluster.session import run as run
 from kingslayer.harness.subjects.cluster.standing import StandingCluster as StandingCluster
 from kingslayer.history.causes import Cause as Cause

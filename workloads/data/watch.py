@@ -154,7 +154,7 @@ class _KnownRevisions:
     def wrote(self, key: str, revision: int) -> None:
         """Note an acknowledged write."""
         self.newest = max(self.newest, revision)
-        prefix = key.partition("/")[0] + "/"
+        prefix = "".join(key.partition("/")[:2])  # a test's own key may have no slash
         self.written[prefix] = max(self.written.get(prefix, 0), revision)
 
     def delivered(self, prefix: str, revision: int) -> None:

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from kingslayer.api.errors import UsageError
+from kingslayer.api.facet_values import Task
 from kingslayer.api.features import Features
 from kingslayer.history.op import HOLDER, Call, EventType
 from kingslayer.workloads.workload import Workload
@@ -60,9 +61,14 @@ class Sent(NamedTuple):
 
 
 class Channel(Protocol):
-    """One recorded client at one node. After an unknown outcome, it goes on as a new process."""
+    """One recorded client at one node. After an unknown outcome, it goes on as a new process.
+
+    Attributes:
+        is_own_library: the test has brought the client, which may store its keys elsewhere than the system's client.
+    """
 
     node: str
+    is_own_library: bool
 
     @property
     def process(self) -> int:
@@ -96,6 +102,7 @@ class Memory:
     Attributes:
         moves_holders: a holder keeps its grant on a new connection.
         names: maps the test's own keys to those of the history.
+        tasks: those that the test has submitted and not completed, by their ids.
     """
 
     workload: Workload
@@ -103,6 +110,7 @@ class Memory:
     moves_holders: bool
     grants: list[Granted] = field(default_factory=list)
     names: dict[Any, str] = field(default_factory=dict)
+    tasks: dict[str, Task] = field(default_factory=dict)
 
 
 class Requests:
@@ -120,7 +128,14 @@ class Requests:
         def __getattr__(self, name: str) -> Any: ...
 
     def _send(self, f: str, key: Any = None, value: Any = None, lasts_s: float = 0.0) -> Sent:
+        self._require(f)
         return self._channel.send(Call(f, key, value, lasts_s))
+
+    def _require(self, f: str) -> None:
+        """Raise UsageError if an operation is an optional part that the service lacks."""
+        facet = self._memory.workload.facets[0]
+        if not self._memory.features.has_method(facet, f):
+            raise UsageError(f"the facet {facet} of this system has no `{f}`")
 
     def _remember(self, sent: Sent, given: Any, key: Any, details: Any = None) -> Answer:
         """Return the answer to a request for a grant, and remember the grant."""
@@ -141,6 +156,7 @@ class Requests:
 
     def _send_as_holder(self, granted: Granted, call: Call) -> Sent:
         """Send a call about a grant. Another process may have got it, if the service lets a holder move."""
+        self._require(call.f)
         if granted.process == self._channel.process:
             return self._channel.send(call)
 

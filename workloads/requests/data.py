@@ -25,7 +25,8 @@ class _OnOwnKeys(Requests):
     def _own(self, key: Any) -> Any:
         workload = self._memory.workload
         assert isinstance(workload, RegisterWorkload)
-        workload.add_own_key(key)
+        if not self._channel.is_own_library:
+            workload.add_own_key(key)
         return key
 
 

@@ -16,8 +16,13 @@ class _HoldRequests(Requests):
         """Send a request about a hold, also about one that has ended or was replaced."""
         granted = self._granted(given)
         value = self._mark_of(granted)
-        if value is None and ttl_s not in (None, granted.details):
-            value = {"ttl_s": ttl_s}
+        if value is None and ttl_s is not None:
+            granted_s, longest_s = granted.details
+            if ttl_s < longest_s:
+                what = f"the checkers assume that no renewal shortens a lock, and this one had ttl_s={longest_s:g}"
+                raise UsageError(what, "extend it for at least that time, or release it")
+            granted.details = granted_s, ttl_s
+            value = None if ttl_s == granted_s else {"ttl_s": ttl_s}
 
         sent = self._send_as_holder(granted, Call(f, granted.key, value))
         if f in roles.HOLD_ENDS and sent.outcome == "ok":
@@ -48,7 +53,7 @@ class LockRequests(_HoldRequests):
         return self._take("try_acquire", key, ttl_s)
 
     def extend(self, grant: Grant, ttl_s: float) -> Answer:
-        """Let the grant live for `ttl_s` from now."""
+        """Let the grant live for `ttl_s` from now. That must not be less than before."""
         return self._ask("extend", grant, self._memory.features.allowed_ttl_s(ttl_s))
 
     def release(self, grant: Grant) -> Answer:
@@ -62,7 +67,7 @@ class LockRequests(_HoldRequests):
     def _take(self, f: str, key: str, ttl_s: float) -> Answer:
         allowed_s = self._memory.features.allowed_ttl_s(ttl_s)
         sent = self._send(f, key, {"ttl_s": allowed_s})
-        return self._remember(sent, sent.returned, key, details=allowed_s)
+        return self._remember(sent, sent.returned, key, details=(allowed_s, allowed_s))
 
 
 class ElectionRequests(_HoldRequests):

@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, Final
 
 import msgspec
 
 from kingslayer.api.errors import UsageError
 from kingslayer.api.facet_values import Claim, Task
 from kingslayer.history.op import AGAIN, Call
-from kingslayer.workloads.requests.base import Answer, Requests, Sent
+from kingslayer.workloads.requests.base import Answer, Memory, Requests, Sent
 from kingslayer.workloads.tasks.client import naming
+
+_LAST_WORKER: Final = "last worker"
 
 
 class TaskRequests(Requests):
@@ -20,6 +22,7 @@ class TaskRequests(Requests):
     def submit(self, task: Task) -> Answer:
         """Add a task with a new id."""
         self._memory.names[task.id] = task.id
+        self._memory.tasks[task.id] = task
         sent = self._send("submit", task.id, msgspec.to_builtins(task))
         return sent.answer(sent.returned)
 
@@ -30,7 +33,10 @@ class TaskRequests(Requests):
 
     def complete(self, claim: Claim, result: Any = None) -> Answer:
         """Report the result of a task."""
-        return self._report("complete", claim, {"result": result}, ends=True).answer()
+        answer = self._report("complete", claim, {"result": result}, ends=True).answer()
+        if answer:
+            self._memory.tasks.pop(claim.task, None)
+        return answer
 
     def fail(self, claim: Claim, error: str = "failed") -> Answer:
         """Report that the worker has failed."""
@@ -70,3 +76,15 @@ class TaskRequests(Requests):
         if ends and sent.outcome == "ok":
             granted.is_ended = True
         return sent
+
+
+def finish_tasks(memory: Memory, client: TaskRequests) -> None:
+    """Complete the test's claims and tasks, as far as that works. The run's end cannot wait out a long timeout."""
+    for granted in [granted for granted in memory.grants if not granted.is_ended]:
+        holder = client if memory.moves_holders else TaskRequests(granted.channel, memory)
+        holder.complete(granted.given)
+
+    for task in [*memory.tasks.values()]:
+        name = task.id if "claim_by_name" in memory.features else None
+        if answer := client.claim(_LAST_WORKER, task.capabilities, name):
+            client.complete(answer.value)

@@ -284,6 +284,21 @@ def test_the_calls_of_an_own_client_are_recorded_and_judged(pytester):
     assert played.kinds() == ["stale read"]
 
 
+def test_an_own_client_may_store_its_keys_elsewhere(pytester):
+    passes(
+        pytester,
+        """
+        class Elsewhere(dict):
+            async def write(self, key, value):
+                self[key] = value
+
+        def test_it(simulated):
+            with simulated("register") as run:
+                assert run.client("n1", through=Elsewhere()).write("x", 1)
+        """,
+    )
+
+
 @pytest.mark.parametrize(
     ("call", "named"),
     [

@@ -13,7 +13,7 @@ from functools import partial
 from pathlib import Path
 from random import Random
 from types import TracebackType
-from typing import Any, Final, Self, TypeVar
+from typing import Any, Final, Self, TypeVar, cast
 
 from kingslayer.api.errors import FaultError, ImpossibleFault, UsageError
 from kingslayer.api.own_faults import OwnFault
@@ -22,6 +22,7 @@ from kingslayer.harness.run.runner import Run
 from kingslayer.harness.signals.interrupt import Interrupted, unless
 from kingslayer.harness.subjects.cluster.experiment.channel import Channels
 from kingslayer.harness.subjects.cluster.experiment.loops import Wait
+from kingslayer.harness.subjects.cluster.experiment.pending import Pending
 from kingslayer.harness.subjects.cluster.experiment.source import Done
 from kingslayer.harness.subjects.cluster.experiment.subject import ExperimentSubject
 from kingslayer.harness.subjects.cluster.experiment.targets import Machines, Names, fault_params, partition_params
@@ -33,7 +34,8 @@ from kingslayer.nemesis import family
 from kingslayer.nemesis.groups import check_machines
 from kingslayer.units import SECOND_NS
 from kingslayer.workloads.requests import requests_of
-from kingslayer.workloads.requests.base import Requests
+from kingslayer.workloads.requests.base import Answer, Requests
+from kingslayer.workloads.requests.tasks import TaskRequests, finish_tasks
 
 T = TypeVar("T")
 
@@ -43,6 +45,8 @@ POLL_S: Final = 0.1
 
 class TimedOut(AssertionError):
     """A wait of a test has timed out. Like a failed `assert`, that is an anomaly of the run."""
+
+    __module__ = "kingslayer"  # pytest prints it before the message
 
 
 class RunEnded(Exception):
@@ -99,6 +103,7 @@ class Experiment:
         self._memory = subject.new_memory()
         self._logs = Logs(cluster)
         self._removals: dict[str, ActiveFault] = {}
+        self._pending: list[Pending] = []
         self._overdue: list[int] = []
         self._is_over = False
 
@@ -212,6 +217,12 @@ class Experiment:
         timeout_s = timeout_s or self._subject.config.op_timeout_s
         return requests(self._wait(self._channels.open(node, through, timeout_s)), self._memory)
 
+    def start(self, request: Callable[..., Answer], /, *arguments: Any, **named: Any) -> Pending:
+        """Send a client's request without waiting for its answer: `run.start(client.acquire, "door", ttl_s=5)`."""
+        __tracebackhide__ = True
+        self._pending.append(Pending(partial(request, *arguments, **named), self._wait))
+        return self._pending[-1]
+
     def address(self, node: str) -> str:
         """Return the IP address of a node, of a member of a store, or of a store with one address."""
         __tracebackhide__ = True
@@ -299,8 +310,13 @@ class Experiment:
             if failure is not None:
                 self._in_loop(self._record_failure(failure))
             self.heal()
+            for pending in self._pending:
+                pending.answer()
             if self._source.families:
                 self.wait_for_recovery()
+            if self._memory.tasks:
+                node = self._wait(self._cluster.leader()) if self._cluster.has_status else None
+                finish_tasks(self._memory, cast(TaskRequests, self.client(node or self.nodes[0])))
         finally:
             self._cluster.traffic.stops.discard(TEST)
             self._in_loop(self._end_source())

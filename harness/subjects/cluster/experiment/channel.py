@@ -8,7 +8,7 @@ from collections import defaultdict
 from collections.abc import Awaitable, Callable
 from typing import Any, cast
 
-from kingslayer.api.errors import ContractError
+from kingslayer.api.errors import ContractError, UsageError
 from kingslayer.api.facets import Facet
 from kingslayer.api.holders import HOLDER_CLIENTS
 from kingslayer.api.protocols import Client
@@ -16,6 +16,7 @@ from kingslayer.generator import sequence
 from kingslayer.harness.run.runner import Run
 from kingslayer.harness.run.worker import Drive
 from kingslayer.harness.subjects.cluster.experiment.loops import Wait
+from kingslayer.harness.subjects.cluster.experiment.pending import OF_THIS_THREAD
 from kingslayer.harness.subjects.cluster.experiment.subject import ExperimentSubject
 from kingslayer.history.op import Call, EventType
 from kingslayer.workloads.requests.base import Sent
@@ -43,8 +44,11 @@ class NodeChannel:
     def __init__(self, channels: Channels, node: str, through: object, timeout_s: float, number: int) -> None:
         subject = channels.subject
         self.node = node
+        self.is_own_library = through is not None
         self._channels = channels
         self._through = through
+        self._is_busy = False
+        self._is_sent = asyncio.Event()
         self._returned: Any = None
         self._outcome: EventType = "fail"
         self._drive: Drive = subject.source.drive.with_one_client(number, node, self._new_client, timeout_s)
@@ -56,7 +60,16 @@ class NodeChannel:
         return cast(int, self._drive.contexts[0].process)
 
     def send(self, call: Call, holder: int | None = None) -> Sent:
-        return self._channels.wait(self._perform(call, holder))
+        if self._is_busy:
+            raise UsageError("this client has a request in flight", "wait for its `answer()`, or use another client")
+        self._is_busy = True
+        self._is_sent = asyncio.Event()
+        work = self._perform(call, holder)
+        pending = OF_THIS_THREAD.get()
+        try:
+            return pending.hand_over(work, self._is_sent) if pending else self._channels.wait(work)
+        finally:
+            self._is_busy = False
 
     async def _perform(self, call: Call, holder: int | None) -> Sent:
         run = self._channels.run
@@ -72,20 +85,25 @@ class NodeChannel:
     def _note_outcome(self, call: Call, node: str, began_ns: int, outcome: EventType) -> None:
         self._outcome = outcome
 
+    def _note_call(self) -> None:
+        self._is_sent.set()
+
     def _note_result(self, returned: Any) -> None:
         self._returned = returned
 
     def _new_client(self, node: str) -> Client:
         subject = self._channels.subject
         facets = subject.facets_at(node) if self._through is None else [cast(Facet, _OwnLibrary(self._through))]
-        return subject.client_through([cast(Facet, _Overheard(facet, self._note_result)) for facet in facets])
+        overheard = [_Overheard(facet, self._note_call, self._note_result) for facet in facets]
+        return subject.client_through(cast(list[Facet], overheard))
 
 
 class _Overheard:
     """Passes calls on to a facet, and tells what they return. The history has only a part of a grant."""
 
-    def __init__(self, facet: Facet, tell: Callable[[Any], None]) -> None:
+    def __init__(self, facet: Facet, on_call: Callable[[], None], tell: Callable[[Any], None]) -> None:
         self._facet = facet
+        self._on_call = on_call
         self._tell = tell
 
     def __getattr__(self, name: str) -> Any:
@@ -99,6 +117,7 @@ class _Overheard:
             return returned
 
         def call(*arguments: Any, **named: Any) -> Any:
+            self._on_call()
             result = member(*arguments, **named)
             return told(result) if inspect.isawaitable(result) else result  # a watch returns an iterator
 

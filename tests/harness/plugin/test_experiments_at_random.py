@@ -1,0 +1,119 @@
+"""Whatever a test sends under whatever faults, a correct server is not accused, and the run has a verdict."""
+
+from __future__ import annotations
+
+import itertools
+from contextlib import suppress
+from functools import partial
+from random import Random
+
+import pytest
+
+from kingslayer import Task, UsageError
+from kingslayer.harness.plugin.experiments import RunExperiment
+from kingslayer.harness.subjects.cluster.configure import configure
+
+KEYS = ("a", "b")
+
+
+def register(client, random, number, grants):
+    key = random.choice([*KEYS, 0])
+    return [partial(client.read, key), partial(client.write, key, number % 3), partial(client.cas, key, number % 3, 1)]
+
+
+def lock(client, random, number, grants):
+    take = partial(random.choice([client.acquire, client.try_acquire]), random.choice(KEYS), random.choice([1, 3, 600]))
+    reports = [client.release, client.is_held, partial(client.extend, ttl_s=3)]
+    return [lambda: grants.append(take().value), *(partial(report, grant) for report in reports for grant in grants)]
+
+
+def lease(client, random, number, grants):
+    requests = [lambda: grants.append(client.grant(random.choice([2, 600])).value)]
+    for grant in grants:
+        key = f"k{grant.id}"
+        requests += [partial(client.keep_alive, grant), partial(client.revoke, grant)]
+        requests += [partial(client.attach, key, number, grant), partial(client.read, key)]
+    return requests
+
+
+def tasks(client, random, number, grants):
+    task = Task(f"t{number}", timeout_s=random.choice([1, 600]), retries_max=2)
+    reports = [
+        partial(report, grant) for report in (client.complete, client.fail, client.heartbeat) for grant in grants
+    ]
+    return [partial(client.submit, task), lambda: grants.append(client.claim("w").value), *reports]
+
+
+def watch(client, random, number, grants):
+    key = random.choice([*KEYS, "a/1"])
+    return [partial(client.put, key, number), partial(client.delete, key), partial(client.watch, key, 1, 0.3)]
+
+
+REQUESTS = {"register": register, "lock": lock, "lease": lease, "task-claim": tasks, "watch": watch}
+
+
+@pytest.fixture
+def simulated(request, tmp_path):
+    runner = RunExperiment(configure("coordinator", {}), request.node, tmp_path)
+    return partial(runner.experiment, system="coordinator", backend="simulated", nodes=3)
+
+
+@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("workload", REQUESTS)
+def test_random_steps_are_valid(simulated, workload, seed):
+    random = Random(seed)
+    numbers = itertools.count(1)
+    with simulated(workload, seed=seed, load=seed % 2 == 0) as run:
+        # A claim whose answer is lost would keep its task for longer than a run can wait.
+        faults = [run.clock] if workload == "task-claim" else [run.clock, run.kill, run.pause, run.partition]
+        clients = [(run.client(node), []) for node in run.nodes]
+        for _ in range(40):
+            draw = random.random()
+            if draw < 0.1:
+                run.heal()
+                random.choice(faults)(random.choice(run.nodes))
+            elif draw < 0.2:
+                run.sleep(3 * random.random())
+            else:
+                client, grants = random.choice(clients)
+                grants[:] = filter(None, grants)
+                with suppress(UsageError):
+                    random.choice(REQUESTS[workload](client, random, next(numbers), grants))()
+
+
+def test_a_renewal_that_would_shorten_a_lock_is_refused(simulated):
+    with simulated("lock") as run:
+        client = run.client(run.leader())
+        grant = client.try_acquire("x", ttl_s=600).value
+        with pytest.raises(UsageError, match="600"):
+            client.extend(grant, 3)
+
+
+def test_a_task_with_a_long_timeout_may_stay_open(simulated):
+    with simulated("task-claim", load=False) as run:
+        client = run.client(run.leader())
+        assert client.submit(Task("claimed", timeout_s=600))
+        assert client.submit(Task("waiting", timeout_s=600))
+        assert client.claim("w", task="claimed")
+
+
+def test_a_watched_key_may_look_like_a_prefix_of_the_load(simulated):
+    with simulated("watch", load=False) as run:
+        assert run.client(run.leader()).put("b", 1)
+
+
+def test_a_started_request_stays_open_while_the_test_goes_on(simulated):
+    with simulated("lock", load=False) as run:
+        holder = run.client(run.leader())
+        waiter = run.client(run.leader(), timeout_s=30)
+        grant = holder.acquire("door", ttl_s=60).value
+        waiting = run.start(waiter.acquire, "door", ttl_s=5)
+        with pytest.raises(UsageError, match="in flight"):
+            waiter.try_acquire("gate", 5)
+        with pytest.raises(UsageError, match="no client"):
+            run.start(holder.release, "nothing")
+
+        run.sleep(2)
+        assert holder.release(grant)
+        assert waiting.answer().value.token > grant.token
+        run.start(holder.acquire, "door", ttl_s=5)  # nobody asks for this answer
