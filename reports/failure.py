@@ -29,7 +29,11 @@ def main_anomaly(summary: Summary, history: History, among: Sequence[int] = ()) 
     def may_follow_from_crash(number: int) -> bool:
         return number - 1 in after_crashes or (has_crash and summary.anomalies[number - 1].kind == "stuck")
 
-    return min(numbers, key=may_follow_from_crash)
+    def rank(number: int) -> tuple[bool, bool]:
+        # A checker's proof says more than a test's assertion, which pytest shows anyway.
+        return about(summary.anomalies[number - 1].kind).is_of_test, may_follow_from_crash(number)
+
+    return min(numbers, key=rank)
 
 
 def failure_lines(run: PromiseRun, history: History, number: int, columns: int) -> list[str]:

@@ -8,6 +8,7 @@ from contextlib import AbstractContextManager, ExitStack, closing, contextmanage
 from types import TracebackType
 from typing import Any, Final
 
+import pytest
 from msgspec.structs import replace
 
 from kingslayer.api.errors import AnomalyFound, FaultError, Inconclusive, UsageError
@@ -148,7 +149,8 @@ class RunExperiment(RunWorkload):
         result: Result | None = None
         with suppress(Exception):
             result = directed.judge()
-        if not isinstance(error, Exception):  # Ctrl-C, a skip or a timeout
+        is_timeout = isinstance(error, pytest.fail.Exception) and not isinstance(error, pytest.xfail.Exception)
+        if not (isinstance(error, Exception) or is_timeout):  # Ctrl-C or a skip
             return
 
         run = describe(self._test(), config, self._seconds(self._start_s), result, error)

@@ -74,7 +74,8 @@ def _note(anomaly: Anomaly, fault: FaultWindow, history: History) -> str:
     times_ns = [history.events[at].time for at in anomaly.witness if 0 <= at < len(history.events)]
     came_before = not times_ns or fault.inject_ns <= max(times_ns)
     could_matter = store.get("hits_leader") or fault.kind == "clock"
-    if about(anomaly.kind).is_crash or not (came_before and could_matter):
+    kind = about(anomaly.kind)
+    if kind.is_crash or kind.is_of_test or not (came_before and could_matter):
         return ""
 
     title = f"{store.get('system')} {store.get('version') or ''}".strip()

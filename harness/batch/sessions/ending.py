@@ -9,6 +9,7 @@ from typing import Final
 from kingslayer.harness.batch.results import promises
 from kingslayer.harness.subjects.cluster.judging.promised import NOT_WITH_BUILT_IN
 from kingslayer.history.evidence import NO_FAULT
+from kingslayer.promises.row import OWN_TEST
 from kingslayer.promises.standing import PromiseState, Standing
 
 CHANGES_MAX: Final = 4
@@ -21,7 +22,7 @@ Line = tuple[PromiseState, str]
 def short_lines(standings: Sequence[Standing]) -> list[Line]:
     """Return a line for each primitive, and then the changes that would test more promises."""
     groups = promises.by_primitive(standings)
-    tried = {name: group for name, group in groups.items() if any(standing.tried for standing in group)}
+    tried = {name: group for name, group in groups.items() if any(map(_has_run, group))}
     width = max(map(len, tried), default=0)
 
     lines = [(_state_of(group), f"{name:{width}}  {_counts(group)}") for name, group in tried.items()]
@@ -32,6 +33,11 @@ def short_lines(standings: Sequence[Standing]) -> list[Line]:
     if untried := [name.lower() for name in groups if name not in tried]:
         lines.append((PromiseState.NOT_TESTED, f"not run: {', '.join(untried)}"))
     return lines
+
+
+def _has_run(standing: Standing) -> bool:
+    """Return whether a run has tried a promise. That of a test's assertions is listed only if it has failed."""
+    return bool(standing.tried) or standing.promise is OWN_TEST
 
 
 def _state_of(group: Sequence[Standing]) -> PromiseState:
