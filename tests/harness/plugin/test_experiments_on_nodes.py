@@ -1,0 +1,146 @@
+"""Experiments, own checks and the fixture `cluster` on real nodes."""
+
+from __future__ import annotations
+
+import shutil
+
+import pytest
+
+from kingslayer.harness.run.store import RunFolder
+from tests.source import ROOT
+from tests.support.real.backends import MOSTLY_NETNS
+from tests.support.real.inner_pytest import run_pytest
+
+pytestmark = [pytest.mark.slow, pytest.mark.real]
+
+OLD_LEADER = """
+import pytest
+
+
+@pytest.mark.parametrize("reads", ["linearizable", "serializable"])
+def test_old_leader(experiment, reads):
+    with experiment("register", options={"reads": reads}) as run:
+        old = run.leader()
+        assert run.client(old, timeout_s=20).write("x", 1)
+        with run.fault("partition", old):
+            new = run.client(run.leader(but=old))
+            run.eventually(lambda: new.write("x", 2))
+            run.client(old).read("x")
+"""
+
+SEMAPHORE = """
+import time
+import pytest
+
+
+def test_an_exception(experiment):
+    with experiment("semaphore") as run, run.pause("n1"):
+        raise KeyError("mine")
+
+
+@pytest.mark.parametrize("bug", ["none", "restart-loses-permits"])
+def test_permits(experiment, bug):
+    with experiment("semaphore", options={"bug": bug}, op_timeout=20) as run:
+        client = run.client("n1")
+        permit = client.acquire("door", ttl_s=600).value
+        assert client.acquire("door", ttl_s=600)
+        with run.kill("n1"):
+            pass
+        run.wait_for_recovery()
+        client = run.client("n1")
+        client.acquire("door", ttl_s=600)
+        client.release("door", permit)
+"""
+
+PANICKING_SERVER = """
+import os, sys
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+values = {}
+
+
+class Handler(BaseHTTPRequestHandler):
+    def do_GET(self):
+        if self.path == "/boom":
+            print("panic: index out of range in the apply loop\\n\\ngoroutine 7 [running]:", flush=True)
+            os._exit(2)
+        if self.command == "PUT":
+            values[self.path] = self.rfile.read(int(self.headers["Content-Length"]))
+        self.send_response(200 if self.path in values else 404)
+        self.end_headers()
+        self.wfile.write(values.get(self.path, b"{}"))
+
+    do_PUT = do_GET
+
+
+ThreadingHTTPServer((sys.argv[1], 7000), Handler).serve_forever()
+"""
+
+PANICKING_DESCRIPTION = """
+[server]
+start = "python3 server.py {ip}"
+ready = 7000
+[client]
+port = 7000
+register.read = { request = "GET /keys/{key}", result = "/v", no = 404 }
+register.write = { request = "PUT /keys/{key}", json = { v = "{value}" } }
+"""
+
+BY_HAND = """
+import socket
+
+
+def test_it(cluster):
+    cluster.boot()
+    with socket.create_connection((cluster.nodes["n1"].ip, 7000)) as connection:
+        connection.sendall(b"GET /boom HTTP/1.0\\r\\n\\r\\n")
+    while not cluster.wait(cluster.nodes["n1"].ends()):
+        pass
+
+
+def test_later(cluster):
+    pass
+"""
+
+
+def summaries(folder):
+    runs = [RunFolder(path.parent) for path in sorted(folder.glob("store/*/2*/verdict.json"))]
+    return {run.record().test.partition("::")[2]: run.summary() for run in runs}
+
+
+@MOSTLY_NETNS
+def test_serializable_reads_of_a_cut_off_leader_are_stale(backend_name, tmp_path):
+    (tmp_path / "test_it.py").write_text(OLD_LEADER)
+    done = run_pytest(tmp_path, "--cluster=3", "--cluster-system=etcd", f"--cluster-backend={backend_name}")
+
+    by_test = summaries(tmp_path)
+    assert by_test["test_old_leader[linearizable]"].verdict == "valid", done.stdout
+    assert "stale read" in {anomaly.kind for anomaly in by_test["test_old_leader[serializable]"].anomalies}
+    assert done.returncode == pytest.ExitCode.TESTS_FAILED
+
+
+@pytest.mark.netns
+def test_a_described_system_with_its_own_primitive_survives_a_tests_exception(tmp_path):
+    folder = shutil.copytree(ROOT / "examples/own", tmp_path / "own") / "semaphore"
+    (folder / "test_it.py").write_text(SEMAPHORE)
+    done = run_pytest(folder, "--cluster=1", "--cluster-backend=netns", "test_it.py")
+
+    assert {test: summary.verdict for test, summary in summaries(folder).items()} == {
+        "test_an_exception": "error",
+        "test_permits[none]": "valid",
+        "test_permits[restart-loses-permits]": "invalid",
+    }, done.stdout
+    assert "KeyError: 'mine'" in done.stdout
+
+
+@pytest.mark.netns
+def test_a_crash_in_a_test_with_the_fixture_cluster_is_named_once_and_its_log_is_kept(tmp_path):
+    (tmp_path / "server.py").write_text(PANICKING_SERVER)
+    (tmp_path / "kingslayer.toml").write_text(PANICKING_DESCRIPTION)
+    (tmp_path / "test_it.py").write_text(BY_HAND)
+    done = run_pytest(tmp_path, "--cluster=1", "--cluster-backend=netns", "test_it.py")
+
+    assert done.returncode == pytest.ExitCode.OK, done.stdout
+    (crash,) = [line for line in done.stdout.splitlines() if line.startswith("CRASH")]
+    assert all(part in crash for part in ("test_it.py::test_it", "panic: index out of range", "code 2"))
+    assert any("goroutine 7" in log.read_text() for log in tmp_path.glob("store/cluster-logs/*/2*/n1/*"))
