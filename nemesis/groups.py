@@ -12,6 +12,7 @@ from kingslayer.api.relays import ClientLink
 from kingslayer.api.stores import HasStores, Store, stores_of
 from kingslayer.api.system_info import info_of
 from kingslayer.history.effects import Effect
+from kingslayer.nemesis.combining import Combining, Neighbour
 from kingslayer.nemesis.measure import LOGS, log_sizes
 from kingslayer.nemesis.services import revive
 from kingslayer.nemesis.targets import LEADER, aim, sizes
@@ -75,7 +76,7 @@ def with_targets(params: Mapping[str, Any], members: Sequence[str]) -> dict[str,
 
 
 class StoreGroup:
-    """The members of a running store, as a NodeGroup."""
+    """The members of a running store, as a NodeGroup. Each fault has its own object."""
 
     def __init__(self, cluster: Cluster, store: Store) -> None:
         self.store = store
@@ -83,7 +84,8 @@ class StoreGroup:
         self.relays: Mapping[str, ClientLink] = {}
         self._cluster = cluster
         self._operator = cluster.system if isinstance(cluster.system, HasStores) else None
-        self._has_failed_over = False
+        self.has_failed_over = False
+        self.is_healed = False
 
     async def leader(self) -> str | None:
         """Return the member that leads. A single server leads its store."""
@@ -108,10 +110,25 @@ class StoreGroup:
     async def fail_over(self, lost: Collection[str]) -> dict[str, Any]:
         """Let the store's operator react to the loss of these members, and return the evidence."""
         evidence = await self._operator.fail_over(self.store.name, lost) if self._operator else {}
-        self._has_failed_over = bool(evidence)
+        self.has_failed_over = bool(evidence)
         return evidence
 
-    async def recover(self) -> None:
+    async def recover(self, neighbours: Sequence[Neighbour], killed: Collection[str] = ()) -> None:
+        """End one fault's trouble for the store. If other faults still hit it, the last heal does the rest.
+
+        Args:
+            killed: the members that this fault has killed.
+        """
+        self.is_healed = True
+        groups = (group for other in neighbours if isinstance(other.fault, AtStores) for group in other.fault.groups)
+        others = [group for group in groups if group.store.name == self.store.name and not group.is_healed]
+        if not others:
+            await self._recover_all()
+        elif not any(group.has_failed_over for group in (self, *others)):
+            for name in self.nodes.keys() & killed:
+                await self.restart(name)
+
+    async def _recover_all(self) -> None:
         """Start the dead members, and wait until all serve, so that their recovery is not blamed on the nodes."""
         silent_session_s = info_of(self._cluster.system).silent_session_s
         if self._operator:
@@ -127,8 +144,14 @@ class StoreGroup:
                 if loop.time() >= end_s or await member.state() == "dead":
                     raise FaultError(f"the service {name} did not recover from the fault: {why}", LOGS)
                 await asyncio.sleep(READY_POLL_S)
-        if self._has_failed_over and silent_session_s:
+        if self.has_failed_over and silent_session_s:
             await asyncio.sleep(silent_session_s)
+
+
+class AtStores(Combining):
+    """The base class of a fault that may hit members of stores. `groups` has these stores."""
+
+    groups: Sequence[StoreGroup] = ()
 
 
 _FELT_BY_NODES: Final = {
@@ -140,7 +163,7 @@ ACTIONS: Final = tuple(_FELT_BY_NODES)
 """The families that `OnStores` can aim. A partition involves all machines, so it reads `group` itself."""
 
 
-class OnStores:
+class OnStores(AtStores):
     """An ordinary fault on members of some stores. To the nodes, it is the loss of a service.
 
     Args:
@@ -156,7 +179,7 @@ class OnStores:
         params: Mapping[str, Any],
     ) -> None:
         self._cluster = cluster
-        self._groups = [StoreGroup(cluster, store) for store in stores]
+        self.groups = [StoreGroup(cluster, store) for store in stores]
         self._action = action
         self._make = make
         self._params = params
@@ -166,12 +189,12 @@ class OnStores:
     async def inject(self) -> dict[str, Any]:
         """Hit the members. The nodes' log sizes let checkers excuse a panic for the lost service."""
         details = await log_sizes(self._cluster, self._cluster.nodes)
-        for group in self._groups:
+        for group in self.groups:
             params = with_targets(self._params, group.store.members)
             params |= await aim(params, group)
             if "note" in params:
                 details["note"] = params.pop("note")
-            if len(self._groups) == 1:
+            if len(self.groups) == 1:
                 details["store"] = await group.facts(self._action, params["nodes"])
 
             self._hit += params["nodes"]
@@ -194,5 +217,5 @@ class OnStores:
         for group, fault in self._faults.items():
             if self._action != "kill":  # a former primary must not start before it has become a standby
                 await fault.heal()
-            await group.recover()
+            await group.recover(self.neighbours(), self._hit if self._action == "kill" else ())
         return {"serving": self._hit} | await revive(self._cluster, self._cluster.nodes)

@@ -15,9 +15,9 @@ from kingslayer.api.stores import stores_of
 from kingslayer.history.effects import Effect
 from kingslayer.history.history import FaultWindow
 from kingslayer.nemesis import sentences
-from kingslayer.nemesis.combining import Combining, Neighbour
+from kingslayer.nemesis.combining import Neighbour
 from kingslayer.nemesis.family import Family, Wording
-from kingslayer.nemesis.groups import StoreGroup, store_named
+from kingslayer.nemesis.groups import AtStores, StoreGroup, store_named
 from kingslayer.nemesis.grudge import Grudge, Shape, best_connected, check_order, grudge, possible_shapes, with_zones
 from kingslayer.nemesis.measure import PAUSE_S, POLLS_MAX, every, log_sizes, until
 from kingslayer.nemesis.packet_effects import DELAY_MS_MAX
@@ -84,7 +84,7 @@ def choose(random: Random, nodes: Sequence[str]) -> PartitionParams:
     )
 
 
-class Cut(Combining):
+class Cut(AtStores):
     """Some links are cut until the heal. It also works if servers are dead or paused."""
 
     def __init__(self, group: NodeGroup[LinkedNode]) -> None:
@@ -105,6 +105,7 @@ class Cut(Combining):
             if lost := [member for member in store.members if member in lost_members]:
                 group = StoreGroup(self._cluster, store)
                 self._lost_members[group] = lost
+                self.groups = [*self._lost_members]
                 details |= {"services": sorted(lost_members), "store": await group.facts(FAMILY.name, lost)}
 
         cut_off = [name for name in self._group.nodes if not self._services.keys().isdisjoint(cut.get(name, ()))]
@@ -137,7 +138,7 @@ class Cut(Combining):
             evidence["is_unfelt"] = True
 
         for group in self._lost_members:
-            await group.recover()
+            await group.recover(self.neighbours())
         # A node that another fault has killed or paused must stay so.
         is_alone = not any("servers" in other.family.resources for other in self.neighbours())
         if self._without_store and is_alone:
