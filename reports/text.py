@@ -12,6 +12,7 @@ from typing import Final
 from kingslayer.history.causes import Cause
 from kingslayer.history.checks import CheckResult
 from kingslayer.history.history import History
+from kingslayer.history.kinds import about
 from kingslayer.history.op import CONDITION, FOREIGN_NEMESIS
 from kingslayer.history.verdict import Anomaly, Coverage, Summary
 from kingslayer.reports import words
@@ -113,6 +114,8 @@ def sentence(summary: Summary, history: History) -> str:
         "unknown": "No anomaly was found, but not everything could be checked:",
         "error": f"No anomaly was found, but that is not evidence of a correct {subject}:",
     }
+    if summary.anomalies and all(about(anomaly.kind).is_of_test for anomaly in summary.anomalies):
+        meaning["invalid"] = "The test's own assertion or check has failed. kingslayer's checkers found nothing."
     is_of_logs = not keys and not history.clock.unit  # the logs of servers have no operations
     return meaning[summary.verdict] if is_of_logs else f"{size} {meaning[summary.verdict]}"
 

@@ -26,7 +26,7 @@ from kingslayer.harness.subjects.cluster.evidence.recovery import is_virtual
 from kingslayer.harness.subjects.cluster.experiment.api import Experiment, RunEnded
 from kingslayer.harness.subjects.cluster.experiment.running import DirectedRun
 from kingslayer.harness.subjects.cluster.registry import find_workload, split_system
-from kingslayer.harness.subjects.cluster.session import Session
+from kingslayer.harness.subjects.cluster.session import Session, default_workload
 from kingslayer.harness.subjects.cluster.standing import StandingCluster
 from kingslayer.options.config import RunConfig
 from kingslayer.workloads.scripts.options import CYCLES
@@ -45,7 +45,7 @@ class RunExperiment(RunWorkload):
 
     def experiment(
         self,
-        workload: str = "register",
+        workload: str = "",
         *,
         load: bool = True,
         checks: Check | Iterable[Check] = (),
@@ -57,6 +57,7 @@ class RunExperiment(RunWorkload):
         After the block, all faults are healed, and the run is judged as any other.
 
         Args:
+            workload: by default `register`, or else the first that the system supports.
             load: with False, the workload runs only before and after the block.
             checks: your own functions, which get the Recording of the run. What they find is an anomaly.
             system: with `backend="simulated"`, this system is simulated, and needs no `--cluster`.
@@ -70,7 +71,9 @@ class RunExperiment(RunWorkload):
         """
         __tracebackhide__ = True
         require_plain_caller("experiment")
-        config = self._config_of(read_options(given | {"workload": workload}, any_time=True), system)
+        config = self._config_of(
+            read_options(given | {"workload": workload} if workload else given, any_time=True), system
+        )
         self._runs += 1
         return _Block(self._running(config, read_checks(checks), has_load=load))
 
@@ -103,6 +106,8 @@ class RunExperiment(RunWorkload):
         if system:
             name, version = split_system(system)
             config = replace(config, system=name, version=version, hosts="")
+        if "workload" not in values:
+            config = replace(config, workload=default_workload(config))
         if CYCLES in find_workload(config.system, config.workload)(config.options).options:
             config = with_options(config, {CYCLES: "no"})
 

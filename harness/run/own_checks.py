@@ -176,7 +176,9 @@ def _name_of(check: object) -> str:
 
 def _fault_of(window: FaultWindow, nodes: Sequence[str]) -> RecordedFault:
     end_s = math.inf if window.end_ns is None else window.end_ns / SECOND_NS
-    return RecordedFault(window.kind, window.nodes_hit(nodes), window.inject_ns / SECOND_NS, end_s, window.verified)
+    return RecordedFault(
+        window.kind, window.nodes_hit(nodes), window.inject_ns / SECOND_NS, end_s, window.outcome.verified
+    )
 
 
 def _request_of(operation: RecordedOperation, faults: Sequence[RecordedFault]) -> Request:

@@ -284,6 +284,32 @@ def test_the_calls_of_an_own_client_are_recorded_and_judged(pytester):
     assert played.kinds() == ["stale read"]
 
 
+def test_several_members_leave_and_come_back_around_a_kill(pytester):
+    played = passes(
+        pytester,
+        """
+        def test_it(simulated):
+            with simulated("register", nodes=5) as run:
+                run.remove("n5", "n4")
+                with pytest.raises(UsageError, match="still away"):
+                    run.remove("n3")
+                with run.kill("n1"):
+                    run.leader(but="n1")
+                run.add("n4", "n5")
+        """,
+    )
+    assert played.run.history().faults[0].params["removed"] == ["n5", "n4"]
+
+
+@pytest.mark.parametrize("steps", ["run.remove('n1', 'n2')", "run.remove('n3'); run.kill('n2', 'n3')"])
+def test_a_fault_that_hits_other_nodes_than_the_test_has_named_is_an_error(pytester, steps):
+    played = Played(pytester, f"def test_it(simulated):\n    with simulated() as run:\n        {steps}")
+    played.result.assert_outcomes(failed=1)
+    assert played.run.summary().verdict == "error"
+    assert "has hit" in played.output
+    assert "report.html" in played.output
+
+
 def test_an_own_client_may_store_its_keys_elsewhere(pytester):
     passes(
         pytester,

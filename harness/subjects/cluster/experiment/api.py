@@ -25,7 +25,13 @@ from kingslayer.harness.subjects.cluster.experiment.loops import Wait
 from kingslayer.harness.subjects.cluster.experiment.pending import Pending
 from kingslayer.harness.subjects.cluster.experiment.source import Done
 from kingslayer.harness.subjects.cluster.experiment.subject import ExperimentSubject
-from kingslayer.harness.subjects.cluster.experiment.targets import Machines, Names, fault_params, partition_params
+from kingslayer.harness.subjects.cluster.experiment.targets import (
+    Machines,
+    Names,
+    fault_params,
+    partition_params,
+    why_astray,
+)
 from kingslayer.harness.subjects.cluster.experiment.watching import Logs, leader_among
 from kingslayer.harness.subjects.cluster.own_faults import add_to_test
 from kingslayer.history.effects import GROW
@@ -102,7 +108,8 @@ class Experiment:
         self._channels = Channels(run, subject, self._wait)
         self._memory = subject.new_memory()
         self._logs = Logs(cluster)
-        self._removals: dict[str, ActiveFault] = {}
+        self._removal: list[str] = []
+        self._removal_number = -1
         self._pending: list[Pending] = []
         self._overdue: list[int] = []
         self._is_over = False
@@ -181,17 +188,24 @@ class Experiment:
 
     # Steps
 
-    def remove(self, node: str, *, runs_on: bool = False) -> None:
-        """Remove a member from the cluster. Its server is stopped and its data erased, unless it `runs_on`."""
+    def remove(self, *nodes: Names, runs_on: bool = False) -> None:
+        """Remove members, one after the other. Their servers are stopped, unless `runs_on` is true."""
         __tracebackhide__ = True
-        self._removals[node] = self.fault("membership", node, runs_on=runs_on)
+        if self._removal and self._removal_number in self._source.active:
+            raise UsageError("members are still away", "add them first, or remove all in one call")
+        self._removal_number = self._source.next_number()
+        self.fault("membership", *self._some(nodes), runs_on=runs_on)
+        self._removal = self._machines.named(*nodes)
 
-    def add(self, node: str) -> None:
-        """Add a removed node as a new member with an empty disk, and wait until all members list it."""
+    def add(self, *nodes: Names) -> None:
+        """Add the removed nodes as new members with empty disks, and wait until all members list them."""
         __tracebackhide__ = True
-        if node not in self._removals:
-            raise UsageError(f"{node} is a member", "every node is one at the start, so call `remove` first")
-        self._removals.pop(node).heal()
+        away = self._removal if self._removal_number in self._source.active else []
+        if not away:
+            raise UsageError("all nodes are members", "every node is one at the start, so call `remove` first")
+        if {*self._machines.named(*nodes)} != {*away}:
+            raise UsageError("the nodes that have left together come back together", f"add {' and '.join(away)}")
+        self._heal(self._removal_number)
 
     def rounds(self, count: int) -> Iterator[int]:
         """Yield 1 to `count`, to repeat some steps for a race. Between two rounds, heal and `wait_for_recovery`."""
@@ -373,6 +387,8 @@ class Experiment:
         _require_ok(
             done, f"the fault {kind} was not injected" if done.outcome == "fail" else f"the fault {kind} failed"
         )
+        if why := why_astray(params, done.result):
+            raise FaultError(f"the fault {kind} {why}", "the test's next steps would not mean what they say")
         return ActiveFault(done.result["evidence"], partial(self._leave, number))
 
     def _check(self, kind: str, params: Mapping[str, Any]) -> None:
@@ -445,7 +461,7 @@ class Experiment:
 def _require_ok(done: Done, what: str) -> None:
     __tracebackhide__ = True
     if done.outcome != "ok":
-        raise FaultError(f"{what}: {done.error}", "the run's report shows the nodes at that time")
+        raise FaultError(f"{what}: {done.error}")
 
 
 def _why_unequipped(kind: str) -> str:

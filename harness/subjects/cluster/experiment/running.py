@@ -21,6 +21,10 @@ from kingslayer.options.config import RunRecord
 T = TypeVar("T")
 
 
+class _TestRaised(ContractError):
+    """The test has raised an exception of its own."""
+
+
 class Loop(Protocol):
     """The event loop of a cluster, for a caller that has none."""
 
@@ -81,8 +85,16 @@ class DirectedRun:
             self._end(experiment, None, wait)
 
     def judge(self) -> Result:
-        """Let the run end, and return its result. Raises as `Run.execute` does."""
-        return self._cluster.wait_stoppably(self._judged, self._run.stop)
+        """Let the run end, and return its result. If it has no verdict, raise as `Run.execute` does."""
+        try:
+            return self._cluster.wait_stoppably(self._judged, self._run.stop)
+        except (FaultError, _TestRaised):
+            folder = self._run.folder
+            summary = folder.summary()
+            record = folder.record()
+            if not (summary and record):
+                raise
+            return Result(folder, folder.history(), summary, record)
 
     def _end(self, experiment: Experiment, failure: BaseException | None, wait: loops.Wait) -> None:
         try:
@@ -106,7 +118,7 @@ class DirectedRun:
         if isinstance(error, FaultError):
             stop.fail(error)
         elif isinstance(error, Exception):
-            stop.fail(ContractError(f"the test raised {describe(error)}"))
+            stop.fail(_TestRaised(f"the test raised {describe(error)}"))
         else:
             stop.set()
 

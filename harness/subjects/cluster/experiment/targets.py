@@ -12,6 +12,7 @@ from kingslayer.api.stores import Store
 from kingslayer.nemesis import family
 from kingslayer.nemesis.groups import ACTIONS, GROUP, MEMBERS
 from kingslayer.nemesis.schedule.language import completed_params
+from kingslayer.nemesis.targets import LEADER
 
 Names = str | Iterable[str]
 """A node, a store, a member of a store, or several of them."""
@@ -109,6 +110,21 @@ def partition_params(
     if not cut or any(sender == receiver for sender, receiver in cut):
         raise UsageError("a partition needs links between different machines", 'write, for example, partition("n1")')
     return params | {"links": [[*link] for link in dict.fromkeys(cut)]}
+
+
+def why_astray(params: Mapping[str, Any], result: Mapping[str, Any]) -> str:
+    """Return how an injected fault differs from what a test has asked for; "" if it does not.
+
+    A fault of a plan may choose other nodes, for example if the leader refuses to be removed.
+    """
+    asked = {*params.get("nodes", ())}
+    if not asked or LEADER in asked:
+        return ""
+    hit = {*result.get("removed", result.get("nodes", asked))}
+    if hit == asked:
+        return ""
+    note = f": {result['note']}" if "note" in result else ""
+    return f"has hit {', '.join(sorted(hit)) or 'no node'}, and not {', '.join(sorted(asked))}{note}"
 
 
 def _target(count: int, node_count: int) -> str:
