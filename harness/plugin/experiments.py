@@ -71,9 +71,8 @@ class RunExperiment(RunWorkload):
         """
         __tracebackhide__ = True
         require_plain_caller("experiment")
-        config = self._config_of(
-            read_options(given | {"workload": workload} if workload else given, any_time=True), system
-        )
+        named = {"workload": workload} if workload else {}
+        config = self._config_of(read_options(given | named, any_time=True), system)
         self._runs += 1
         return _Block(self._running(config, read_checks(checks), has_load=load))
 

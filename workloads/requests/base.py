@@ -22,11 +22,13 @@ class Answer:
         outcome: "ok"; "fail" if it certainly had no effect; "info" if it may have had one, as after a timeout.
         value: what the operation returns, such as the value of a read or a Grant. None unless the outcome is "ok".
         error: why it is not true.
+        refused: the service has said no, as to a lock that is taken. An error or a timeout is no refusal.
     """
 
     outcome: EventType
     value: Any = None
     error: str = ""
+    refused: bool = False
 
     def __bool__(self) -> bool:
         return self.outcome == "ok" and not self.error
@@ -41,6 +43,7 @@ class Sent(NamedTuple):
     Attributes:
         recorded: its result in the history.
         returned: what the system's client returned last, such as a Grant.
+        was_answered: the service has said yes or no.
     """
 
     outcome: EventType
@@ -48,15 +51,18 @@ class Sent(NamedTuple):
     recorded: Any
     returned: Any
     process: int
+    was_answered: bool = False
 
     def answer(self, value: Any = None) -> Answer:
         """Return the answer with this value, unless the call has failed."""
-        return Answer("ok", value) if self.outcome == "ok" else Answer(self.outcome, None, self.error)
+        if self.outcome == "ok":
+            return Answer("ok", value)
+        return Answer(self.outcome, None, self.error, refused=self.outcome == "fail" and self.was_answered)
 
     def answer_about_hold(self) -> Answer:
         """Return the answer to a request about a hold, to which the service says yes or no."""
         if self.outcome == "ok" and not self.recorded["held"]:
-            return Answer("ok", False, "the service says that it has ended")
+            return Answer("ok", False, "the service says that it has ended", refused=True)
         return self.answer(True)
 
 

@@ -219,12 +219,16 @@ def test_rounds_repeat_steps_and_members_come_and_go(pytester):
             """
             grant = client.try_acquire("x", ttl_s=20).value
             other = run.client(run.leader())
-            assert not other.try_acquire("x", 5)
+            assert other.try_acquire("x", 5).refused
+            with run.pause(run.leader()):
+                assert not other.try_acquire("y", 5).refused
+            run.wait_for_recovery()
             assert client.extend(grant, 20) and client.release(grant)
-            assert not client.release(grant)
+            assert client.release(grant).refused
             assert other.try_acquire("x", 1).value.token > grant.token
             """,
         ),
+        ("register", '\nassert client.write("x", 1) and client.cas("x", 2, 3).refused'),
         (
             "election",
             """
@@ -241,7 +245,7 @@ def test_rounds_repeat_steps_and_members_come_and_go(pytester):
             assert client.read("k").value == "v"
             run.sleep(8)
             assert client.read("k").value is None
-            assert not client.keep_alive(lease)
+            assert client.keep_alive(lease).refused
             """,
         ),
         (
@@ -249,7 +253,7 @@ def test_rounds_repeat_steps_and_members_come_and_go(pytester):
             """
             assert client.submit(Task("mine", timeout_s=10, retries_max=2))
             claim = client.claim("w", task="mine").value
-            assert not client.claim("v", task="mine")
+            assert client.claim("v", task="mine").refused
             assert run.client(run.leader()).complete(claim, 5)
             """,
         ),

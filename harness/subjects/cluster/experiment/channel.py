@@ -80,7 +80,7 @@ class NodeChannel:
         await self._drive.run(sequence([call]), run.random, run.stop)
 
         context = self._drive.contexts[0]
-        return Sent(self._outcome, context.error, context.result, self._returned, process)
+        return Sent(self._outcome, context.error, context.result, self._returned, process, context.was_answered)
 
     def _note_outcome(self, call: Call, node: str, began_ns: int, outcome: EventType) -> None:
         self._outcome = outcome
