@@ -71,10 +71,15 @@ def find_system(name: str) -> Any:
 def find_faults(system: str) -> None:
     """Let this thread's names of faults mean those of a system. Raises as `use_faults_of` does.
 
-    A built-in system has none of its own, and is not imported. Its run reports a system that is unknown.
+    A built-in system has none of its own, and is not imported. The run itself reports a class that is missing.
     """
-    is_of_user = system.endswith(".toml") or ":" in system or system in OF_WORKERS
-    use_faults_of(find_system(system) if is_of_user else None)
+    system_class = None
+    if system.endswith(".toml"):
+        system_class = find_system(system)
+    elif ":" in system:
+        with suppress(UsageError):
+            system_class = find_system(system)
+    use_faults_of(system_class)
 
 
 def find_workload(system: str, name: str) -> workloads.WorkloadFactory:

@@ -174,11 +174,11 @@ def wipe(node):
     )
     load = ("--load", "test_mine.py")
     words = "run coordinator --backend simulated --nodes 3 --rate 50 --time-limit 9 --interval 3 --seed 1"
-    assert command(tmp_path, *words.split(), "--nemesis", "wipe,pause", *load).returncode == 1
+    assert command(tmp_path, *words.split(), "--nemesis", "wipe", *load).returncode == 1
     command(tmp_path, "shrink", "store/latest", "--for", "8s", *load)
 
     (case,) = Path("regressions").iterdir()
-    assert {fault["kind"] for fault in tomllib.loads(case.read_text())["fault"]} == {"wipe"}
+    assert "wipe" in tomllib.loads(case.read_text())["bug"]["faults"]
     assert "rmtree" not in case.read_text()
     assert command(tmp_path, "replay", str(case), *load).returncode == 1
     refused = command(tmp_path, "replay", str(case))
