@@ -28,10 +28,12 @@ from kingslayer.checkers.elections.succession import Succession
 from kingslayer.checkers.elections.work import SingleWorker
 from kingslayer.checkers.every_run.availability import Availability
 from kingslayer.checkers.every_run.errors import NoErrors
+from kingslayer.checkers.every_run.own_assertions import OwnAssertions, OwnChecks
 from kingslayer.checkers.facet_rule import FacetRule
 from kingslayer.history.history import History
 from kingslayer.history.kinds import kinds, plain_name
 from kingslayer.history.op import Op
+from kingslayer.options.config import OwnCheck, OwnFinding
 from kingslayer.reports import pages
 from kingslayer.reports.anomalies import AnomalyView, views
 from kingslayer.reports.data import tints_of
@@ -48,6 +50,8 @@ CHECKERS = {
     "available": [Availability(["n1", "n2", "n3"], failover_s=0.5, is_promised=True)],
     "leadership": [ExclusiveLeader(1), Succession(["n1", "n2", "n3"], failover_s=0.5)],
     "work": [SingleWorker(is_fenced=True)],
+    "test": [OwnAssertions()],
+    "own checks": [OwnChecks([OwnCheck("reads_are_quick", (OwnFinding("a read took over 5 s", (0, 1)),))])],
     "no errors": [NoErrors()],
     "life cycles": workloads.make("lock", {"cycles": "some"}).checkers(),
     "read-write": [ReadersOrWriter()],

@@ -25,9 +25,9 @@ NOT_OF_CLUSTERS = {
     "counter out of bounds", "ids went back", "dequeued out of order", "element missed", "never pushed", "popped twice",
     "popped out of order", "not renewed", "too many holders", "writer not alone", "released while free",
     "released without holding", "tokens went back", "stale completion", "lost job", "job ran twice at once",
-    "period fired twice", "missed period", "wrong echo", "unavailable",
+    "period fired twice", "missed period", "wrong echo", "unavailable", "failed test", "failed check",
 }  # fmt: skip
-"""The kinds that only imported histories, libraries and Maelstrom programs have."""
+"""The kinds that only imported histories, libraries, Maelstrom programs and users' own tests have."""
 
 
 def run(*done, workload="register", faults=(), kind="", checker="some", verdict="valid"):

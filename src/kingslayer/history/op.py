@@ -192,7 +192,7 @@ def is_no_client(process: str, f: str) -> bool:
     kind = process.removeprefix(":").partition(":")[0]
     if kind == NEMESIS:
         return f not in OF_CLIENTS
-    return (kind == RUN and f in _OF_RUN) or (kind in _OF_NODES and f == kind)
+    return (kind == RUN and f in _OF_RUN) or (kind in _OF_NODES and f == kind) or (kind, f) == (TEST, ASSERT)
 
 
 _PLAIN = {int, str, type(None)}
