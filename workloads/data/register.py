@@ -245,10 +245,10 @@ class RegisterWorkload:
         """Return the checkers for each key's consistency, and for liveness after the last heal."""
         return (checker_for(self.model), Liveness((READ.f, self.traits.stores[0]), STUCK_S))
 
-    def add_own_key(self, key: Any) -> None:
-        """Note a key that a test uses, so that it is read at the end, too."""
-        if key not in self._own_keys:
-            self._own_keys.add(key)
+    def add_own_key(self, key: Any, *, is_read_at_end: bool) -> None:
+        """Note a key that a test uses, and that may have any value."""
+        self._own_keys.add(key)
+        if is_read_at_end and key not in self._used:
             self._used.append(key)
 
     def on_key(self, key: str) -> Generator:

@@ -25,8 +25,7 @@ class _OnOwnKeys(Requests):
     def _own(self, key: Any) -> Any:
         workload = self._memory.workload
         assert isinstance(workload, RegisterWorkload)
-        if not self._channel.is_own_library:
-            workload.add_own_key(key)
+        workload.add_own_key(key, is_read_at_end=not self._channel.is_own_library)
         return key
 
 

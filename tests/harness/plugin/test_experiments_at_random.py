@@ -117,3 +117,17 @@ def test_a_started_request_stays_open_while_the_test_goes_on(simulated):
         assert holder.release(grant)
         assert waiting.answer().value.token > grant.token
         run.start(holder.acquire, "door", ttl_s=5)  # nobody asks for this answer
+
+
+def test_an_own_client_may_write_any_value(simulated):
+    class Library(dict):
+        async def write(self, key, value):
+            self[key] = value
+
+        async def read(self, key):
+            return self.get(key)
+
+    with simulated("register") as run:
+        client = run.client("n1", through=Library())
+        assert client.write("x", "text")
+        assert client.read("x").value == "text"
