@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple, Protocol
 
 from kingslayer.api.errors import UsageError
 from kingslayer.api.facet_values import Task
@@ -107,6 +108,7 @@ class Memory:
 
     Attributes:
         moves_holders: a holder keeps its grant on a new connection.
+        has_one_key: the service may have only one lock or election, which the test must share with the load.
         names: maps the test's own keys to those of the history.
         tasks: those that the test has submitted and not completed, by their ids.
     """
@@ -114,6 +116,7 @@ class Memory:
     workload: Workload
     features: Features
     moves_holders: bool
+    has_one_key: bool = False
     grants: list[Granted] = field(default_factory=list)
     names: dict[Any, str] = field(default_factory=dict)
     tasks: dict[str, Task] = field(default_factory=dict)
@@ -121,6 +124,9 @@ class Memory:
 
 class Requests:
     """A test's client. Each public method sends one request, once, and returns its Answer."""
+
+    _keys_of_load: ClassVar[str] = ""
+    """A regular expression for the keys that the load changes, also before and after a block without load."""
 
     def __init__(self, channel: Channel, memory: Memory) -> None:
         self._channel = channel
@@ -136,6 +142,16 @@ class Requests:
     def _send(self, f: str, key: Any = None, value: Any = None, lasts_s: float = 0.0) -> Sent:
         self._require(f)
         return self._channel.send(Call(f, key, value, lasts_s))
+
+    def _is_of_load(self, key: Any) -> bool:
+        return bool(self._keys_of_load and re.fullmatch(self._keys_of_load, str(key)))
+
+    def _free(self, key: Any) -> Any:
+        """Return a key that the test wants to change. Raise UsageError if the load may change it, too."""
+        if self._is_of_load(key):
+            what = f"the workload {self._memory.workload.name} itself uses names like {key!r}"
+            raise UsageError(what, f"choose another, such as 'my-{key}'")
+        return key
 
     def _require(self, f: str) -> None:
         """Raise UsageError if an operation is an optional part that the service lacks."""

@@ -11,21 +11,24 @@ from kingslayer.api.errors import UsageError
 from kingslayer.api.facet_values import Change, Part
 from kingslayer.workloads.data.register import RegisterWorkload
 from kingslayer.workloads.requests.base import Answer, Requests
+from kingslayer.workloads.workload import LAST
 
 OWN_NUMBERS_MIN: Final = 1_000_000
 """The load counts its values from 1. Where it shares a queue or a log with a test, the test's values begin here."""
 
 
 class _OnOwnKeys(Requests):
+    _keys_of_load = rf"(k|d|append|set)\d+|{LAST}"
+
     def read(self, key: Any) -> Answer:
         """Read a key."""
-        sent = self._send("read", self._own(key))
+        sent = self._send("read", key if self._is_of_load(key) else self._own(key))
         return sent.answer(sent.recorded)
 
     def _own(self, key: Any) -> Any:
         workload = self._memory.workload
         assert isinstance(workload, RegisterWorkload)
-        workload.add_own_key(key, is_read_at_end=not self._channel.is_own_library)
+        workload.add_own_key(self._free(key), is_read_at_end=not self._channel.is_own_library)
         return key
 
 
@@ -68,9 +71,11 @@ class SetRequests(_OnOwnKeys):
 class TransactionRequests(Requests):
     """Transactions on lists or registers."""
 
+    _keys_of_load = rf"t\d+|{LAST}"
+
     def transact(self, parts: Sequence[Any]) -> Answer:
         """Do some reads and writes at one moment. Each value may be written to a key only once."""
-        sent = self._send("txn", None, [[*part] for part in parts])
+        sent = self._send("txn", None, [[f, key if f == "r" else self._free(key), value] for f, key, value in parts])
         return sent.answer(sent.recorded)
 
 

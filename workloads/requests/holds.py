@@ -2,16 +2,34 @@
 
 from __future__ import annotations
 
-from typing import Any
+from contextlib import suppress
+from typing import Any, ClassVar
 
 from kingslayer.api.errors import UsageError
 from kingslayer.api.facet_values import Grant, Leadership
 from kingslayer.history.op import AGAIN, FORMER, Call
 from kingslayer.primitives import roles
-from kingslayer.workloads.requests.base import Answer, Granted, Requests
+from kingslayer.workloads.requests.base import Answer, Granted, Memory, Requests
+from kingslayer.workloads.workload import LAST
 
 
-class _HoldRequests(Requests):
+class HoldRequests(Requests):
+    """What locks and elections have in common."""
+
+    _end: ClassVar[str]
+
+    def _is_of_load(self, key: Any) -> bool:
+        return not self._memory.has_one_key and super()._is_of_load(key)
+
+    @classmethod
+    def end_open_holds(cls, memory: Memory) -> None:
+        """Give back what the test still holds, as far as that works. The run's end cannot wait out a long time."""
+        latest = {(granted.process, granted.key): granted for granted in memory.grants}
+        for granted in latest.values():
+            if not (granted.is_ended or granted.channel.is_own_library):
+                with suppress(UsageError):  # the service may lack the operation
+                    cls._ask(cls(granted.channel, memory), cls._end, granted.given)
+
     def _ask(self, f: str, given: Any, ttl_s: float | None = None) -> Answer:
         """Send a request about a hold, also about one that has ended or was replaced."""
         granted = self._granted(given)
@@ -41,8 +59,11 @@ class _HoldRequests(Requests):
         return FORMER
 
 
-class LockRequests(_HoldRequests):
+class LockRequests(HoldRequests):
     """Locks with a time to live. Nothing renews a test's lock but its own requests."""
+
+    _keys_of_load = rf"(l|hot)\d+(-\d+)?|{LAST}"
+    _end = "release"
 
     def acquire(self, key: str, ttl_s: float) -> Answer:
         """Wait for the lock until the request times out. The answer's value is a Grant."""
@@ -66,16 +87,21 @@ class LockRequests(_HoldRequests):
 
     def _take(self, f: str, key: str, ttl_s: float) -> Answer:
         allowed_s = self._memory.features.allowed_ttl_s(ttl_s)
-        sent = self._send(f, key, {"ttl_s": allowed_s})
+        sent = self._send(f, self._free(key), {"ttl_s": allowed_s})
         return self._remember(sent, sent.returned, key, details=(allowed_s, allowed_s))
 
 
-class ElectionRequests(_HoldRequests):
+class ElectionRequests(HoldRequests):
     """Elections with one leader at a time."""
+
+    _keys_of_load = rf"e\d+(-\d+)?|{LAST}"
+    _end = "resign"
 
     def campaign(self, election: str, candidate: str, ttl_s: float) -> Answer:
         """Wait to be elected until the request times out. The answer's value is a Leadership."""
-        sent = self._send("campaign", election, {"id": candidate, "ttl_s": self._memory.features.allowed_ttl_s(ttl_s)})
+        sent = self._send(
+            "campaign", self._free(election), {"id": candidate, "ttl_s": self._memory.features.allowed_ttl_s(ttl_s)}
+        )
         return self._remember(sent, sent.returned, election)
 
     def renew(self, election: str, leadership: Leadership) -> Answer:

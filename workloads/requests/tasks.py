@@ -12,6 +12,7 @@ from kingslayer.api.facet_values import Claim, Task
 from kingslayer.history.op import AGAIN, Call
 from kingslayer.workloads.requests.base import Answer, Memory, Requests, Sent
 from kingslayer.workloads.tasks.client import naming
+from kingslayer.workloads.workload import LAST
 
 _LAST_WORKER: Final = "last worker"
 
@@ -19,9 +20,11 @@ _LAST_WORKER: Final = "last worker"
 class TaskRequests(Requests):
     """Tasks and claims. The load's workers take any task that they find, so most tests want `load=False`."""
 
+    _keys_of_load = rf"(t|{LAST})\d+"
+
     def submit(self, task: Task) -> Answer:
         """Add a task with a new id."""
-        self._memory.names[task.id] = task.id
+        self._memory.names[task.id] = self._free(task.id)
         self._memory.tasks[task.id] = task
         sent = self._send("submit", task.id, msgspec.to_builtins(task))
         return sent.answer(sent.returned)

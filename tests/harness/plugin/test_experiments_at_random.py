@@ -37,7 +37,7 @@ def lease(client, random, number, grants):
 
 
 def tasks(client, random, number, grants):
-    task = Task(f"t{number}", timeout_s=random.choice([1, 600]), retries_max=2)
+    task = Task(f"task{number}", timeout_s=random.choice([1, 600]), retries_max=2)
     reports = [
         partial(report, grant) for report in (client.complete, client.fail, client.heartbeat) for grant in grants
     ]
@@ -131,3 +131,25 @@ def test_an_own_client_may_write_any_value(simulated):
         client = run.client("n1", through=Library())
         assert client.write("x", "text")
         assert client.read("x").value == "text"
+
+
+@pytest.mark.parametrize(
+    ("workload", "send"),
+    [
+        ("register", lambda client: client.write("k1", 1)),
+        ("set", lambda client: client.add("set0", 1)),
+        ("txn-register", lambda client: client.transact([("w", "t0", 1)])),
+        ("lock", lambda client: client.try_acquire("l0", ttl_s=600)),
+        ("lock", lambda client: client.try_acquire("last", ttl_s=600)),
+        ("election", lambda client: client.campaign("e1", "me", ttl_s=600)),
+        ("task-claim", lambda client: client.submit(Task("t1", timeout_s=5))),
+    ],
+)
+def test_a_key_of_the_load_is_refused(simulated, workload, send):
+    with simulated(workload, seed=1) as run, pytest.raises(UsageError, match="itself uses"):
+        send(run.client("n1"))
+
+
+def test_the_only_lock_of_a_service_may_stay_held(simulated):
+    with simulated("lock", seed=1, options={"keys": "1"}) as run:
+        assert run.client(run.leader(), timeout_s=60).acquire("l0", ttl_s=600)

@@ -41,6 +41,7 @@ from kingslayer.nemesis.groups import check_machines
 from kingslayer.units import SECOND_NS
 from kingslayer.workloads.requests import requests_of
 from kingslayer.workloads.requests.base import Answer, Requests
+from kingslayer.workloads.requests.holds import HoldRequests
 from kingslayer.workloads.requests.tasks import TaskRequests, finish_tasks
 
 T = TypeVar("T")
@@ -328,6 +329,10 @@ class Experiment:
                 pending.answer()
             if self._source.families:
                 self.wait_for_recovery()
+            if self._memory.has_one_key and self._memory.grants:
+                requests = requests_of(self._subject.workload)
+                if issubclass(requests, HoldRequests):
+                    requests.end_open_holds(self._memory)
             if self._memory.tasks:
                 node = self._wait(self._cluster.leader()) if self._cluster.has_status else None
                 finish_tasks(self._memory, cast(TaskRequests, self.client(node or self.nodes[0])))

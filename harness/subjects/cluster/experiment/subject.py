@@ -63,7 +63,7 @@ class ExperimentSubject(ClusterSubject):
     def new_memory(self) -> Memory:
         """Return what the test's clients share."""
         moves_holders = can_move_holders(self.cluster.system, self.config, self.workload)
-        return Memory(self.workload, self._features or FULL, moves_holders)
+        return Memory(self.workload, self._features or FULL, moves_holders, self.config.options.get("keys") == "1")
 
     def facets_at(self, node: str) -> list[Facet]:
         """Return new clients of the system for a node, one for each facet of the workload."""
