@@ -71,6 +71,12 @@ class LogWorkload:
         self._messages = itertools.count(1)
         self._sent = dict.fromkeys(self._keys, 0)
         self._polled = dict.fromkeys(self._keys, 1)
+        self._own_keys: list[str] = []
+
+    def add_own_key(self, key: str) -> None:
+        """Note a log to which a test has sent a message, so that it is read at the end, too."""
+        if key not in (*self._keys, *self._own_keys):
+            self._own_keys.append(key)
 
     def client(self, facet: Log) -> Client:
         """Return a client that sends and polls messages through the system's log client."""
@@ -91,7 +97,7 @@ class LogWorkload:
     def final(self) -> Generator:
         """Send a last message to each log, and poll up to it. That tells lost messages from delayed ones."""
         # One client works on each log.
-        return on_keys(lambda: self._keys, 1, lambda key: script(lambda _: self._read_all(key)))
+        return on_keys(lambda: [*self._keys, *self._own_keys], 1, lambda key: script(lambda _: self._read_all(key)))
 
     def _read_all(self, key: str) -> Script:
         """Send until a message is confirmed, and then poll from the start up to it. The client advances the offsets."""

@@ -82,6 +82,12 @@ class TxnAppendWorkload:
         self._numbers = itertools.count(1)
         self._written = dict.fromkeys(key_names(options, "t"), 0)
         self._used = list(self._written)
+        self._own_keys: list[Any] = []
+
+    def add_own_key(self, key: Any) -> None:
+        """Note a key that a test writes, so that it is read at the end, too."""
+        if key not in self._own_keys:
+            self._own_keys.append(key)
 
     def client(self, facet: Transactions) -> Client:
         """Return a client that runs this workload's transactions through the system's transaction client."""
@@ -97,7 +103,9 @@ class TxnAppendWorkload:
 
     def final(self) -> Generator:
         """Return the final operations: a read of every used key, each retried until it succeeds."""
-        return on_keys(lambda: self._used, 1, lambda key: retry(Call(TXN, None, [["r", key, None]])))
+        return on_keys(
+            lambda: [*self._used, *self._own_keys], 1, lambda key: retry(Call(TXN, None, [["r", key, None]]))
+        )
 
     def checkers(self) -> Sequence[Checker]:
         """Return the checkers for the isolation level, and for liveness after the last heal."""

@@ -9,7 +9,9 @@ import msgspec
 
 from kingslayer.api.errors import UsageError
 from kingslayer.api.facet_values import Change, Part
+from kingslayer.workloads.data.log import LogWorkload
 from kingslayer.workloads.data.register import RegisterWorkload
+from kingslayer.workloads.data.transactions import TxnAppendWorkload
 from kingslayer.workloads.requests.base import Answer, Requests
 from kingslayer.workloads.workload import LAST
 
@@ -75,8 +77,16 @@ class TransactionRequests(Requests):
 
     def transact(self, parts: Sequence[Any]) -> Answer:
         """Do some reads and writes at one moment. Each value may be written to a key only once."""
-        sent = self._send("txn", None, [[f, key if f == "r" else self._free(key), value] for f, key, value in parts])
+        sent = self._send("txn", None, [[f, key if f == "r" else self._own(key), value] for f, key, value in parts])
         return sent.answer(sent.recorded)
+
+    def _own(self, key: Any) -> Any:
+        workload = self._memory.workload
+        assert isinstance(workload, TxnAppendWorkload)
+        self._free(key)
+        if not self._channel.is_own_library:
+            workload.add_own_key(key)
+        return key
 
 
 class KeyspaceRequests(Requests):
@@ -136,6 +146,10 @@ class LogRequests(Requests):
     def send(self, key: str, message: int) -> Answer:
         """Append a new message. The answer's value is its offset."""
         sent = self._send("send", key, _own_number(message))
+        workload = self._memory.workload
+        assert isinstance(workload, LogWorkload)
+        if sent.outcome == "ok" and not self._channel.is_own_library:
+            workload.add_own_key(key)
         return sent.answer(sent.returned)
 
     def poll(self, key: str, offset: int) -> Answer:

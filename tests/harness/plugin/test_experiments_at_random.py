@@ -6,12 +6,17 @@ import itertools
 from contextlib import suppress
 from functools import partial
 from random import Random
+from types import SimpleNamespace
 
 import pytest
 
 from kingslayer import Task, UsageError
+from kingslayer.api.features import FULL
 from kingslayer.harness.plugin.experiments import RunExperiment
 from kingslayer.harness.subjects.cluster.configure import configure
+from kingslayer.workloads.data.log import LogWorkload
+from kingslayer.workloads.requests.base import Memory, Sent
+from kingslayer.workloads.requests.data import LogRequests
 
 KEYS = ("a", "b")
 
@@ -153,3 +158,19 @@ def test_a_key_of_the_load_is_refused(simulated, workload, send):
 def test_the_only_lock_of_a_service_may_stay_held(simulated):
     with simulated("lock", seed=1, options={"keys": "1"}) as run:
         assert run.client(run.leader(), timeout_s=60).acquire("l0", ttl_s=600)
+
+
+@pytest.mark.parametrize(("workload", "f"), [("txn-append", "append"), ("txn-register", "w")])
+def test_what_a_transaction_of_the_test_wrote_is_read_at_the_end(simulated, workload, f):
+    def is_read(run):
+        return any(part[:2] == ["r", "x"] for txn in run.requests.ok("txn") for part in txn.arguments["value"])
+
+    with simulated(workload, checks=is_read) as run:
+        assert run.client(run.leader()).transact([(f, "x", 1)])
+
+
+def test_a_log_of_the_test_is_read_at_the_end():
+    workload = LogWorkload({"keys": "1"})
+    channel = SimpleNamespace(is_own_library=False, send=lambda _: Sent("ok", "", None, 1, 0))
+    assert LogRequests(channel, Memory(workload, FULL, False)).send("mine", 1_000_000)
+    assert workload._own_keys == ["mine"]
