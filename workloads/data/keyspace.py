@@ -57,9 +57,11 @@ class Revisions(Keyspace, Protocol):
 
 
 class _Known:
-    """The newest revision that the clients of a run know."""
+    """The newest revision that the clients of a run know, and the keys for which a test gives the revisions itself."""
 
-    newest = 0
+    def __init__(self) -> None:
+        self.newest = 0
+        self.own_keys: set[str] = set()
 
 
 class KeyspaceClient(FacetClient):
@@ -99,7 +101,9 @@ class KeyspaceClient(FacetClient):
 
     def _with_expected_revision(self, part: Part) -> Part:
         """Fill in the revision of a comparison, which the generator cannot know. 0 expects that the key is absent."""
-        return Compare(part.key, self._seen.get(part.key, 0)) if isinstance(part, Compare) else part
+        if isinstance(part, Compare) and part.key not in self._known.own_keys:
+            return Compare(part.key, self._seen.get(part.key, 0))
+        return part
 
     def _note_revisions(self, committed: Committed) -> None:
         """Remember the revision of each key that a transaction wrote or read, and forget the keys that are gone."""
@@ -139,6 +143,10 @@ class KeyspaceWorkload:
         if self._old_reads != "no":
             # Only systems with this client interface can read old revisions; see `Revisions`.
             self.facets = ("revisions",)
+
+    def add_own_key(self, key: str) -> None:
+        """Note a key that a test uses. A comparison of it is sent as it is."""
+        self._known.own_keys.add(key)
 
     def client(self, facet: Keyspace) -> Client:
         """Return a client that performs this workload's transactions through the system's key-value client."""

@@ -8,7 +8,8 @@ from typing import Any, Final
 import msgspec
 
 from kingslayer.api.errors import UsageError
-from kingslayer.api.facet_values import Change, Part
+from kingslayer.api.facet_values import Change, Compare, Part, Put
+from kingslayer.workloads.data.keyspace import KeyspaceWorkload
 from kingslayer.workloads.data.log import LogWorkload
 from kingslayer.workloads.data.register import RegisterWorkload
 from kingslayer.workloads.data.transactions import TxnAppendWorkload
@@ -92,8 +93,15 @@ class TransactionRequests(Requests):
 class KeyspaceRequests(Requests):
     """Transactions on ordered keys."""
 
+    _keys_of_load = rf"[km]\d|{LAST}"
+
     def commit(self, parts: Sequence[Part]) -> Answer:
-        """Do all parts at one moment. A Compare expects the revision at which this client last saw its key."""
+        """Do all parts at one moment."""
+        workload = self._memory.workload
+        assert isinstance(workload, KeyspaceWorkload)
+        for part in parts:
+            if isinstance(part, Compare | Put):
+                workload.add_own_key(self._free(part.key))
         sent = self._send("txn", None, msgspec.to_builtins(parts))
         return sent.answer(sent.returned)
 

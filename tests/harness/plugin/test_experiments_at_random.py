@@ -11,6 +11,7 @@ from types import SimpleNamespace
 import pytest
 
 from kingslayer import Task, UsageError
+from kingslayer.api.facets import Compare, Put
 from kingslayer.api.features import FULL
 from kingslayer.harness.plugin.experiments import RunExperiment
 from kingslayer.harness.subjects.cluster.configure import configure
@@ -174,3 +175,11 @@ def test_a_log_of_the_test_is_read_at_the_end():
     channel = SimpleNamespace(is_own_library=False, send=lambda _: Sent("ok", "", None, 1, 0))
     assert LogRequests(channel, Memory(workload, FULL, False)).send("mine", 1_000_000)
     assert workload._own_keys == ["mine"]
+
+
+def test_a_comparison_expects_the_revision_that_the_test_gives(simulated):
+    with simulated("keyspace") as run:
+        client = run.client(run.leader())
+        revision = client.commit([Put("x", 1)]).value.revision
+        assert not client.commit([Compare("x", 0), Put("x", 2)])
+        assert run.client(run.leader()).commit([Compare("x", revision), Put("x", 3)])
