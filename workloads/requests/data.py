@@ -111,6 +111,8 @@ class WatchRequests(Requests):
 
     def put(self, key: str, value: Any) -> Answer:
         """Set the value. The answer's value is the revision."""
+        if value is None:
+            raise UsageError("None stands for a key without a value, and cannot be put", "use `delete`")
         sent = self._send("put", key, value)
         return sent.answer(sent.returned)
 

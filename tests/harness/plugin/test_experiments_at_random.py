@@ -183,3 +183,8 @@ def test_a_comparison_expects_the_revision_that_the_test_gives(simulated):
         revision = client.commit([Put("x", 1)]).value.revision
         assert not client.commit([Compare("x", 0), Put("x", 2)])
         assert run.client(run.leader()).commit([Compare("x", revision), Put("x", 3)])
+
+
+def test_a_put_of_none_is_refused(simulated):
+    with simulated("watch") as run, pytest.raises(UsageError, match="delete"):
+        run.client("n1").put("x", None)
