@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import sys
 import textwrap
 from collections.abc import Collection, Mapping
@@ -65,9 +66,12 @@ def workloads() -> None:
 
 @click.command("nemeses")
 def nemeses() -> None:
-    """List the faults, with their parameters, and the scenarios."""
+    """List the faults, with their parameters, and the scenarios. They include the own faults of this folder."""
+    from kingslayer.harness.subjects.cluster.registry import find_faults
     from kingslayer.nemesis import FAMILIES, groups, scenarios
+    from kingslayer.options.config import DESCRIPTION
 
+    find_faults(DESCRIPTION if os.path.isfile(DESCRIPTION) else "")
     for name, family in FAMILIES.items():
         kinds = parameters_of(family.params)
         if name in groups.ACTIONS:  # the family itself never sees these

@@ -6,9 +6,11 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 
 from kingslayer import UsageError
 from kingslayer.api.capabilities import actions_of
+from kingslayer.harness.cli.lists import nemeses
 from kingslayer.harness.findings.cases import read_case
 from kingslayer.harness.findings.named_code import require_named
 from kingslayer.harness.subjects.cluster.configure import configure
@@ -94,3 +96,10 @@ def test_a_description_with_faults_that_only_a_stored_run_names_is_refused():
 def test_a_mistake_is_named(tables, facts, wording):
     with wording.raises(UsageError, *facts):
         find_faults(described(tables))
+
+
+def test_the_list_of_faults_has_those_of_the_folder():
+    described(RELOAD)
+    Path("conftest.py").write_text("import kingslayer\n@kingslayer.fault\ndef lose_cache(node): pass\n")
+    names = {line.split(" ")[0] for line in CliRunner().invoke(nemeses).output.splitlines()}
+    assert {"kill", "reload", "lose-cache"} <= names
