@@ -74,7 +74,9 @@ class RunExperiment(RunWorkload):
         named = {"workload": workload} if workload else {}
         config = self._config_of(read_options(given | named, any_time=True), system)
         self._runs += 1
-        return _Block(self._running(config, read_checks(checks), has_load=load))
+        block = _Block(self._running(config, read_checks(checks), has_load=load))
+        self._item.addfinalizer(block.require_entered)
+        return block
 
     @contextmanager
     def _running(self, config: RunConfig, checks: Sequence[Check], *, has_load: bool) -> Iterator[Experiment]:
@@ -169,9 +171,17 @@ class _Block:
 
     def __init__(self, inner: AbstractContextManager[Experiment]) -> None:
         self._inner = inner
+        self._is_entered = False
+
+    def require_entered(self) -> None:
+        """Raise UsageError if the test has only called the fixture, as it would call `run_workload`."""
+        __tracebackhide__ = True
+        if not self._is_entered:
+            raise UsageError("the experiment has never run", "write `with experiment(...) as run:`")
 
     def __enter__(self) -> Experiment:
         __tracebackhide__ = True
+        self._is_entered = True
         try:
             return self._inner.__enter__()
         except (UsageError, AnomalyFound, Inconclusive) as error:

@@ -358,6 +358,12 @@ def test_an_experiment_on_real_nodes_is_skipped_without_a_cluster(pytester):
     played.result.assert_outcomes(skipped=1)
 
 
+def test_an_experiment_without_its_block_is_an_error(pytester):
+    played = Played(pytester, "def test_it(simulated):\n    simulated(checks=lambda run: False)")
+    assert played.result.ret == pytest.ExitCode.TESTS_FAILED
+    assert "with experiment(" in played.output
+
+
 # Own checks
 
 RUN = 'run_workload("register", system="coordinator", backend="simulated", nodes=3, time_limit=6, rate=20, %s)'
