@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, ClassVar
+from functools import partial
+from typing import Any, ClassVar, Final, Self
 
 from kingslayer.api.errors import UsageError
 from kingslayer.api.facet_values import Grant, Leadership
@@ -11,6 +13,8 @@ from kingslayer.history.op import AGAIN, FORMER, Call
 from kingslayer.primitives import roles
 from kingslayer.workloads.requests.base import Answer, Granted, Memory, Requests
 from kingslayer.workloads.workload import LAST
+
+CONTESTED: Final = "after-test"
 
 
 class HoldRequests(Requests):
@@ -29,6 +33,21 @@ class HoldRequests(Requests):
             if not (granted.is_ended or granted.channel.is_own_library):
                 with suppress(UsageError):  # the service may lack the operation
                     cls._ask(cls(granted.channel, memory), cls._end, granted.given)
+
+    @classmethod
+    def compete(
+        cls, holder: Self, rival: Self, ttl_s: float, start: Callable[[Callable[[], Answer]], Callable[[], Answer]]
+    ) -> None:
+        """Let one client ask for a new key while another holds it. `start` sends a request without waiting."""
+        with suppress(UsageError):  # the service may lack an operation
+            if held := cls._take_contested(holder, ttl_s):
+                answer = start(partial(cls._take_contested, rival, ttl_s))
+                cls._ask(holder, cls._end, held.value)
+                if later := answer():
+                    cls._ask(rival, cls._end, later.value)
+
+    def _take_contested(self, ttl_s: float) -> Answer:
+        raise NotImplementedError
 
     def _ask(self, f: str, given: Any, ttl_s: float | None = None) -> Answer:
         """Send a request about a hold, also about one that has ended or was replaced."""
@@ -85,6 +104,9 @@ class LockRequests(HoldRequests):
         """Ask whether the grant is still valid."""
         return self._ask("is_held", grant)
 
+    def _take_contested(self, ttl_s: float) -> Answer:
+        return self._take("try_acquire" if "try_acquire" in self._memory.features else "acquire", CONTESTED, ttl_s)
+
     def _take(self, f: str, key: str, ttl_s: float) -> Answer:
         allowed_s = self._memory.features.allowed_ttl_s(ttl_s)
         sent = self._send(f, self._free(key), {"ttl_s": allowed_s})
@@ -116,6 +138,9 @@ class ElectionRequests(HoldRequests):
         """Ask who leads. The answer's value is a Leadership, or None."""
         sent = self._send("leader", election)
         return sent.answer(sent.returned)
+
+    def _take_contested(self, ttl_s: float) -> Answer:
+        return self.campaign(CONTESTED, f"{CONTESTED}{self._channel.process}", ttl_s)
 
 
 class LeaseRequests(Requests):

@@ -188,3 +188,9 @@ def test_a_comparison_expects_the_revision_that_the_test_gives(simulated):
 def test_a_put_of_none_is_refused(simulated):
     with simulated("watch") as run, pytest.raises(UsageError, match="delete"):
         run.client("n1").put("x", None)
+
+
+@pytest.mark.parametrize(("workload", "seed"), [("election", 5), ("election", 10), ("lock", 7), ("lock", 14)])
+def test_a_run_has_a_verdict_although_the_clients_of_its_load_never_met(simulated, workload, seed):
+    with simulated(workload, load=False, seed=seed) as run:
+        run.sleep(2)

@@ -39,6 +39,7 @@ from kingslayer.history.op import ASSERT, TEST
 from kingslayer.nemesis import family
 from kingslayer.nemesis.groups import check_machines
 from kingslayer.units import SECOND_NS
+from kingslayer.workloads.holds.holding import HoldingWorkload
 from kingslayer.workloads.requests import requests_of
 from kingslayer.workloads.requests.base import Answer, Requests
 from kingslayer.workloads.requests.holds import HoldRequests
@@ -329,13 +330,10 @@ class Experiment:
                 pending.answer()
             if self._source.families:
                 self.wait_for_recovery()
-            if self._memory.has_one_key and self._memory.grants:
-                requests = requests_of(self._subject.workload)
-                if issubclass(requests, HoldRequests):
-                    requests.end_open_holds(self._memory)
+            if isinstance(self._subject.workload, HoldingWorkload):
+                self._finish_holds(self._subject.workload)
             if self._memory.tasks:
-                node = self._wait(self._cluster.leader()) if self._cluster.has_status else None
-                finish_tasks(self._memory, cast(TaskRequests, self.client(node or self.nodes[0])))
+                finish_tasks(self._memory, cast(TaskRequests, self._last_client()))
         finally:
             self._cluster.traffic.stops.discard(TEST)
             self._in_loop(self._end_source())
@@ -344,6 +342,28 @@ class Experiment:
     def abandon(self) -> None:
         """Refuse further calls, because the run is stopped."""
         self._is_over = True
+
+    def _finish_holds(self, workload: HoldingWorkload) -> None:
+        """Let two clients compete once. The light load may not, and a run in which none have has no verdict.
+
+        If there is only one key, the load competes for it, and needs it back.
+        """
+        requests = cast(type[HoldRequests], requests_of(self._subject.workload))
+        if self._memory.has_one_key:
+            requests.end_open_holds(self._memory)
+        else:
+            holder, rival = (cast(HoldRequests, self._last_client()) for _ in range(2))
+            requests.compete(holder, rival, workload.ttl_s, self._start_early)
+
+    def _start_early(self, request: Callable[[], Answer]) -> Callable[[], Answer]:
+        """Send a request, give it time to arrive, and return the function that waits for its answer."""
+        pending = self.start(request)
+        self.sleep(POLL_S)
+        return pending.answer
+
+    def _last_client(self) -> Requests:
+        node = self._wait(self._cluster.leader()) if self._cluster.has_status else None
+        return self.client(node or self.nodes[0])
 
     def _wait(self, work: Coroutine[Any, Any, T]) -> T:
         __tracebackhide__ = True
