@@ -194,3 +194,9 @@ def test_a_put_of_none_is_refused(simulated):
 def test_a_run_has_a_verdict_although_the_clients_of_its_load_never_met(simulated, workload, seed):
     with simulated(workload, load=False, seed=seed) as run:
         run.sleep(2)
+
+
+@pytest.mark.parametrize(("workload", "seed"), [("watch", 1), ("txn-append", 0), ("task-claim", 0)])
+def test_the_load_runs_after_a_block_without_load(simulated, workload, seed):
+    with simulated(workload, load=False, seed=seed) as run:
+        run.sleep(2)

@@ -49,6 +49,8 @@ T = TypeVar("T")
 
 WITHIN_S: Final = 30.0
 POLL_S: Final = 0.1
+LOAD_AFTER_S: Final = 1.5
+"""How long the load runs after a block without load. The checkers need some of each operation for a verdict."""
 
 
 class TimedOut(AssertionError):
@@ -334,6 +336,9 @@ class Experiment:
                 self._finish_holds(self._subject.workload)
             if self._memory.tasks:
                 finish_tasks(self._memory, cast(TaskRequests, self._last_client()))
+            if TEST in self._cluster.traffic.stops:
+                self._cluster.traffic.stops.discard(TEST)
+                self.sleep(LOAD_AFTER_S)
         finally:
             self._cluster.traffic.stops.discard(TEST)
             self._in_loop(self._end_source())
