@@ -9,7 +9,7 @@ import msgspec
 
 from kingslayer.api.errors import UsageError
 from kingslayer.api.facet_values import Change, Compare, Part, Put
-from kingslayer.workloads.data.keyspace import KeyspaceWorkload
+from kingslayer.workloads.data.keyspace import ALL, KEYS, KeyspaceWorkload
 from kingslayer.workloads.data.log import LogWorkload
 from kingslayer.workloads.data.register import RegisterWorkload
 from kingslayer.workloads.data.transactions import TxnAppendWorkload
@@ -93,15 +93,16 @@ class TransactionRequests(Requests):
 class KeyspaceRequests(Requests):
     """Transactions on ordered keys."""
 
-    _keys_of_load = rf"[km]\d|{LAST}"
-
     def commit(self, parts: Sequence[Part]) -> Answer:
         """Do all parts at one moment."""
         workload = self._memory.workload
         assert isinstance(workload, KeyspaceWorkload)
         for part in parts:
             if isinstance(part, Compare | Put):
-                workload.add_own_key(self._free(part.key))
+                if KEYS[0] <= part.key < ALL.end:
+                    what = f"the workload keyspace itself uses and deletes the keys from {KEYS[0]!r} to {ALL.end!r}"
+                    raise UsageError(what, f"choose another, such as 'a-{part.key}'")
+                workload.add_own_key(part.key)
         sent = self._send("txn", None, msgspec.to_builtins(parts))
         return sent.answer(sent.returned)
 

@@ -133,7 +133,7 @@ def test_an_own_client_may_write_any_value(simulated):
         async def read(self, key):
             return self.get(key)
 
-    with simulated("register") as run:
+    with simulated("register", seed=1) as run:
         client = run.client("n1", through=Library())
         assert client.write("x", "text")
         assert client.read("x").value == "text"
@@ -145,6 +145,7 @@ def test_an_own_client_may_write_any_value(simulated):
         ("register", lambda client: client.write("k1", 1)),
         ("set", lambda client: client.add("set0", 1)),
         ("txn-register", lambda client: client.transact([("w", "t0", 1)])),
+        ("keyspace", lambda client: client.commit([Put("x", 1)])),
         ("lock", lambda client: client.try_acquire("l0", ttl_s=600)),
         ("lock", lambda client: client.try_acquire("last", ttl_s=600)),
         ("election", lambda client: client.campaign("e1", "me", ttl_s=600)),
@@ -166,7 +167,7 @@ def test_what_a_transaction_of_the_test_wrote_is_read_at_the_end(simulated, work
     def is_read(run):
         return any(part[:2] == ["r", "x"] for txn in run.requests.ok("txn") for part in txn.arguments["value"])
 
-    with simulated(workload, checks=is_read) as run:
+    with simulated(workload, checks=is_read, seed=1) as run:
         assert run.client(run.leader()).transact([(f, "x", 1)])
 
 
@@ -178,15 +179,15 @@ def test_a_log_of_the_test_is_read_at_the_end():
 
 
 def test_a_comparison_expects_the_revision_that_the_test_gives(simulated):
-    with simulated("keyspace") as run:
+    with simulated("keyspace", seed=1) as run:
         client = run.client(run.leader())
-        revision = client.commit([Put("x", 1)]).value.revision
-        assert not client.commit([Compare("x", 0), Put("x", 2)])
-        assert run.client(run.leader()).commit([Compare("x", revision), Put("x", 3)])
+        revision = client.commit([Put("a", 1)]).value.revision
+        assert not client.commit([Compare("a", 0), Put("a", 2)])
+        assert run.client(run.leader()).commit([Compare("a", revision), Put("a", 3)])
 
 
 def test_a_put_of_none_is_refused(simulated):
-    with simulated("watch") as run, pytest.raises(UsageError, match="delete"):
+    with simulated("watch", seed=1) as run, pytest.raises(UsageError, match="delete"):
         run.client("n1").put("x", None)
 
 
