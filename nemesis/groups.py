@@ -12,7 +12,6 @@ from kingslayer.api.relays import ClientLink
 from kingslayer.api.stores import HasStores, Store, stores_of
 from kingslayer.api.system_info import info_of
 from kingslayer.history.effects import Effect
-from kingslayer.nemesis.combining import Combining, Neighbour
 from kingslayer.nemesis.measure import LOGS, log_sizes
 from kingslayer.nemesis.services import revive
 from kingslayer.nemesis.targets import LEADER, aim, sizes
@@ -113,14 +112,14 @@ class StoreGroup:
         self.has_failed_over = bool(evidence)
         return evidence
 
-    async def recover(self, neighbours: Sequence[Neighbour], killed: Collection[str] = ()) -> None:
+    async def recover(self, beside: Sequence[Fault], killed: Collection[str] = ()) -> None:
         """End one fault's trouble for the store. If other faults still hit it, the last heal does the rest.
 
         Args:
             killed: the members that this fault has killed.
         """
         self.is_healed = True
-        groups = (group for other in neighbours if isinstance(other.fault, AtStores) for group in other.fault.groups)
+        groups = (group for other in beside if isinstance(other, AtStores) for group in other.groups)
         others = [group for group in groups if group.store.name == self.store.name and not group.is_healed]
         if not others:
             await self._recover_all()
@@ -148,10 +147,12 @@ class StoreGroup:
             await asyncio.sleep(silent_session_s)
 
 
-class AtStores(Combining):
+class AtStores:
     """The base class of a fault that may hit members of stores. `groups` has these stores."""
 
     groups: Sequence[StoreGroup] = ()
+    beside: Callable[[], Sequence[Fault]] = staticmethod(tuple)
+    """Returns the other active faults. The nemesis sets it."""
 
 
 _FELT_BY_NODES: Final = {
@@ -217,5 +218,5 @@ class OnStores(AtStores):
         for group, fault in self._faults.items():
             if self._action != "kill":  # a former primary must not start before it has become a standby
                 await fault.heal()
-            await group.recover(self.neighbours(), self._hit if self._action == "kill" else ())
+            await group.recover(self.beside(), self._hit if self._action == "kill" else ())
         return {"serving": self._hit} | await revive(self._cluster, self._cluster.nodes)

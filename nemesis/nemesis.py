@@ -23,7 +23,7 @@ from kingslayer.history.op import AWAIT, HEAL, INJECT, Call
 from kingslayer.nemesis.combining import Combining, Instruments, Neighbour
 from kingslayer.nemesis.families import family
 from kingslayer.nemesis.family import Family
-from kingslayer.nemesis.groups import GROUP
+from kingslayer.nemesis.groups import GROUP, AtStores
 from kingslayer.nemesis.measure import FaultLost, log_sizes, states
 from kingslayer.nemesis.schedule.moments import SUCCESSOR, UNSEEN, WRITE, Moment, MomentWatcher
 from kingslayer.nemesis.schedule.overlap import conflict
@@ -270,6 +270,8 @@ class Nemesis:
         self._active[number] = active
         if isinstance(fault, Combining):
             fault.neighbours = partial(self._neighbours, number)
+        if isinstance(fault, AtStores):
+            fault.beside = lambda: [other.fault for other in self._neighbours(number)]
 
         lease_loss = await self._lease_loss(fault_family, nodes)
         async with self._instruments.of(fault_family, nodes):

@@ -15,7 +15,7 @@ from kingslayer.api.stores import stores_of
 from kingslayer.history.effects import Effect
 from kingslayer.history.history import FaultWindow
 from kingslayer.nemesis import sentences
-from kingslayer.nemesis.combining import Neighbour
+from kingslayer.nemesis.combining import Combining, Neighbour
 from kingslayer.nemesis.family import Family, Wording
 from kingslayer.nemesis.groups import AtStores, StoreGroup, store_named
 from kingslayer.nemesis.grudge import Grudge, Shape, best_connected, check_order, grudge, possible_shapes, with_zones
@@ -84,7 +84,7 @@ def choose(random: Random, nodes: Sequence[str]) -> PartitionParams:
     )
 
 
-class Cut(AtStores):
+class Cut(AtStores, Combining):
     """Some links are cut until the heal. It also works if servers are dead or paused."""
 
     def __init__(self, group: NodeGroup[LinkedNode]) -> None:
@@ -138,7 +138,7 @@ class Cut(AtStores):
             evidence["is_unfelt"] = True
 
         for group in self._lost_members:
-            await group.recover(self.neighbours())
+            await group.recover(self.beside())
         # A node that another fault has killed or paused must stay so.
         is_alone = not any("servers" in other.family.resources for other in self.neighbours())
         if self._without_store and is_alone:
