@@ -87,7 +87,10 @@ class OwnFault:
 
 
 @overload
-def fault(action: FaultStep, /) -> OwnFault: ...
+def fault(action: FaultStep, /) -> OwnFault:
+    """Decorate a function, without settings."""
+
+
 @overload
 def fault(
     *,
@@ -97,7 +100,10 @@ def fault(
     while_stopped: bool = ...,
     shares: str | Sequence[str] = ...,
     timeout_s: float = ...,
-) -> Callable[[FaultStep], OwnFault]: ...
+) -> Callable[[FaultStep], OwnFault]:
+    """Return a decorator with these settings."""
+
+
 def fault(
     action: FaultStep | None = None,
     /,
