@@ -113,7 +113,7 @@ def test_only_a_patient_timeout_counts(waited_s, expected):
         pytest.param(70, 70, {}, ["stuck"], id="it never serves again"),
         pytest.param(50, 50, {}, [], id="the history ends too soon"),
         pytest.param(70, 69, {}, [], id="it serves in the end"),
-        pytest.param(70, 70, {"holds_s": 60}, [], id="it may wait for its old holds"),
+        pytest.param(70, 70, {"holds_s": 60}, [], id="long holds"),
     ],
 )
 def test_a_cluster_that_stays_down_is_stuck_without_any_promise(until_s, back_s, arguments, expected):
