@@ -13,7 +13,7 @@ from functools import partial
 from pathlib import Path
 from random import Random
 from types import TracebackType
-from typing import Any, Final, Self, TypeVar, cast
+from typing import Any, Final, Self, TypeVar
 
 from kingslayer.api.errors import FaultError, ImpossibleFault, UsageError
 from kingslayer.api.own_faults import OwnFault
@@ -21,6 +21,7 @@ from kingslayer.harness.run.own_checks import first_lines
 from kingslayer.harness.run.runner import Run
 from kingslayer.harness.signals.interrupt import Interrupted, unless
 from kingslayer.harness.subjects.cluster.experiment.channel import Channels
+from kingslayer.harness.subjects.cluster.experiment.finishing import finish
 from kingslayer.harness.subjects.cluster.experiment.loops import Wait
 from kingslayer.harness.subjects.cluster.experiment.pending import Pending
 from kingslayer.harness.subjects.cluster.experiment.source import Done
@@ -39,11 +40,8 @@ from kingslayer.history.op import ASSERT, TEST
 from kingslayer.nemesis import family
 from kingslayer.nemesis.groups import check_machines
 from kingslayer.units import SECOND_NS
-from kingslayer.workloads.holds.holding import HoldingWorkload
 from kingslayer.workloads.requests import requests_of
 from kingslayer.workloads.requests.base import Answer, Requests
-from kingslayer.workloads.requests.holds import HoldRequests
-from kingslayer.workloads.requests.tasks import TaskRequests, finish_tasks
 
 T = TypeVar("T")
 
@@ -332,10 +330,7 @@ class Experiment:
                 pending.answer()
             if self._source.families:
                 self.wait_for_recovery()
-            if isinstance(self._subject.workload, HoldingWorkload):
-                self._finish_holds(self._subject.workload)
-            if self._memory.tasks:
-                finish_tasks(self._memory, cast(TaskRequests, self._last_client()))
+            finish(self._memory, self._last_client, self._start_early)
             if TEST in self._cluster.traffic.stops:
                 self._cluster.traffic.stops.discard(TEST)
                 self.sleep(LOAD_AFTER_S)
@@ -347,18 +342,6 @@ class Experiment:
     def abandon(self) -> None:
         """Refuse further calls, because the run is stopped."""
         self._is_over = True
-
-    def _finish_holds(self, workload: HoldingWorkload) -> None:
-        """Let two clients compete once. The light load may not, and a run in which none have has no verdict.
-
-        If there is only one key, the load competes for it, and needs it back.
-        """
-        requests = cast(type[HoldRequests], requests_of(self._subject.workload))
-        if self._memory.has_one_key:
-            requests.end_open_holds(self._memory)
-        else:
-            holder, rival = (cast(HoldRequests, self._last_client()) for _ in range(2))
-            requests.compete(holder, rival, workload.ttl_s, self._start_early)
 
     def _start_early(self, request: Callable[[], Answer]) -> Callable[[], Answer]:
         """Send a request, give it time to arrive, and return the function that waits for its answer."""
