@@ -314,6 +314,23 @@ def test_a_fault_that_hits_other_nodes_than_the_test_has_named_is_an_error(pytes
     assert "report.html" in played.output
 
 
+def test_a_mistake_in_an_own_client_is_the_tests_exception(pytester):
+    played = Played(
+        pytester,
+        """
+        class Misspelt:
+            async def write(self, key, value):
+                return nowhere
+
+        def test_it(simulated):
+            with simulated("register") as run:
+                run.client("n1", through=Misspelt()).write("x", 1)
+        """,
+    )
+    played.result.assert_outcomes(failed=1)
+    played.result.stdout.fnmatch_lines(["FAILED*NameError*"])
+
+
 def test_an_own_client_may_store_its_keys_elsewhere(pytester):
     passes(
         pytester,

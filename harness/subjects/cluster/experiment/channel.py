@@ -6,6 +6,7 @@ import asyncio
 import inspect
 from collections import defaultdict
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any, cast
 
 from kingslayer.api.errors import ContractError, UsageError
@@ -47,6 +48,7 @@ class NodeChannel:
         self.is_own_library = through is not None
         self._channels = channels
         self._through = through
+        self._mistakes: list[Exception] = []
         self._is_busy = False
         self._is_sent = asyncio.Event()
         self._returned: Any = None
@@ -67,9 +69,12 @@ class NodeChannel:
         work = self._perform(call, holder)
         pending = OF_THIS_THREAD.get()
         try:
-            return pending.hand_over(work, self._is_sent) if pending else self._channels.wait(work)
+            sent = pending.hand_over(work, self._is_sent) if pending else self._channels.wait(work)
         finally:
             self._is_busy = False
+        if self._mistakes:  # as a mere unknown outcome, it would let the test pass without its request
+            raise self._mistakes.pop()
+        return sent
 
     async def _perform(self, call: Call, holder: int | None) -> Sent:
         run = self._channels.run
@@ -93,7 +98,8 @@ class NodeChannel:
 
     def _new_client(self, node: str) -> Client:
         subject = self._channels.subject
-        facets = subject.facets_at(node) if self._through is None else [cast(Facet, _OwnLibrary(self._through))]
+        own = cast(Facet, _OwnLibrary(self._through, self._mistakes))
+        facets = [own] if self.is_own_library else subject.facets_at(node)
         overheard = [_Overheard(facet, self._note_call, self._note_result) for facet in facets]
         return subject.client_through(cast(list[Facet], overheard))
 
@@ -125,10 +131,15 @@ class _Overheard:
 
 
 class _OwnLibrary:
-    """Makes a facet of a test's object. Its methods may be plain functions, and the test opens and closes it."""
+    """Makes a facet of a test's object. Its methods may be plain functions, and the test opens and closes it.
 
-    def __init__(self, target: object) -> None:
+    Args:
+        mistakes: gets the exceptions that show a mistake in its code.
+    """
+
+    def __init__(self, target: object, mistakes: list[Exception]) -> None:
         self._target = target
+        self._mistakes = mistakes
 
     async def open(self) -> None:
         """Do nothing."""
@@ -144,6 +155,13 @@ class _OwnLibrary:
             raise ContractError(
                 f"the object in `through` has no method {name}", "add it, with the primitive's arguments"
             )
-        if inspect.iscoroutinefunction(method) or inspect.isasyncgenfunction(method):
-            return method
-        return lambda *arguments: asyncio.to_thread(method, *arguments)
+        return method if inspect.isasyncgenfunction(method) else partial(self._call, method)
+
+    async def _call(self, method: Callable[..., Any], *arguments: Any) -> Any:
+        try:
+            if inspect.iscoroutinefunction(method):
+                return await method(*arguments)
+            return await asyncio.to_thread(method, *arguments)
+        except (NameError, AttributeError, TypeError, ImportError) as mistake:
+            self._mistakes.append(mistake)
+            raise
