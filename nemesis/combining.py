@@ -6,12 +6,10 @@ import asyncio
 from collections import defaultdict
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from kingslayer.api.protocols import Fault
-
-if TYPE_CHECKING:  # family.py needs the faults at stores, which are Combining
-    from kingslayer.nemesis.family import Family
+from kingslayer.nemesis.family import Family
 
 _TEST_PACKETS: Final = ""
 """The name of the lock on the test packets. The other locks have the names of their nodes."""
