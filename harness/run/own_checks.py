@@ -23,6 +23,7 @@ from kingslayer.history.verdict import WORST_FIRST
 from kingslayer.options.config import OwnCheck, OwnFinding
 from kingslayer.primitives.requests import Broken, Request, Requests, UnknownResult
 from kingslayer.units import SECOND_NS
+from kingslayer.workloads.requests import OPERATIONS
 
 MESSAGE_CHARS_MAX: Final = 1000
 
@@ -91,7 +92,9 @@ def results_of(checks: Sequence[Check], result: Result) -> list[OwnCheck]:
     faults = [_fault_of(window, [*result.record.nodes]) for window in history.faults]
     operations = {_request_of(operation, faults): operation for operation in history.operations()}
     logs = {node: "".join(texts.values()) for node, texts in result.folder.logs().items()}
-    recording = Recording(Requests(operations), faults, logs, history)
+    # With the known names, a misspelt one is an error, and does not select nothing.
+    names = sorted({*OPERATIONS, *(request.f for request in operations)})
+    recording = Recording(Requests(operations, names), faults, logs, history)
 
     results = []
     for check in checks:

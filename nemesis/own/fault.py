@@ -19,6 +19,7 @@ from kingslayer.nemesis.measure import log_sizes, require_running, restart_dead,
 from kingslayer.nemesis.own.steps import StepFailed, call, persistently, takes_result
 from kingslayer.platforms.signals import SIGKILL
 
+NO_PROOF: Final = "it has no proof"
 MAY_STOP_SERVERS: Final = frozenset(
     {
         Effect.RESTARTS,
@@ -46,7 +47,7 @@ class Injection(Combining):
         self._results: dict[str, Any] = {}
         self._unhealed: list[str] = []
         self._has_begun = False
-        self._why_unproven = "" if fault.proof else "it has no proof"
+        self._why_unproven = "" if fault.proof else NO_PROOF
 
     async def inject(self) -> dict[str, Any]:
         """Perform the action, and wait for the proof.

@@ -25,6 +25,8 @@ _BY_WORKLOAD: dict[str, type[Requests]] = {
     "lease": holds.LeaseRequests,
     "task-claim": tasks.TaskRequests,
 }
+OPERATIONS = {"txn", *(f for requests in _BY_WORKLOAD.values() for f in dir(requests) if not f.startswith("_"))}
+"""Includes the names of all operations that a test can send to a built-in primitive."""
 
 
 def requests_of(workload: Workload) -> type[Requests]:

@@ -21,21 +21,32 @@ class Answer:
 
     Attributes:
         outcome: "ok"; "fail" if it certainly had no effect; "info" if it may have had one, as after a timeout.
-        value: what the operation returns, such as the value of a read or a Grant. None unless the outcome is "ok".
         error: why it is not true.
         refused: the service has said no, as to a lock that is taken. An error or a timeout is no refusal.
     """
 
     outcome: EventType
-    value: Any = None
+    _value: Any = None
     error: str = ""
     refused: bool = False
+
+    @property
+    def value(self) -> Any:
+        """What the operation has returned, such as the value of a read or a Grant; None if it was refused.
+
+        Raises:
+            AssertionError: there was an error or a timeout. None would look like a key without a value.
+        """
+        __tracebackhide__ = True
+        if self.outcome != "ok" and not self.refused:
+            raise AssertionError(f"the request has no value, because it ended as {self!r}")
+        return self._value
 
     def __bool__(self) -> bool:
         return self.outcome == "ok" and not self.error
 
     def __repr__(self) -> str:
-        return f"<{self.outcome}: {self.error or repr(self.value)}>"
+        return f"<{self.outcome}: {self.error or repr(self._value)}>"
 
 
 class Sent(NamedTuple):

@@ -331,6 +331,41 @@ def test_a_mistake_in_an_own_client_is_the_tests_exception(pytester):
     played.result.stdout.fnmatch_lines(["FAILED*NameError*"])
 
 
+def test_a_failed_read_does_not_look_like_a_key_without_a_value(pytester):
+    passes(
+        pytester,
+        """
+        def test_it(simulated):
+            with simulated("register") as run, run.remove("n3"):
+                answer = run.client("n3").read("x")
+                with pytest.raises(AssertionError, match="no value"):
+                    answer.value
+        """,
+    )
+
+
+def test_a_proof_that_was_true_before_its_fault_gets_a_warning(pytester):
+    played = passes(
+        pytester,
+        """
+        import kingslayer
+
+        @kingslayer.fault
+        async def nothing(node):
+            pass
+
+        @nothing.took
+        async def always(node):
+            return True
+
+        def test_it(simulated):
+            with simulated("register") as run, pytest.warns(match="may have done nothing"):
+                run.fault(nothing, "n1")
+        """,
+    )
+    assert not played.run.summary().faults[0].verified
+
+
 def test_an_own_client_may_store_its_keys_elsewhere(pytester):
     passes(
         pytester,
@@ -355,6 +390,8 @@ def test_an_own_client_may_store_its_keys_elsewhere(pytester):
         ("run.partition(links=[('n1', 'n1')])", "different machines"),
         ("run.add('n1')", "remove"),
         ("run.client('db')", "db"),
+        ("run.add('n4')", "n4"),
+        ("assert run.start(run.client('n1').write, 'x', 1)", "neither true nor false"),
         ("run.wait_for_log('(')", "regular expression"),
     ],
 )
@@ -427,6 +464,7 @@ def test_what_an_own_check_finds_is_an_anomaly_with_its_operations(pytester):
         ("return 'wrong'", "invalid"),
         ("return 1 / 0", "unknown"),
         ("yield 5", "unknown"),
+        ("return run.requests.ok('wirte')", "unknown"),
     ],
 )
 def test_a_run_is_valid_only_if_its_own_check_has_passed(pytester, body, verdict):

@@ -7,6 +7,7 @@ import linecache
 import re
 import sys
 import traceback
+import warnings
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
@@ -36,9 +37,11 @@ from kingslayer.harness.subjects.cluster.experiment.targets import (
 from kingslayer.harness.subjects.cluster.experiment.watching import Logs, leader_among
 from kingslayer.harness.subjects.cluster.own_faults import add_to_test
 from kingslayer.history.effects import GROW
+from kingslayer.history.history import UNPROVEN
 from kingslayer.history.op import ASSERT, TEST
 from kingslayer.nemesis import family
 from kingslayer.nemesis.groups import check_machines
+from kingslayer.nemesis.own.fault import NO_PROOF
 from kingslayer.units import SECOND_NS
 from kingslayer.workloads.requests import requests_of
 from kingslayer.workloads.requests.base import Answer, Requests
@@ -190,22 +193,24 @@ class Experiment:
 
     # Steps
 
-    def remove(self, *nodes: Names, runs_on: bool = False) -> None:
-        """Remove members, one after the other. Their servers are stopped, unless `runs_on` is true."""
+    def remove(self, *nodes: Names, runs_on: bool = False) -> ActiveFault:
+        """Remove members, one after the other. Their servers are stopped, unless `runs_on`. The heal adds them."""
         __tracebackhide__ = True
         if self._removal and self._removal_number in self._source.active:
             raise UsageError("members are still away", "add them first, or remove all in one call")
         self._removal_number = self._source.next_number()
-        self.fault("membership", *self._some(nodes), runs_on=runs_on)
+        removal = self.fault("membership", *self._some(nodes), **({"runs_on": True} if runs_on else {}))
         self._removal = self._machines.named(*nodes)
+        return removal
 
     def add(self, *nodes: Names) -> None:
         """Add the removed nodes as new members with empty disks, and wait until all members list them."""
         __tracebackhide__ = True
+        named = self._machines.named(*nodes)
         away = self._removal if self._removal_number in self._source.active else []
         if not away:
             raise UsageError("all nodes are members", "every node is one at the start, so call `remove` first")
-        if {*self._machines.named(*nodes)} != {*away}:
+        if {*named} != {*away}:
             raise UsageError("the nodes that have left together come back together", f"add {' and '.join(away)}")
         self._heal(self._removal_number)
 
@@ -402,6 +407,8 @@ class Experiment:
         )
         if why := why_astray(params, done.result):
             raise FaultError(f"the fault {kind} {why}", "the test's next steps would not mean what they say")
+        if (why := done.result.get(UNPROVEN)) and why != NO_PROOF:
+            warnings.warn(f"the fault {kind} may have done nothing: {why}", stacklevel=3)
         return ActiveFault(done.result["evidence"], partial(self._leave, number))
 
     def _check(self, kind: str, params: Mapping[str, Any]) -> None:

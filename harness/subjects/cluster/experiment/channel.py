@@ -69,7 +69,7 @@ class NodeChannel:
         work = self._perform(call, holder)
         pending = OF_THIS_THREAD.get()
         try:
-            sent = pending.hand_over(work, self._is_sent) if pending else self._channels.wait(work)
+            sent = self._channels.wait(work) if pending is None else pending.hand_over(work, self._is_sent)
         finally:
             self._is_busy = False
         if self._mistakes:  # as a mere unknown outcome, it would let the test pass without its request

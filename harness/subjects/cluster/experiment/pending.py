@@ -14,6 +14,7 @@ from contextvars import ContextVar
 from queue import SimpleQueue
 from typing import Any, Final, NamedTuple, TypeVar
 
+from kingslayer.api.errors import UsageError
 from kingslayer.harness.subjects.cluster.experiment.loops import Wait
 from kingslayer.workloads.requests.base import Answer
 
@@ -50,6 +51,9 @@ class Pending:
             result.set_result(self._wait(_result_of(task)))
             self._open = self._send_next()
         return self._answer.result()
+
+    def __bool__(self) -> bool:
+        raise UsageError("a request in flight is neither true nor false", "ask its `answer()`")
 
     def hand_over(self, work: Coroutine[Any, Any, T], is_sent: asyncio.Event) -> T:
         """In the request's thread: let the test's thread start the work, and wait for its result."""
