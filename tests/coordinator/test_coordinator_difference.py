@@ -19,12 +19,13 @@ pytestmark = pytest.mark.slow
 TASKS = 30
 
 
-def test_a_node_tells_that_its_state_differs(tmp_path: Path) -> None:
+def test_a_node_tells_that_its_state_differs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The bug `order-by-hash` reads another state from the same log after a restart.
 
     The status and one line in the log name the entry.
     """
     system = Coordinator("", {"bug": "order-by-hash"})
+    monkeypatch.setenv("PYTHONHASHSEED", "1")  # dask leaves a fixed seed in the environment of its process
     with booted(system, tmp_path) as node:
         asking = Asking(node)
         for task in range(TASKS):
@@ -36,6 +37,7 @@ def test_a_node_tells_that_its_state_differs(tmp_path: Path) -> None:
         assert node.process is not None
         os.killpg(node.process.pid, signal.SIGKILL)
         node.process.wait()
+        monkeypatch.setenv("PYTHONHASHSEED", "2")
         asyncio.run(system.start(node))  # type: ignore[arg-type]
         asyncio.run(system.wait([node], system.ready, "start again", 20))  # type: ignore[list-item]
         asking = Asking(node)
