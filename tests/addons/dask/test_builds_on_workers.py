@@ -147,7 +147,7 @@ def test_a_run_that_cannot_be_sent_leaves_its_worker_free(fleet):
     with ExecutorConfig(1, fleet.address).connected(print) as executor:
         with pytest.raises(UsageError), executor.pool(None, print) as pool:
             list(pool.in_order([replace(MEMORY, system="missing:System")]))
-        assert [worker.active for worker in executor.fleet.roster.usable()] == [0, 0]
+        assert [worker.active for worker in executor.fleet._fleet.roster.usable()] == [0, 0]
 
 
 def test_a_run_on_a_worker_names_the_users_file_of_faults(fleet):
