@@ -25,8 +25,8 @@ def test_a_node_tells_that_its_state_differs(tmp_path: Path, monkeypatch: pytest
     The status and one line in the log name the entry.
     """
     system = Coordinator("", {"bug": "order-by-hash"})
-    monkeypatch.setenv("PYTHONHASHSEED", "1")  # dask leaves a fixed seed in the environment of its process
-    with booted(system, tmp_path) as node:
+    monkeypatch.setenv("PYTHONHASHSEED", "1")  # the environment may have one seed for both starts
+    with booted(system, tmp_path, network=128) as node:  # the fixture `coordinator` has the usual address
         asking = Asking(node)
         for task in range(TASKS):
             asking.done("POST", f"/tasks/{task}")

@@ -10,6 +10,7 @@ from tests.support.local.local_node import LocalNode, booted
 from tests.support.local.registers import REGISTERS
 
 Factory = pytest.TempPathFactory
+_SERVERS: dict[str, LocalNode] = {}
 
 
 @pytest.fixture
@@ -55,6 +56,13 @@ def coordinator(tmp_path_factory: Factory) -> Iterator[LocalNode]:
 
 
 def _serve(name: str, folders: Factory) -> Iterator[LocalNode]:
+    """Yield this process's server. pytest sets a fixture up again for each conftest.py that imports it."""
+    if name in _SERVERS:
+        yield _SERVERS[name]
+        return
+
     contract = REGISTERS[name]
     with booted(contract.system(), folders.mktemp(name), configured=contract.configured) as local:
+        _SERVERS[name] = local
         yield local
+        del _SERVERS[name]
