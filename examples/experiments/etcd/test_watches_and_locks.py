@@ -9,6 +9,7 @@ def test_a_watch_sees_a_deletion_at_the_compacted_revision(experiment):
         deleted = client.delete("pets/cat").value
         created = client.put("pets/dog", 2).value
         assert client.compact(deleted)
+        run.sleep(1)  # etcd drops the old revisions in the background
 
         changes = client.watch("pets/", start=deleted).value
         assert [change.revision for change in changes] == [deleted, created]
