@@ -6,7 +6,7 @@ import inspect
 import math
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Final, TypeAlias, cast
+from typing import Any, Final, Literal, TypeAlias, cast
 
 from msgspec import UNSET
 from msgspec.structs import replace
@@ -184,25 +184,37 @@ def _fault_of(window: FaultWindow, nodes: Sequence[str]) -> RecordedFault:
     )
 
 
+def _outcome_of(operation: RecordedOperation) -> Literal["ok", "refused", "unknown", "failed"]:
+    completion = operation.completion
+    if completion is None or completion.type == "info":
+        return "unknown"
+    if completion.type == "ok":
+        return "ok"
+    return "failed" if completion.observed is UNSET else "refused"
+
+
 def _request_of(operation: RecordedOperation, faults: Sequence[RecordedFault]) -> Request:
     invocation = operation.invocation
     completion = operation.completion
-    is_unknown = completion is None or completion.type == "info"
-    is_refused = completion is not None and completion.type == "fail" and completion.observed is not UNSET
+    outcome = _outcome_of(operation)
     begin_s = operation.begin_ns / SECOND_NS
-    end_s = math.inf if is_unknown else operation.end_ns / SECOND_NS
+    end_s = math.inf if outcome == "unknown" else operation.end_ns / SECOND_NS
+
+    result: Any = None if outcome == "refused" else UnknownResult
+    if operation.answer:
+        result = operation.answer.value
 
     value = invocation.value
     return Request(
         f=invocation.f,
         key=invocation.key,
         arguments=value if isinstance(value, dict) else {"value": value},
-        outcome="unknown" if is_unknown else "ok" if operation.answer else "refused" if is_refused else "failed",
+        outcome=outcome,
         grant=None,
         node=invocation.node or "",
         begin_s=begin_s,
         end_s=end_s,
         error=(completion and completion.error) or "",
         near_fault=any(begin_s <= fault.end_s and fault.begin_s <= end_s for fault in faults),
-        _result=operation.answer.value if operation.answer else None if is_refused else UnknownResult,
+        _result=result,
     )
