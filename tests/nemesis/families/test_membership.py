@@ -57,6 +57,7 @@ def hasty(monkeypatch: pytest.MonkeyPatch) -> None:
     """Make the nemesis look again without a pause."""
     monkeypatch.setattr(measure, "PAUSE_S", 0)
     monkeypatch.setattr(membership, "INTERRUPTED_S", 0)
+    monkeypatch.setattr(membership, "WATCH_S", 0)  # or the polls could run out before the first look at them
 
 
 def on_cluster(
