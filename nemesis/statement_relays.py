@@ -12,8 +12,11 @@ from kingslayer.nemesis.measure import every
 class Relays:
     """The relays as one fault uses them. `Queries.arm` describes the arguments."""
 
-    def __init__(self, cluster: Cluster, hold_s: float, *, leaves_open: bool, once: bool = False) -> None:
+    def __init__(
+        self, cluster: Cluster, hold_s: float, *, leaves_open: bool, once: bool = False, naming: str = ""
+    ) -> None:
         self._once = once
+        self._naming = naming
         self._nodes = cluster.nodes
         self._relays = [service.queries for service in cluster.services.values()]
         self._hold_s = hold_s
@@ -25,7 +28,7 @@ class Relays:
         """Make each relay apply `action` to the `statements` of the named nodes. None means all, and () means none."""
         sources = [self._nodes[name].ip for name in names]
         arming = (
-            relay.arm(action, sources, statements, self._hold_s, self._leaves_open, spared, self._once)
+            relay.arm(action, sources, statements, self._hold_s, self._leaves_open, spared, self._once, self._naming)
             for relay in self._relays
         )
         await every(arming, "could not intercept the statements")

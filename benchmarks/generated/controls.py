@@ -95,6 +95,8 @@ CONTROLS = (
     Control(
         situations.crashes_in_writes, str(replicated.FOLDER / "single.toml"), "rewrites-in-place", "register", REAL, 1
     ),
+    over_store(store_situations.refused_renewals, "scheduler", "never-steps-down"),
+    over_store(store_situations.hung_renewals, "scheduler", "never-steps-down"),
     over_store(store_situations.cut_off_leader_asked, "scheduler", "never-steps-down"),
     over_store(store_situations.late_queries_sent, "scheduler", "no-fencing"),
     over_store(store_situations.leaders_woken, "scheduler", "blind-renewal"),

@@ -145,7 +145,8 @@ def _steady_periods(history: History) -> Iterator[tuple[int, int]]:
 def _is_repeating(fault: FaultWindow) -> bool:
     has_cycles = bool(fault.params.get("period_s"))
     # A node with a wrong clock may take each lease for expired.
-    return has_cycles or fault.has(Effect.SKEWS_CLOCKS) or (fault.kind in _REPEATING and not fault.params.get("once"))
+    is_steady = fault.params.get("once") or fault.params.get("lease")
+    return has_cycles or fault.has(Effect.SKEWS_CLOCKS) or (fault.kind in _REPEATING and not is_steady)
 
 
 def _turns(work: Sequence[Work]) -> list[list[Work]]:

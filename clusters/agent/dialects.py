@@ -38,6 +38,7 @@ class DatabaseRequest(NamedTuple):
         hidden_answers: how many answers before that error belong to the refusal, and must not reach the replica.
         conflict: this request, with the refusal of a serialization failure or a deadlock, if it can have one.
         setup: the name of a command that only prepares a session. Faults hit it only while a replica starts.
+        sources: what it executes besides its own bytes: a prepared statement with its values, or a stored script.
     """
 
     data: bytes
@@ -49,6 +50,19 @@ class DatabaseRequest(NamedTuple):
     hidden_answers: int = 0
     conflict: DatabaseRequest | None = None
     setup: str = ""
+    sources: bytes = b""
+
+    def names(self, word: str) -> bool:
+        """Return whether it contains a word, such as a key or a table. "lease" is not in "release"."""
+        return bool(_word_pattern(word).search(b"%s\n%s" % (self.data, self.sources)))
+
+
+@functools.lru_cache(8)
+def _word_pattern(word: str) -> re.Pattern[bytes]:
+    # PostgreSQL's values follow their length, whose last byte may look like a letter.
+    before = rb"(?:(?<!\w)|(?<=\0.))" if word[0].isalnum() else b""
+    after = rb"(?!\w)" if word[-1].isalnum() else b""
+    return re.compile(before + re.escape(word.encode()) + after, re.DOTALL | re.IGNORECASE)
 
 
 class Dialect:
@@ -255,6 +269,7 @@ class Postgres(Dialect):
         self._round_trips_answered = 0
         self._prepared: dict[bytes, bytes] = {}
         self._portals: dict[bytes, bytes] = {}
+        self._last_bind = b""
         self._conflicts = Conflicts()
         self._withheld: list[bytes] = []
 
@@ -280,7 +295,9 @@ class Postgres(Dialect):
             return query
         if kind == b"E":
             # Only the first Execute of a portal runs its statement. Later ones fetch more rows.
-            return self._execution(data, self._portals.pop(first_field, b""), message(b"E", INVALID + bytes(5)))
+            sql = self._portals.pop(first_field, b"")
+            execution = self._execution(data, sql, message(b"E", INVALID + bytes(5)))
+            return execution._replace(sources=b"%s\n%s" % (sql, self._last_bind))
 
         if kind in (b"S", b"F"):
             self._round_trips_sent += 1
@@ -288,6 +305,7 @@ class Postgres(Dialect):
             self._prepared[first_field] = second_field
         elif kind == b"B":
             self._portals[first_field] = self._prepared.get(second_field, b"")
+            self._last_bind = data[:SQL_BYTES_MAX]
         elif kind == b"C" and first_field.startswith(b"S"):  # closes a prepared statement, not a portal
             self._prepared.pop(first_field[1:], None)
         return DatabaseRequest(data)
@@ -384,6 +402,8 @@ _SCRIPT_CHARS = 80
 _SCRIPTS_MAX = 1000
 _first_words: dict[str, str] = {}
 """By a script's digest. One connection may load a script, and another one call it."""
+_scripts: dict[str, bytes] = {}
+"""The sources of these scripts."""
 _SET_OPTIONS = (b"NX", b"XX", b"EX", b"PX", b"EXAT", b"PXAT", b"GET", b"KEEPTTL")
 _KEY_PREFIX = re.compile(rb"(?:[A-Za-z_]{1,30}:){1,3}")
 _KEY_WORD = re.compile(rb"[a-z_{}.-]{2,30}")
@@ -437,7 +457,8 @@ def _note_script(words: list[bytes]) -> None:
     script = words[2] if command[0] == b"SCRIPT" else words[1]
     digest = _digest(script)
     if digest not in _first_words and len(_first_words) < _SCRIPTS_MAX:
-        source = script[:SQL_BYTES_MAX].decode(errors="replace")
+        _scripts[digest] = script[:SQL_BYTES_MAX]
+        source = _scripts[digest].decode(errors="replace")
         code = _LUA_TOKENS.sub(lambda token: token["command"] or (" " if token["comment"] else "?"), source)
         line = " ".join(code.split())
         _first_words[digest] = line[:_SCRIPT_CHARS] + ("…" if line[_SCRIPT_CHARS:] else "")
@@ -495,9 +516,10 @@ class RedisDialect(Dialect):
         commits = statement == "EXEC"
         # An EXEC with an argument discards the transaction, as a refused EXEC does.
         refusal = (b"*2\r\n$4\r\nEXEC\r\n" if commits else b"*1\r\n") + b"$%d\r\n%s\r\n" % (len(INVALID), INVALID)
-        return DatabaseRequest(
-            bytes(self.unsent[:end]), self._name_in_context(statement, commits=commits), refusal, setup=setup
-        )
+        name = self._name_in_context(statement, commits=commits)
+        calls_stored_script = statement.startswith("EVALSHA") and len(words) > 1
+        script = _scripts.get(words[1][:8].decode(errors="replace"), b"") if calls_stored_script else b""
+        return DatabaseRequest(bytes(self.unsent[:end]), name, refusal, setup=setup, sources=script)
 
     def _size_at(self, start: int, sign: bytes) -> tuple[int, int] | None:
         """Return the number in a line such as "$5", and where the line ends; None if it is incomplete."""

@@ -170,12 +170,13 @@ class Queries(Part):
         leaves_open: bool,
         spared: list[str],
         once: bool,
+        naming: str,
     ) -> None:
         """Tell the relay which statements to hit, and how; see kingslayer.api.parts.Queries.arm."""
         from kingslayer.clusters.agent.statement_relay import StatementAim  # late, as above
 
         if self.relay:
-            self.relay.take_aim(StatementAim(action, sources, statements, hold_s, leaves_open, spared, once))
+            self.relay.take_aim(StatementAim(action, sources, statements, hold_s, leaves_open, spared, once, naming))
 
     def do_strikes(self) -> list[dict[str, Any]]:
         """Return the relay's hits of the whole run."""

@@ -57,6 +57,7 @@ class StatementAim(NamedTuple):
     leaves_open: bool = False
     spared: Sequence[str] = ()
     once: bool = False
+    naming: str = ""
 
 
 @dataclass
@@ -272,6 +273,9 @@ class DatabaseSession:
             return
         if action in ("lose", "silence"):
             self.pending = relay.strike(self.source, request.statement)
+        elif action == "delay" and relay.aim.naming and not relay.aim.once:
+            self.until_s = math.inf  # until the release
+            relay.count(relay.strike(self.source, request.statement))
         elif action == "delay":
             relay.delay(self, request.statement)
         elif action == "vanish":
@@ -445,6 +449,10 @@ class StatementRelay:
 
         turns = self._turns[source]
         is_armed = aim.action and (aim.statements is None or statement in aim.statements)
+        if is_armed and aim.naming:
+            has_had_its_hit = aim.once and any(turns.hits.values())
+            return request.names(aim.naming) and not has_had_its_hit
+
         is_possible = aim.action != "conflict" or request.conflict
         may_be_hit = turns.visit(statement, stats.seen_s)
         stats.spared = 0 if may_be_hit else stats.spared + 1

@@ -160,7 +160,7 @@ class RunShipped(RunWorkload):
             is_about_fault = getattr(error, "family", "")
             is_users_mistake = error.cause in (Cause.CONTRACT_BROKEN, Cause.REFUSED) and not is_about_fault
             has_never_booted = is_first_run and error.cause is Cause.BOOT_FAILED
-            if (is_new_workload and is_users_mistake) or has_never_booted:
+            if (is_new_workload and is_users_mistake) or has_never_booted or error.cause is Cause.NO_TAKEOVER:
                 self._item.session.shouldfail = WRONG_SETUP
             raise
 
@@ -268,6 +268,7 @@ def result_of(outcome: Outcome) -> Result:
     kinds: dict[Cause, type[HarnessError]] = {
         Cause.REFUSED: ImpossibleFault if problem.family else UsageError,
         Cause.CONTRACT_BROKEN: ContractError,
+        Cause.NO_TAKEOVER: ContractError,
     }
     message, _, hint = problem.message.partition("\n  hint: ")
     error = kinds.get(problem.cause, ClusterError)(message, hint)

@@ -29,6 +29,8 @@ async def try_takeover(calls: TrialCalls, cluster: Cluster) -> None:
 
     with scratch_folder() as folder:
         measured = await takeover.measure(cluster, None, Path(folder.path), unmixed(system, cluster.info.not_in_all))
+    if measured.waited_in_vain_s:
+        raise takeover.NoTakeover(measured.waited_in_vain_s, cluster.info.lease)
     if measured.seconds:
         calls.mistakes["takeover"] = []  # marks it as tried
     if measured.advice:

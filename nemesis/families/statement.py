@@ -15,7 +15,7 @@ from __future__ import annotations
 import asyncio
 import math
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from random import Random
 from typing import Annotated, Any, Final, Literal
@@ -35,6 +35,7 @@ from kingslayer.nemesis.failed_starts import START, FailedStarts
 from kingslayer.nemesis.families.query_pause import QueryPause, QueryPauseParams
 from kingslayer.nemesis.families.query_reset import QueryReset, QueryResetParams
 from kingslayer.nemesis.family import Family, Wording
+from kingslayer.nemesis.lease_requests import AtLease, lease_key
 from kingslayer.nemesis.measure import LOGS, PAUSE_S, log_sizes, signal_servers, states, until, wait_states
 from kingslayer.nemesis.services import revive
 from kingslayer.nemesis.statement_relays import Relays
@@ -70,6 +71,7 @@ class StatementParams(TargetParams, frozen=True, kw_only=True):
         hold_ms: how long a statement is delayed, or a session stays open. The default outlasts a TTL of 2 s.
         within_s: how long statements are hit. A schedule sets it to the fault's duration.
         once: each target gets one hit, and is then left alone. A statement that this action has never hit is preferred.
+        lease: hit only the requests that name the `key` of [lease]. Without `once`, each of them is hit until the heal.
     """
 
     action: Action
@@ -77,11 +79,26 @@ class StatementParams(TargetParams, frozen=True, kw_only=True):
     hold_ms: Annotated[int, msgspec.Meta(ge=0, le=HOLD_MS_MAX)] = 2500
     within_s: Annotated[float, msgspec.Meta(ge=0)] = 3.0
     once: bool = False
+    lease: bool = False
 
 
 def choose(random: Random, nodes: Sequence[str]) -> StatementParams:
     """Choose the action. All nodes are targets, because a background job may run on any one of them."""
     return StatementParams("all", tuple(nodes), action=random.choice(_DRAWN))
+
+
+def build(cluster: Cluster, params: StatementParams) -> Fault:
+    """Return the fault for these parameters."""
+    if params.lease and not params.once:
+        return AtLease(cluster, params.nodes, params.action, params.within_s)
+    return AtStatements(cluster, params)
+
+
+async def check_servers(cluster: Cluster, planned: Sequence[StatementParams]) -> None:
+    """Raise ImpossibleFault if a fault aims at a lease in a way that cannot work."""
+    for params in planned:
+        if params.lease:
+            lease_key(cluster, params.action)
 
 
 class AtStatements:
@@ -95,7 +112,11 @@ class AtStatements:
         info = info_of(cluster.system)
         self._session_limit_s = info.silent_session_s if params.action == "silence" else info.open_session_s
         self._relays = Relays(
-            cluster, params.hold_ms / 1000, leaves_open=self._session_limit_s is not None, once=params.once
+            cluster,
+            params.hold_ms / 1000,
+            leaves_open=self._session_limit_s is not None,
+            once=params.once,
+            naming=lease_key(cluster, params.action) if params.lease else "",
         )
         self._sessions_end_s = 0.0
         self._kills = Counter[str]()
@@ -204,13 +225,13 @@ class AtStatements:
     async def _hit_once(self, report: StatementReport, end_s: float) -> StatementReport:
         """Hit one statement of each target. The clients rest meanwhile, so that it is one of a background job."""
         sources = {self._cluster.nodes[name].ip for name in self._params.nodes}
-        never_hit = [name for name, seen in report.seen.items() if self._action not in seen.actions]
         any_statement_s = end_s - self._params.within_s / 2
         self._cluster.traffic.stops.add(FAMILY.name)
         try:
             await asyncio.sleep(POLL_S)
             while self._clock() < end_s and sources != {source for source, _ in report.hits}:
-                preferred = never_hit if self._clock() < any_statement_s else None
+                must_guess = not self._params.lease and self._clock() < any_statement_s
+                preferred = self._likeliest(report, sources) if must_guess else None
                 await self._arm(self._selected(report) or preferred or None)
                 await asyncio.sleep(POLL_S)
                 report = await self._relays.report()
@@ -221,6 +242,20 @@ class AtStatements:
         report = await self._relays.report()
         await self._supervise(report)
         return report
+
+    def _likeliest(self, report: StatementReport, sources: Collection[str]) -> list[str]:
+        """Guess which statements are about the lease, for a description that does not say it.
+
+        Only standbys campaign, and only the leader renews. So the other nodes have not sent such a statement lately.
+        """
+        of_role = []
+        for name, seen in report.seen.items():
+            senders = {source for source, idle_s in seen.idle_s_of.items() if idle_s < RECENT_S}
+            if senders and senders <= set(sources):
+                of_role.append(name)
+
+        never_hit = [name for name in of_role or report.seen if self._action not in report.seen[name].actions]
+        return never_hit or of_role
 
     def _fitting(self, report: StatementReport) -> list[str]:
         """Return the statements that the action can hit."""
@@ -304,6 +339,8 @@ def _sentence(fault: FaultWindow) -> str:
     params = fault.params
     hits = params.get("hits")
     what = plain(params.get("action"))
+    if params.get("lease") and "fallback" not in params:
+        what += " the lease's requests"
     if hits and isinstance(hits, Mapping):
         what += " at: " + "; ".join(cut(str(name), max(40, _NAMES_CHARS // len(hits))) for name in hits)
     fallback = f"as {plain(params['fallback'])} where the protocol is unknown" if "fallback" in params else ""
@@ -315,7 +352,8 @@ FAMILY = Family(
     summary="failpoints at each statement to PostgreSQL or Redis: refuse, lose, delay, vanish",
     params=StatementParams,
     choose=choose,
-    build=AtStatements,
+    build=build,
+    check_servers=check_servers,
     effects=(Effect.RESTARTS, Effect.PAUSES, Effect.LOSES_SERVICE),
     resources=("servers",),
     cluster_wide=True,

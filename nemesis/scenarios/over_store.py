@@ -13,6 +13,7 @@ from typing import Any, Final, NamedTuple
 from msgspec.structs import replace
 
 from kingslayer.api.errors import UsageError
+from kingslayer.api.leader_lease import LeaderLease
 from kingslayer.api.stores import Store
 from kingslayer.api.topology import Topology
 from kingslayer.nemesis.families.query_reset import LEARN_S
@@ -28,7 +29,8 @@ HOUR_MS: Final = 3_600_000
 RUN_BUDGET_S: Final = 150.0
 """No further episode begins after this planned time, so that a long lease gets few takeovers."""
 _ANY_STORE: Final = Store(name="db", members=("db1", "db2", "db3"), tolerates=("kill", "partition"))
-ANY_ORCHESTRATOR: Final = Topology(stores=(_ANY_STORE,), has_peers=False, is_orchestrator=True)
+ANY_LEASE: Final = LeaderLease(key="leader", ttl_s=2.0)
+ANY_ORCHESTRATOR: Final = Topology(stores=(_ANY_STORE,), has_peers=False, is_orchestrator=True, lease=ANY_LEASE)
 """It can have every episode."""
 
 
@@ -75,10 +77,17 @@ class _Episodes:
         self._leader = {"target": "one", "nodes": [nodes[0]]}
         self._standbys = {"target": "majority", "nodes": [*nodes[1:]]}
         self._has_standbys = topology.is_orchestrator and len(nodes) > 1
+        self._can_aim_at_lease = topology.can_aim_at_lease
 
     def cut_off_leader(self) -> Iterator[Episode]:
         if self._has_standbys:
             yield Episode([self._until_successor("service-cut", self._leader)], self._watch_s)
+
+    def refused_renewal(self) -> Iterator[Episode]:
+        yield from self._failed_renewal("refuse")
+
+    def hung_renewal(self) -> Iterator[Episode]:
+        yield from self._failed_renewal("delay")
 
     def unreachable_leader(self) -> Iterator[Episode]:
         """The leader keeps its lease, but the other nodes cannot forward requests to it."""
@@ -135,8 +144,14 @@ class _Episodes:
     def one_error(self) -> Iterator[Episode]:
         """A standby may send several statements while it waits, so it gets a second refusal."""
         hits = [(self._standbys, "refuse"), (self._standbys, "lose"), (self._leader, "refuse")]
+        aim = {"once": True}
+        wait_s = self._timings.overlap_s
+        if self._can_aim_at_lease:  # a node may ask about the lease only as often as it lasts
+            aim["lease"] = True
+            wait_s = max(wait_s, self._timings.takeover_s)
+
         for target, action in (*hits, hits[0]) if self._has_standbys else ():
-            error = _fault("statement", target | {"action": action, "once": True}, self._timings.overlap_s)
+            error = _fault("statement", target | aim | {"action": action}, wait_s)
             yield Episode([error], self._watch_s if target is self._leader else self._timings.overlap_s)
 
     def failed_write(self) -> Iterator[Episode]:
@@ -190,6 +205,11 @@ class _Episodes:
                 alone = {"group": store.name, "shape": "one", "members": [member], "zones": False}
                 cut = _fault("partition", alone, self._watch_s + self._timings.overlap_s)
                 yield Episode([cut], BRIEF_S, like=["service-cut"])
+
+    def _failed_renewal(self, action: str) -> Iterator[Episode]:
+        if self._has_standbys and self._can_aim_at_lease and not self._timings.leads_by_session:
+            fault = self._until_successor("statement", self._leader | {"action": action, "lease": True})
+            yield Episode([fault], self._timings.overlap_s, like=["service-cut"])
 
     def _stores_that_tolerate(self, family: str) -> list[Store]:
         return [store for store in self._stores if family in store.tolerates]

@@ -13,6 +13,7 @@ import msgspec
 
 from kingslayer.api.errors import ContractError, UsageError
 from kingslayer.api.features import Features
+from kingslayer.api.leader_lease import LeaderLease
 from kingslayer.api.protocols import Node
 from kingslayer.api.system_info import FAILOVER_MAX_S, SystemInfo
 from kingslayer.clusters.systems.described import templates
@@ -31,6 +32,7 @@ OF_A_MEMBER: Final = ("member.name", "member.ip", "member.index", "member.index0
 LEADERSHIP: Final = "leadership"
 """The facet of servers that only elect a leader. A client program needs no methods for it."""
 MEMBER_ID: Final = "member.id"
+LEASE_S_MAX: Final = 600
 _RESERVED: Final = (*OF_ONE_NODE, *OF_THE_CLUSTER, "version", "seed", "client")
 _OF_CLIENTS: Final = ("access", "freeze", "cut", "reset", "silence", "lose-request", "lose-answer", "delay-answer")
 """The faults that hit only clients and their connections."""
@@ -117,6 +119,15 @@ class ClientTable(HttpDefaults, kw_only=True):
     env: dict[str, str | int] = msgspec.field(default_factory=dict)
 
 
+class LeaseTable(msgspec.Struct, kw_only=True):
+    """[lease]: the lease in a store by which the nodes elect their leader."""
+
+    key: Annotated[str, msgspec.Meta(min_length=1, max_length=200)]
+    ttl_s: Annotated[float, msgspec.Meta(gt=0, le=LEASE_S_MAX)]
+    job_s: Annotated[float, msgspec.Meta(gt=0, le=FAILOVER_MAX_S)] | None = None
+    record: Any = None
+
+
 class _File(msgspec.Struct, kw_only=True):
     name: Annotated[str, msgspec.Meta(pattern=NAME)] | None = None
     version: Annotated[str, msgspec.Meta(pattern=VERSION)] = "dev"
@@ -140,6 +151,7 @@ class _File(msgspec.Struct, kw_only=True):
     silent_session_s: Annotated[float, msgspec.Meta(ge=0, le=60)] | None = None
     services: dict[str, Any] = {}
     server: Any
+    lease: Any = None
     client: Any = None
     status: Any = None
     members: Any = None
@@ -153,6 +165,7 @@ class _File(msgspec.Struct, kw_only=True):
 KEY_PLACES: Final = {
     **dict.fromkeys(Features.__struct_fields__, "to the table of its operations, such as [client.lock]"),
     **dict.fromkeys(ServerTable.__struct_fields__, "to [server]"),
+    **dict.fromkeys(("job_s", "record"), "to [lease]"),
     **dict.fromkeys(_File.__struct_fields__, "to the top of the file, above the first table"),
 }
 """Where a misplaced key must go."""
@@ -176,6 +189,7 @@ class Description:
         own: the primitives that `extends` adds, with their requests.
         used_placeholders: the names of the placeholders that occur anywhere in the file.
         leaves_expiry_open: its lock neither promises nor withdraws `final_expiry`, which then counts as withdrawn.
+        record: the raw step that prints the store's record, from [lease]; or None.
     """
 
     file: str
@@ -200,6 +214,7 @@ class Description:
     used_placeholders: frozenset[str] = frozenset()
     leaves_expiry_open: bool = False
     faults: Mapping[str, Any] = field(default_factory=dict)
+    record: Any = None
 
     @property
     def options(self) -> Mapping[str, Sequence[str]]:
@@ -316,6 +331,7 @@ def read_description(file: str) -> Description:
     path = Path(file).absolute()
     server = table(document.server, ServerTable, f"{file}: [server]")
     client = table(raw_client, ClientTable, f"{file}: [client]")
+    lease = None if document.lease is None else table(document.lease, LeaseTable, f"{file}: [lease]")
     digest_lines = _take_digest_lines(document, file)
     program_facets = [facet for facet in client.facets if client.program and facet != LEADERSHIP]
     features = take_features(requests, program_facets, file)
@@ -335,6 +351,7 @@ def read_description(file: str) -> Description:
             digest_lines=digest_lines,
             extends=primitives,
             own_faults=faults_in_files(document.extends or (), Path(file).parent),
+            lease=_stated_lease(lease) if lease else None,
         ),
         server=server,
         client=client,
@@ -351,6 +368,7 @@ def read_description(file: str) -> Description:
         own=own_tables,
         used_placeholders=used_placeholders,
         leaves_expiry_open=is_expiry_open,
+        record=lease.record if lease else None,
     )
     templates.check(
         description.server.peer, (*OF_ONE_NODE, "version", *description.options), description.where("server", "peer")
@@ -361,6 +379,7 @@ def read_description(file: str) -> Description:
         _check_patterns(getattr(description.server, key), description.where("server", key))
     _check_roles(description)
     _check_stateless(description)
+    _check_lease(description)
     return _without_client_faults(description) if description.only_elects else description
 
 
@@ -440,6 +459,26 @@ def _check_stateless(description: Description) -> None:
                 f'{description.file}: stateless nodes get no disk faults, but `survives` lists "{fault}"',
                 "remove one of the two",
             )
+
+
+def _stated_lease(lease: LeaseTable) -> LeaderLease:
+    return LeaderLease(key=lease.key, ttl_s=lease.ttl_s, job_s=lease.job_s, has_record=lease.record is not None)
+
+
+def _check_lease(description: Description) -> None:
+    """Raise UsageError if [lease] lacks the keys that it depends on."""
+    lease = description.info.lease
+    if lease is None:
+        return
+    if not description.services and description.server.compose is None:
+        hint = "add a table such as [services.db], or remove [lease]"
+        raise UsageError(f"{description.where('lease')} needs the store that keeps the lease", hint)
+    if templates.names_in(lease.key) or not lease.key.strip():
+        hint = "write the key or the table as the store gets it. A part of a longer key will do"
+        raise UsageError(f"{description.where('lease', 'key')} must be a word without placeholders", hint)
+    if lease.has_record and not description.info.fencing:
+        hint = "add `fencing = true` above the first table, or remove `record`"
+        raise UsageError(f"{description.where('lease', 'record')} only serves to test fencing", hint)
 
 
 def _without_client_faults(description: Description) -> Description:

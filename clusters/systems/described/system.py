@@ -132,6 +132,9 @@ class DescribedSystem:
         self.builds: Mapping[str, str] = {}
         self.log_patterns = description.server.log_patterns
 
+        record = description.record
+        self._record = None if record is None else step_of(record, description, description.where("lease", "record"))
+
         self._add_status()
         self._add_capabilities(str(options.get("upgrade_to", "")))
 
@@ -156,6 +159,13 @@ class DescribedSystem:
     def work_period_s(self) -> float:
         """How often the leader logs work."""
         return self._roles.work_period_s if self._roles else 0.0
+
+    async def read_record(self) -> list[str]:
+        """See HasRecord."""
+        assert self._record is not None
+        async with asyncio.timeout(READY_S):
+            reply = await self._record(self.values(self._nodes[0]))
+        return reply.body.decode(errors="replace").splitlines()
 
     async def _has_role(self, values: Values) -> Reply:
         """Stand in for a missing `ready` step: a server is ready once it reports its role."""
@@ -573,6 +583,9 @@ class DescribedSystem:
             await self._require_work(nodes)
         if self.description.only_elects:
             await self._require_leader(nodes)
+        if self._record is not None:
+            where = self.description.where("lease", "record")
+            await _require_answer(where, lambda _: self.read_record(), nodes[0], hint="correct the command")
         if self._digests is not None:
             await _concurrently(_require_answer(self._digests.where, self._digests.ask, node) for node in nodes)
 

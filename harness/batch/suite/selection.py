@@ -15,7 +15,7 @@ from kingslayer.promises.cluster import POWER
 from kingslayer.workloads.scripts.options import CYCLES
 
 BEST_FIRST: Final = (
-    *("quiet-node-loses-store", "leader-loses-store", "leader-writes-late", "leader-hands-over"),
+    *("renewal-fails", "quiet-node-loses-store", "leader-hands-over", "leader-loses-store", "leader-writes-late"),
     *("takeover-meets-errors", "statement-fails-once", "store-fails-over", "store-splits", "store-is-away"),
     *("restarts", "quorum-walk", "leader-under-fire", "statement-fails", "statement-hangs", "commit-answer-lost"),
     *("pause-between-queries", "replica-clock-is-wrong", "leader-stays-dead"),

@@ -126,6 +126,8 @@ class Measuring:
 
         if not found.seconds:
             found = await unless(run.stop, takeover.once_in_session(self._asked.config, cluster, measure))
+        if found.waited_in_vain_s:
+            raise takeover.NoTakeover(found.waited_in_vain_s, cluster.info.lease)
         if (run.folder.path / takeover.HISTORY).exists():
             await self._boot_anew()
             await self._find_leader()

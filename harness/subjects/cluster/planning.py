@@ -286,7 +286,7 @@ def _measured_failover_s(facts: ScenarioSpec, measured: Measurements) -> float |
         return None
     if measured.takeover is None:
         return measured.failover_s
-    return math.inf if measured.takeover.waited_in_vain_s else measured.takeover.seconds
+    return measured.takeover.seconds
 
 
 def _time_unit_s(measured_s: float | None, asked: Asked, facts: ScenarioSpec) -> float:

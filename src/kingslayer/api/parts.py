@@ -177,6 +177,7 @@ class Queries(Protocol):
         leaves_open: bool,
         spared: Sequence[str] = (),
         once: bool = False,
+        naming: str = "",
     ) -> None:
         """Hit these statements from these addresses; with None, all statements. A further call changes the aim.
 
@@ -186,6 +187,8 @@ class Queries(Protocol):
             leaves_open: whether a silent session that was hit stays open even after `release`.
             spared: the statements that the action "start" does not hit.
             once: hit one statement of each address, and no more.
+            naming: hit each request that contains this word, and no other. Unless `once` is set, a delay then lasts
+                until `release`.
         """
 
     async def strikes(self) -> Sequence[StatementHit]:

@@ -12,6 +12,7 @@ from typing import Final
 
 from kingslayer.api.errors import ContractError
 from kingslayer.api.features import FULL, Features, is_full_name, with_short_names
+from kingslayer.api.leader_lease import LeaderLease
 from kingslayer.api.own_faults import OwnFault
 from kingslayer.compat.system_attributes import ONLY_IN_INFO, stated_in_attributes
 from kingslayer.primitives.primitive import Primitive
@@ -65,6 +66,7 @@ class SystemInfo:
         is_described: whether the class was made from a user's kingslayer.toml.
         keeps_removals: whether a majority confirms the removal of a member, and only a request adds it again.
         own_faults: functions that `kingslayer.fault` decorates. `--nemesis all` and the suite include them.
+        lease: the table [lease] of a description, which makes the system an orchestrator.
     """
 
     summary: str = ""
@@ -103,6 +105,7 @@ class SystemInfo:
     fencing: bool = False
     keeps_removals: bool = False
     own_faults: Sequence[OwnFault] = ()
+    lease: LeaderLease | None = None
 
     def withdrawn(self) -> tuple[str, ...]:
         """Return the entries of `without`, and those of the facets that give the full name of a promise."""
@@ -201,6 +204,7 @@ def _ignored_attributes(system: object) -> dict[str, str]:
     """Return the attributes that resemble a field which only `info` can set, unless `info` does set that field."""
     info = info_of(system)
     unset = [name for name in ONLY_IN_INFO if getattr(info, name) == getattr(SystemInfo(), name)]
+    unset = [name for name in unset if name != "lease"]  # many systems have leases of another kind
     ignored = {}
     for name in dir(system):
         value = getattr_static(system, name, None)

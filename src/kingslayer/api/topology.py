@@ -3,10 +3,15 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import Final
 
+from kingslayer.api.leader_lease import LeaderLease
 from kingslayer.api.protocols import HasStatus
 from kingslayer.api.stores import Store, stores_of
 from kingslayer.api.system_info import info_of
+
+_MAY_BE_READ: Final = ("postgres", "redis", "")
+"""The stores whose requests the relay can read. One that is not built in may be PostgreSQL or Redis, too."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -20,6 +25,7 @@ class Topology:
         has_plain_replicas: the nodes share a store, and nothing gives them a leader or peers. They may still have data
             of their own: the store may be a cache, or collect traces.
         is_orchestrator: one node is active, and the others wait for its lease in a store.
+        lease: that lease, if the description states it.
     """
 
     stores: tuple[Store, ...] = ()
@@ -27,6 +33,12 @@ class Topology:
     is_stateless: bool = False
     has_plain_replicas: bool = False
     is_orchestrator: bool = False
+    lease: LeaderLease | None = None
+
+    @property
+    def can_aim_at_lease(self) -> bool:
+        """Whether a fault can tell the requests about the lease from all others."""
+        return self.lease is not None and any(store.system in _MAY_BE_READ for store in self.stores)
 
     @property
     def needs_majority(self) -> bool:
@@ -41,7 +53,12 @@ def topology_of(system: object) -> Topology:
     has_peers = getattr(system, "has_peers", True)
     if not stores:
         return Topology(has_peers=has_peers)
+    if info.lease:
+        return Topology(
+            stores=stores, has_peers=has_peers, is_stateless=info.stateless, is_orchestrator=True, lease=info.lease
+        )
 
+    # The description does not say whether its nodes elect a leader through the store, so the rest is a guess.
     refers_to_leader = getattr(system, "refers_to_leader", False)
     reports_leader = isinstance(system, HasStatus) or bool(info.leader_lines)
     are_alike = info.stateless or not (has_peers or refers_to_leader)

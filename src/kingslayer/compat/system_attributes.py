@@ -23,6 +23,7 @@ ONLY_IN_INFO: Final = (
     "work_lines",
     "fencing",
     "own_faults",
+    "lease",
 )
 """An older class may use these names for something else, so its attributes of these names only get a warning."""
 

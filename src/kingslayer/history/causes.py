@@ -17,6 +17,7 @@ class Cause(StrEnum):
         CONTRACT_BROKEN: a system, client or program of the user's broke its protocol.
         REFUSED: the run is not possible as it was configured.
         BOOT_FAILED: the nodes did not start.
+        NO_TAKEOVER: no standby of an orchestrator replaced its first leader, so the length of its faults is unknown.
         ENVIRONMENT_FAILED: the machine, the Docker engine or a disk failed, or somebody else ended a node.
         FAULT_UNVERIFIED: a fault or its heal had no measurable effect.
         NOT_RECOVERED: no node served after the last heal, so the data could not be read.
@@ -33,6 +34,7 @@ class Cause(StrEnum):
     CONTRACT_BROKEN = "contract-broken"
     REFUSED = "refused"
     BOOT_FAILED = "boot-failed"
+    NO_TAKEOVER = "no-takeover"
     ENVIRONMENT_FAILED = "environment-failed"
     FAULT_UNVERIFIED = "fault-unverified"
     NOT_RECOVERED = "not-recovered"

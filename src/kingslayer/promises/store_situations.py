@@ -14,6 +14,31 @@ from kingslayer.units import SECOND_NS
 
 _LEADER: Final = "two nodes whose leader shows in [status], `work_lines` or `leader_lines`"
 _LEASE: Final = f"a lease that expires, and {_LEADER}"
+_AIMED: Final = f"[lease] over PostgreSQL or Redis, and {_LEADER}"
+
+
+@situation(
+    "The store refuses the leader's renewals until a successor has served",
+    scenario="renewal-fails",
+    episode="refused-renewal",
+    family="statement",
+    needs=_AIMED,
+)
+def refused_renewals(run: RunFacts) -> int:
+    """All other requests of the leader pass."""
+    return _failed_renewals(run, "refuse")
+
+
+@situation(
+    "The leader's renewal hangs until a successor has served",
+    scenario="renewal-fails",
+    episode="hung-renewal",
+    family="statement",
+    needs=_AIMED,
+)
+def hung_renewals(run: RunFacts) -> int:
+    """The leader's other connections still work."""
+    return _failed_renewals(run, "delay")
 
 
 @situation(
@@ -59,16 +84,16 @@ def leaders_woken(run: RunFacts) -> int:
 
 
 @situation(
-    "A waiting standby gets one error from the store, and is left alone",
+    "A standby gets one error when it asks for the lease, and is left alone",
     scenario="statement-fails-once",
     episode="one-error",
     family="statement",
-    needs=f"standbys that poll the store, and {_LEADER}",
+    needs=f"standbys that poll the store, {_AIMED}",
 )
 def standby_errors(run: RunFacts) -> int:
     """The fault must have spared the leader."""
     count = 0
-    for fault in run.faults:
+    for fault in filter(has_hit_lease, run.faults):
         leaders = [reign.node for reign in run.reigns if reign.since_ns < fault.inject_ns]
         count += bool(fault.params.get("once") and leaders and not fault.may_hit(leaders[-1]))
     return count
@@ -182,6 +207,8 @@ def stopped_leaders(run: RunFacts) -> int:
 
 
 ROWS: Final = (
+    refused_renewals,
+    hung_renewals,
     cut_off_leader_asked,
     late_queries_sent,
     leaders_woken,
@@ -194,6 +221,20 @@ ROWS: Final = (
     store_absences,
     stopped_leaders,
 )
+
+
+def has_hit_lease(fault: FaultWindow) -> bool:
+    """Return whether a fault has hit a request that names the lease."""
+    return bool(fault.params.get("lease") and fault.params.get("hits"))
+
+
+def _failed_renewals(run: RunFacts, action: str) -> int:
+    count = 0
+    for fault in filter(has_hit_lease, run.faults):
+        leaders = [reign.node for reign in run.reigns if reign.since_ns < fault.inject_ns]
+        has_deposed_leader = leaders and fault.may_hit(leaders[-1]) and fault.healed.get("has_successor")
+        count += bool(has_deposed_leader and fault.params.get("action") == action)
+    return count
 
 
 def _hits_new_queries(fault: FaultWindow) -> bool:

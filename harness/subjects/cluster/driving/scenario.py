@@ -28,7 +28,7 @@ from kingslayer.history.effects import GROW, OF_LOAD, Effect
 from kingslayer.nemesis import FAMILIES, family
 from kingslayer.nemesis.scenarios import Scenario, scenario_in
 from kingslayer.nemesis.scenarios.episodes import USUAL_HOLD_S
-from kingslayer.nemesis.scenarios.over_store import Timings, episodes_of, lacking
+from kingslayer.nemesis.scenarios.over_store import ANY_LEASE, ANY_ORCHESTRATOR, Timings, episodes_of, lacking
 from kingslayer.nemesis.scenarios.traits import ranked, unranked
 from kingslayer.options.config import RunConfig
 from kingslayer.primitives.primitive import Trait
@@ -45,6 +45,7 @@ OF_STORES: Final = frozenset(("watch", "keyspace", "txn-append"))
 """The workloads whose support marks a system as a general-purpose key-value store; see `is_store`."""
 DISK_FAULTS: Final = frozenset(("disk", "power"))
 NO_SERVICE: Final = "it needs a service that the nodes share, such as a database"
+NO_LEASE: Final = "it needs nodes that elect a leader through their store; if yours do, add the table [lease]"
 STATELESS: Final = "the description says that the nodes are `stateless`"
 
 
@@ -81,8 +82,11 @@ def why_no_episode(scenario: Scenario, system: System, nodes: int, omitted: Mapp
     needs = [lacking(episode, omitted) for episode in episodes_of(plays, topology, names, Timings())]
     if needs:
         return f"it needs the fault `{needs[0][0]}`: {omitted[needs[0][0]]}" if all(needs) else ""
-    if episodes_of(plays, dataclasses.replace(topology, is_orchestrator=True), names, Timings()):
-        return "it needs nodes that elect a leader through their store, and show it in [status] or their logs"
+    if episodes_of(plays, dataclasses.replace(topology, is_orchestrator=True, lease=ANY_LEASE), names, Timings()):
+        return NO_LEASE
+    readable = tuple(dataclasses.replace(store, system="") for store in topology.stores)
+    if episodes_of(plays, dataclasses.replace(ANY_ORCHESTRATOR, stores=readable), names, Timings()):
+        return "it needs a lease in PostgreSQL or Redis, whose requests kingslayer can read"
     return "it needs a store with several `nodes` that keeps its promises under this fault"
 
 

@@ -15,10 +15,13 @@ from typing import IO, Final
 
 import msgspec
 
+from kingslayer.api.errors import ContractError
+from kingslayer.api.leader_lease import LeaderLease
 from kingslayer.harness.run.recorder import Recorder
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.driving.failover import PATIENCE_S, until_one_leads
 from kingslayer.harness.subjects.cluster.driving.leader_guess import LeaderGuess
+from kingslayer.history.causes import Cause
 from kingslayer.history.op import HEAL, INJECT, NEMESIS, Call
 from kingslayer.nemesis import Nemesis
 from kingslayer.options.config import RunConfig
@@ -30,6 +33,8 @@ SESSION_FOLDER: Final = "KINGSLAYER_TAKEOVERS"
 POLL_S: Final = 0.1
 PAUSE_S_MAX: Final = PATIENCE_S + 5
 """Outlasts a lease of 30 s, which is a common default."""
+LEASES_MAX: Final = 3
+"""How many stated leases to wait for. A standby may ask for the lease only as often as it lasts."""
 SESSION_S_MAX: Final = 10.0
 """How long to wait after the paused leader was killed. A lock that ends with its connection is free at once."""
 LONG_S: Final = 8.0
@@ -51,14 +56,27 @@ class Takeover(msgspec.Struct, frozen=True):
     @property
     def advice(self) -> str:
         """What the user can do to test more takeovers; empty if nothing is needed."""
-        if self.waited_in_vain_s:
-            return (
-                f"no other node led within {self.waited_in_vain_s:g} s: "
-                "shorten the lease for the test, or declare its length as `failover_s`"
-            )
         if self.seconds >= LONG_S:
             return f"a takeover takes {self.seconds:g} s: with a lease of about 3 s, the test has time for more of them"
         return ""
+
+
+class NoTakeover(ContractError):
+    """No standby has replaced the leader of a new cluster. Each test of a takeover would wait in vain, too."""
+
+    cause = Cause.NO_TAKEOVER
+
+    def __init__(self, waited_s: float, lease: LeaderLease | None) -> None:
+        if lease:
+            advice = f"check `ttl_s = {lease.ttl_s:g}` in [lease]"
+        else:
+            advice = (
+                'if the lease lasts longer, add a line such as this at the top: lease = { key = "lock", ttl_s = 60 }'
+            )
+        super().__init__(
+            f"no other node took over within {waited_s:g} s from a leader that was paused or dead",
+            f"{advice}\nif a takeover was due, add `failover_s = {waited_s:g}`. A missing one is then an anomaly",
+        )
 
 
 @contextmanager
@@ -106,7 +124,9 @@ async def _locked(name: str) -> AsyncIterator[IO[bytes] | None]:
 async def measure(cluster: Cluster, guess: LeaderGuess | None, folder: Path, missing: Collection[str]) -> Takeover:
     """Pause the leader until another node leads. If none does, kill it. `missing` are the faults to do without."""
     leader = await _first_leader(cluster)
-    limits_s = {"pause": PAUSE_S_MAX, "kill": PAUSE_S_MAX if "pause" in missing else SESSION_S_MAX}
+    ttl_s = cluster.info.lease.ttl_s if cluster.info.lease else 0.0
+    expiry_s = LEASES_MAX * ttl_s + SESSION_S_MAX if ttl_s else PAUSE_S_MAX
+    limits_s = {"pause": expiry_s, "kill": expiry_s if "pause" in missing else SESSION_S_MAX}
     limits_s = {kind: limit_s for kind, limit_s in limits_s.items() if kind not in missing}
     if leader is None or not limits_s:
         return Takeover()
@@ -127,10 +147,12 @@ async def measure(cluster: Cluster, guess: LeaderGuess | None, folder: Path, mis
                 with suppress(TimeoutError):
                     async with asyncio.timeout(limit_s):
                         await until_one_leads(cluster, others, guess)
-                    return Takeover(max(POLL_S, round(loop.time() - start_s, 1)), leads_by_session=number > 0)
+                    # A part of the lease had passed when the fault began. The next fault may meet a whole one.
+                    seconds = max(POLL_S, ttl_s, round(loop.time() - start_s, 1))
+                    return Takeover(seconds, leads_by_session=number > 0)
             finally:
                 await perform(Call(HEAL, number, {"kind": kind}))
-    return Takeover(waited_in_vain_s=PAUSE_S_MAX)
+    return Takeover(waited_in_vain_s=expiry_s)
 
 
 async def _first_leader(cluster: Cluster) -> str | None:

@@ -147,8 +147,10 @@ class Reached:
 
         growths = [fault for fault in history.faults if fault.kind == GROW]
         cannot_grow = growths and all(fault.why_harmless for fault in growths) and "large" in aimed_for[0].episode
+        at_statements = [fault for fault in history.faults if fault.kind == "statement"]
+        cannot_aim = any("fallback" in fault.params or not fault.params.get("lease") for fault in at_statements)
         first = aimed_for[0]
-        return f"{OUT_OF_REACH if cannot_grow else NOT_REACHED}: {first.sentence}. It needs {first.needs}"
+        return f"{OUT_OF_REACH if cannot_grow or cannot_aim else NOT_REACHED}: {first.sentence}. It needs {first.needs}"
 
     @property
     def _is_drawn(self) -> bool:
