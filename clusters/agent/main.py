@@ -26,7 +26,7 @@ import time
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
-from kingslayer.clusters.agent import condition, host_root, identity
+from kingslayer.clusters.agent import condition, host_root, identity, log_filter
 from kingslayer.clusters.agent.data_files import data_files
 from kingslayer.clusters.agent.firewall import address
 from kingslayer.clusters.agent.host_files import name_user, own_shared_memory, show
@@ -269,6 +269,15 @@ class NodeAgent:
 
     def do_read(self, path: str, offset: int, size: int) -> dict[str, Any]:
         """Return a piece of a file in base64, its offset, and the file's size. An offset below 0 is from the end."""
+        data, start, total = self._piece(path, offset, min(size, READ_BYTES_MAX))
+        return {"data": base64.b64encode(data).decode(), "offset": start, "size": total}
+
+    def do_grep(self, path: str, offset: int, patterns: list[str], restarts: list[int]) -> dict[str, Any]:
+        """Return what `matching_lines` finds in a piece of a file, and the file's size."""
+        data, _, total = self._piece(path, offset, log_filter.PIECE_BYTES)
+        return log_filter.matching_lines(data, offset, patterns, restarts) | {"size": total}
+
+    def _piece(self, path: str, offset: int, size: int) -> tuple[bytes, int, int]:
         # Look among the logs first, and then in the node's folder. Bring the server's own log up to date.
         log = os.path.join(self.machine.logs, path)
         if (output := self.machine.output) and output.path == log:
@@ -278,10 +287,9 @@ class NodeAgent:
             with as_server(path), open(path, "rb") as file:
                 total = file.seek(0, os.SEEK_END)
                 start = file.seek(offset if offset >= 0 else max(0, total + offset))
-                data = file.read(min(size, READ_BYTES_MAX))
+                return file.read(size), start, total
         except FileNotFoundError:
-            return {"data": "", "offset": 0, "size": 0}
-        return {"data": base64.b64encode(data).decode(), "offset": start, "size": total}
+            return b"", 0, 0
 
     def do_start(
         self,

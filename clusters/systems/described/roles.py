@@ -15,7 +15,9 @@ from kingslayer.api.nodes import node_named
 from kingslayer.api.protocols import Node, NodeStatus
 from kingslayer.clusters.systems.described.description import ServerTable
 from kingslayer.clusters.systems.shared.answers import answers
+from kingslayer.clusters.systems.shared.matching_lines import MatchingLines
 from kingslayer.clusters.systems.shared.server import LOG
+from kingslayer.text.work_lines import work_line
 
 POLL_S: Final = 0.05
 WORK_PERIOD_S_MIN: Final = 0.5
@@ -27,9 +29,9 @@ IDLE_PERIODS: Final = 2.5
 
 @dataclass
 class _Log:
-    """How far the log of one server process has been read, and what it said last."""
+    """The log of one server process, and what it said last."""
 
-    offset: int
+    matches: MatchingLines
     leads: bool = False
     worked_s: float = -math.inf
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
@@ -38,7 +40,8 @@ class _Log:
 class LoggedRoles:
     """Reads a node's role from its log. It leads from a line of `leader_lines` until one of `follower_lines`.
 
-    A server with `work_lines`, and without `follower_lines`, leads for as long as it keeps working.
+    A server with `work_lines`, and without `follower_lines`, leads for as long as it keeps working. If each
+    shard has its own leader, faults need one to aim at: that of the first shard that any node has worked on.
 
     Attributes:
         work_period_s: the time between two actions of the first leader.
@@ -46,7 +49,9 @@ class LoggedRoles:
 
     def __init__(self, server: ServerTable) -> None:
         self.work_period_s = WORK_PERIOD_S_MIN
-        self._work_patterns = [*map(re.compile, server.work_lines)]
+        self._work_lines = server.work_lines
+        self._all_lines = [*server.work_lines, *server.leader_lines, *server.follower_lines]
+        self._first_shard: str | None = None
         self._leads_by_work = bool(server.work_lines) and not server.follower_lines
         self._patterns = [
             (re.compile(pattern), leads)
@@ -57,7 +62,7 @@ class LoggedRoles:
 
     async def starting(self, node: Node) -> None:
         """Reset a node to follower before its server starts, and skip the log lines of earlier processes."""
-        self._logs[node.name] = _Log(await node.size(LOG))
+        self._logs[node.name] = _Log(MatchingLines(node, LOG, self._all_lines, await node.size(LOG)))
 
     async def ask(self, node: Node) -> NodeStatus:
         """Return the role of a node's server.
@@ -71,12 +76,9 @@ class LoggedRoles:
             if state != "running":
                 raise OSError(f"the server is {state}")
             async with log.lock:
-                # The server may be in the middle of a line, which is left for the next call.
-                complete_lines, newline, _ = (await node.read(LOG, offset=log.offset)).rpartition(b"\n")
-                log.offset += len(complete_lines + newline)
-                for line in complete_lines.decode(errors="replace").splitlines():
+                for line in await log.matches.read():
                     log.leads = self._leads_after(line, node, log.leads)
-                    if any(pattern.search(line) for pattern in self._work_patterns):
+                    if self._is_work(line):
                         log.worked_s = asyncio.get_running_loop().time()
         except ClusterError as error:
             raise OSError(error.message) from None
@@ -117,6 +119,14 @@ class LoggedRoles:
                 return True
             await asyncio.sleep(POLL_S)
         return False
+
+    def _is_work(self, line: str) -> bool:
+        work = work_line(line, self._work_lines)
+        if work is None:
+            return False
+        if self._first_shard is None:
+            self._first_shard = work.shard
+        return work.shard == self._first_shard
 
     def _is_recent(self, worked_s: float) -> bool:
         return asyncio.get_running_loop().time() - worked_s < IDLE_PERIODS * self.work_period_s
