@@ -24,6 +24,7 @@ from kingslayer.addons.maelstrom.workloads import WORKLOADS, checkers_for
 from kingslayer.api.protocols import Checker
 from kingslayer.checkers import of_every_run
 from kingslayer.checkers.elections.exclusive import ExclusiveLeader
+from kingslayer.checkers.elections.fencing import Fencing
 from kingslayer.checkers.elections.succession import Succession
 from kingslayer.checkers.elections.work import SingleWorker
 from kingslayer.checkers.every_run.availability import Availability
@@ -49,7 +50,7 @@ CHECKERS = {
     "library": [Renewal(1, checks_owner=True), AtMostHolders(2)],
     "available": [Availability(["n1", "n2", "n3"], failover_s=0.5, is_promised=True)],
     "leadership": [ExclusiveLeader(1), Succession(["n1", "n2", "n3"], failover_s=0.5)],
-    "work": [SingleWorker(is_fenced=True)],
+    "work": [SingleWorker(), Fencing()],
     "test": [OwnAssertions()],
     "own checks": [OwnChecks([OwnCheck("reads_are_quick", (OwnFinding("a read took over 5 s", (0, 1)),))])],
     "no errors": [NoErrors()],

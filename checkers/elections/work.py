@@ -4,72 +4,69 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from itertools import combinations, groupby, pairwise
-from typing import Final, NamedTuple
+from itertools import combinations, pairwise
+from statistics import median
+from typing import Final
 
-import msgspec
-
-from kingslayer.checkers.every_run.server_ends import EndedEvent
+from kingslayer.checkers.elections import jobs
+from kingslayer.checkers.elections.work_log import (
+    NOTICE_NS,
+    SESSION_NOTICE_NS,
+    TURN_NS_MAX,
+    Disturbance,
+    Work,
+    by_shard,
+    disturbances_in,
+    exits_in,
+    of_successor,
+    turns_of,
+    work_in,
+)
 from kingslayer.checkers.findings import Finding, verdict_of
-from kingslayer.checkers.words import seconds
+from kingslayer.checkers.words import seconds, show
 from kingslayer.history import checks
 from kingslayer.history.effects import OF_LOAD, Effect
 from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History
-from kingslayer.history.op import ENDED, WORK, Op
 from kingslayer.history.stalls import stalls, unstalled_parts
 from kingslayer.history.verdict import Verdict
-from kingslayer.promises.cluster import FENCING
 from kingslayer.units import SECOND_NS
 
 TURNS: Final = 6
 """Two nodes work side by side if each has three turns. A takeover with one late action makes four turns."""
-TURN_NS_MAX: Final = 6 * SECOND_NS
-"""A node that has worked alone for longer has really taken over. Work must be logged more often than this."""
-NOTICE_NS: Final = 2 * SECOND_NS
-"""How long a running leader may need to notice that its lease has ended."""
-SESSION_NOTICE_NS: Final = 5 * SECOND_NS
-"""The same for a lock that a fault has ended with its session, of which no timer warns the leader."""
+LONG_NS: Final = 10 * SECOND_NS
+"""From this length on, no fault excuses an overlap in which both nodes keep the pace of a single leader."""
+PACE_SHARE: Final = 0.7
+"""The share of that pace that each node must keep. Nodes that hand the work back and forth have half of it."""
 _REPEATING: Final = ("statement", "query-reset", "crash-point", "function-point", "oversleep", "rolling-restart")
 """These faults strike again and again, so correct nodes may take over from each other in quick succession."""
 
 
-class _Line(msgspec.Struct):
-    since_ns: int
-    line: str
-
-
-class Work(NamedTuple):
-    """A node has logged work between two times."""
-
-    node: str
-    begin_ns: int
-    end_ns: int
-    event: Op
-
-
 @dataclass(frozen=True)
 class SingleWorker:
-    """One node at a time does the work that only a leader may do.
+    """For each shard, one node at a time does the work that only a leader may do.
 
-    Detects: "two nodes work at once": the work of two nodes alternates for TURNS turns, and for longer than an old
-    leader needs to notice its loss. With `is_fenced`, also "unfenced work": a leader was paused as it sent a query, and
-    then logged work between two actions of its successor.
+    Detects: "job started twice", if the lines name their job. Otherwise "two nodes work at once": the work of two nodes
+    alternates for TURNS turns, and for longer than an old leader needs to notice its loss.
 
-    Cannot detect: work that is not logged; a short overlap; an overlap while a fault strikes again and again.
+    Cannot detect: work that is not logged. Without jobs, a short overlap, or one of less than LONG_NS while a fault
+    strikes again and again. With jobs, two leaders that start different jobs; and without `job_s`, a successor that
+    repeats a job which a disturbed leader had finished long before.
 
-    Cost: one pass over the work for each pair of nodes, and one over the faults for each overlap.
+    Cost: one pass over the work for each pair of nodes and for each fault.
 
-    Why it is sound: no fault begins or ends among the turns, no server exits, and no machine stalls. Nothing explains
-    five takeovers in a row. A leader that hangs logs nothing. One that was paused gets as long as its successor needed
-    to take over, because it may look at its lease only that often. A late line proves missing fencing only if the pause
-    came before the write: at any other pause, the store may have accepted the write in time.
+    Why it is sound: a job may start again if anything may have interrupted its first start, and one late action of each
+    disturbed node is allowed. Among the turns of an overlap, no fault begins or ends, no server exits, and no machine
+    stalls, so nothing explains five takeovers in a row. A leader that was paused gets as long as its successor needed
+    to take over, because it may look at its lease only that often. In a long overlap, two nodes do much more work than
+    one leader does, which no series of takeovers explains.
 
     Args:
         tolerance_s: how long two nodes may work at once, if the system says so.
+        job_s: how long a job takes at most, if the system says so.
     """
 
     tolerance_s: float | None = None
-    is_fenced: bool = False
+    job_s: float | None = None
     name = "work"
 
     def check(self, history: History) -> Verdict:
@@ -78,27 +75,49 @@ class SingleWorker:
         Raises:
             HistoryError: an event is not about a line of a log.
         """
-        events = (op for op in history.non_client_events if op.f == WORK)
-        work = [Work(op.node or "", history.value(op, _Line).since_ns, op.time, op) for op in events]
-        if not work:
+        all_work = work_in(history)
+        if not all_work:
             why = "no line of a log matched `work_lines`; check the pattern, and that the server flushes its output"
             return verdict_of(self.name, (), checks=[checks.not_checked(self.name, why)])
 
+        disturbances = disturbances_in(history)
+        repeats = {shard: jobs.repeats_in(work) for shard, work in by_shard(all_work).items()}
+        recurring = jobs.recurring_job([repeat for of_shard in repeats.values() for repeat in of_shard], disturbances)
+        job_ns = None if self.job_s is None else int(self.job_s * SECOND_NS)
+
         findings = []
+        handovers = 0
+        for shard, work in by_shard(all_work).items():
+            handovers += _clean_handovers(work, disturbances)
+            if recurring is None and (twice := jobs.unexplained(repeats[shard], work, disturbances, job_ns)):
+                findings.append(jobs.started_twice(twice))
+            unnamed = [action for action in work if recurring is not None or not action.logged.jobs]
+            findings += [_side_by_side(turns) for turns in self._overlaps(history, unnamed, disturbances)]
+
+        results = [checks.passed(self.name, actions=len(all_work), handovers=handovers)]
+        if recurring is not None:
+            why = (
+                f"the group `job` of `work_lines` names no single job: {show(recurring)} repeats without any fault. "
+                "So only the times of the lines were judged; add the job's id or its due time to the group"
+            )
+            results.append(checks.gap("jobs", why))
+        return verdict_of(self.name, findings, checks=results, one_for_each=("kind",))
+
+    def _overlaps(
+        self, history: History, work: Sequence[Work], disturbances: Sequence[Disturbance]
+    ) -> Iterator[list[list[Work]]]:
+        """Yield the turns of each time in which two nodes have worked side by side."""
         for begin_ns, end_ns in _steady_periods(history):
             within = [action for action in work if begin_ns <= action.begin_ns and action.end_ns <= end_ns]
-            for turns in _alternations(within):
-                overlap_ns = turns[-2][-1].begin_ns - turns[1][0].end_ns
-                if overlap_ns > self._tolerance_ns(history, work, turns):
-                    findings.append(_side_by_side(turns))
+            for turns in _alternations(within, TURN_NS_MAX):
+                if _overlap_ns(turns) > self._tolerance_ns(history, work, turns):
+                    yield turns
 
-        counts = {"actions": len(work), "handovers": len(_turns(work)) - 1}
-        if self.is_fenced:
-            held = [fault for fault in history.faults if fault.kind == "query-pause" and fault.verified]
-            overtaken = [(fault, action) for fault in held for action in _of_successor(fault, work)[-1:]]
-            counts["late_queries"] = len(overtaken)
-            findings += filter(None, (_unfenced(history, fault, action, work) for fault, action in overtaken))
-        return verdict_of(self.name, findings, checks=[checks.passed(self.name, **counts)], one_for_each=("kind",))
+        period_ns = _period_ns(work, disturbances)
+        long_ns = max(LONG_NS, (self.tolerance_s or 0) * SECOND_NS)
+        for turns in _alternations(work, max(NOTICE_NS, 2 * period_ns)) if period_ns else ():
+            if _overlap_ns(turns) > long_ns and _both_keep_pace(turns, period_ns):
+                yield turns
 
     def _tolerance_ns(self, history: History, work: Sequence[Work], turns: Sequence[Sequence[Work]]) -> int:
         """Return how long an old leader may need to notice its loss, after the faults before these turns."""
@@ -123,7 +142,7 @@ def _notice_ns(fault: FaultWindow, work: Sequence[Work]) -> int:
     if fault.has(Effect.SIGNALS):  # it has resigned by itself
         return 0
     if fault.has(Effect.PAUSES):
-        taken_over_ns = min((action.end_ns for action in _of_successor(fault, work)), default=fault.heal_ns or 0)
+        taken_over_ns = min((action.end_ns for action in of_successor(fault, work)), default=fault.heal_ns or 0)
         return max(NOTICE_NS, taken_over_ns - fault.inject_ns)
     only_cuts_nodes = fault.has(Effect.CUTS_LINKS) and not fault.store
     return SESSION_NOTICE_NS if fault.has(Effect.LOSES_SERVICE) and not only_cuts_nodes else NOTICE_NS
@@ -132,8 +151,7 @@ def _notice_ns(fault: FaultWindow, work: Sequence[Work]) -> int:
 def _steady_periods(history: History) -> Iterator[tuple[int, int]]:
     """Yield the periods in which nothing happens that could cause a further takeover."""
     faults = [fault for fault in history.faults if fault.kind not in OF_LOAD]
-    exits = (op for op in history.non_client_events if (op.f, op.type) == (ENDED, "ok"))
-    edges_ns = {0, NEVER_COMPLETES, *(history.value(op, EndedEvent).time_ns for op in exits)}
+    edges_ns = {0, NEVER_COMPLETES, *(end.begin_ns for end in exits_in(history))}
     edges_ns.update(time_ns or NEVER_COMPLETES for fault in faults for time_ns in (fault.inject_ns, fault.heal_ns))
 
     repeating = [*filter(_is_repeating, faults)]
@@ -149,16 +167,12 @@ def _is_repeating(fault: FaultWindow) -> bool:
     return has_cycles or fault.has(Effect.SKEWS_CLOCKS) or (fault.kind in _REPEATING and not is_steady)
 
 
-def _turns(work: Sequence[Work]) -> list[list[Work]]:
-    return [[*actions] for _, actions in groupby(work, lambda action: action.node)]
-
-
-def _alternations(work: Sequence[Work]) -> Iterator[list[list[Work]]]:
-    """Yield each series of at least TURNS turns in which two nodes keep coming back."""
+def _alternations(work: Sequence[Work], rest_ns_max: int) -> Iterator[list[list[Work]]]:
+    """Yield each series of at least TURNS turns in which two nodes keep coming back within `rest_ns_max`."""
     for pair in combinations(sorted({action.node for action in work}), 2):
         series: list[list[Work]] = []
-        for turn in _turns([action for action in work if action.node in pair]):
-            has_rested = len(series) > 1 and turn[0].end_ns - series[-2][-1].end_ns > TURN_NS_MAX
+        for turn in turns_of(action for action in work if action.node in pair):
+            has_rested = len(series) > 1 and turn[0].end_ns - series[-2][-1].end_ns > rest_ns_max
             if has_rested:
                 if len(series) >= TURNS:
                     yield series
@@ -168,38 +182,45 @@ def _alternations(work: Sequence[Work]) -> Iterator[list[list[Work]]]:
             yield series
 
 
+def _overlap_ns(turns: Sequence[Sequence[Work]]) -> int:
+    return turns[-2][-1].begin_ns - turns[1][0].end_ns
+
+
+def _period_ns(work: Sequence[Work], disturbances: Sequence[Disturbance]) -> int:
+    """Return the usual time between two actions of one leader; 0 if no node has worked twice in a row.
+
+    Errors slow a leader down, so only the time before the first fault counts, if it shows a period.
+    """
+    calm_ns = disturbances[0].begin_ns if disturbances else NEVER_COMPLETES
+    steps = [step for turn in turns_of(work) for step in pairwise(turn)]
+    calm_steps = [(earlier, later) for earlier, later in steps if later.end_ns < calm_ns]
+    periods_ns = [later.end_ns - earlier.end_ns for earlier, later in calm_steps or steps]
+    return int(median(periods_ns)) if periods_ns else 0
+
+
+def _both_keep_pace(turns: Sequence[Sequence[Work]], period_ns: int) -> bool:
+    inner = turns[1:-1]  # the outer turns include the time in which a node worked alone
+    actions_min = PACE_SHARE * _overlap_ns(turns) / period_ns
+    return all(sum(map(len, of_node)) >= actions_min for of_node in (inner[::2], inner[1::2]))
+
+
+def _clean_handovers(work: Sequence[Work], disturbances: Sequence[Disturbance]) -> int:
+    """Count the disturbances after which another node worked, and no earlier one came back."""
+    count = 0
+    begins_ns = [disturbance.begin_ns for disturbance in disturbances]
+    for begin_ns, end_ns in pairwise([*begins_ns, NEVER_COMPLETES]):
+        before = [action for action in work if action.end_ns <= begin_ns]
+        after = [action for action in work if begin_ns < action.end_ns <= end_ns]
+        workers = [turn[0].node for turn in turns_of([*before[-1:], *after])]
+        count += len(workers) > 1 and len(set(workers)) == len(workers)
+    return count
+
+
 def _side_by_side(turns: Sequence[Sequence[Work]]) -> Finding:
     nodes = sorted((turns[0][0].node, turns[1][0].node))
+    shard = turns[0][0].logged.shard
+    what = f"the work of the shard {show(shard)}" if shard else "the leader's work"
     begin, end = seconds(turns[1][0].end_ns, turns[-2][-1].end_ns)
-    summary = f"{' and '.join(nodes)} both did the leader's work from {begin} to {end}, in {len(turns)} turns"
+    summary = f"{' and '.join(nodes)} both did {what} from {begin} to {end}, in {len(turns)} turns"
     shown = [*(turn[-1] for turn in turns[: TURNS - 2]), turns[-2][-1], turns[-1][0]]
     return Finding("two nodes work at once", summary, [action.event for action in shown])
-
-
-def _of_successor(fault: FaultWindow, work: Sequence[Work]) -> list[Work]:
-    """Return what the other nodes did while a fault was active."""
-    active_ns = fault.active_ns or NEVER_COMPLETES
-    during = (action for action in work if active_ns < action.begin_ns and action.end_ns < (fault.heal_ns or 0))
-    return [action for action in during if not fault.may_hit(action.node)]
-
-
-def _unfenced(history: History, fault: FaultWindow, before: Work, work: Sequence[Work]) -> Finding | None:
-    """Return the anomaly if a paused leader works as soon as it wakes, and its successor goes on, too."""
-    woken_ns = fault.heal_ns or 0
-    next_fault_ns = min((other.inject_ns for other in history.faults if other.inject_ns > woken_ns), default=None)
-    until_ns = min(next_fault_ns or NEVER_COMPLETES, woken_ns + TURN_NS_MAX)
-    afterwards = [action for action in work if woken_ns < action.end_ns < until_ns]
-
-    late = next((action for action in afterwards if fault.may_hit(action.node)), None)
-    if late is None:
-        return None
-    after = next(
-        (action for action in afterwards if action.node == before.node and action.begin_ns > late.end_ns), None
-    )
-    if after is None:
-        return None
-    summary = (
-        f"{late.node} was paused as it sent a query. It did the leader's work at {seconds(late.end_ns)[0]}, "
-        f"although {before.node} had taken over"
-    )
-    return Finding("unfenced work", summary, [before.event, late.event, after.event], promise=FENCING)

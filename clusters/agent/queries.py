@@ -13,6 +13,7 @@ import signal
 import socket
 import struct
 import time
+from collections import deque
 from typing import TYPE_CHECKING, Any
 
 from kingslayer.clusters.agent.condition import lines
@@ -35,6 +36,7 @@ FOLLOWS_S = 0.05
 """A query continues a request if it comes this soon after an answer, and the server has told nobody else anything."""
 GATHER_S = 0.5
 """The time from the first held query to the pause, in which further requests are caught between their queries."""
+TIMES_MAX = 2000
 
 
 def _original_target(connection: socket.socket) -> tuple[str, int]:
@@ -86,6 +88,25 @@ class _Queue(PacketQueues):
             self._verdict(queue, identity, ACCEPT, packet)
 
 
+class _Position:
+    """Finds a certain query of each round. A round begins after `gap_s` without a query."""
+
+    def __init__(self, number: int, gap_s: float) -> None:
+        self.number = number
+        self._gap_s = gap_s
+        self._last_s = time.monotonic()
+        self._count = 0  # until the first round begins
+
+    def is_reached(self, now_s: float) -> bool:
+        """Note a query, and return whether it is the wanted one."""
+        if now_s - self._last_s >= self._gap_s:
+            self._count = 1
+        elif self._count:
+            self._count += 1
+        self._last_s = now_s
+        return self._count == self.number
+
+
 class Queries(Part):
     """See kingslayer.api.parts.Queries. A connection is the service's address and the server's port."""
 
@@ -99,6 +120,9 @@ class Queries(Part):
         self.asked: set[tuple[str, int]] = set()
         self.answered_s: dict[tuple[str, int], float] = {}
         self.gather_s = GATHER_S
+        self.quiet_s = 0.0
+        self.times_s: deque[float] = deque(maxlen=TIMES_MAX)
+        self.wanted: _Position | None = None
         self.struck: set[tuple[str, int]] = set()
         self.counts: dict[str, int] = {}
         self.resets_queries = False
@@ -117,7 +141,16 @@ class Queries(Part):
         self.learned_s = None if learn_s is None else time.monotonic() + learn_s
         self.hits_max = hits_max
 
-    def do_pause(self, services: list[str], share: float, patience_s: float, at_once: bool = False) -> None:
+    def do_pause(
+        self,
+        services: list[str],
+        share: float,
+        patience_s: float,
+        at_once: bool,
+        quiet_s: float,
+        position: int,
+        gap_s: float,
+    ) -> None:
         """Hold back a query to the services, and then stop the server with SIGSTOP.
 
         A query that closely follows an answer, and so is probably in the middle of a client's request, is held with
@@ -125,6 +158,11 @@ class Queries(Part):
         """
         self._arm(services, share, time.monotonic() + patience_s)
         self.gather_s = 0.0 if at_once else GATHER_S
+        self.quiet_s = quiet_s
+        self.wanted = _Position(position, gap_s) if position else None
+
+    def do_times_s(self) -> list[float]:
+        return [*self.times_s]
 
     def do_counts(self) -> dict[str, int]:
         return self.counts
@@ -230,6 +268,7 @@ class Queries(Part):
         self.asked = set()
         self.answered_s = {}
         self.struck = set()
+        self.times_s.clear()
         self.resets_queries = False
         self.sizes = set()
         self.counts = {"answers": 0, "hits": 0} | ({} if any_query_s is None else {"within_request": 0})
@@ -288,18 +327,25 @@ class Queries(Part):
 
     def _holds(self, connection: tuple[str, int]) -> bool:
         """Note a query, and return whether to hold it. After one hit, all queries of that connection are held."""
+        now_s = time.monotonic()
         self.asked.add(connection)
+        self.times_s.append(now_s)
         if self.any_query_s is None or connection in self.struck:
             return connection in self.struck
-        now_s = time.monotonic()
+
         # An answer on any connection counts, because a pool may use several connections for one request.
         is_mid_request = now_s - max(self.answered_s.values(), default=0.0) < FOLLOWS_S
         is_selective = now_s < self.any_query_s
-        if is_selective and not (is_mid_request and random.random() < self.share):  # noqa: S311
-            return False
+        is_quiet = bool(self.quiet_s and self.struck) and now_s >= (self.pause_s or 0.0) - self.quiet_s
+        if self.wanted and not self.struck and self.wanted.is_reached(now_s):
+            self.counts["position"] = self.wanted.number
+        elif is_selective and not is_quiet:
+            is_drawn = is_mid_request and random.random() < self.share  # noqa: S311
+            if self.wanted or not is_drawn:
+                return False
 
         if not self.struck:
-            self.pause_s = now_s + self.gather_s
+            self.pause_s = now_s + self.gather_s + self.quiet_s
         self.answered_s.clear()
         self.struck.add(connection)
         self.counts["hits"] += 1

@@ -34,6 +34,19 @@ ANY_ORCHESTRATOR: Final = Topology(stores=(_ANY_STORE,), has_peers=False, is_orc
 """It can have every episode."""
 
 
+class Round(NamedTuple):
+    """The queries that a leader without clients sends for each piece of its work.
+
+    Attributes:
+        gap_s: the time without a query after which a round begins.
+        period_s: the time from one piece of work to the next.
+    """
+
+    queries: int
+    gap_s: float
+    period_s: float
+
+
 class Timings(NamedTuple):
     """How a leader is replaced, and how long the episodes therefore last. The defaults hold until that is measured.
 
@@ -43,6 +56,7 @@ class Timings(NamedTuple):
         overlap_s: how long an old leader needs to contradict its successor.
         patience_s: how long to wait for a successor.
         proof_s: the same, where the lack of one is an anomaly.
+        work_round: set if the system promises fencing, and its leader's queries form rounds.
     """
 
     leads_by_session: bool = False
@@ -50,6 +64,7 @@ class Timings(NamedTuple):
     overlap_s: float = 3.0
     patience_s: float = 30.0
     proof_s: float = 30.0
+    work_round: Round | None = None
 
     @property
     def watch_s(self) -> float:
@@ -78,6 +93,7 @@ class _Episodes:
         self._standbys = {"target": "majority", "nodes": [*nodes[1:]]}
         self._has_standbys = topology.is_orchestrator and len(nodes) > 1
         self._can_aim_at_lease = topology.can_aim_at_lease
+        self._has_record = bool(topology.lease and topology.lease.has_record)
 
     def cut_off_leader(self) -> Iterator[Episode]:
         if self._has_standbys:
@@ -115,10 +131,23 @@ class _Episodes:
         yield self._return_from("partition", {"shape": "one", "order": self._nodes, "zones": True}, ["service-cut"])
 
     def late_write(self) -> Iterator[Episode]:
-        yield from self._pause_at("first")
+        """Each query of a round is held back in turn. With clients, the first one of a request is, twice."""
+        work_round = self._timings.work_round
+        if work_round is None:
+            yield from self._pause_at({"query": "first"})
+            yield from self._pause_at({"query": "first"})
+            return
+
+        shape = {"round_queries": work_round.queries, "round_gap_s": work_round.gap_s}
+        if self._has_record:
+            # The first query may be the renewal of another thread. Within a period, each thread sends one.
+            yield from self._pause_at(shape | {"position": 1, "quiet_s": work_round.period_s})
+        for position in range(work_round.queries, 0, -1):  # a write usually follows its checks
+            yield from self._pause_at(shape | {"position": position})
 
     def late_second_query(self) -> Iterator[Episode]:
-        yield from self._pause_at("second")
+        if self._timings.work_round is None:
+            yield from self._pause_at({"query": "second"})
 
     def paused_leader(self) -> Iterator[Episode]:
         if self._has_standbys and not self._timings.leads_by_session:
@@ -219,9 +248,11 @@ class _Episodes:
         back = self._kill(self._standbys, at_s=away.lasts + self._timings.overlap_s)
         return Episode([away, replace(back, lasts=away.lasts)], BRIEF_S, like)
 
-    def _pause_at(self, query: str) -> Iterator[Episode]:
+    def _pause_at(self, query: Mapping[str, Any]) -> Iterator[Episode]:
         if self._has_standbys and not self._timings.leads_by_session:
-            pause = self._until_successor("query-pause", self._leader | {"query": query})
+            pause = self._until_successor("query-pause", self._leader | dict(query))
+            if work_round := self._timings.work_round:  # a paused leader cannot contradict its successor
+                pause = replace(pause, lasts=pause.write_after + max(BRIEF_S, 2 * work_round.period_s))
             yield Episode([pause], self._timings.overlap_s, like=["pause"])
 
     def _until_successor(self, kind: str, params: Mapping[str, Any], at_s: float = 0.0) -> FaultTable:

@@ -15,7 +15,7 @@ from kingslayer.harness.run.store import NODES
 from kingslayer.harness.signals.hooks import is_users
 from kingslayer.harness.signals.interrupt import unless
 from kingslayer.harness.subjects.cluster.cluster import Cluster
-from kingslayer.harness.subjects.cluster.driving import takeover
+from kingslayer.harness.subjects.cluster.driving import rounds, takeover
 from kingslayer.harness.subjects.cluster.driving.aim import Aim
 from kingslayer.harness.subjects.cluster.driving.capacity import CapacityProbe
 from kingslayer.harness.subjects.cluster.driving.failover import measure_failover
@@ -25,6 +25,7 @@ from kingslayer.harness.subjects.cluster.planning import Asked, Holds, Measureme
 from kingslayer.history.effects import GROW, Effect
 from kingslayer.nemesis import FAMILIES
 from kingslayer.nemesis.scenarios import NODES_FOR_FAILOVER, scenario_of
+from kingslayer.nemesis.scenarios.over_store import Round
 from kingslayer.reports.words import amount
 from kingslayer.workloads import Workload
 from kingslayer.workloads.growth import Growth
@@ -95,11 +96,13 @@ class Measuring:
             found_takeover = None
             failover_s = await self._measure_failover()
 
+        work_period_s = getattr(self._cluster.system, "work_period_s", 1.0)
         return Measurements(
             boot_s=self._boot_s,
             failover_s=failover_s,
             takeover=found_takeover,
-            work_period_s=getattr(self._cluster.system, "work_period_s", 1.0),
+            work_period_s=work_period_s,
+            work_round=await self._measure_round(work_period_s),
             is_leader_unknown=self.aim.is_blind,
             holds=holds,
         )
@@ -134,6 +137,15 @@ class Measuring:
         if found.advice:
             run.observer.warn(found.advice)
         return found
+
+    async def _measure_round(self, work_period_s: float) -> Round | None:
+        """Return the leader's round of queries if the run tests the fencing of nodes without clients."""
+        config = self._asked.config
+        holds_queries = self._scenario and self._scenario.facts.plays and "query-pause" in self._families
+        if not (holds_queries and self._cluster.info.fencing and config.workload == LEADERSHIP) or config.schedule:
+            return None
+        leader = await self._cluster.leader()
+        return await unless(self._run.stop, rounds.measure(self._cluster, leader, work_period_s)) if leader else None
 
     async def _measure_failover(self) -> float | None:
         """Return the result of `measure_failover` if the run has a scenario that counts in failovers."""

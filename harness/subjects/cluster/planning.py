@@ -15,7 +15,8 @@ from msgspec.structs import replace
 
 from kingslayer.api.system_info import SystemInfo
 from kingslayer.api.topology import Topology
-from kingslayer.checkers.elections.work import SESSION_NOTICE_NS, TURNS
+from kingslayer.checkers.elections.work import TURNS
+from kingslayer.checkers.elections.work_log import SESSION_NOTICE_NS
 from kingslayer.checkers.every_run.serving import outage_bound_s
 from kingslayer.harness.subjects.cluster.driving.failover import PATIENCE_S, failover_timeout_s
 from kingslayer.harness.subjects.cluster.driving.takeover import Takeover
@@ -28,7 +29,7 @@ from kingslayer.nemesis import FAMILIES
 from kingslayer.nemesis.scenarios import Scenario, ScenarioSpec, scenario_of
 from kingslayer.nemesis.scenarios.drawn import Units
 from kingslayer.nemesis.scenarios.episodes import LEAD_S, USUAL_HOLD_S
-from kingslayer.nemesis.scenarios.over_store import BRIEF_S, Timings
+from kingslayer.nemesis.scenarios.over_store import BRIEF_S, Round, Timings
 from kingslayer.nemesis.scenarios.walk import Walk
 from kingslayer.nemesis.schedule import language, zones
 from kingslayer.nemesis.schedule.run_plan import families_of, plan_run
@@ -106,6 +107,7 @@ class Measurements:
             that was not measured.
         takeover: what an orchestrator has in its place; None for any other system.
         work_period_s: the time between two actions of an orchestrator's leader.
+        work_round: its queries for each action, if the run tests its fencing.
         is_leader_unknown: the nodes report no leader, and their logs have not shown one.
     """
 
@@ -113,6 +115,7 @@ class Measurements:
     failover_s: float | None = None
     takeover: Takeover | None = None
     work_period_s: float = 1.0
+    work_round: Round | None = None
     is_leader_unknown: bool = False
     holds: Holds = Holds()
 
@@ -168,6 +171,13 @@ def plan(asked: Asked, topology: Topology, measured: Measurements) -> Plan:
         planned = _scaled(planned, scenario, asked, measured)
     elif asked.draft.steps and (SCRIPT in config.options or _has_spaced_random_faults(config)):
         planned = _waiting_for_recovery(planned)
+
+    is_watched = scenario and scenario.facts.plays
+    has_planned_faults = planned.schedule.steps and not config.schedule
+    if asked.info.work_lines and has_planned_faults and not is_watched:
+        end_s = round(_last_heal_s(planned.schedule) + _timings(asked, measured).overlap_s, 1)
+        time_limit_s = max(end_s, planned.config.time_limit_s)  # two workers show best once the faults are over
+        planned = changed(planned, config=replace(planned.config, time_limit_s=time_limit_s))
 
     if recovery.is_virtual(config):  # from here on, options adapt only to the speed of a real machine
         return changed(planned, config=replace(planned.config, adapts=()))
@@ -236,6 +246,7 @@ def _timings(asked: Asked, measured: Measurements) -> Timings:
         overlap_s=round(max(needs_s), 1),
         patience_s=round(patience_s, 1),
         proof_s=round(proof_s if asked.promises_failover else patience_s, 1),
+        work_round=measured.work_round,
     )
 
 

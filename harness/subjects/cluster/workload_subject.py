@@ -225,6 +225,7 @@ class WorkloadSubject(Subject):
             without=self._cluster.info.withdrawn() if is_users(system) else None,
             orchestrator=self._orchestrator(),
             boot_s=round(self.shared.setting.measured.boot_s, 1),
+            job_s=self._cluster.info.lease.job_s if self._cluster.info.lease else None,
         )
 
     def _left_out(self) -> dict[str, str]:

@@ -145,13 +145,30 @@ class Queries(Protocol):
             learn_s: replace nothing for this long, and then only the first query of each new size.
         """
 
-    async def pause(self, services: Sequence[str], share: float, patience_s: float, at_once: bool = False) -> None:
+    async def pause(
+        self,
+        services: Sequence[str],
+        share: float,
+        patience_s: float,
+        at_once: bool = False,
+        quiet_s: float = 0.0,
+        position: int = 0,
+        gap_s: float = 0.0,
+    ) -> None:
         """Hold back a query, and stop the server with SIGSTOP.
 
         The aim is to stop the server between two queries that it makes for one client's request. So a query that
         directly follows a service's answer is held with the probability `share`. After `patience_s`, any query is held.
         Unless `at_once` is set, the server runs for another moment, in which further requests are caught.
+
+        Args:
+            quiet_s: how long the server then still runs while all its queries are held.
+            position: hold this query of a round instead, counted from 1. `counts` then has it as `position`.
+            gap_s: the time without a query after which a round begins.
         """
+
+    async def times_s(self) -> list[float]:
+        """Return when the latest queries since `reset` or `pause` were sent."""
 
     async def counts(self) -> Mapping[str, int]:
         """Return the `answers` and `hits` since `reset` or `pause`; after `pause` also the hits `within_request`."""

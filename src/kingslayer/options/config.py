@@ -405,6 +405,7 @@ class Expected(msgspec.Struct, frozen=True, kw_only=True):
             how long the run waited.
         orchestrator: set if the nodes elect their leader through a store.
         boot_s: how long the cluster took to start.
+        job_s: how long a job of an orchestrator takes at most, if its description says so.
     """
 
     logs: tuple[str, ...] = ()
@@ -428,6 +429,7 @@ class Expected(msgspec.Struct, frozen=True, kw_only=True):
     refusable: tuple[str, ...] = ()
     orchestrator: Orchestrator | None = None
     boot_s: float = 0.0
+    job_s: float | None = None
 
 
 class OwnFinding(msgspec.Struct, frozen=True):

@@ -13,6 +13,7 @@ AVAILABLE: Final = "available"
 EXCLUSIVE: Final = "exclusive_s"
 LOGS_WORK: Final = "work_lines"
 FENCES: Final = "fencing"
+RECORDS: Final = "record"
 WITHOUT_ERRORS: Final = "no_errors"
 DIGESTS: Final = "digests"
 LASTING_STATE: Final = "state that outlasts a connection"
@@ -94,14 +95,15 @@ SINGLE_WORKER: Final = Promise(
     situation="another node takes over the work",
     checks=("work",),
     count="handovers",
-    broken_by=("two nodes work at once",),
+    broken_by=("two nodes work at once", "job started twice"),
 )
 FENCING: Final = Promise(
     name="cluster.fencing",
     sentence="The store refuses the late work of an old leader",
     needs=(REPLICAS, FENCES),
-    situation="a leader's query is held back until its successor has worked",
-    checks=("work",),
+    testable_with=(Condition(RECORDS, "add `record` to [lease]: a command that prints the store's accepted writes"),),
+    situation="each query of a leader's round is held back until its successor has worked",
+    checks=("fencing", "work"),
     count="late_queries",
     broken_by=("unfenced work",),
 )

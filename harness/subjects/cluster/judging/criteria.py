@@ -16,6 +16,7 @@ from kingslayer.api.errors import HistoryError, UsageError
 from kingslayer.api.protocols import Checker
 from kingslayer.checkers import of_every_run
 from kingslayer.checkers.elections.exclusive import ExclusiveLeader
+from kingslayer.checkers.elections.fencing import Fencing
 from kingslayer.checkers.elections.succession import Succession
 from kingslayer.checkers.elections.work import SingleWorker
 from kingslayer.checkers.every_run.availability import Availability
@@ -166,7 +167,9 @@ def _of_leaders(record: RunRecord, workload: workloads.Workload) -> list[Checker
         return []
     checkers: list[Checker] = [] if expected.exclusive_s is None else [ExclusiveLeader(expected.exclusive_s)]
     if SINGLE_WORKER.name in expected.promises:
-        checkers.append(SingleWorker(expected.exclusive_s, is_fenced=FENCING.name in expected.promises))
+        checkers.append(SingleWorker(expected.exclusive_s, expected.job_s))
+    if FENCING.name in expected.promises:
+        checkers.append(Fencing())
 
     awaits_successor = any(step.successor and step.kind == "kill" for step in record.schedule.steps)
     promises_successor = expected.promises.get(FAILOVER.name) == ""

@@ -106,6 +106,7 @@ def _facts_of(system: System, nodes: int, *, has_lasting_state: bool) -> frozens
         cluster.EXCLUSIVE: info.exclusive_s is not None,
         cluster.LOGS_WORK: bool(info.work_lines),
         cluster.FENCES: info.fencing,
+        cluster.RECORDS: bool(info.lease and info.lease.has_record),
         cluster.DIGESTS: isinstance(system, HasDigest) or bool(info.digest_lines),
         cluster.LASTING_STATE: has_lasting_state,
         cluster.SURVIVES_KILL: "kill" in survives,

@@ -1,0 +1,82 @@
+"""Schedulers that state their lease and name their jobs. Common correct designs pass, and mistakes are found."""
+
+import shutil
+
+import pytest
+
+from benchmarks.generated.controls import OVER_STORE
+from tests.clusters.systems.described.test_described import write
+from tests.support.real.judged import judged
+from tests.wording import gives
+
+pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
+
+SMALL = ("--backend=netns", "--nodes=2", "--rate=20", "--concurrency=4", "--seed=1")
+RECORD = 'record = "python3 job_scheduler.py record {db} none"'
+DESCRIPTION = """
+stateless = true
+fencing = {fencing}
+failover_s = 2
+[lease]
+key = "{key}"
+ttl_s = 2
+{record}
+[services.db]
+system = "redis"
+[server]
+start = "python3 ./job_scheduler.py {{name}} {{db}} {design}"
+work_lines = ['started job (?P<job>\\d+) of shard (?P<shard>\\w)']
+"""
+
+
+def played(folder, design, nemesis, verdict, *, fencing=False, record="", key="lease:"):
+    shutil.copy(OVER_STORE / "job_scheduler.py", folder)
+    text = DESCRIPTION.format(design=design, fencing=str(fencing).lower(), record=record, key=key)
+    return judged(folder, write(folder, text), *SMALL, f"--nemesis={nemesis}", limit_s=4, verdicts=[verdict]).summary
+
+
+def check(summary, name):
+    return next(check for check in summary["checks"] if check["name"] == name)
+
+
+@pytest.mark.parametrize(
+    ("design", "nemesis"),
+    [
+        ("drains", "leader-hands-over"),
+        ("retries", "leader-hands-over"),
+        ("shards", "renewal-fails"),
+        ("chatty", "none"),
+    ],
+)
+def test_a_correct_design_passes(design, nemesis, tmp_path):
+    assert check(played(tmp_path, design, nemesis, "valid"), "work")["counts"]["actions"]
+
+
+def test_a_leader_that_gives_up_late_starts_jobs_twice(tmp_path):
+    summary = played(tmp_path, "trusts-too-long", "renewal-fails", "invalid")
+    assert {anomaly["kind"] for anomaly in summary["anomalies"]} == {"job started twice"}
+
+
+def test_a_key_that_no_request_names_is_an_error(tmp_path):
+    summary = played(tmp_path, "plain", "renewal-fails", "error", key="lock")
+    assert gives(summary["problems"][0]["message"], "'lock'")
+
+
+@pytest.mark.parametrize("design", ["pool", pytest.param("buffered", marks=pytest.mark.soak)])
+def test_without_a_record_a_fenced_design_is_neither_accused_nor_proved(design, tmp_path):
+    summary = played(tmp_path, design, "leader-writes-late", "valid", fencing=True)
+    assert gives(check(summary, "fencing")["why"], "`record`")
+
+
+def test_the_record_shows_a_late_write_at_the_end_of_a_round(tmp_path):
+    summary = played(tmp_path, "no-fence", "leader-writes-late", "invalid", fencing=True, record=RECORD)
+    (anomaly,) = summary["anomalies"]
+    assert anomaly["kind"] == "unfenced work"
+    assert gives(anomaly["summary"], "record")
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("design", ["plain", "pool", "buffered"])
+def test_the_record_proves_fencing(design, tmp_path):
+    summary = played(tmp_path, design, "leader-writes-late", "valid", fencing=True, record=RECORD)
+    assert check(summary, "fencing")["counts"]["late_queries"]
