@@ -103,6 +103,7 @@ CONTROLS = (
     over_store(store_situations.standby_errors, "scheduler", "error-is-grant"),
     over_store(store_situations.second_terms, "cache", "cache-of-former-term", "register"),
     over_store(store_situations.takeovers_after_errors, "cache", "confirms-failed-writes", "register"),
+    over_store(store_situations.takeovers_after_errors, "cache", "caches-before-write", "register"),
     over_store(store_situations.troubled_takeovers, "cache", "failed-load-is-empty", "register"),
     over_store(store_situations.cut_off_members, "proxy", "reads-at-any-member", "register"),
     over_store(store_situations.store_failovers, "lock_leader", "trusts"),

@@ -160,6 +160,11 @@ class TaskLog:
         return self.submits[0].task if len(self.submits) == 1 else None
 
     @property
+    def acknowledgement(self) -> TaskOp | None:
+        """The first submit that succeeded. It may repeat one with an unknown outcome."""
+        return next((op for op in self.submits if op.succeeded), None)
+
+    @property
     def completion(self) -> TaskOp | None:
         """The first completion that succeeded."""
         completions = (op for op in self.ends if op.succeeded and op.f == "complete")

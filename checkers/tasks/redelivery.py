@@ -132,7 +132,7 @@ class _Audit:
         self._history = history
         self._tasks = TaskHistory(history)
         self.ledger = checker.new_ledger()
-        self.acknowledged = [log for log in self._tasks.logs.values() if log.submits and log.submits[0].succeeded]
+        self.acknowledged = [log for log in self._tasks.logs.values() if log.acknowledgement]
         self._unknown = [op for op in self._tasks.open_claims if op.possible and not op.succeeded]
         self._unknown += [op for log in self.acknowledged for op in log.unknown_claims]
 
@@ -182,7 +182,7 @@ class _Audit:
                 self.ledger.note_report(
                     log.id, op.request.worker, op.f, op.operation.outcome, is_repeat=op.request.again
                 )
-            elif op.begin > log.submits[0].end:  # only a status has neither a claim nor a request
+            elif op.begin > _submit_of(log).end:  # only a status has neither a claim nor a request
                 self.ledger.entries[log.id].state = op.status.state if op.status else GONE
 
     def _enter_times(self) -> None:
@@ -429,7 +429,7 @@ class _Audit:
         entry = self.ledger.entries[log.id]
         remark = ""
         if not entry.attempts:
-            story = f"was submitted {log.submits[0].span}"
+            story = f"was submitted {_submit_of(log).span}"
             promise = promises.DELIVERY
             if self._unknown and not self._checker.features.attempts_max and not entry.state:
                 remark = ". If the queue drops a task after a few claims, say how many as attempts_max"
@@ -458,6 +458,12 @@ class _Audit:
             log.id, news.story, evidence, [op.operation for op in self._empty], missing_count, news.remark
         )
         return finding._replace(promise=news.promise, premise=self._disappearances.premise(log))
+
+
+def _submit_of(log: TaskLog) -> TaskOp:
+    """Return the submit that has made a task an acknowledged one."""
+    assert log.acknowledgement is not None
+    return log.acknowledgement
 
 
 def _task_of(log: TaskLog) -> Task:
@@ -496,7 +502,7 @@ def _why_undecided(tasks: TaskHistory) -> str:
 
 def _last_state(log: TaskLog, since_ns: int = 0) -> str:
     """Return what the last status showed: a state, or "gone". Empty if none was read since that time."""
-    if not log.statuses or log.statuses[-1].begin <= max(since_ns, log.submits[0].end):
+    if not log.statuses or log.statuses[-1].begin <= max(since_ns, _submit_of(log).end):
         return ""
     status = log.statuses[-1].status
     return status.state if status else GONE

@@ -129,17 +129,27 @@ class Queries(Part):
         self.learned_s: float | None = None  # from when on a query of a new size is reset
         self.sizes: set[int] = set()
         self.hits_max: int | None = None
+        self.all_after_s = 0.0
+        self.first_reset_s: float | None = None
         self.relay: StatementRelay | None = None
         self.relayed: list[str] = []
 
     def do_reset(
-        self, services: list[str], share: float, of_queries: bool, learn_s: float | None, hits_max: int | None
+        self,
+        services: list[str],
+        share: float,
+        of_queries: bool,
+        learn_s: float | None,
+        hits_max: int | None,
+        all_after_s: float = 0.0,
     ) -> None:
         """Replace this share of the services' answers, or of the queries, by a TCP reset."""
         self._arm(services, share, None)
         self.resets_queries = of_queries
         self.learned_s = None if learn_s is None else time.monotonic() + learn_s
         self.hits_max = hits_max
+        self.all_after_s = all_after_s
+        self.first_reset_s = None
 
     def do_pause(
         self,
@@ -315,11 +325,14 @@ class Queries(Part):
         return self.learned_s is None or (not is_known and time.monotonic() >= self.learned_s)
 
     def _draws_reset(self) -> bool:
+        if self.all_after_s and self.first_reset_s and time.monotonic() >= self.first_reset_s + self.all_after_s:
+            self.share = 1.0
         return self.counts["hits"] != self.hits_max and random.random() < self.share  # noqa: S311
 
     def _reset(self, segment: TcpSegment) -> bytes:
         """Return the TCP reset that takes a segment's place."""
         self.counts["hits"] += 1
+        self.first_reset_s = self.first_reset_s or time.monotonic()
 
         # Reset the sender's end, too. A service would keep an open transaction's locks until it retransmits.
         segment.reply().send(RST)

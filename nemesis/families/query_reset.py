@@ -32,12 +32,14 @@ class QueryResetParams(TargetParams, frozen=True):
         lost: "queries" are reset before the service gets them. "new-queries" does that once to each query that a node
             has not sent in the first LEARN_S, such as each step of a takeover. Queries are told apart by their size.
         once: each node gets one reset, and is then left alone.
+        all_after_s: this long after the first reset, `share` becomes 1. With 0, it stays.
     """
 
     share: Annotated[float, msgspec.Meta(gt=0, le=1)] = 0.15
     within_s: Annotated[float, msgspec.Meta(ge=0)] = 3.0
     lost: Literal["answers", "queries", "new-queries"] = "answers"
     once: bool = False
+    all_after_s: Annotated[float, msgspec.Meta(ge=0)] = 0.0
 
 
 def choose(random: Random, nodes: Sequence[str]) -> QueryResetParams:
@@ -69,7 +71,7 @@ class QueryReset:
             hits_max = 1
 
         learn_s = LEARN_S if awaits_new_queries else None
-        arguments = addresses(cluster), params.share, params.lost != "answers", learn_s, hits_max
+        arguments = addresses(cluster), params.share, params.lost != "answers", learn_s, hits_max, params.all_after_s
         arming = (cluster.nodes[name].queries.reset(*arguments) for name in self._targets)
         await every(arming, "could not intercept the queries")
         if awaits_new_queries:  # another fault must cause them, so only the heal can count the hits

@@ -25,6 +25,8 @@ BRIEF_S: Final = 1.0
 """How long a successor serves beside a dead leader, which cannot contradict it."""
 GAP_S: Final = 0.1
 """Separates two calls that must come in order."""
+FAILED_SHARE: Final = 0.3
+"""The share of a leader's queries that fail. Most must pass, so that it keeps its lease and answers clients."""
 HOUR_MS: Final = 3_600_000
 RUN_BUDGET_S: Final = 150.0
 """No further episode begins after this planned time, so that a long lease gets few takeovers."""
@@ -184,11 +186,21 @@ class _Episodes:
             yield Episode([error], self._watch_s if target is self._leader else self._timings.overlap_s)
 
     def failed_write(self) -> Iterator[Episode]:
-        for lost in ("queries", "answers") if self._has_standbys else ():
-            errors = _fault("query-reset", self._leader | {"lost": lost}, self._timings.overlap_s)
-            # The errors may have deposed the first leader.
-            leader = {"target": "leader"}
-            yield Episode([errors, self._kill(leader, at_s=errors.lasts + GAP_S)], BRIEF_S)
+        if not self._has_standbys:
+            return
+        errors_s = self._timings.overlap_s
+
+        for lost in ("queries", "answers"):
+            errors = _fault("query-reset", self._leader | {"lost": lost}, errors_s)
+            leader = {"target": "leader"}  # the errors may have deposed the first one
+            yield Episode([errors, self._kill(leader, at_s=errors_s + GAP_S)], BRIEF_S)
+
+        # After a heal, the next write of a key repairs what a failed one has left only in the leader's memory.
+        # So here the errors grow into a total loss of the store, and no write comes between them and the takeover.
+        failing = self._leader | {"lost": "queries", "share": FAILED_SHARE, "all_after_s": errors_s}
+        deposing = self._until_successor("query-reset", failing)
+        deposing = replace(deposing, lasts=errors_s + deposing.lasts, write_after=errors_s + deposing.write_after)
+        yield Episode([deposing], BRIEF_S, like=["service-cut"])
 
     def troubled_takeover(self) -> Iterator[Episode]:
         if self._has_standbys:

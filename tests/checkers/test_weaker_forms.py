@@ -281,6 +281,20 @@ def test_a_task_ends_only_after_a_claim_or_its_deadline(failed_at, unknown_at, h
     assert (status != "invalid") == is_explained
 
 
+@pytest.mark.parametrize(("second", "status"), [("ok", "invalid"), ("info", "valid"), ("fail", "valid")])
+def test_a_repeated_submit_that_is_acknowledged_must_be_delivered(second, status):
+    """The first submit has an unknown outcome, and no worker ever gets the task."""
+    asked = {"worker": "w"}
+    done = [Did("submit", "t", {"id": "t"}, "info", UNSET, 0, 1), Did("submit", "t", {"id": "t"}, second, None, 2, 3)]
+    done += [
+        Did("submit", "u", {"id": "u"}, "ok", None, 0, 1),
+        Did("claim", None, asked, "ok", asked | {"task": "u"}, 2, 3),
+    ]
+    done += [Did("complete", "u", asked, "ok", asked, 4, 5), Did(FINAL, None, {}, "ok", None, 9, 40, RUN)]
+    done += [Did("claim", None, asked, "fail", None, at, at) for at in range(10, 25)]
+    assert Redelivery(Features(has=[], ends="never"), 10, expires=False).check(history(done)).status == status
+
+
 def test_a_long_poll_is_named_as_the_reason_for_a_doubt():
     """A longer run would not help."""
     done = [Did("submit", "t", {"id": "t"}, "ok", None, 0, 1), Did(FINAL, None, {}, "ok", None, 9, 40, RUN)]

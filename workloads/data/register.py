@@ -24,6 +24,7 @@ from kingslayer.generator import Context, Generator, Source, Wait, calls, limit,
 from kingslayer.history.op import Call
 from kingslayer.options.conditions import CONDITIONS
 from kingslayer.primitives.register import REGISTER
+from kingslayer.workloads.asking_again import ASKS_AGAIN, AskingAgain
 from kingslayer.workloads.data import canaries
 from kingslayer.workloads.data.witnesses import FreshKeys
 from kingslayer.workloads.padding import BIG, Bulk, padded
@@ -116,6 +117,10 @@ async def _is_whole(client: Client, key: str) -> bool:
     return bool(await client.invoke(Call("read", key)) == WHOLE)
 
 
+def _read_after(call: Call) -> Call | None:
+    return None if call.f == READ.f else Call(READ.f, call.key)
+
+
 def _is_possible_value(value: Any) -> bool:
     """Return whether a value could have been written by this workload, or means "no value"."""
     # `isinstance` would also accept True.
@@ -194,6 +199,7 @@ class RegisterWorkload:
     Args:
         options: cas: with "no", half of the operations are writes, and there is no compare-and-set.
             witnesses: with "yes", clients write fresh keys and read the newest one; see witnesses.py.
+            asks_again: with "yes", such a client reads the key of a write that has an unknown outcome.
     """
 
     name = "register"
@@ -201,7 +207,7 @@ class RegisterWorkload:
     traits = Traits(stores=("write", "cas"), canary=canaries.VALUE)
     facets: Sequence[str] = ("register",)
     options: Mapping[str, Sequence[str]] = MappingProxyType(
-        {"cas": ("yes", "no"), "witnesses": ("no", "yes"), CONDITIONS: ()}
+        {"cas": ("yes", "no"), "witnesses": ("no", "yes"), ASKS_AGAIN: ("no", "yes"), CONDITIONS: ()}
     )
     model: str = REGISTER.specification.name
     keys = "k"
@@ -212,6 +218,7 @@ class RegisterWorkload:
         self._own_keys: set[Any] = set()
         self._has_cas = options.get("cas") != "no"
         self._writes_fresh_keys = options.get("witnesses") == "yes"
+        self._asks_again = options.get(ASKS_AGAIN) == "yes"
         # The subclasses store lists, whose models have no delete.
         self._has_delete = "delete" in features_in(options) and self.name == "register"
         if self.name == "register":
@@ -228,6 +235,8 @@ class RegisterWorkload:
         # With the option `witnesses`, most writes get a key of their own, so that no later write hides their loss.
         if self._writes_fresh_keys:
             operations = FreshKeys(self._used, self._has_cas)
+            if self._asks_again:
+                operations = AskingAgain(operations, _read_after)
         return _WithDeletions(operations, self._used) if self._has_delete else operations
 
     def change(self) -> Generator:

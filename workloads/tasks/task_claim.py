@@ -39,6 +39,7 @@ from kingslayer.primitives import roles
 from kingslayer.primitives import tasks as promises
 from kingslayer.promises.facts import AWAITED_S, RETURN_S, WHOLE_PROTOCOL
 from kingslayer.units import SECOND_NS
+from kingslayer.workloads.asking_again import ASKS_AGAIN, AskingAgain
 from kingslayer.workloads.scripts.options import SCRIPT_OPTIONS, Mode, mode_in
 from kingslayer.workloads.scripts.source import UsualLoad
 from kingslayer.workloads.tasks.big_tasks import BigTasks
@@ -335,17 +336,19 @@ class TaskClaimWorkload:
 
     Args:
         options: timeout, how long a claim is valid in seconds.
+            asks_again: with "yes", a worker asks about a task after a change with an unknown outcome.
     """
 
     name = "task-claim"
     summary = "workers claim tasks with timeouts and retries; one worker holds each at a time, and completes it once"
     facets: Sequence[str] = ("tasks",)
-    options: Mapping[str, Sequence[str]] = {"timeout": (), **SCRIPT_OPTIONS}
+    options: Mapping[str, Sequence[str]] = {"timeout": (), ASKS_AGAIN: ("no", "yes"), **SCRIPT_OPTIONS}
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         features = features_in(options)
         self._features = features
         self._timeout_s = features.allowed_ttl_s(seconds_option(options, "timeout", TIMEOUT_S))
+        self._asks_again = options.get(ASKS_AGAIN) == "yes"
         is_timeout_known = features.ttl_s or "timeouts" in features or "timeout" in options
         self._is_timeout_guessed = features.expires and not is_timeout_known
 
@@ -381,7 +384,17 @@ class TaskClaimWorkload:
 
     def generator(self) -> Generator:
         """Return the infinite generator of the workers' operations."""
-        return Work(self._board, self._timeout_s, self._features)
+        work = Work(self._board, self._timeout_s, self._features)
+        return AskingAgain(work, self._question_after) if self._asks_again else work
+
+    def _question_after(self, call: Call) -> Call | None:
+        # On other queues a second submit may rightly create a second task, at once or after the first one is completed.
+        may_submit_twice = promises.LASTING_IDS in self._board.ledger.promised and "server_ids" not in self._features
+        if call.f == "submit" and may_submit_twice:
+            return call
+        if call.f in ("complete", "fail") and "status" in self._features:
+            return Call("status", call.key)
+        return None
 
     def change(self) -> Generator:
         """Return one more submit. It shows that the healed cluster accepts changes, and gives final claims a task."""

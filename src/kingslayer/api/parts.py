@@ -137,12 +137,14 @@ class Queries(Protocol):
         of_queries: bool = False,
         learn_s: float | None = None,
         hits_max: int | None = None,
+        all_after_s: float = 0.0,
     ) -> None:
         """Replace this share of the answers by a reset of their connection.
 
         Args:
             of_queries: replace queries instead, so that the service never gets them.
             learn_s: replace nothing for this long, and then only the first query of each new size.
+            all_after_s: this long after the first reset, replace all. With 0, the share stays.
         """
 
     async def pause(

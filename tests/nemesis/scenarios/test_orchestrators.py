@@ -75,6 +75,13 @@ def test_a_promise_tells_a_broken_scheduler_from_a_correct_one(promise, verdict,
     assert {standing.promise: standing.state for standing in found}[promise] is state
 
 
+@SOAK
+@pytest.mark.parametrize(("mistake", "verdict"), [("caches-before-write", "invalid"), ("none", "valid")])
+def test_a_failed_write_must_not_stay_in_the_memory_of_the_leader(mistake, verdict, tmp_path):
+    options = ("--nemesis=takeover-meets-errors", "--workload=register", f"--option=mistake={mistake}")
+    judged(tmp_path, str(OVER_STORE / "cache.toml"), *SMALL, *options, limit_s=1, verdicts=[verdict])
+
+
 def test_a_leader_may_exit_when_it_loses_its_lease(tmp_path):
     """The takeover is measured under a recorded pause, and each leader that exits is started again."""
     run = judged(tmp_path, scheduler(tmp_path, "exits", top=""), *SMALL, "--nemesis=leader-hands-over", limit_s=1)

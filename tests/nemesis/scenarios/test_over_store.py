@@ -99,3 +99,10 @@ def test_a_takeover_makes_a_cut_of_the_store_a_failover_but_no_partition():
     heal = heal._replace(answer={"evidence": {"has_successor": True}})
     (timed,) = Timeline(history([[inject._replace(value=value, answer=value), heal]])).faults
     assert timed.occasions == {"service-cut", "failover"}
+
+
+def test_errors_lead_into_a_takeover_without_a_heal():
+    """After a heal, the next writes would repair what the failed ones have left only in the leader's memory."""
+    *_, errors = steps("takeover-meets-errors", takeover_s=3, overlap_s=4)
+    assert (errors.params["all_after_s"], errors.successor) == (4, True)
+    assert errors.stop_s - errors.start_s > 4 + 3

@@ -14,7 +14,7 @@ from web import serve
 
 IP, REDIS, MISTAKE = sys.argv[1:]
 LEASE_MS = 2000
-IGNORE_ERRORS = ("confirms-failed-writes", "failed-load-is-empty")
+IGNORE_ERRORS = ("confirms-failed-writes", "failed-load-is-empty", "caches-before-write")
 FENCED = "if redis.call('get', 'lease') ~= ARGV[1] then return {err='deposed'} end return redis.call(unpack(ARGV, 2))"
 
 
@@ -89,6 +89,8 @@ class Node:
         return (404, {}) if self.cache[key] is None else (200, {"value": self.cache[key]})
 
     def _write(self, key, value):
+        if MISTAKE == "caches-before-write":
+            self.cache[key] = value
         try:
             self._fenced("set", f"register {key}", json.dumps(value))
         except ConnectionError:
