@@ -30,7 +30,7 @@ from kingslayer.reports.logs import Line, Logs, merge
 from kingslayer.reports.messages import Diagram, draw_messages, figures
 from kingslayer.reports.series import Series, series
 from kingslayer.reports.terms import LeaderTerm, terms
-from kingslayer.reports.vocabulary import Vocabulary, vocabulary
+from kingslayer.reports.vocabulary import Vocabulary, has_only_polls, vocabulary
 from kingslayer.text.time_format import TimeUnit
 from kingslayer.units import SECOND_NS
 
@@ -253,7 +253,7 @@ def _headline(summary: Summary, history: History, duration_s: float, tickets: Se
     rate = f"{ops.invoke / duration_s:,.0f} per second" if ops.invoke and duration_s else ""
     check_s = summary.seconds.check
     tiles = (
-        ("operations", f"{ops.invoke:,}", rate),
+        ("polls of roles" if has_only_polls(history) else "operations", f"{ops.invoke:,}", rate),
         ("ok", f"{ops.ok:,}", ok_share),
         ("fail", f"{ops.fail:,}", "did not happen"),
         ("info", f"{ops.info:,}", "may have happened"),

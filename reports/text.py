@@ -20,7 +20,7 @@ from kingslayer.reports.clues import LOST, clues, is_alarm
 from kingslayer.reports.foreign_faults import faults_of
 from kingslayer.reports.messages import figures
 from kingslayer.reports.script_story import SCRIPT_TITLE, WRONG
-from kingslayer.reports.vocabulary import vocabulary
+from kingslayer.reports.vocabulary import has_only_polls, vocabulary
 from kingslayer.reports.witness import Events, WitnessSpan, latest
 
 COVERAGE: Final = {
@@ -107,6 +107,8 @@ def sentence(summary: Summary, history: History) -> str:
     keys = history.columns.keys
     where = "" if [*keys] == [None] else f" on {words.amount(len(keys), vocabulary(history).key)}"
     size = f"The history has {words.amount(summary.ops.invoke, 'operation')}{where}."
+    if has_only_polls(history):
+        size = f"The history has {words.amount(summary.ops.invoke, 'poll')} of the nodes' roles."
     subject = vocabulary(history).subject
     meaning = {
         "valid": " ".join(summary.proved) or f"All of them agree with what the {subject} promises.",

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 from kingslayer.history.history import History
-from kingslayer.history.op import JOBS, RUN, WORKERS
+from kingslayer.history.op import FIND_LEADER, JOBS, RUN, WORKERS
 
 
 class Vocabulary(NamedTuple):
@@ -37,3 +37,9 @@ def vocabulary(history: History) -> Vocabulary:
     if workers_event.value == JOBS:
         return OF_JOBS
     return OF_LIBRARY
+
+
+def has_only_polls(history: History) -> bool:
+    """Return whether the clients have done nothing but ask the nodes whether they lead."""
+    names = (operation.invocation.f for operation in history.operations())
+    return next(names, None) == FIND_LEADER and all(name == FIND_LEADER for name in names)

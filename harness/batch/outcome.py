@@ -18,6 +18,7 @@ from kingslayer.history.causes import Cause, Problem
 from kingslayer.history.stalls import stalls
 from kingslayer.history.verdict import Summary
 from kingslayer.options.config import RunConfig
+from kingslayer.workloads.holds.leadership import NAME as LEADERSHIP
 
 
 class Outcome(msgspec.Struct, frozen=True):
@@ -115,7 +116,9 @@ class Outcome(msgspec.Struct, frozen=True):
     def line(self) -> str:
         """Return one line that says how the run ended."""
         summary = self.summary
-        what = f"{' '.join(self.combination)} seed {self.config.seed}: {summary.verdict}, {summary.ops.ok:,} ok"
+        what = f"{' '.join(self.combination)} seed {self.config.seed}: {summary.verdict}"
+        if self.config.workload != LEADERSHIP:  # its clients only poll the nodes' roles
+            what += f", {summary.ops.ok:,} ok"
         return f"{what}: {why}" if (why := self.why()) else what
 
 

@@ -19,6 +19,7 @@ from kingslayer.reports.text import explain, name_of, verdict_line
 from kingslayer.text.printable import visible
 from kingslayer.text.quoting import command_line
 from kingslayer.text.terminal import columns
+from kingslayer.workloads.holds.leadership import NAME as LEADERSHIP
 
 _PREFIX: Final = "kingslayer."
 
@@ -57,7 +58,8 @@ class RunProperties(NamedTuple):
         faults = f"{self.faults_verified} faults verified ({self.injected or 'none'})"
         # Faults that had no effect may be bad luck, and should not read like an error.
         state = "missed" if self.cause == Cause.FAULT_MISSED else self.verdict
-        line = f"{state.upper():7}  {self.test}  {int(self.ok_ops):,} ok, {faults}, {self.seconds} s"
+        operations = "" if self.workload == LEADERSHIP else f"{int(self.ok_ops):,} ok, "
+        line = f"{state.upper():7}  {self.test}  {operations}{faults}, {self.seconds} s"
         return visible(f"{line}  {near(Path(self.store) / REPORT)}" if self.store else line)
 
 

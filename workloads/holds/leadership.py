@@ -11,11 +11,11 @@ from kingslayer.api.facets import Facet
 from kingslayer.api.protocols import Checker
 from kingslayer.checkers.every_run.liveness import Liveness
 from kingslayer.generator import Generator, calls
-from kingslayer.history.op import Call
+from kingslayer.history.op import FIND_LEADER, Call
 from kingslayer.workloads.workload import LAST, STUCK_S, FacetClient, Traits, until_changed
 
 NAME: Final = "leadership"
-FIND: Final = "find-leader"
+FIND: Final = FIND_LEADER
 
 
 class _Roles(Facet, Protocol):

@@ -26,6 +26,7 @@ from kingslayer.promises.standing import PromiseState
 from kingslayer.reports.results import Banner, CaseRow, CellEntry, ResultsPage, Untested, grids
 from kingslayer.reports.words import amount
 from kingslayer.text.printable import one_line
+from kingslayer.workloads.holds.leadership import NAME as LEADERSHIP
 
 COMBINED: Final = Path("all-sessions")
 _LINE_CHARS_MAX: Final = 200
@@ -75,7 +76,7 @@ def page_of(folder: Path, overview: Overview) -> ResultsPage:
         banner=banner,
         failures={cause: [_row(folder, test) for test in tests] for cause, tests in overview.failures.items()},
         situations=situation_rows(overview),
-        untested=unreached(overview),
+        untested=[*_undescribed(overview), *unreached(overview)],
         by_design=overview.by_design,
         legend=_LEGEND,
         row_title="injected",
@@ -96,6 +97,12 @@ def _deselected(overview: Overview) -> list[Untested]:
     if not overview.deselected:
         return []
     return [Untested("The tests that you deselected", "run pytest without -k, -m or --deselect, or add all shards")]
+
+
+def _undescribed(overview: Overview) -> list[Untested]:
+    """Return what the descriptions have kept the suite from testing."""
+    lacks = (Untested(*lack) for record in overview.records for lack in record.scope.untested.items())
+    return [*dict.fromkeys(lacks)]
 
 
 def promise_lines(overview: Overview, *, is_short: bool = False) -> list[tuple[PromiseState, str]]:
@@ -138,7 +145,8 @@ def _coverage_lines(overview: Overview, *, is_short: bool = False) -> list[str]:
         "excused": [results.excused] if results.excused else [],
     }
     summary = night.listed(by_category, night.CHAT_ITEMS_MAX)
-    advice = [*(replayed.advice() for replayed in overview.results.replayed), overview.by_design]
+    advice = [f"not tested: {what}: {change}" for what, change in _undescribed(overview) if overview.judged]
+    advice += [*(replayed.advice() for replayed in overview.results.replayed), overview.by_design]
     return [*(one_line(cut(line, _LINE_CHARS_MAX)) for line in summary), *map(one_line, filter(None, advice))]
 
 
@@ -213,5 +221,7 @@ def _entries(folder: Path, overview: Overview) -> Iterator[CellEntry]:
         faults = sum(count for _, count in runs)
         ok = sum(outcome.summary.ops.ok for outcome, _ in runs)
         first_link = next(filter(None, (report_link(folder, outcome.summary.store) for outcome, _ in runs)), "")
-        evidence = f"{amount(faults, 'fault')},\n{ok:,} ok"
+        evidence = amount(faults, "fault")
+        if column != LEADERSHIP:
+            evidence += f",\n{ok:,} ok"
         yield CellEntry(grid, row, column, _COLOURS.get(state, state), f"{len(runs)} {state}", first_link, evidence)

@@ -28,6 +28,7 @@ from kingslayer.promises.row import Promise
 from kingslayer.promises.standing import PromiseState, Standing
 from kingslayer.reports.words import amount
 from kingslayer.workloads import suite
+from kingslayer.workloads.holds.leadership import NAME as LEADERSHIP
 
 _INTERRUPTED: Final = 2
 """pytest's exit code after Ctrl-C."""
@@ -168,10 +169,16 @@ class Overview:
         played = _reached_scenarios(run for _, run in self.runs)
         return (
             f"{amount(len({outcome.config.workload for outcome in self.judged}), 'workload')}, "
-            f"{amount(sum(outcome.summary.ops.ok for outcome in self.judged), 'successful operation')}, "
+            f"{self._operations()}"
             f"{amount(faults.total(), 'verified fault')} of {amount(len(faults), 'type')}, "
             f"{amount(len(played), 'scenario')} played{self._statements()}"
         )
+
+    def _operations(self) -> str:
+        """Return a phrase that counts the successful operations; empty if clients have only polled the nodes' roles."""
+        counts = [outcome.summary.ops.ok for outcome in self.judged if outcome.config.workload != LEADERSHIP]
+        has_only_polls = self.judged and not counts
+        return "" if has_only_polls else f"{amount(sum(counts), 'successful operation')}, "
 
     def _statements(self) -> str:
         """Return a phrase with the database statements that were seen, and hit by each action; empty without any."""

@@ -91,12 +91,16 @@ class RecordedTest(msgspec.Struct, frozen=True):
 
 
 class Scope(msgspec.Struct, frozen=True):
-    """The suite's workloads, fault families and scenarios, each mapped to why it cannot run, or to "" if it can."""
+    """The suite's workloads, fault families and scenarios, each mapped to why it cannot run, or to "" if it can.
+
+    `untested` has what a description keeps the suite from testing, each with the change that would let it.
+    """
 
     workloads: dict[str, str] = {}
     families: dict[str, str] = {}
     scenarios: dict[str, str] = {}
     additions: tuple[Addition, ...] = ()
+    untested: dict[str, str] = {}
 
 
 class SessionRecord(msgspec.Struct, frozen=True, kw_only=True):

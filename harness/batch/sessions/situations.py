@@ -7,7 +7,7 @@ from collections import Counter
 from kingslayer.harness.batch.sessions.overview import Overview
 from kingslayer.harness.batch.sessions.record import SessionRecord
 from kingslayer.harness.batch.suite.entry import UNFIT
-from kingslayer.harness.subjects.cluster.driving.scenario import STATELESS
+from kingslayer.harness.subjects.cluster.driving.scenario import NO_LEASE, STATELESS
 from kingslayer.promises import store_situations
 from kingslayer.promises.situations import ROWS, Situation
 from kingslayer.reports.results import SituationRow, Untested
@@ -54,6 +54,8 @@ def _row(situation: Situation, record: SessionRecord, overview: Overview) -> Sit
     unfinished = [test for test in record.cases if f"[{situation.scenario}" in test.id and not test.runs and test.why]
     if why := record.scope.families.get(situation.family):
         needs = f"the fault `{situation.family}`: {why}"
+    elif any(test.why.endswith(NO_LEASE) for test in unfinished):
+        needs = NO_LEASE.removeprefix("it needs ")
     elif situation in store_situations.ROWS and all(test.why.startswith(UNFIT) for test in unfinished):
         needs = situation.needs
     elif any(situation.scenario in outcome.config.nemesis for outcome in outcomes):

@@ -11,6 +11,7 @@ from kingslayer.api.protocols import System
 from kingslayer.api.system_info import info_of
 from kingslayer.api.topology import topology_of
 from kingslayer.harness.batch.sessions.record import Scope
+from kingslayer.harness.batch.suite.takeovers import lacks
 from kingslayer.harness.subjects.cluster.driving.scenario import (
     DISK_FAULTS,
     STATELESS,
@@ -76,6 +77,7 @@ def scope_of(system: System, impossible: Mapping[str, str], nodes: int | None = 
         families={name: reasons.get(name, "") for name in FAMILIES.unasked() if name not in OF_LOAD},
         scenarios={name: "" for name, scenario in shipped.items() if is_in_suite(scenario, system)},
         additions=_additions(system, nodes) if info_of(system).is_described else (),
+        untested=dict(lacks(system, nodes)) if nodes and info_of(system).is_described else {},
     )
 
 

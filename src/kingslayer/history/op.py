@@ -144,6 +144,8 @@ TEST = "test"
 ASSERT = "assert"
 """An assertion of the test has failed. The key is its place in the test, and `error` is its message."""
 
+FIND_LEADER = "find-leader"
+"""The poll with which a client asks a node whether it leads."""
 DISCONNECT = "disconnect"
 """The operation by which a client closes its connection, and opens a new one."""
 UNANSWERED = (DISCONNECT, "drain")

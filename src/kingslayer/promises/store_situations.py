@@ -12,9 +12,9 @@ from kingslayer.history.takeovers import has_restarted
 from kingslayer.promises.situation import RunFacts, situation
 from kingslayer.units import SECOND_NS
 
-_LEADER: Final = "two nodes whose leader shows in [status], `work_lines` or `leader_lines`"
+_LEADER: Final = "a standby that takes over"
 _LEASE: Final = f"a lease that expires, and {_LEADER}"
-_AIMED: Final = f"[lease] over PostgreSQL or Redis, and {_LEADER}"
+_AIMED: Final = "requests to PostgreSQL or Redis that contain the `key` of [lease]"
 
 
 @situation(
@@ -88,7 +88,7 @@ def leaders_woken(run: RunFacts) -> int:
     scenario="statement-fails-once",
     episode="one-error",
     family="statement",
-    needs=f"standbys that poll the store, {_AIMED}",
+    needs=f"standbys that poll the store, with {_AIMED}",
 )
 def standby_errors(run: RunFacts) -> int:
     """The fault must have spared the leader."""
