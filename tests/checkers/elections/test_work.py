@@ -8,7 +8,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kingslayer.checkers.elections.work import NOTICE_NS, TURN_NS_MAX, TURNS, SingleWorker
+from kingslayer.checkers.elections.work import TURNS, SingleWorker
+from kingslayer.checkers.elections.work_log import NOTICE_NS, TURN_NS_MAX
 from kingslayer.history.op import WORK
 from tests.checkers.histories import NO_CALL, SECOND_NS, Did, fault, history, stall
 from tests.seeds import examples
@@ -17,11 +18,11 @@ TWO = "two nodes work at once"
 LOOK_S = 0.1
 
 
-def work(letters, step_s):
+def work(letters, step_s, **more):
     """Return one action for each digit, which is the number of its node. A space is a step without work."""
     actions = []
     for step, letter in enumerate(letters, 1):
-        value = {"since_ns": round((step * step_s - LOOK_S) * SECOND_NS), "line": "working"}
+        value = {"since_ns": round((step * step_s - LOOK_S) * SECOND_NS), "line": "working"} | more
         if letter != " ":
             actions.append(
                 Did(WORK, None, None, "ok", value, NO_CALL, step * step_s, f"{WORK}:n{letter}", f"n{letter}")
@@ -66,18 +67,26 @@ def test_a_declared_tolerance_replaces_the_default():
     assert (found("1111212121212121", tolerance_s=6), found("1111212121212121", tolerance_s=3)) == ("valid", TWO)
 
 
-@pytest.mark.parametrize(
-    ("kind", "letters", "is_fenced", "expected"),
-    [
-        ("query-pause", "11    222212222", True, "unfenced work"),
-        ("query-pause", "11    222212222", False, "valid"),
-        ("query-pause", "11    222222222", True, "valid"),
-        ("query-pause", "11    222211111", True, "valid"),  # it may have won the lease back
-        ("pause", "11    222212222", True, "valid"),  # the store may have accepted the write before the pause
-    ],
-)
-def test_one_late_action_breaks_only_the_promise_of_fencing(kind, letters, is_fenced, expected):
-    assert found(letters, with_effects(kind, 1.2, 5.2, "pauses"), is_fenced=is_fenced) == expected
+@pytest.mark.parametrize("kind", ["statement", "query-reset", "clock"])
+def test_no_fault_excuses_a_long_overlap_at_full_pace(kind):
+    throughout = with_effects(kind, 2.1, 20, "skews-clocks" if kind == "clock" else "loses-service")
+    alone = "1 1 1 1 "
+    assert found(alone + "12" * 26, throughout, step_s=0.25) == TWO
+    assert found(alone + "12" * 16, throughout, step_s=0.25) == "valid"
+    assert found(alone + "1 2 " * 15, throughout, step_s=0.25) == "valid"  # they hand the work back and forth
+
+
+@pytest.mark.parametrize(("other_shard", "expected"), [("a", "invalid"), ("b", "valid")])
+def test_each_shard_has_its_own_leader(other_shard, expected):
+    both = [work("1 " * 8, 0.5, shard="a"), work(" 2" * 8, 0.5, shard=other_shard)]
+    assert SingleWorker().check(history(both)).status == expected
+
+
+@pytest.mark.parametrize(("letters", "handovers"), [("1111222222", 1), ("1111212122", 0), ("1111111111", 0)])
+def test_an_overlap_is_no_evidence(letters, handovers):
+    cut = with_effects("service-cut", 1, 9, "cuts-links", "loses-service")
+    (check,) = SingleWorker().check(history([work(letters, 0.5), cut])).checks
+    assert check.counts["handovers"] == handovers
 
 
 def works_side_by_side(letters, step_s):

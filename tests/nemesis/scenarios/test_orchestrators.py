@@ -24,6 +24,10 @@ TWO_WORKERS = "two nodes work at once"
 SCHEDULER = """
 stateless = true
 {top}
+[lease]
+key = "lock"
+ttl_s = 2
+{record}
 [services.db]
 system = "redis"
 [server]
@@ -39,7 +43,8 @@ WORK_PROMISES = {
 
 def scheduler(folder, mistake, top="failover_s = 2"):
     shutil.copy(OVER_STORE / "scheduler.py", folder)
-    return write(folder, SCHEDULER.format(mistake=mistake, top=top))
+    record = 'record = "python3 scheduler.py {db} record"' if "fencing" in top else ""
+    return write(folder, SCHEDULER.format(mistake=mistake, top=top, record=record))
 
 
 def reached(run):
@@ -50,6 +55,7 @@ def reached(run):
     ("mistake", "scenario", "kind"),
     [
         ("never-steps-down", "leader-loses-store", TWO_WORKERS),
+        ("never-steps-down", "renewal-fails", TWO_WORKERS),
         ("error-is-grant", "statement-fails-once", TWO_WORKERS),
         ("blind-renewal", "leader-hands-over", TWO_WORKERS),
         pytest.param("blind-renewal", "leases-under-pauses", TWO_WORKERS, marks=SOAK),
@@ -80,6 +86,20 @@ def test_a_promise_tells_a_broken_scheduler_from_a_correct_one(promise, verdict,
 def test_a_failed_write_must_not_stay_in_the_memory_of_the_leader(mistake, verdict, tmp_path):
     options = ("--nemesis=takeover-meets-errors", "--workload=register", f"--option=mistake={mistake}")
     judged(tmp_path, str(OVER_STORE / "cache.toml"), *SMALL, *options, limit_s=1, verdicts=[verdict])
+
+
+def test_without_the_table_one_error_still_finds_the_lease_among_other_commands(tmp_path):
+    file = Path(scheduler(tmp_path, "error-is-grant+chatter"))
+    file.write_text(file.read_text().replace('[lease]\nkey = "lock"\nttl_s = 2\n', ""))
+    run = judged(tmp_path, str(file), *SMALL, "--nemesis=statement-fails-once", limit_s=1, verdicts=["invalid"])
+    assert {anomaly["kind"] for anomaly in run.summary["anomalies"]} == {TWO_WORKERS}
+
+
+def test_without_a_record_a_late_line_shows_a_missing_fence(tmp_path):
+    file = Path(scheduler(tmp_path, "no-fencing"))
+    file.write_text("fencing = true" + file.read_text())
+    run = judged(tmp_path, str(file), *SMALL, "--nemesis=leader-writes-late", limit_s=1, verdicts=["invalid"])
+    assert {anomaly["kind"] for anomaly in run.summary["anomalies"]} == {"unfenced work"}
 
 
 def test_a_leader_may_exit_when_it_loses_its_lease(tmp_path):

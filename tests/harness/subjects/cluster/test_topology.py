@@ -4,6 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from kingslayer.api.leader_lease import LeaderLease
 from kingslayer.api.system_info import SystemInfo
 from kingslayer.api.topology import topology_of
 
@@ -31,3 +32,11 @@ def test_the_shape_of_nodes_with_and_without_a_store(facts, has_peers, refers_to
 
     assert shape_of({"db": ()}) == shape
     assert shape_of({}) == set()
+
+
+@pytest.mark.parametrize("has_peers", [True, False])
+def test_a_stated_lease_makes_an_orchestrator_whatever_peers_or_data_it_has(has_peers):
+    system = SimpleNamespace(info=SystemInfo(lease=LeaderLease(key="leader", ttl_s=3)), has_peers=has_peers)
+    system.shared_services = lambda: {"db": ()}
+    topology = topology_of(system)
+    assert (topology.is_orchestrator, topology.has_plain_replicas, topology.needs_majority) == (True, False, True)

@@ -4,22 +4,26 @@ import os
 import signal
 import socket
 import sys
+import threading
 import time
+from contextlib import suppress
 
-ADDRESS, MISTAKE = sys.argv[1:]
+ADDRESS, MISTAKES = sys.argv[1:]
+MISTAKE, _, CHATTER = MISTAKES.partition("+")
+NAME = socket.gethostname()
 ME = os.urandom(4).hex()
 LEASE_MS = 2000
 ERRORS_MAX = 3
 IS_MINE = "redis.call('get','lock')==ARGV[1]"
 RENEW = f"return {IS_MINE} and redis.call('pexpire','lock',{LEASE_MS}) or 0"
-FENCED_JOB = f"return {IS_MINE} and redis.call('incr','jobs') or 0"
+FENCED_JOB = f"return {IS_MINE} and redis.call('append','jobs','{NAME},') or 0"
 RESIGN = f"return {IS_MINE} and redis.call('del','lock') or 0"
 
 
 def ask(command):
     with socket.create_connection((ADDRESS, 6379), timeout=0.5) as link:
         link.sendall(f"{command}\r\n".encode())
-        answer = link.recv(200).decode()
+        answer = link.recv(1 << 16).decode()
     if answer[:1] in ("-", ""):
         raise OSError(answer)
     return answer.strip()
@@ -50,7 +54,7 @@ def do_job():
     elif not if_mine(RENEW) and MISTAKE != "error-is-grant":
         return False
     if MISTAKE in ("no-fencing", "blind-renewal", "error-is-grant"):
-        return bool(ask("INCR jobs"))
+        return bool(ask(f"APPEND jobs {NAME},"))
     return if_mine(FENCED_JOB)
 
 
@@ -76,6 +80,19 @@ def resign(*_):
     sys.exit()
 
 
+def other_business():
+    while True:
+        for command in ("LLEN", "SCARD", "ZCARD", "HLEN", "EXISTS", "TTL"):
+            with suppress(OSError):
+                ask(f"{command} queue")
+        time.sleep(0.05)
+
+
+if MISTAKE == "record":  # print the node of each accepted job
+    print(ask("GET jobs").replace(",", "\n"))
+    sys.exit()
+if CHATTER:
+    threading.Thread(target=other_business, daemon=True).start()
 signal.signal(signal.SIGTERM, resign)
 while True:
     if campaign():
