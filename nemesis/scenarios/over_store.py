@@ -25,8 +25,6 @@ BRIEF_S: Final = 1.0
 """How long a successor serves beside a dead leader, which cannot contradict it."""
 GAP_S: Final = 0.1
 """Separates two calls that must come in order."""
-FAILED_SHARE: Final = 0.3
-"""The share of a leader's queries that fail. Most must pass, so that it keeps its lease and answers clients."""
 HOUR_MS: Final = 3_600_000
 RUN_BUDGET_S: Final = 150.0
 """No further episode begins after this planned time, so that a long lease gets few takeovers."""
@@ -197,7 +195,7 @@ class _Episodes:
 
         # After a heal, the next write of a key repairs what a failed one has left only in the leader's memory.
         # So here the errors grow into a total loss of the store, and no write comes between them and the takeover.
-        failing = self._leader | {"lost": "queries", "share": FAILED_SHARE, "all_after_s": errors_s}
+        failing = self._leader | {"lost": "queries", "all_after_s": errors_s}
         deposing = self._until_successor("query-reset", failing)
         deposing = replace(deposing, lasts=errors_s + deposing.lasts, write_after=errors_s + deposing.write_after)
         yield Episode([deposing], BRIEF_S, like=["service-cut"])
