@@ -253,10 +253,14 @@ def _reachable(
 
 
 def story_of(
-    steps: Sequence[AnsweredRequest], wrong: AnsweredRequest, faults: Sequence[FaultWindow]
+    steps: Sequence[AnsweredRequest], wrong: AnsweredRequest, faults: Sequence[FaultWindow], final_answer: str = ""
 ) -> tuple[str, list[RecordedOperation]]:
-    """Return a sentence about an unexplained answer and the holders' requests before it, and all these operations."""
-    earlier = [step for step in steps if step.grant != NOBODY and step.operation.row < wrong.operation.row]
+    """Return a sentence about an unexplained answer and the holders' requests before it, and all these operations.
+
+    A request of anybody else is quoted only if it got `final_answer`, which says that nothing more can happen.
+    """
+    telling = [step for step in steps if step.grant != NOBODY or (final_answer and step.answer == final_answer)]
+    earlier = [step for step in telling if step.operation.row < wrong.operation.row]
     earlier.sort(key=lambda step: step.operation.row)
     # If a request was repeated and got the same answer, quote only the last repetition.
     distinct = {(step.request, step.grant, step.answer): step for step in earlier}

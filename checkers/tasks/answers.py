@@ -151,7 +151,9 @@ def _finding(
     log: TaskLog, steps: Sequence[AnsweredRequest], wrong: AnsweredRequest, faults: Sequence[FaultWindow]
 ) -> Finding:
     """Return the anomaly for an answer that no order explains. The request and its answer decide the kind."""
-    story, evidence = story_of(steps, wrong, faults)
+    # After a completion with an unknown outcome, only a status shows that a further claim is wrong.
+    is_grant = wrong.request == "claim" and wrong.answer == YES
+    story, evidence = story_of(steps, wrong, faults, final_answer="completed" if is_grant else "")
     summary = f"after task {log.id} was submitted, {story}"
     promise = None
     if wrong.request == "status":
