@@ -35,11 +35,20 @@ def recurring_job(repeats: Sequence[Repeat], disturbances: Sequence[Disturbance]
 
     After a fault, two starts at about the same time may be the fault's doing: a re-elected leader may run two loops.
     """
+    streak_begins_ns: dict[str, int] = {}
     for job, first, second in repeats:
         earlier = [disturbance for disturbance in disturbances if disturbance.begin_ns < second.end_ns]
+        if not earlier:
+            return job
+
         is_calm = all(disturbance.end_ns < first.begin_ns for disturbance in earlier)
-        comes_round_again = first.node == second.node and second.begin_ns - first.end_ns > NOTICE_NS
-        if not earlier or (is_calm and comes_round_again):
+        if not is_calm or first.node != second.node:
+            streak_begins_ns.pop(job, None)
+            continue
+
+        # A task that is due every second never rests for that long, so its consecutive repeats count together.
+        streak_begin_ns = streak_begins_ns.setdefault(job, first.end_ns)
+        if second.begin_ns - streak_begin_ns > NOTICE_NS:
             return job
     return None
 

@@ -88,3 +88,10 @@ def test_the_rule_agrees_with_the_oracle_for_nodes_that_no_fault_has_hit(after_t
     text = "1x 1y " + " ".join(node + job for node, job in after_the_cut)
     has_repeat = max(Counter(job for _, job in after_the_cut).values()) > 1
     assert found(text, CUT) == (TWICE if has_repeat else "valid")
+
+
+@pytest.mark.parametrize("text", ["1a . . . . " + "2a . " * 12, "1a . . . . " + "2a " * 24])
+def test_a_frequent_task_is_recurring_although_it_first_repeats_after_a_fault(text):
+    judged = verdict(text, CUT)
+    assert judged.status == "valid"
+    assert gives(judged.checks[-1].why, "no single job")
