@@ -74,7 +74,15 @@ class Fencing:
         if len(held) < queries:
             why = f"only {len(held)} of the {queries} queries of a round were held back until a successor had worked"
             return checks.gap(self.name, why)
+        if any(map(_holds_every_thread, pauses)) and not any(map(_holds_every_thread, recorded)):
+            why = "the pause that holds back the queries of all threads at once gave no evidence"
+            return checks.gap(self.name, why)
         return checks.passed(self.name, late_queries=len(recorded))
+
+
+def _holds_every_thread(fault: FaultWindow) -> bool:
+    """Return whether a node ran on without answers. A position alone may always hit the renewal of another thread."""
+    return bool(fault.params.get("quiet_s"))
 
 
 def _has_led(fault: FaultWindow, work: Sequence[Work]) -> bool:

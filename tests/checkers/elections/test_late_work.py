@@ -66,3 +66,11 @@ def test_fencing_has_held_only_if_the_record_covers_each_query_of_a_round(episod
     ]
     (check,) = Fencing().check(history([work(letters, 0.5), *pauses])).checks
     assert (check.result is CheckResult.PASSED) == all((position, True, True) in episodes for position in (1, 2))
+
+
+@pytest.mark.parametrize("healed", [{"late_writes": []}, {"no_record": "it failed"}])
+def test_fencing_has_held_only_if_the_pause_of_all_threads_has_a_record_too(healed):
+    position = {"round_queries": 1, "held_position": 1}
+    pauses = [pause(0, healed, quiet_s=1.0, **position), pause(8, {"late_writes": []}, **position)]
+    (check,) = Fencing().check(history([work("11    2222      " * 2, 0.5), *pauses])).checks
+    assert (check.result is CheckResult.PASSED) == ("late_writes" in healed)
