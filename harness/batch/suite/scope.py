@@ -77,7 +77,7 @@ def scope_of(system: System, impossible: Mapping[str, str], nodes: int | None = 
         families={name: reasons.get(name, "") for name in FAMILIES.unasked() if name not in OF_LOAD},
         scenarios={name: "" for name, scenario in shipped.items() if is_in_suite(scenario, system)},
         additions=_additions(system, nodes) if info_of(system).is_described else (),
-        untested=dict(lacks(system, nodes)) if nodes and info_of(system).is_described else {},
+        untested=_untested(system, nodes) if nodes and info_of(system).is_described else {},
     )
 
 
@@ -95,3 +95,11 @@ def _additions(system: System, nodes: int | None) -> tuple[Addition, ...]:
     lacking = [primitive for name, primitive in BUILT_IN.items() if name not in system.facets]
     additions += [primitive.suggestion for primitive in lacking if primitive.suggestion]
     return tuple(additions[:ADDITIONS_MAX])
+
+
+def _untested(system: System, nodes: int) -> dict[str, str]:
+    """Return what a description keeps the suite from testing, unless the line of a promise says that already."""
+    untested = dict(lacks(system, nodes))
+    if info_of(system).fencing:
+        untested.pop("fencing", None)
+    return untested

@@ -50,6 +50,10 @@ def test_fencing_is_untested_without_the_record_of_the_store(described):
     assert "fencing" not in dict(lacks(described(WITH_RECORD), 2))
 
 
+def test_a_session_leaves_it_to_the_promise_of_fencing_to_say_that_it_is_untested(described):
+    assert "fencing" not in scope_of(described(f"fencing = true\n{LEASE}"), {}, 2).untested
+
+
 def test_a_single_node_lacks_no_takeover(described):
     assert not [*lacks(described(), 1)]
 
