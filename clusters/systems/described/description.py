@@ -474,7 +474,7 @@ def _check_lease(description: Description) -> None:
         hint = "add a table such as [services.db], or remove [lease]"
         raise UsageError(f"{description.where('lease')} needs the store that keeps the lease", hint)
     if templates.names_in(lease.key) or not lease.key.strip():
-        hint = "write the key or the table as the store gets it. A part of a longer key will do"
+        hint = "write the key or the table as the store gets it. A whole word will do, such as leader in app:leader"
         raise UsageError(f"{description.where('lease', 'key')} must be a word without placeholders", hint)
     if lease.has_record and not description.info.fencing:
         hint = "add `fencing = true` above the first table, or remove `record`"
