@@ -5,7 +5,7 @@ import shutil
 import pytest
 
 from benchmarks.generated.controls import OVER_STORE
-from tests.clusters.systems.described.test_described import write
+from tests.clusters.systems.described.test_described import kingslayer, write
 from tests.support.real.judged import judged
 from tests.wording import gives
 
@@ -29,10 +29,14 @@ work_lines = ['started job (?P<job>\\d+) of shard (?P<shard>\\w)']
 """
 
 
-def played(folder, design, nemesis, verdict, *, fencing=False, record="", key="lease:"):
+def described(folder, design, *, fencing=False, record="", key="lease:"):
     shutil.copy(OVER_STORE / "job_scheduler.py", folder)
-    text = DESCRIPTION.format(design=design, fencing=str(fencing).lower(), record=record, key=key)
-    return judged(folder, write(folder, text), *SMALL, f"--nemesis={nemesis}", limit_s=4, verdicts=[verdict]).summary
+    return write(folder, DESCRIPTION.format(design=design, fencing=str(fencing).lower(), record=record, key=key))
+
+
+def played(folder, design, nemesis, verdict, **keys):
+    file = described(folder, design, **keys)
+    return judged(folder, file, *SMALL, f"--nemesis={nemesis}", limit_s=4, verdicts=[verdict]).summary
 
 
 def check(summary, name):
@@ -58,8 +62,9 @@ def test_a_leader_that_gives_up_late_starts_jobs_twice(tmp_path):
 
 
 def test_a_key_that_no_request_names_is_an_error(tmp_path):
-    summary = played(tmp_path, "plain", "renewal-fails", "error", key="lock")
-    assert gives(summary["problems"][0]["message"], "'lock'")
+    done = kingslayer(tmp_path, "run", described(tmp_path, "plain", key="lock"), *SMALL, "--nemesis=renewal-fails")
+    assert done.returncode == 4, done.stderr
+    assert gives(" ".join((done.stdout + done.stderr).split()), "'lock'", "[lease]")
 
 
 @pytest.mark.parametrize("design", ["pool", pytest.param("buffered", marks=pytest.mark.soak)])
